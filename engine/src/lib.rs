@@ -8,7 +8,7 @@
 //! | --- | --- |
 //! | [`MODULES`] | the packages in `types/`: more types of values, with their commands; and [`search`] |
 //! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
-//! | [`context`] | what a command is, and what it uses besides the dataset |
+//! | [`context`] | what a command is, and what its handler gets; below it, a package in `state/` for each feature |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
 //! | [`seam`] | the traits that backends implement, and the event loop |
 //! | [`config`], [`resp`] | the directives, and the Redis protocol |
@@ -31,7 +31,7 @@ pub use dovetail_search as search;
 pub use dovetail_executor::{Engine, Parts, embed};
 
 /// The modules that come with Dovetail: JSON, sketches, time series, vector sets and search.
-pub static MODULES: &[&context::command::Module] = &[
+pub static MODULES: &[&context::Module] = &[
     &dovetail_json::MODULE,
     &dovetail_sketches::MODULE,
     &dovetail_series::MODULE,
@@ -53,7 +53,7 @@ pub fn parts(seed: u64) -> Parts {
 
 #[cfg(test)]
 mod tests {
-    use super::context::command::{CommandTable, docs};
+    use super::context::{CommandTable, docs};
     use super::{MODULES, commands};
 
     #[test]

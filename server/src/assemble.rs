@@ -32,7 +32,7 @@ use dovetail_backends::sys::{alloc, clock, entropy};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
 use dovetail_config::Config;
-use dovetail_context::command::module::{self, Module};
+use dovetail_context::module::{self, Module};
 use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
 use dovetail_seam::cold::ColdStoreEntry;

@@ -7,7 +7,7 @@ use dovetail_acl::Catalog;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
-use dovetail_context::command::{CommandTable, Module, is_not_yet_here};
+use dovetail_context::{CommandTable, Module, is_not_yet_here};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};

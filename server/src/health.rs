@@ -8,7 +8,7 @@ use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
 use dovetail_config::Config;
-use dovetail_context::command::Module;
+use dovetail_context::Module;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};

@@ -19,7 +19,7 @@ use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Endpoint;
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, TlsClientUser, text};
-use dovetail_context::command::CommandTable;
+use dovetail_context::CommandTable;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{

@@ -13,7 +13,7 @@ use clap::Command;
 use clap_complete::Shell;
 use dovetail_commands::FAMILIES;
 use dovetail_config as config;
-use dovetail_context::command::{CommandTable, docs};
+use dovetail_context::{CommandTable, docs};
 use dovetail_engine::MODULES;
 use dovetail_seam::log_event;
 use dovetail_server::command_line;

@@ -10,7 +10,6 @@ pub(crate) const SEPARATE_CRATES: &[&str] = &["tests/model/lib.rs"];
 /// stands for all modules that are not listed.
 pub(crate) const LAYERS: &[(&str, &[&[&str]])] = &[
     ("engine/dataset", &[&["value"], &["rdb"], &["keyspace"]]),
-    ("engine/context", &[&["*"], &["persist"], &["command"]]),
     (
         "engine/executor",
         &[
@@ -40,7 +39,6 @@ pub(crate) const NEVER: &[(&str, &[&str])] = &[
     ("engine/dataset/src/keyspace", OUTSIDE),
     // A command requests effects; the executor carries them out.
     ("engine/commands/src", OUTSIDE),
-    ("engine/commands/src", &["dovetail_context::conn::table"]),
 ];
 
 /// The seams to the outside, which only the executor may use.

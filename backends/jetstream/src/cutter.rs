@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dovetail_aof::{LogItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
-use dovetail_context::replication::ReplicationId;
+use dovetail_replication::ReplicationId;
 use dovetail_seam::replication::Boundary;
 
 /// The target size of a message. It is well below 1 MiB, because NATS servers refuse larger messages.

@@ -55,7 +55,7 @@ pub(crate) struct Start {
     /// The sequence of the first message to read.
     pub(crate) sequence: u64,
     /// The replication ID of the next changes.
-    pub(crate) id: dovetail_context::replication::ReplicationId,
+    pub(crate) id: dovetail_replication::ReplicationId,
 }
 
 impl Log {
@@ -254,7 +254,7 @@ impl Log {
         from: u64,
         last: u64,
         position: Position,
-    ) -> Result<dovetail_context::replication::ReplicationId> {
+    ) -> Result<dovetail_replication::ReplicationId> {
         let next = self.next_changes(from, last + 1).await?;
         let next = next.filter(|(_, next)| next.start.offset == position.offset);
         Ok(next.map_or(position.id, |(_, next)| next.start.id))

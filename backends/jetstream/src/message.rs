@@ -7,7 +7,7 @@ use async_nats::HeaderMap;
 use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
-use dovetail_context::replication::ReplicationId;
+use dovetail_replication::ReplicationId;
 use std::fmt::{self, Write as _};
 
 /// The version of the format.

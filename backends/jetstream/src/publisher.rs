@@ -19,7 +19,7 @@ use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::ObjectInfo;
 use dovetail_base::DbIndex;
-use dovetail_context::replication::{ReplicationId, SnapshotEnd};
+use dovetail_replication::{ReplicationId, SnapshotEnd};
 use dovetail_seam::replication::LinkStatus;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};

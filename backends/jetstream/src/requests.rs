@@ -3,7 +3,7 @@
 use crate::log::Log;
 use anyhow::Result;
 use async_nats::RequestErrorKind;
-use dovetail_context::replication::ReplicationId;
+use dovetail_replication::ReplicationId;
 use futures_util::StreamExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

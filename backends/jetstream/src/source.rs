@@ -7,7 +7,7 @@ use crate::pipe::{Received, TaskEnd};
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::jetstream::object_store::ObjectInfo;
 use dovetail_aof::write::command;
-use dovetail_context::replication::{
+use dovetail_replication::{
     Ancestors, Handshake, Holdings, ReceiveState, ReplicaInfo, ReplicationId, Sacrifice,
     SnapshotEnd, SnapshotReceiver, Step,
 };

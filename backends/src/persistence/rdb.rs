@@ -1,6 +1,6 @@
 //! The mode `rdb`: snapshots without a log. The other modes use its functions for their snapshots.
 //!
-//! It chooses the names of the files. The engine writes the snapshots (`context::persist`).
+//! It chooses the names of the files. The engine writes the snapshots (`dovetail_durability`).
 
 use super::background_save::JobSave;
 use super::files::{self, Files};

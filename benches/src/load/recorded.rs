@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use dovetail_engine::commands::FAMILIES;
-use dovetail_engine::context::command::{Flags, Group};
+use dovetail_engine::context::{Flags, Group};
 use dovetail_resp::words;
 
 use super::request::Request;

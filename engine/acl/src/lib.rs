@@ -4,7 +4,7 @@
 //! to the user's clients. A user has [`Selector`]s, and a request is allowed if one selector allows its command,
 //! keys, channels and database. A selector has one bit per command, for a fast check, and prepared key patterns.
 //!
-//! This module knows nothing about requests: `command::rights` says which permissions a request needs.
+//! This module knows nothing about requests: `context::rights` says which permissions a request needs.
 
 #![forbid(unsafe_code)]
 

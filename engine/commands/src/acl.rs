@@ -1,15 +1,15 @@
 //! ACL: the users, their rules, and the log of what was denied.
 //!
 //! Not here: the rules themselves and what the replies say about them (`acl`), and whether a request is allowed
-//! (`command::rights`).
+//! (`context::rights`).
 
 use crate::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, container, help};
 use dovetail_acl::{DEFAULT_USER, User, replies};
-use dovetail_context::command::ctx::HostError;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::rights::Request;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec};
+use dovetail_context::ctx::HostError;
+use dovetail_context::options::{integer, is};
+use dovetail_context::rights::Request;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
 use dovetail_resp::{Args, OwnedArgs};
 use std::rc::Rc;
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use dovetail_base::double::DoubleText;
 use dovetail_base::number::parse_i64;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Compression;
 

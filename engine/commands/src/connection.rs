@@ -8,12 +8,12 @@ use bytes::Bytes;
 use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::modes::{stop_tracking, unsubscribe_all, unwatch_all};
-use dovetail_context::command::module;
-use dovetail_context::command::options::{db_index, is};
-use dovetail_context::command::spec::{Databases, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::modes::{stop_tracking, unsubscribe_all, unwatch_all};
+use dovetail_context::module;
+use dovetail_context::options::{db_index, is};
+use dovetail_context::spec::{Databases, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 

@@ -2,13 +2,11 @@
 
 use crate::rows::{FAST_GROW, GROW, INSERT, READ};
 use bytes::Bytes;
-use dovetail_context::command::batch::each_key;
-use dovetail_context::command::collections::notify_key_miss;
-use dovetail_context::command::collections::notify_write;
-use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_context::persist::PersistRestriction;
-use dovetail_context::replication::ReplicationRestriction;
+use dovetail_context::batch::each_key;
+use dovetail_context::collections::notify_key_miss;
+use dovetail_context::collections::notify_write;
+use dovetail_context::string_edits::text_of;
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Edited, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::hyperloglog::{
@@ -18,7 +16,9 @@ use dovetail_dataset::value::hyperloglog::{
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared, edit,
 };
+use dovetail_durability::PersistRestriction;
 use dovetail_memory::NewBody;
+use dovetail_replication::ReplicationRestriction;
 use dovetail_resp::Args;
 
 const NOT_HYPERLOGLOG: CmdError =

@@ -26,7 +26,7 @@ mod strings;
 mod transactions;
 mod zsets;
 
-use dovetail_context::command::{Document, Spec, rows};
+use dovetail_context::{Document, Spec, rows};
 
 /// The parts that a sentinel reuses: some families of commands, and the text of INFO.
 pub mod shared {

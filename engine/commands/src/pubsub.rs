@@ -6,14 +6,14 @@ use dovetail_aof::write::command as write_command;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map;
 use dovetail_cluster::message::Published;
-use dovetail_context::command::ctx::Publication;
-use dovetail_context::command::modes::{
+use dovetail_connections::Subscriptions;
+use dovetail_context::ctx::Publication;
+use dovetail_context::modes::{
     set_of, unsubscribe as remove_one, update_subscribed as update_mode,
 };
-use dovetail_context::command::spec::{Categories, Channels, Handler, Traits};
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_context::conn::Subscriptions;
-use dovetail_context::pubsub::Topic;
+use dovetail_context::spec::{Categories, Channels, Handler, Traits};
+use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_messages::pubsub::Topic;
 use dovetail_resp::Args;
 
 const LISTEN: Flags = CLIENTS_ONLY.union(Flags::PUBSUB);

@@ -3,15 +3,13 @@
 //! Not here: queueing commands and running the queue (`executor`).
 
 use crate::rows::{CLIENTS_ONLY, PER_KEY};
-use dovetail_context::command::modes::unwatch_all;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Categories;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
-use dovetail_context::conn::{Multi, SessionFlags};
+use dovetail_connections::{Multi, SessionFlags};
+use dovetail_context::modes::unwatch_all;
+use dovetail_context::options::is;
+use dovetail_context::spec::Categories;
+use dovetail_context::spec::Traits;
+use dovetail_context::string_edits::text_of;
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Args;
 

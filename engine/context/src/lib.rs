@@ -1,14 +1,48 @@
-//! Everything that a command uses besides the dataset: clients, users, subscriptions, scripts,
-//! replication, persistence and statistics; and the description of commands.
+//! What all commands need: their declaration, the context of handlers, arguments, errors, and shared
+//! code.
 
 #![forbid(unsafe_code)]
 
-pub mod command;
-pub mod conn;
-pub mod observe;
-pub mod persist;
-pub mod pubsub;
-pub mod replication;
-pub mod script;
-pub mod slot_migration;
-pub mod tracking;
+pub mod batch;
+pub mod carried;
+pub mod client_info;
+pub mod cold;
+pub mod collections;
+pub mod computation;
+pub mod conditions;
+pub mod ctx;
+pub mod docs;
+pub mod document;
+pub mod elements;
+pub mod error;
+pub mod expire;
+pub mod keys;
+pub mod memory;
+pub mod migration;
+pub mod modes;
+pub mod module;
+mod not_yet;
+pub mod options;
+pub mod propagation;
+pub mod rights;
+pub mod roles;
+pub mod rows;
+pub mod sample;
+pub mod scan;
+pub mod sorted_sets;
+pub mod spec;
+pub mod string_edits;
+pub mod table;
+
+pub use ctx::{Ctx, Effects};
+pub use document::Document;
+pub use error::CmdError;
+pub use module::Module;
+pub use not_yet::is_not_yet_here;
+pub use options::Options;
+pub use propagation::Propagation;
+pub use spec::{Categories, Flags, Group, KeyFlags, Keys, Spec};
+pub use table::{CommandId, CommandTable};
+
+/// The result of a handler: `Ok` when it has written its reply, or the error to reply with.
+pub type Outcome = Result<(), CmdError>;

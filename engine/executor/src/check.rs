@@ -5,11 +5,11 @@
 use crate::memory_keeping::Fetching;
 use crate::waiting::check_computation;
 use crate::world::World;
-use dovetail_context::conn::{Conn, LOADER, PRIMARY, SessionFlags, WritePause};
-use dovetail_context::pubsub::Topic;
-use dovetail_context::replication::{Promotion, Stage};
-use dovetail_context::script::ChangeTargets;
+use dovetail_connections::{Conn, LOADER, PRIMARY, SessionFlags, WritePause};
+use dovetail_messages::pubsub::Topic;
+use dovetail_replication::{Promotion, Stage};
 use dovetail_resp::ReplyBuf;
+use dovetail_scripting::ChangeTargets;
 
 /// Asserts all invariants of the world except those of the stored keys and values. Cost: a pass over all connections and
 /// tables.

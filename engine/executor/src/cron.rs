@@ -5,7 +5,7 @@ use crate::messages::limit_read_keys;
 use crate::monitoring::age_hot_keys;
 use crate::world::{World, cron_period};
 use dovetail_base::Micros;
-use dovetail_context::command::conditions;
+use dovetail_context::conditions;
 use dovetail_seam::log_event;
 
 /// The least number of connections that a cycle checks.

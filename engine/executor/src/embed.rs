@@ -3,7 +3,7 @@
 use super::{Engine, Parts};
 use dovetail_base::{ConnId, ListenerId, Now};
 use dovetail_config::Config;
-use dovetail_context::command::Spec;
+use dovetail_context::Spec;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::ReplyBuf;

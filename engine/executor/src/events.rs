@@ -6,7 +6,7 @@ use crate::connections::{Origin, on_accept_failed, on_drained, on_stalled, remov
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::replication::forget_replica;
 use dovetail_base::{ConnId, ListenerPurpose};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
 use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};

@@ -32,7 +32,7 @@ mod tests;
 mod waiting;
 mod world;
 
-pub use dovetail_context::command::ctx::Stopwatch;
+pub use dovetail_context::ctx::Stopwatch;
 
 use check::check_world;
 use cluster::{Inquiries, Node};
@@ -41,11 +41,11 @@ use cron::Cron;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::ClusterBus;
 use dovetail_config::Config;
-use dovetail_context::command::ctx::Publication;
-use dovetail_context::command::{Document, Module, Propagation, Spec};
-use dovetail_context::script::OpenLua;
+use dovetail_context::ctx::Publication;
+use dovetail_context::{Document, Module, Propagation, Spec};
 use dovetail_memory::PageSource;
 use dovetail_resp::ReplyBuf;
+use dovetail_scripting::OpenLua;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};

@@ -4,7 +4,7 @@ use crate::NEVER;
 use crate::messages::pass_on_changes;
 use crate::world::{Slice, World};
 use dovetail_base::Micros;
-use dovetail_context::observe::jobs::Job;
+use dovetail_monitoring::jobs::Job;
 
 /// How long the states work in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 250_000;

@@ -1,12 +1,12 @@
 //! The flags and the keys of a request: those of its command, of the script that it runs, or of its whole transaction.
 
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::keys::keys_of;
-use dovetail_context::command::spec::{Flags, Traits};
-use dovetail_context::command::{CommandId, Ctx, Group, KeyFlags};
-use dovetail_context::conn::QueuedCommand;
-use dovetail_context::script::shebang;
+use dovetail_connections::QueuedCommand;
+use dovetail_context::keys::keys_of;
+use dovetail_context::spec::{Flags, Traits};
+use dovetail_context::{CommandId, Ctx, Group, KeyFlags};
 use dovetail_resp::Args;
+use dovetail_scripting::shebang;
 
 /// Flags of commands on keys, which a MONITOR connection may not run.
 pub(crate) const ACCESSES_KEYS: Flags = Flags::READONLY

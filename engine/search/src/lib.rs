@@ -26,8 +26,8 @@ mod schema;
 mod suggestions;
 mod text;
 
-use dovetail_context::command::Module;
-use dovetail_context::command::module::SharedState;
+use dovetail_context::Module;
+use dovetail_context::module::SharedState;
 use dovetail_seam::index::IndexType;
 use std::cell::RefCell;
 use std::rc::Rc;

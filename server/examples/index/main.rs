@@ -12,7 +12,7 @@
 #[cfg(test)]
 mod tests;
 
-use dovetail_engine::context::command::Module;
+use dovetail_engine::context::Module;
 use dovetail_engine::seam::index::{
     Component, Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Metric, Nearest, Progress,
     Resume, Sizes, Steps, Value, VectorSettings,

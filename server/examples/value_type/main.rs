@@ -10,12 +10,10 @@
 #[cfg(test)]
 mod tests;
 
-use dovetail_engine::context::command::collections::{notify_write, read};
-use dovetail_engine::context::command::options::double;
-use dovetail_engine::context::command::rows::{FAST_GROW, FAST_READ, READ, UPDATE};
-use dovetail_engine::context::command::{
-    CmdError, Ctx, Group, Keys, Module, Outcome, Spec, module,
-};
+use dovetail_engine::context::collections::{notify_write, read};
+use dovetail_engine::context::options::double;
+use dovetail_engine::context::rows::{FAST_GROW, FAST_READ, READ, UPDATE};
+use dovetail_engine::context::{CmdError, Ctx, Group, Keys, Module, Outcome, Spec, module};
 use dovetail_engine::dataset::keyspace::{Deadline, Entry, EventClasses};
 use dovetail_engine::dataset::value::module::{boxed, boxed_mut};
 use dovetail_engine::memory::heap_bytes;

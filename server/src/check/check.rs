@@ -7,7 +7,7 @@ use super::snapshot;
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
-use dovetail_context::command::carried::module_of_command;
+use dovetail_context::carried::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind, Source as _};
 use dovetail_engine::MODULES;
 use dovetail_resp::words;

@@ -3,7 +3,7 @@
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
 use dovetail_aof::{LogError, ManifestError, Tail};
-use dovetail_context::command::carried::LOG_ADVICE;
+use dovetail_context::carried::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
 use std::fmt;
 use std::io;

@@ -3,11 +3,11 @@
 use super::{bit_offset, check_growth};
 use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::collections::read;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::collections::read;
+use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
+use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
+use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::edit;

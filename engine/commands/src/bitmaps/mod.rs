@@ -10,9 +10,9 @@ pub(crate) mod ranges;
 
 use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::collections::{notify_write, read_number};
-use dovetail_context::command::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::collections::{notify_write, read_number};
+use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
 use dovetail_resp::Args;

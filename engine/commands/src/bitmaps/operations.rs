@@ -7,11 +7,11 @@
 use crate::rows::{GROW, OVERWRITE, READ};
 use bytes::Bytes;
 use dovetail_base::DbIndex;
-use dovetail_context::command::collections::{notify_key_miss, notify_write, remove_if_exists};
-use dovetail_context::command::options::is;
-use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
-use dovetail_context::conn::computation::{STEP_BYTES, Steps};
+use dovetail_connections::computation::{STEP_BYTES, Steps};
+use dovetail_context::collections::{notify_key_miss, notify_write, remove_if_exists};
+use dovetail_context::options::is;
+use dovetail_context::string_edits::text_of;
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared,

@@ -3,12 +3,12 @@
 use super::bits;
 use crate::rows::READ;
 use bytes::Bytes;
-use dovetail_context::command::collections::read;
-use dovetail_context::command::computation::AT_ONCE_BYTES;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::string_edits::{clip, is_reversed, text_of};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_context::conn::computation::{STEP_BYTES, Steps};
+use dovetail_connections::computation::{STEP_BYTES, Steps};
+use dovetail_context::collections::read;
+use dovetail_context::computation::AT_ONCE_BYTES;
+use dovetail_context::options::{integer, is};
+use dovetail_context::string_edits::{clip, is_reversed, text_of};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;

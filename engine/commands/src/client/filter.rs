@@ -3,9 +3,9 @@
 use super::client_id;
 use dovetail_base::number::parse_i64;
 use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options};
-use dovetail_context::conn::{Conn, SessionFlags};
+use dovetail_connections::{Conn, SessionFlags};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options};
 use dovetail_resp::Args;
 
 /// SKIPME: whether the filter skips the connection that sent the command.

@@ -8,12 +8,12 @@ use crate::common::timeout_millis;
 use crate::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, VARIES, container, help};
 use dovetail_base::number::parse_i64;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::command::client_info;
-use dovetail_context::command::ctx::UnblockReason;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_context::conn::{Pause, PauseScope, SessionFlags};
+use dovetail_connections::{Pause, PauseScope, SessionFlags};
+use dovetail_context::client_info;
+use dovetail_context::ctx::UnblockReason;
+use dovetail_context::options::is;
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 use filter::Filter;
 

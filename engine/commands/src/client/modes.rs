@@ -2,9 +2,9 @@
 
 use crate::common::{client_name, is_plain};
 use bytes::Bytes;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_context::conn::{ReplyMode, SessionFlags};
+use dovetail_connections::{ReplyMode, SessionFlags};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 
 /// Parses ON or OFF.

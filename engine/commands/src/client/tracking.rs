@@ -1,11 +1,11 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: client-side caching.
 
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::modes::{stop_tracking, update_tracking};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::tracking::{self, Exception, Mode};
+use dovetail_connections::SessionFlags;
+use dovetail_context::modes::{stop_tracking, update_tracking};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_messages::tracking::{self, Exception, Mode};
 use dovetail_resp::Args;
 
 const OTHER_BROADCAST: &str = "ERR You can't switch BCAST mode on/off before disabling tracking for this client, \

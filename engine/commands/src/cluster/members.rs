@@ -3,8 +3,8 @@
 use super::{bus, finish, has_keys, node_id, refusal};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{FailoverMode, NodeAddress};
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Outcome, module, roles};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Outcome, module, roles};
 use dovetail_resp::Args;
 use std::net::IpAddr;
 

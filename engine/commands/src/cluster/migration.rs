@@ -1,14 +1,14 @@
 //! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands that move whole hash slots. The executor carries the
-//! moves out; see `context::slot_migration`.
+//! moves out; see `dovetail_slots`.
 
 use super::{bus, replicas};
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_cluster::{ClusterView, NodeId, SLOTS, SlotSet};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_context::conn::{PRIMARY, SessionFlags};
-use dovetail_context::slot_migration::{Job, Operation, Stage};
+use dovetail_connections::{PRIMARY, SessionFlags};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
+use dovetail_slots::{Job, Operation, Stage};
 use std::rc::Rc;
 
 const NO_RANGES: CmdError = CmdError::fixed("ERR No slot ranges specified");

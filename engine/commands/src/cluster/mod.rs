@@ -16,8 +16,8 @@ mod topology;
 use crate::rows::{ANY_STATE, SPECIAL, VARIES, container};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS, SlotSet};
-use dovetail_context::command::spec::{Categories, Databases, Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::spec::{Categories, Databases, Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
 const OPERATORS: Flags = Flags::ADMIN
@@ -247,7 +247,7 @@ const SUBCOMMANDS: &[Spec] = &[
 
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
-    dovetail_context::command::docs::help(ctx, "cluster");
+    dovetail_context::docs::help(ctx, "cluster");
     Ok(())
 }
 

@@ -5,11 +5,11 @@ use super::bus;
 use super::migration::{establishment, is_option, view};
 use dovetail_base::number::parse_u64;
 use dovetail_cluster::{NodeId, OpenSlot, SLOTS, SlotSet};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_context::slot_migration::SlotEvent;
-use dovetail_context::slot_migration::{Job, Operation, Stage};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
+use dovetail_slots::SlotEvent;
+use dovetail_slots::{Job, Operation, Stage};
 
 /// Handles CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
 pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

@@ -7,9 +7,9 @@
 use super::{bus, slot};
 use dovetail_base::hash_slot::{slot_of, tag_of};
 use dovetail_cluster::{ClusterView, SLOTS};
-use dovetail_context::command::options::is;
-use dovetail_context::command::scan::{ScanCommand, ScanOptions, reply_scan_at};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::scan::{ScanCommand, ScanOptions, reply_scan_at};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 

@@ -1,8 +1,8 @@
 //! READONLY, READWRITE and ASKING: how a connection uses the nodes of a cluster.
 
 use super::require_cluster;
-use dovetail_context::command::{Ctx, Outcome};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::{Ctx, Outcome};
 use dovetail_resp::Args;
 
 pub(super) fn asking(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {

@@ -3,8 +3,8 @@
 use super::{bus, slot};
 use dovetail_base::number::parse_i64;
 use dovetail_cluster::SLOTS;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::Args;
 use std::cmp::Reverse;
 

@@ -5,9 +5,9 @@ use crate::common::{db_indexes, timeout_millis};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
-use dovetail_context::command::ctx::BlockedOn;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::ctx::BlockedOn;
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Db;
 use dovetail_resp::Args;
 

@@ -3,7 +3,7 @@
 use super::{bus, node_id, refusal};
 use dovetail_cluster::{ClientSide, ClusterBus, NodeId, NodeView, ShardNode};
 use dovetail_config::EndpointType;
-use dovetail_context::command::{Ctx, Outcome};
+use dovetail_context::{Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write as _};

@@ -9,11 +9,11 @@ pub(crate) mod search;
 use crate::common::propagate_zadd;
 use crate::rows::{GROW, READ, UPDATE};
 use dovetail_base::number::Digits;
-use dovetail_context::command::collections::read;
-use dovetail_context::command::ctx::NullReply;
-use dovetail_context::command::options::{double, is};
-use dovetail_context::command::sorted_sets::{AddOptions, add_members, zset_of};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::collections::read;
+use dovetail_context::ctx::NullReply;
+use dovetail_context::options::{double, is};
+use dovetail_context::sorted_sets::{AddOptions, add_members, zset_of};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use geometry::Point;
 

@@ -3,8 +3,8 @@
 use super::geometry::{Point, Shape};
 use super::{Unit, point_at};
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Options};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Options};
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_resp::Args;
 

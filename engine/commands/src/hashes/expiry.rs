@@ -2,15 +2,15 @@
 
 use super::hash_of;
 use crate::rows::{CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES};
-use dovetail_context::command::collections::{read, reply_item};
-use dovetail_context::command::elements::{
+use dovetail_context::collections::{read, reply_item};
+use dovetail_context::elements::{
     self, ChangedElements, FIELDS, add_with_deadline, element_deadline, elements_at, finish,
     has_collection, reply_deadlines,
 };
-use dovetail_context::command::expire::Unit;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::expire::Unit;
+use dovetail_context::options::is;
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
 use dovetail_resp::{Args, Reply};
 

@@ -2,10 +2,10 @@
 
 use super::{hash_of, set_fields};
 use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE};
-use dovetail_context::command::collections::{read, read_number, remove_elements, reply_item};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::collections::{read, read_number, remove_elements, reply_item};
+use dovetail_context::spec::Handler;
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::{Item, hash, with_text};
 use dovetail_resp::{Args, Reply};

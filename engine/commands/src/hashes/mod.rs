@@ -8,8 +8,8 @@ pub(crate) mod expiry;
 pub(crate) mod fields;
 pub(crate) mod scan;
 
-use dovetail_context::command::collections::notify_write;
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::collections::notify_write;
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::{self, HashRef, Limits};
 use dovetail_memory::Lookup;

@@ -3,12 +3,12 @@
 use super::hash_of;
 use crate::rows::{READ, VARIES};
 use dovetail_base::rng::Rng;
-use dovetail_context::command::collections::{read, reply_item};
-use dovetail_context::command::sample::SampleRequest;
-use dovetail_context::command::scan::{
+use dovetail_context::collections::{read, reply_item};
+use dovetail_context::sample::SampleRequest;
+use dovetail_context::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::command::{Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};

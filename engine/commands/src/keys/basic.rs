@@ -2,9 +2,9 @@
 
 use super::{delete, notify_key_miss};
 use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
-use dovetail_context::command::batch::each_key;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::batch::each_key;
+use dovetail_context::spec::Traits;
+use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;

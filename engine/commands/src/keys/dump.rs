@@ -5,13 +5,11 @@ use crate::common::compression;
 use crate::rows::{GROW, OVERWRITE, READ, VARIES};
 use bytes::Bytes;
 use dovetail_base::number::Digits;
-use dovetail_context::command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
-use dovetail_context::command::expire::{Unit, to_unix_ms};
-use dovetail_context::command::options::integer;
-use dovetail_context::command::{
-    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec,
-};
-use dovetail_context::conn::computation::{STEP_BYTES, Steps};
+use dovetail_connections::computation::{STEP_BYTES, Steps};
+use dovetail_context::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
+use dovetail_context::expire::{Unit, to_unix_ms};
+use dovetail_context::options::integer;
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::rdb::Usage;
 use dovetail_dataset::rdb::dump::{

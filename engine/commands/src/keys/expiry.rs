@@ -3,11 +3,11 @@
 use super::{delete, notify_key_miss};
 use crate::rows::{FAST_READ, FAST_WRITE, READ, UPDATE, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::command::expire::{Unit, add_jitter, to_unix_ms};
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::expire::{Unit, add_jitter, to_unix_ms};
+use dovetail_context::options::{integer, is};
+use dovetail_context::spec::Handler;
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 

@@ -4,11 +4,11 @@ use super::notify_key_miss;
 use crate::rows::{TAKE, VARIES};
 use bytes::Bytes;
 use dovetail_base::{Endpoint, Micros};
-use dovetail_context::command::ctx::BlockedOn;
-use dovetail_context::command::migration::{Migration, OnConflict, SourceKeys};
-use dovetail_context::command::options::integer;
-use dovetail_context::command::spec::{Begin, Find, Traits};
-use dovetail_context::command::{
+use dovetail_context::ctx::BlockedOn;
+use dovetail_context::migration::{Migration, OnConflict, SourceKeys};
+use dovetail_context::options::integer;
+use dovetail_context::spec::{Begin, Find, Traits};
+use dovetail_context::{
     Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
 };
 use dovetail_resp::Args;

@@ -11,8 +11,8 @@ pub(crate) mod transfer;
 pub(crate) mod wait;
 
 use dovetail_base::DbIndex;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::collections::notify_key_miss;
+use dovetail_context::Ctx;
+use dovetail_context::collections::notify_key_miss;
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
 
 /// Whether `key` is stored in `db`. This does not count as an access to the key, so assertions can use it.

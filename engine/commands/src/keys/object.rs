@@ -1,9 +1,9 @@
 //! OBJECT: encoding, access statistics and reference count of a value.
 
 use crate::rows::{VARIES, container, help};
-use dovetail_context::command::cold::with_value;
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::cold::with_value;
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
 use dovetail_memory::Body;

@@ -2,10 +2,10 @@
 
 use crate::rows::SPECIAL;
 use dovetail_base::glob::{CaseFold, matches};
-use dovetail_context::command::options::is;
-use dovetail_context::command::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{Categories, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
+use dovetail_context::spec::Traits;
+use dovetail_context::{Categories, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;

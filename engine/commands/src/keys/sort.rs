@@ -6,15 +6,13 @@ use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::DbIndex;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::cold::{await_values, with_value};
-use dovetail_context::command::collections::{
+use dovetail_context::cold::{await_values, with_value};
+use dovetail_context::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
 };
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{
-    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Keyspace, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};

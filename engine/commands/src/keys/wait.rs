@@ -2,10 +2,10 @@
 
 use crate::common::timeout_deadline;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
-use dovetail_context::command::options::{integer, integer_within};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
+use dovetail_context::options::{integer, integer_within};
+use dovetail_context::spec::Handler;
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
 const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {

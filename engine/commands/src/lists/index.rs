@@ -2,14 +2,12 @@
 
 use super::{has_len, is_emptied, limits, list_of};
 use crate::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     has_elements, non_negative_or, notify_key_miss, range_of, read, read_number, remove_emptied,
     remove_key, reply_item,
 };
-use dovetail_context::command::options::{integer, integer_within, is};
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::options::{integer, integer_within, is};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};

@@ -7,7 +7,7 @@ pub(crate) mod index;
 pub(crate) mod move_many;
 pub(crate) mod push_pop;
 
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::{Limits, ListRef};

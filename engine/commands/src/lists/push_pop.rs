@@ -4,14 +4,14 @@ use super::{has_len, is_emptied, limits, list_of};
 use crate::rows::{FAST_GROW, FAST_WRITE, GROW, INSERT, MOVED, PER_KEY, TAKE};
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     MultiPop, first_existing, has_elements, non_negative, notify_write, remove_emptied, reply_item,
     wait_deadline,
 };
-use dovetail_context::command::ctx::{NullReply, WakeOn};
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::ctx::{NullReply, WakeOn};
+use dovetail_context::options::is;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};

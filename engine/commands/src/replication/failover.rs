@@ -2,11 +2,11 @@
 
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::roles::{self, replica_address};
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
-use dovetail_context::conn::WritePause;
-use dovetail_context::replication::{Failover, Handover, Stage};
+use dovetail_connections::WritePause;
+use dovetail_context::options::{integer, is};
+use dovetail_context::roles::{self, replica_address};
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_replication::{Failover, Handover, Stage};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
@@ -99,7 +99,7 @@ pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Returns the error text if FAILOVER cannot begin now; `None` if it can.
 fn refusal(ctx: &Ctx<'_>, request: &FailoverRequest, state: Failover) -> Option<&'static str> {
     let replication = &ctx.replication;
-    let is_heir = |row: &&dovetail_context::replication::Replica| {
+    let is_heir = |row: &&dovetail_replication::Replica| {
         let address = replica_address(row, ctx.clients).map(|address| (address, row.port));
         request.target.is_none() || address == request.target
     };

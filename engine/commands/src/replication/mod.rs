@@ -6,11 +6,11 @@ use crate::rows::{ADMIN, CLIENTS_ONLY};
 use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_config::Text;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::spec::Categories;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::replication::{
+use dovetail_connections::SessionFlags;
+use dovetail_context::options::{integer, is};
+use dovetail_context::spec::Categories;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
+use dovetail_replication::{
     COMPLETE, Failover, Offer, PrimaryConn, ReplicationId, Sacrifice, SnapshotParts, Stage,
 };
 use dovetail_resp::{Args, words};
@@ -99,7 +99,7 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
     let port = number.ok_or(CmdError::fixed("ERR Invalid master port"))?;
-    let is_same = |primary: &dovetail_context::replication::Primary| {
+    let is_same = |primary: &dovetail_replication::Primary| {
         primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
     };
     let known = ctx.replication.primary.as_deref_mut();

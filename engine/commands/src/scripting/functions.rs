@@ -7,17 +7,17 @@ use super::{Access, Kind, RUNS, error_line, key_count, kill_running};
 use crate::common::compression;
 use crate::rows::{ALL_SHARDS, CHANGE, PER_SHARD, READ, UNORDERED, container, help};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_context::command::error::UNREADABLE_FOOTER;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_context::script::{
-    BusyFunction, Callee, Function, Functions, Library, Loader, RestorePolicy,
-};
+use dovetail_context::error::UNREADABLE_FOOTER;
+use dovetail_context::options::is;
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::rdb::dump::{
     FunctionPayloadError, dump_functions, for_older_servers, restore_functions,
 };
 use dovetail_resp::{Args, Reply};
+use dovetail_scripting::{
+    BusyFunction, Callee, Function, Functions, Library, Loader, RestorePolicy,
+};
 use dovetail_seam::log_event;
 use std::borrow::Cow;
 

@@ -1,17 +1,17 @@
 //! EVAL and its variants, and SCRIPT.
 //!
-//! Not here: running a script (`executor::run::script`), and the Lua environment (`context::script`).
+//! Not here: running a script (`executor::run::script`), and the Lua environment (`dovetail_scripting`).
 
 pub(crate) mod functions;
 
 use crate::rows::{ALL_NODES, CHANGE, READ, container, help};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::script::{Callee, ScriptRun};
+use dovetail_connections::SessionFlags;
+use dovetail_context::options::is;
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
+use dovetail_scripting::{Callee, ScriptRun};
 
 const RUNS: Flags = Flags::NOSCRIPT
     .union(Flags::STALE)
@@ -161,7 +161,7 @@ fn evaluate_cached(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcom
     }
     let missing = || CmdError::fixed("NOSCRIPT No matching script. Please use EVAL.");
     let name = args.get(1);
-    if name.len() != size_of::<dovetail_context::script::Sha>() {
+    if name.len() != size_of::<dovetail_scripting::Sha>() {
         return Err(missing());
     }
     let keys = key_count(args, CmdError::NotInteger)?;

@@ -2,11 +2,11 @@
 
 use crate::rows::{ANY_STATE, UNORDERED, help};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_context::command::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Begin, Categories, Find, Handler};
-use dovetail_context::command::table::Row;
-use dovetail_context::command::{
+use dovetail_context::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
+use dovetail_context::options::is;
+use dovetail_context::spec::{Begin, Categories, Find, Handler};
+use dovetail_context::table::Row;
+use dovetail_context::{
     CmdError, CommandId, CommandTable, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply};

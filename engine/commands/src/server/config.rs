@@ -4,10 +4,10 @@ use crate::rows::{ADMIN, ALL_NODES, container, help};
 use dovetail_config::{
     Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
 };
-use dovetail_context::command::ctx::HostError;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Group, Outcome, Spec, roles};
-use dovetail_context::replication::ResyncCounts;
+use dovetail_context::ctx::HostError;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec, roles};
+use dovetail_replication::ResyncCounts;
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 

@@ -2,8 +2,8 @@
 
 use crate::common::db_indexes;
 use dovetail_base::DbIndex;
-use dovetail_context::command::CmdError;
-use dovetail_context::command::cold::with_value;
+use dovetail_context::CmdError;
+use dovetail_context::cold::with_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
 use dovetail_dataset::value::{Item, Kind, commands_of, kind_of, module, with_text};

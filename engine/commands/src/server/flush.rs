@@ -3,10 +3,10 @@
 use crate::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::spec::{Categories, Databases};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
+use dovetail_context::spec::{Categories, Databases};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
 

@@ -6,11 +6,11 @@
 use crate::rows::{SPECIAL, container, help};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::{Options, is};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_context::observe::hot_keys::{Session, SessionOptions, SessionUsage};
-use dovetail_context::observe::top_keys::TopKey;
+use dovetail_context::options::{Options, is};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_monitoring::hot_keys::{Session, SessionOptions, SessionUsage};
+use dovetail_monitoring::top_keys::TopKey;
 use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(K) where K is the number of keys";

@@ -1,9 +1,9 @@
 //! LATENCY: slow events, and histograms of command durations.
 
 use crate::rows::{ADMIN, container, help};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Group, Outcome, Spec};
-use dovetail_context::observe::latency::EventTimes;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, CommandId, Ctx, Group, Outcome, Spec};
+use dovetail_monitoring::latency::EventTimes;
 use dovetail_resp::Args;
 
 const PER_COMMAND: &str = "O(N) where N is the number of commands";

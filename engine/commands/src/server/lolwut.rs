@@ -3,8 +3,8 @@
 use crate::rows::FAST_READ;
 use dovetail_base::rng::Rng;
 use dovetail_config::REDIS_VERSION;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{Ctx, Group, Outcome, Spec};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{Ctx, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)

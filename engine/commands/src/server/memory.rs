@@ -2,11 +2,11 @@
 
 use super::info::{difference, human, ratio};
 use crate::rows::{ALL_SHARDS, PER_SHARD, container, help};
-use dovetail_context::command::ctx::ProcessStats;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::spec::{Handler, Traits};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::ctx::ProcessStats;
+use dovetail_context::options::{integer, is};
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::{Value, string};
 use dovetail_memory::{Body, heap_bytes};

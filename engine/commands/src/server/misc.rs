@@ -1,9 +1,9 @@
 //! TIME, MONITOR and MODULE.
 
 use crate::rows::{ADMIN, ANY_STATE, UNORDERED, VARIES, container, help};
-use dovetail_context::command::module;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::module;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[

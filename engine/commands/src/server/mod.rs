@@ -19,7 +19,7 @@ pub(crate) mod slowlog;
 pub(crate) mod status;
 
 use dovetail_config::{Locality, Permission};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome};
 
 /// Classifies the client's connection as local or remote, for directives such as `enable-debug-command`.
 fn locality(ctx: &mut Ctx<'_>) -> Locality {

@@ -1,10 +1,10 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
 use crate::rows::{ANY_STATE, PER_KEY, VARIES};
-use dovetail_context::command::ctx::BackgroundSave;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Categories;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::ctx::BackgroundSave;
+use dovetail_context::options::is;
+use dovetail_context::spec::Categories;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 
 /// The flags of all commands that start a save.

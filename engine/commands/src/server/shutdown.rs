@@ -2,10 +2,10 @@
 
 use crate::rows::ADMIN;
 use dovetail_config::ShutdownOptions;
-use dovetail_context::command::ctx::BlockedOn;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
+use dovetail_context::ctx::BlockedOn;
+use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)

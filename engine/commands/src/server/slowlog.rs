@@ -2,10 +2,10 @@
 
 use crate::rows::{ALL_NODES, ANY_STATE, container, help};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
-use dovetail_context::observe::slowlog::{RequestTimes, SlowEntry, SlowLog};
+use dovetail_context::options::is;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_monitoring::slowlog::{RequestTimes, SlowEntry, SlowLog};
 use dovetail_resp::Args;
 
 /// The default count of SLOWLOG GET.

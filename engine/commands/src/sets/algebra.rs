@@ -3,11 +3,11 @@
 use super::{limits, set_of};
 use crate::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_base::DbIndex;
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};

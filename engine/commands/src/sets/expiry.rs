@@ -1,10 +1,10 @@
 //! Sets: members with expire times.
 
 use crate::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
-use dovetail_context::command::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};
-use dovetail_context::command::expire::Unit;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};
+use dovetail_context::expire::Unit;
+use dovetail_context::spec::Handler;
+use dovetail_context::{Ctx, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of members named";

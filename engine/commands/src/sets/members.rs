@@ -2,11 +2,11 @@
 
 use super::{has_len, limits, set_of};
 use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED};
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     has_elements, notify_write, read, read_number, remove_elements, remove_emptied, reply_item,
 };
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;

@@ -9,7 +9,7 @@ pub(crate) mod members;
 pub(crate) mod scan;
 pub(crate) mod sizes;
 
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::set::{Limits, SetRef};

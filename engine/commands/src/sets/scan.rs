@@ -3,14 +3,12 @@
 use super::set_of;
 use crate::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_base::rng::Rng;
-use dovetail_context::command::collections::{
-    has_elements, non_negative, read, remove_emptied, reply_item,
-};
-use dovetail_context::command::sample::SampleRequest;
-use dovetail_context::command::scan::{
+use dovetail_context::collections::{has_elements, non_negative, read, remove_emptied, reply_item};
+use dovetail_context::sample::SampleRequest;
+use dovetail_context::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, with_text};

@@ -3,9 +3,9 @@
 use super::algebra::{COST, INTER_COST, intersect, notify_key_misses, sets_at, subtract, unite};
 use super::limits;
 use crate::rows::READ;
-use dovetail_context::command::collections::{count_limit, key_count};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::collections::{count_limit, key_count};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::with_text;

@@ -7,8 +7,8 @@ use super::{
 };
 use crate::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
 use dovetail_resp::Args;

@@ -2,10 +2,10 @@
 
 use super::{edit, edit_group, find, id};
 use crate::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
-use dovetail_context::command::collections::notify_write;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::collections::notify_write;
+use dovetail_context::options::is;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};

@@ -6,8 +6,8 @@
 use super::{Stream, find, id, stream_mut};
 use crate::rows::{FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_base::number::Digits;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{Producers, Retention, StreamId};
 use dovetail_resp::Args;
 use std::borrow::Cow;

@@ -20,7 +20,7 @@ mod trim;
 
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};

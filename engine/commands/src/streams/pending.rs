@@ -3,7 +3,7 @@
 use super::{no_group, range_end, range_start, reply_id, stream_of};
 use crate::rows::{READ, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{self, Delivery, Pending, StreamId};
 use dovetail_resp::{Args, Reply};
 

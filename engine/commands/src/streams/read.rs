@@ -3,13 +3,11 @@
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, stream_of};
 use crate::rows::{FAST_READ, READ};
-use dovetail_context::command::collections::{read, read_number};
-use dovetail_context::command::ctx::WakeOn;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{
-    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
-};
+use dovetail_context::collections::{read, read_number};
+use dovetail_context::ctx::WakeOn;
+use dovetail_context::options::is;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_resp::{Args, OwnedArgs, Reply};

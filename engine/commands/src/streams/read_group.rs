@@ -7,8 +7,8 @@ use super::{
 };
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
-use dovetail_context::command::ctx::WakeOn;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::ctx::WakeOn;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
 use dovetail_resp::{Args, Reply};

@@ -2,7 +2,7 @@
 //! older servers know.
 
 use super::trim::References;
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use std::collections::BTreeMap;
 

@@ -4,10 +4,10 @@ use crate::common::timeout_deadline;
 use crate::rows::READ;
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::ctx::{NullReply, WakeOn};
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Begin, Find};
-use dovetail_context::command::{CmdError, Ctx, Keys, Options, Outcome};
+use dovetail_context::ctx::{NullReply, WakeOn};
+use dovetail_context::options::is;
+use dovetail_context::spec::{Begin, Find};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 

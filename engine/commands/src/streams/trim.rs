@@ -4,8 +4,8 @@ use super::idempotent::OriginWords;
 use super::removal::Removed;
 use super::{INVALID_ID, node_limits};
 use dovetail_base::number::Digits;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 

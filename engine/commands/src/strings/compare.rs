@@ -5,9 +5,9 @@
 
 use super::{delete, text_of};
 use crate::rows::{FAST_READ, FAST_WRITE, READ};
-use dovetail_context::command::collections::read;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::collections::read;
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::Args;
 use dovetail_resp::Reply;

@@ -3,9 +3,9 @@
 use super::{notify_write, propagate_set, text_of};
 use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
-use dovetail_context::command::options::integer;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::options::integer;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};

@@ -2,11 +2,11 @@
 
 use super::{body_of_word, notify_write, text_of};
 use crate::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::command::collections::{read, read_number};
-use dovetail_context::command::options::integer;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::string_edits::{LengthLimit, clip, create_padded, is_reversed};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::collections::{read, read_number};
+use dovetail_context::options::integer;
+use dovetail_context::spec::Handler;
+use dovetail_context::string_edits::{LengthLimit, clip, create_padded, is_reversed};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_dataset::value::Value;

@@ -6,8 +6,8 @@
 
 use super::notify_key_miss;
 use crate::rows::READ;
-use dovetail_context::command::options::integer;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::integer;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;

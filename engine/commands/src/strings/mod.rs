@@ -14,12 +14,12 @@ pub(crate) mod set;
 
 use crate::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_base::number::Digits;
-use dovetail_context::command::collections::notify_key_miss;
-use dovetail_context::command::collections::{notify_write, remove_key};
-use dovetail_context::command::expire::{add_jitter, deadline};
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::string_edits::text_of;
-use dovetail_context::command::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::collections::notify_key_miss;
+use dovetail_context::collections::{notify_write, remove_key};
+use dovetail_context::expire::{add_jitter, deadline};
+use dovetail_context::spec::Traits;
+use dovetail_context::string_edits::text_of;
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};

@@ -1,9 +1,9 @@
 //! The options that SET, MSETEX and GETEX share.
 
 use super::compare::Comparison;
-use dovetail_context::command::expire::{Unit, add_jitter, deadline};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options};
+use dovetail_context::expire::{Unit, add_jitter, deadline};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_resp::Args;
 

@@ -4,8 +4,8 @@ use super::options::{Accepts, SetOptions, When};
 use super::reply_missing;
 use super::{propagate_set, reply_read, reply_text, store, text_of};
 use crate::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
-use dovetail_context::command::expire::{Unit, add_jitter, deadline};
-use dovetail_context::command::{Ctx, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::expire::{Unit, add_jitter, deadline};
+use dovetail_context::{Ctx, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_resp::Args;
 

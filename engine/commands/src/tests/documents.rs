@@ -1,9 +1,9 @@
 //! Tests of the generated documentation.
 
 use crate::FAMILIES;
-use dovetail_context::command::docs::syntax::{self, Argument};
-use dovetail_context::command::docs::{arguments_of, write_all};
-use dovetail_context::command::{CommandId, CommandTable};
+use dovetail_context::docs::syntax::{self, Argument};
+use dovetail_context::docs::{arguments_of, write_all};
+use dovetail_context::{CommandId, CommandTable};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
 fn table() -> CommandTable {

@@ -1,10 +1,10 @@
 //! Checks that hold for every command in the table.
 
 use crate::FAMILIES;
-use dovetail_context::command::keys::legacy_range;
-use dovetail_context::command::spec::{Find, Flags};
-use dovetail_context::command::table::Row;
-use dovetail_context::command::{CommandTable, is_not_yet_here};
+use dovetail_context::keys::legacy_range;
+use dovetail_context::spec::{Find, Flags};
+use dovetail_context::table::Row;
+use dovetail_context::{CommandTable, is_not_yet_here};
 
 #[test]
 fn every_command_is_found_in_any_case() {

@@ -3,13 +3,11 @@
 use super::bounds::{LexRange, ScoreRange};
 use super::{score_at, zset_of};
 use crate::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
-use dovetail_context::command::collections::{
-    has_elements, range_of, remove_elements, remove_emptied,
-};
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::sorted_sets::{AddOptions, add_members};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::collections::{has_elements, range_of, remove_elements, remove_emptied};
+use dovetail_context::options::{integer, is};
+use dovetail_context::sorted_sets::{AddOptions, add_members};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;

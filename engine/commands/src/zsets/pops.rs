@@ -3,12 +3,12 @@
 use super::{Scores, reply_head, reply_member, zset_of};
 use crate::rows::{FAST_WRITE, TAKE};
 use dovetail_base::number::Digits;
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     MultiPop, first_existing, has_elements, non_negative, remove_emptied, reply_item, wait_deadline,
 };
-use dovetail_context::command::ctx::{NullReply, WakeOn};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::ctx::{NullReply, WakeOn};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};

@@ -3,11 +3,11 @@
 use super::bounds::{LexRange, ScoreRange};
 use super::{Scores, reply_head, reply_member, rules, store_result, zset_of};
 use crate::rows::{GROW, OVERWRITE, READ};
-use dovetail_context::command::collections::read;
-use dovetail_context::command::collections::{notify_key_miss, range_of};
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::collections::read;
+use dovetail_context::collections::{notify_key_miss, range_of};
+use dovetail_context::options::{integer, is};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_resp::Args;

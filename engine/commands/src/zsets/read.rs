@@ -3,11 +3,11 @@
 use super::bounds::{LexRange, ScoreRange};
 use super::zset_of;
 use crate::rows::{FAST_READ, READ};
-use dovetail_context::command::collections::{read, read_number};
-use dovetail_context::command::ctx::NullReply;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, Ctx, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::collections::{read, read_number};
+use dovetail_context::ctx::NullReply;
+use dovetail_context::options::is;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(log(N)) where N is the size of the sorted set";

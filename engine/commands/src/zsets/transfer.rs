@@ -6,11 +6,11 @@ use super::{rules, zset_of};
 use crate::common::propagate_zadd;
 use crate::rows::{GROW, TAKE, UPDATE};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::collections::{
+use dovetail_context::collections::{
     has_elements, non_negative, notify_write, remove_emptied, wait_deadline,
 };
-use dovetail_context::command::ctx::{NullReply, WakeOn};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::ctx::{NullReply, WakeOn};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
 use dovetail_dataset::value::{Kind, with_text};

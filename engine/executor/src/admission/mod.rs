@@ -37,12 +37,12 @@ use crate::request_info::{
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::keys::find_key;
-use dovetail_context::command::spec::{Flags, Traits};
-use dovetail_context::command::{CmdError, CommandId, Ctx, Group};
-use dovetail_context::conn::{PauseScope, SessionFlags};
-use dovetail_context::persist::PersistRestriction;
-use dovetail_context::replication::ReplicationRestriction;
+use dovetail_connections::{PauseScope, SessionFlags};
+use dovetail_context::keys::find_key;
+use dovetail_context::spec::{Flags, Traits};
+use dovetail_context::{CmdError, CommandId, Ctx, Group};
+use dovetail_durability::PersistRestriction;
+use dovetail_replication::ReplicationRestriction;
 use dovetail_resp::{Args, Protocol};
 use rules::{check_rules_at_exec, denial};
 use slots::check_slots_in_script;

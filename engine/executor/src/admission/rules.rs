@@ -1,10 +1,10 @@
 //! Checks commands against the ACL rules of the client's user.
 
 use dovetail_acl::{DeniedIn, User};
-use dovetail_context::command::rights::{Denial, Request, error_at_exec};
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::{CmdError, CommandId, Ctx};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::rights::{Denial, Request, error_at_exec};
+use dovetail_context::spec::Traits;
+use dovetail_context::{CmdError, CommandId, Ctx};
 use dovetail_resp::Args;
 use std::rc::Rc;
 

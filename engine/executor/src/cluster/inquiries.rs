@@ -1,4 +1,4 @@
-//! Sends the requests that handlers have for other nodes, and collects the answers; see `command::module::shards`.
+//! Sends the requests that handlers have for other nodes, and collects the answers; see `context::module::shards`.
 //!
 //! Shape: an inquiry of a client has a *call* for each request. A call has a connection to itself, so a slow request holds
 //! up no other one, and nodes that ask each other cannot deadlock. Afterwards the connection is kept for the next call.
@@ -15,7 +15,7 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::NodeId;
-use dovetail_context::command::module::shards::{Answer, Inquiry};
+use dovetail_context::module::shards::{Answer, Inquiry};
 use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;

@@ -9,11 +9,11 @@ use crate::world::{Pace, Slice, World};
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
-use dovetail_context::command::ctx::BlockedOn;
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::pubsub::Topic;
-use dovetail_context::slot_migration::SlotEvent;
+use dovetail_context::ctx::BlockedOn;
+use dovetail_messages::pubsub::Topic;
+use dovetail_monitoring::jobs::Job;
 use dovetail_seam::log_event;
+use dovetail_slots::SlotEvent;
 
 /// The maximum number of keys that are deleted in one turn.
 const KEYS_PER_TURN: u32 = 256;

@@ -5,10 +5,10 @@ use crate::request_info::each_key;
 use crate::waiting::finish_blocked_command;
 use crate::world::World;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::modes::unsubscribe;
-use dovetail_context::command::{CmdError, CommandId, Ctx};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::pubsub::Topic;
+use dovetail_connections::SessionFlags;
+use dovetail_context::modes::unsubscribe;
+use dovetail_context::{CmdError, CommandId, Ctx};
+use dovetail_messages::pubsub::Topic;
 use dovetail_resp::Args;
 
 /// Sends a redirection error to the clients that are blocked on keys which this node no longer serves.

@@ -3,7 +3,7 @@
 use crate::world::World;
 use dovetail_acl::{Denied, DeniedFor, DeniedIn};
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::conn::{Conn, SessionFlags};
+use dovetail_connections::{Conn, SessionFlags};
 use dovetail_resp::Reply;
 use dovetail_seam::log_event;
 use dovetail_seam::poller::{CertificateUsers, SocketInfo, SystemError};

@@ -6,7 +6,7 @@ use crate::run::end_debug_child;
 use crate::waiting::{cancel_computation, is_computing_for};
 use crate::world::World;
 use dovetail_base::ConnId;
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Close;

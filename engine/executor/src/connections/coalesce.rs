@@ -14,7 +14,7 @@ use super::batch::{
 use super::limits::{check_input_limit, keep_input};
 use crate::world::World;
 use dovetail_base::ConnId;
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
 use dovetail_resp::{Limits, Parser, Stop};
 use std::ops::Range;
 

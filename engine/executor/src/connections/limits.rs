@@ -2,8 +2,8 @@
 
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::conn::{Partial, SessionFlags};
-use dovetail_context::replication::Replica;
+use dovetail_connections::{Partial, SessionFlags};
+use dovetail_replication::Replica;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Reading;

@@ -3,8 +3,8 @@
 use super::limits::check_output_limit;
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::conn::{Conn, OUTPUT_UNCHECKED_BYTES, SessionFlags};
-use dovetail_context::observe::slowlog::RequestTimes;
+use dovetail_connections::{Conn, OUTPUT_UNCHECKED_BYTES, SessionFlags};
+use dovetail_monitoring::slowlog::RequestTimes;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::Machine as _;
 

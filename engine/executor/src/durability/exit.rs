@@ -3,7 +3,7 @@
 use super::saves::cancel_running_save;
 use crate::world::World;
 use dovetail_config::ShutdownOptions;
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 use dovetail_seam::log_event::{self, LogLevel};
 
 /// Saves the dataset if needed and closes the log, before the process ends.

@@ -6,8 +6,8 @@ use crate::monitoring::{note_disk_time, reply_with_error};
 use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_config::Changes;
-use dovetail_context::command::{CmdError, Ctx};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::{CmdError, Ctx};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 

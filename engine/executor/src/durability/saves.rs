@@ -1,12 +1,12 @@
-//! Begins and ends the saves of the dataset: snapshots and AOF rewrites. `context::persist` writes the files.
+//! Begins and ends the saves of the dataset: snapshots and AOF rewrites. `dovetail_durability` writes the files.
 
 use crate::monitoring::reply_with_error;
 use crate::world::{Slice, World};
-use dovetail_context::command::ctx::BackgroundSave;
-use dovetail_context::command::{CmdError, Ctx};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::persist::{FinishedSave, RunningSave};
+use dovetail_connections::SessionFlags;
+use dovetail_context::ctx::BackgroundSave;
+use dovetail_context::{CmdError, Ctx};
+use dovetail_durability::{FinishedSave, RunningSave};
+use dovetail_monitoring::jobs::Job;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::persistence::SaveKind;
 

@@ -2,8 +2,8 @@
 
 use super::Loading;
 use crate::world::World;
-use dovetail_context::command::carried::describe;
-use dovetail_context::command::module;
+use dovetail_context::carried::describe;
+use dovetail_context::module;
 use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;

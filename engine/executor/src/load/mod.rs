@@ -22,16 +22,14 @@ use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_cluster::OpenSlot;
-use dovetail_context::command::module;
-use dovetail_context::conn::{Conn, LOADER};
-use dovetail_context::persist::LoadProgress;
-use dovetail_context::replication::{
-    Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition,
-};
-use dovetail_context::script::Functions;
+use dovetail_connections::{Conn, LOADER};
+use dovetail_context::module;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
+use dovetail_durability::LoadProgress;
+use dovetail_replication::{Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition};
+use dovetail_scripting::Functions;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};

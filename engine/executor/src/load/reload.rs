@@ -7,8 +7,8 @@ use crate::monitoring::reply_with_error;
 use crate::run::announce_own_changes;
 use crate::world::{Shutdown, World};
 use dovetail_base::ConnId;
-use dovetail_context::command::CmdError;
-use dovetail_context::command::ctx::Reload;
+use dovetail_context::CmdError;
+use dovetail_context::ctx::Reload;
 
 impl Loader {
     /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the turn, and replies. Returns the client, whose next requests may run.

@@ -8,10 +8,10 @@ use super::source::FileSource;
 use super::{LoadReason, LoadResult, Loading, OpenPart, flush_all, new_loading, rules};
 use crate::world::World;
 use dovetail_base::DbIndex;
-use dovetail_context::persist::Resumable;
 use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
 use dovetail_dataset::keyspace::{Expired, Keyspace, LoadCounts};
 use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
+use dovetail_durability::Resumable;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{LogEnd, StoredFile};
 

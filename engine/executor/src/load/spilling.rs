@@ -8,7 +8,7 @@ use super::LoadResult;
 use crate::memory_keeping::{Eviction, is_store_behind};
 use crate::world::World;
 use dovetail_base::DbIndex;
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_dataset::rdb::Batch;
 use dovetail_seam::cold::Refusal;

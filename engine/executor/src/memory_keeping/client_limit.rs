@@ -3,8 +3,8 @@
 use crate::world::World;
 use dovetail_base::ConnId;
 use dovetail_config::{ClientClass, Config, MemoryOrPercent};
-use dovetail_context::command::client_info::describe;
-use dovetail_context::conn::Clients;
+use dovetail_connections::Clients;
+use dovetail_context::client_info::describe;
 use dovetail_seam::log_event::{self, LogLevel};
 
 /// The minimum for `maxmemory-clients`. A smaller limit would even disconnect the client that tries to raise it.

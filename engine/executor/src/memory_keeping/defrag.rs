@@ -11,7 +11,7 @@ use crate::NEVER;
 use crate::world::{Slice, World};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
-use dovetail_context::observe::jobs::Job;
+use dovetail_monitoring::jobs::Job;
 
 /// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;

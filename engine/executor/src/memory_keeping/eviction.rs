@@ -12,11 +12,11 @@ use super::freeing::free_discarded;
 use crate::messages::pass_on_changes;
 use crate::world::{Slice, World};
 use dovetail_base::Micros;
-use dovetail_context::command::spec::Flags;
-use dovetail_context::command::{CmdError, Ctx};
-use dovetail_context::observe::jobs::Job;
+use dovetail_context::spec::Flags;
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::Evicted;
 use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_monitoring::jobs::Job;
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 

@@ -10,8 +10,8 @@ use crate::messages::pass_on_changes;
 use crate::world::{Slice, World, cron_period};
 use dovetail_base::DbIndex;
 use dovetail_config::ExpiryCycle;
-use dovetail_context::observe::jobs::Job;
 use dovetail_dataset::keyspace::expire::Sampled;
+use dovetail_monitoring::jobs::Job;
 
 /// The budget of steps through the expiry index for each key that is to be removed.
 const STEPS_PER_KEY: u32 = 16;

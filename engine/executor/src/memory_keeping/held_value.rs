@@ -1,8 +1,8 @@
 //! Fetches values for work that sends one key after the other in the background: MIGRATE, and moves of hash slots.
 
 use dovetail_base::DbIndex;
-use dovetail_context::command::CmdError;
-use dovetail_context::command::cold::unreadable;
+use dovetail_context::CmdError;
+use dovetail_context::cold::unreadable;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::{Tier, Tiering};
 use dovetail_seam::cold::Handle;

@@ -6,9 +6,9 @@
 
 use super::fetching::each_cold;
 use dovetail_aof::Reader;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::options::db_index;
-use dovetail_context::command::spec::Traits;
+use dovetail_context::Ctx;
+use dovetail_context::options::db_index;
+use dovetail_context::spec::Traits;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_seam::cold::{Handle, Refusal};

@@ -3,9 +3,9 @@
 use super::deliver::publish_event;
 use super::tracking::{announce_change, announce_replaced};
 use dovetail_base::DbIndex;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::propagation::RemovalCommand;
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::Ctx;
+use dovetail_context::propagation::RemovalCommand;
 use dovetail_dataset::keyspace::{Change, EventClasses, ExpiredElements, KeyEvent};
 use dovetail_dataset::value::Kind;
 

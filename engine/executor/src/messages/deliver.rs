@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_context::command::Ctx;
-use dovetail_context::command::ctx::Publication;
-use dovetail_context::conn::{Clients, SessionFlags};
-use dovetail_context::pubsub::{Pubsub, Topic};
+use dovetail_connections::{Clients, SessionFlags};
+use dovetail_context::Ctx;
+use dovetail_context::ctx::Publication;
 use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
+use dovetail_messages::pubsub::{Pubsub, Topic};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
 /// One message, encoded for each protocol when it is first needed.

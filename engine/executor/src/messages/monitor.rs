@@ -1,9 +1,9 @@
 //! The lines that MONITOR clients get.
 
 use crate::monitoring::redacted;
-use dovetail_context::command::spec::Flags;
-use dovetail_context::command::{CommandId, Ctx};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::spec::Flags;
+use dovetail_context::{CommandId, Ctx};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::poller::Endpoint;
 use std::fmt::Write;

@@ -7,13 +7,13 @@
 
 use super::deliver::{EncodedMessage, send_message};
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_context::command::keys::keys_of;
-use dovetail_context::command::modes::stop_tracking;
-use dovetail_context::command::options::is;
-use dovetail_context::command::spec::{Find, Traits};
-use dovetail_context::command::{CommandId, Ctx, Flags, KeyFlags, Spec};
-use dovetail_context::conn::{LOADER, SessionFlags};
-use dovetail_context::tracking::{Broadcast, CHANNEL, ChangedKeys, Writer};
+use dovetail_connections::{LOADER, SessionFlags};
+use dovetail_context::keys::keys_of;
+use dovetail_context::modes::stop_tracking;
+use dovetail_context::options::is;
+use dovetail_context::spec::{Find, Traits};
+use dovetail_context::{CommandId, Ctx, Flags, KeyFlags, Spec};
+use dovetail_messages::tracking::{Broadcast, CHANNEL, ChangedKeys, Writer};
 use dovetail_resp::{Args, Protocol, Reply};
 use std::collections::BTreeMap;
 

@@ -3,11 +3,11 @@
 use crate::request_info::first_slot;
 use crate::world::World;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::keys::find_key;
-use dovetail_context::command::spec::KeyFlags;
-use dovetail_context::command::{CommandId, Ctx};
-use dovetail_context::observe::slot_usage::SlotUsage;
-use dovetail_context::observe::slowlog::RunCost;
+use dovetail_context::keys::find_key;
+use dovetail_context::spec::KeyFlags;
+use dovetail_context::{CommandId, Ctx};
+use dovetail_monitoring::slot_usage::SlotUsage;
+use dovetail_monitoring::slowlog::RunCost;
 use dovetail_resp::Args;
 
 /// Counts the keys of a command that has just run.

@@ -1,12 +1,10 @@
-//! Finds out what delayed the replies that were late. See `observe::late`.
+//! Finds out what delayed the replies that were late. See `dovetail_monitoring::late`.
 
 use crate::world::World;
 use dovetail_base::{ConnId, Now};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::observe::late::Watched;
-use dovetail_context::observe::slowlog::{
-    EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry,
-};
+use dovetail_connections::SessionFlags;
+use dovetail_monitoring::late::Watched;
+use dovetail_monitoring::slowlog::{EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry};
 use dovetail_resp::OwnedArgs;
 
 /// Notes how long the requests of a paused client have waited. Call it just before the client is resumed.

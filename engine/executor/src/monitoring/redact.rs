@@ -1,8 +1,8 @@
 //! Passwords in the arguments of commands, which MONITOR and the slow log must not show.
 
 use dovetail_config::Kind;
-use dovetail_context::command::options::is;
-use dovetail_context::command::table::Row;
+use dovetail_context::options::is;
+use dovetail_context::table::Row;
 use dovetail_resp::{Args, OwnedArgs};
 
 /// The text that replaces a password.
@@ -70,7 +70,7 @@ fn is_secret_setting(args: &Args<'_>, index: usize) -> bool {
 mod tests {
     use super::*;
     use dovetail_commands::FAMILIES;
-    use dovetail_context::command::CommandTable;
+    use dovetail_context::CommandTable;
 
     fn shown(request: &str) -> Option<String> {
         let words: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();

@@ -4,9 +4,9 @@ use super::hot_keys::count_keys;
 use super::redact::redacted;
 use crate::request_info::ACCESSES_KEYS;
 use dovetail_base::DbIndex;
-use dovetail_context::command::spec::Flags;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome, carried};
-use dovetail_context::observe::slowlog::{EntryLimits, LoggedRun, RunCost};
+use dovetail_context::spec::Flags;
+use dovetail_context::{CmdError, CommandId, Ctx, Outcome, carried};
+use dovetail_monitoring::slowlog::{EntryLimits, LoggedRun, RunCost};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event::{self, LogValue};
 

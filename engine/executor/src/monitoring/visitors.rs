@@ -3,8 +3,8 @@
 use super::http::{HttpServer, Request, Response, Status};
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::command::Document;
-use dovetail_context::command::document::Content;
+use dovetail_context::Document;
+use dovetail_context::document::Content;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, SocketInfo};
 

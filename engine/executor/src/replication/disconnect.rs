@@ -3,7 +3,7 @@
 use super::failover::on_failover_target_lost;
 use crate::run::as_server;
 use crate::world::World;
-use dovetail_context::replication::{FailureKind, PrimaryConn, ReplicationId};
+use dovetail_replication::{FailureKind, PrimaryConn, ReplicationId};
 use dovetail_seam::log_event::{self, LogLevel};
 
 const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full, and the store takes no cold values. Raise \

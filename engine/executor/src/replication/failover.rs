@@ -8,9 +8,9 @@ use crate::run::as_server;
 use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_config::Text;
-use dovetail_context::command::roles::{self, replica_address};
-use dovetail_context::conn::WritePause;
-use dovetail_context::replication::{Promotion, Replica, Sacrifice};
+use dovetail_connections::WritePause;
+use dovetail_context::roles::{self, replica_address};
+use dovetail_replication::{Promotion, Replica, Sacrifice};
 use dovetail_seam::log_event;
 
 /// How often a failover checks whether all delayed replies have been sent.

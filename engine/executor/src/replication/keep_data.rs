@@ -3,14 +3,14 @@
 //! Shape: at the end of the handshake, the replica compares its data with what the primary reports. If it would lose
 //! data, it does not send PSYNC: it offers its data to the primary, and tries again later. Meanwhile the primary can
 //! copy the data, or an operator, Sentinel or the cluster can promote the replica.
-//! Not here: the comparison (`context::replication::keep_data`), and what the primary does with an offer
+//! Not here: the comparison (`dovetail_replication::keep_data`), and what the primary does with an offer
 //! ([`super::restart`]).
 
 use super::disconnect::PrimaryLost;
 use crate::world::World;
 use dovetail_cluster::NodeId;
 use dovetail_config::ReplicationMode;
-use dovetail_context::replication::{Holdings, PrimaryConn, Promotion, Sacrifice};
+use dovetail_replication::{Holdings, PrimaryConn, Promotion, Sacrifice};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 

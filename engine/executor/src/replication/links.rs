@@ -10,7 +10,7 @@ use crate::outbound::Purpose;
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::conn::{Conn, no_socket};
+use dovetail_connections::{Conn, no_socket};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::{Action, ConnectTicket};

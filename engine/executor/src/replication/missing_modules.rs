@@ -5,10 +5,10 @@
 
 use super::resync::replica_name;
 use crate::world::World;
-use dovetail_context::command::Module;
-use dovetail_context::command::carried::{module_name, module_with_type};
-use dovetail_context::replication::Replica;
+use dovetail_context::Module;
+use dovetail_context::carried::{module_name, module_with_type};
 use dovetail_dataset::value::module::StoredType;
+use dovetail_replication::Replica;
 use dovetail_seam::log_event;
 use dovetail_seam::value_type::ModuleValue as _;
 

@@ -3,7 +3,7 @@
 //! Shape: as a primary the engine sends every replica the changes after that replica's offset
 //! (`send_changes`), and a snapshot first if it needs one (`resync`). As a replica it talks to its primary
 //! (`follow`, `receive_snapshot`) and executes the changes that it receives (`apply`). `failover`, `restart` and `stall`
-//! decide whether a primary may accept writes. The state that commands show and change is in `context::replication`.
+//! decide whether a primary may accept writes. The state that commands show and change is in `dovetail_replication`.
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
 //! the log.
 
@@ -31,7 +31,7 @@ use crate::load::{Loaded, Loader, record_expired};
 use crate::outbound::ConnectionEvent;
 use crate::world::World;
 use dovetail_base::Micros;
-use dovetail_context::persist::FinishedSave;
+use dovetail_durability::FinishedSave;
 use dovetail_seam::machine::ConnectTicket;
 use failover::{continue_failover, next_failover_step, note_final_offset};
 use follow::{Follower, next_reconnect};

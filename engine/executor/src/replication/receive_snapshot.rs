@@ -16,13 +16,13 @@ use bytes::Bytes;
 use dovetail_base::DbIndex;
 use dovetail_cluster::OpenSlot;
 use dovetail_config::DisklessLoad;
-use dovetail_context::conn::PRIMARY;
-use dovetail_context::replication::{
+use dovetail_connections::PRIMARY;
+use dovetail_dataset::keyspace::Db;
+use dovetail_dataset::rdb::PushReader;
+use dovetail_replication::{
     Backlog, FailureKind, History, PrimaryConn, ReceiveState, ReceivedFile, Receiving,
     ReplicationId, SnapshotEnd, SnapshotReceiver,
 };
-use dovetail_dataset::keyspace::Db;
-use dovetail_dataset::rdb::PushReader;
 use dovetail_seam::disk::{DiskError, FileId, Open};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SharedDisk;

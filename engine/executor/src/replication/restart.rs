@@ -4,7 +4,7 @@
 //! ([`super::keep_data`]). In a cluster, that replica then takes over. Otherwise this server copies the data from
 //! the replica, and becomes the primary again ([`Loan`]). Meanwhile it refuses commands; if that takes long,
 //! Sentinel promotes the replica.
-//! Not here: the errors that clients get, which are in `context::replication`.
+//! Not here: the errors that clients get, which are in `dovetail_replication`.
 
 use super::stall::sentinel_clients;
 use crate::NEVER;
@@ -12,12 +12,10 @@ use crate::run::as_server;
 use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_config::{AppendFsync, ReplicationMode, Text};
-use dovetail_context::command::roles;
-use dovetail_context::conn::WritePause;
-use dovetail_context::replication::{
-    Loan, Offer, ReplicationId, RestartCheck, Sacrifice, StreamPosition,
-};
+use dovetail_connections::WritePause;
+use dovetail_context::roles;
 use dovetail_dataset::keyspace::Db;
+use dovetail_replication::{Loan, Offer, ReplicationId, RestartCheck, Sacrifice, StreamPosition};
 use dovetail_seam::log_event;
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 

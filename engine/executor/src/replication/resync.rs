@@ -11,12 +11,12 @@ use crate::durability::{check_save, report_fork, start_save};
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::ConnId;
-use dovetail_context::command::roles::{self, replica_address};
-use dovetail_context::persist::FinishedSave;
-use dovetail_context::replication::{
+use dovetail_context::roles::{self, replica_address};
+use dovetail_dataset::rdb::Format;
+use dovetail_durability::FinishedSave;
+use dovetail_replication::{
     FileTransfer, Primary, Replica, ReplicationId, SnapshotParts, Stage, SyncCommand,
 };
-use dovetail_dataset::rdb::Format;
 use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::persistence::{Save, SaveKind};

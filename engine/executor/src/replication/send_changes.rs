@@ -4,8 +4,8 @@ use crate::connections::check_output_limit;
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::conn::WritePause;
-use dovetail_context::replication::{Replication, ReplicationId, Stage};
+use dovetail_connections::WritePause;
+use dovetail_replication::{Replication, ReplicationId, Stage};
 use dovetail_seam::log_event;
 
 /// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.

@@ -6,14 +6,14 @@
 //! after a second.
 //! Invariant: only the time in which the event loop sleeps counts. A command that takes long does not: the process
 //! runs, and what clients have sent meanwhile is only late.
-//! Not here: the error that clients get, which is in `context::replication`.
+//! Not here: the error that clients get, which is in `dovetail_replication`.
 
 use super::send_changes::Sender;
 use crate::NEVER;
 use crate::world::World;
 use dovetail_base::Micros;
-use dovetail_context::conn::Conn;
-use dovetail_context::replication::{Replica, Stall};
+use dovetail_connections::Conn;
+use dovetail_replication::{Replica, Stall};
 use dovetail_seam::log_event;
 
 /// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.

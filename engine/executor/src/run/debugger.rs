@@ -1,7 +1,7 @@
 //! The conversation with the client of a debugged script: SCRIPT DEBUG, then EVAL.
 //!
 //! Shape: a debugged script is a suspended script. It continues when its client has sent a command for the debugger,
-//! which runs in the VM of the script (`context::script`). With SCRIPT DEBUG SYNC this happens in the server, and the
+//! which runs in the VM of the script (`dovetail_scripting`). With SCRIPT DEBUG SYNC this happens in the server, and the
 //! other clients wait. With SCRIPT DEBUG YES it happens in a child process, so other clients are served
 //! and the changes of the script are lost with the child. The server then only passes on what the client and the child
 //! send to each other.
@@ -11,10 +11,10 @@ use super::script::{RunningScript, SuspendedScript, time_of_slice};
 use crate::NEVER;
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::command::Ctx;
-use dovetail_context::conn::{Partial, SessionFlags};
-use dovetail_context::script::{KillReason, Resume, ScriptRun, Words};
+use dovetail_connections::{Partial, SessionFlags};
+use dovetail_context::Ctx;
 use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, Stop};
+use dovetail_scripting::{KillReason, Resume, ScriptRun, Words};
 use dovetail_seam::host::DebugOutput;
 use dovetail_seam::log_event;
 

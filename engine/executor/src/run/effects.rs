@@ -9,12 +9,10 @@ use crate::messages::{deliver, drop_subscriptions};
 use crate::monitoring::reply_with_error;
 use crate::world::Shutdown;
 use dovetail_config::ShutdownOptions;
-use dovetail_context::command::ctx::{
-    BlockedOn, HostError, RESTART_FAILED, Reload, SHUTDOWN_FAILED,
-};
-use dovetail_context::command::{CmdError, CommandId, Effects, roles};
-use dovetail_context::conn::{PRIMARY, SessionFlags, WritePause};
-use dovetail_context::replication::PrimaryConn;
+use dovetail_connections::{PRIMARY, SessionFlags, WritePause};
+use dovetail_context::ctx::{BlockedOn, HostError, RESTART_FAILED, Reload, SHUTDOWN_FAILED};
+use dovetail_context::{CmdError, CommandId, Effects, roles};
+use dovetail_replication::PrimaryConn;
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;

@@ -1,9 +1,9 @@
 //! Postpones a request that cannot run yet. Other clients are served meanwhile, and later it runs from the start.
 
 use super::Flow;
-use dovetail_context::command::Ctx;
-use dovetail_context::conn::computation::Computation;
-use dovetail_context::conn::{PRIMARY, SessionFlags};
+use dovetail_connections::computation::Computation;
+use dovetail_connections::{PRIMARY, SessionFlags};
+use dovetail_context::Ctx;
 
 /// Postpones the current request, which has changed nothing yet. It runs again after `Postponed::wake`.
 pub(super) fn postpone_request(ctx: &mut Ctx<'_>) -> Flow {

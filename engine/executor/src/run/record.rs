@@ -1,9 +1,9 @@
 //! Records the changes of a command for the log and the replicas.
 
 use dovetail_base::DbIndex;
-use dovetail_context::command::keys::keys_of;
-use dovetail_context::command::spec::Flags;
-use dovetail_context::command::{CommandId, Ctx, KeyFlags};
+use dovetail_context::keys::keys_of;
+use dovetail_context::spec::Flags;
+use dovetail_context::{CommandId, Ctx, KeyFlags};
 use dovetail_dataset::keyspace::ElementUse;
 use dovetail_resp::Args;
 

@@ -5,10 +5,10 @@ use crate::admission::is_redirection;
 use crate::messages::begin_tracked_request;
 use crate::monitoring::{error_text, reply_with_error};
 use crate::request_info::runs_queue;
-use dovetail_context::command::modes::unwatch_all;
-use dovetail_context::command::table::LookupError;
-use dovetail_context::command::{CmdError, CommandId, Ctx, carried};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::modes::unwatch_all;
+use dovetail_context::table::LookupError;
+use dovetail_context::{CmdError, CommandId, Ctx, carried};
 use dovetail_resp::{Args, HTTP_WARNING, is_http};
 use dovetail_seam::log_event;
 

@@ -5,8 +5,8 @@ use super::script::ScriptEnd;
 use crate::admission::{Source, admit};
 use crate::memory_keeping::fetch_now;
 use crate::messages::pass_on_changes;
-use dovetail_context::command::table::LookupError;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Effects, Group};
+use dovetail_context::table::LookupError;
+use dovetail_context::{CmdError, CommandId, Ctx, Effects, Group};
 use dovetail_resp::Args;
 
 /// Replayed commands write their replies to a scratch buffer, which is freed if it grows larger than this.

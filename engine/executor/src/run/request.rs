@@ -14,10 +14,10 @@ use crate::memory_keeping::Values;
 use crate::messages::{begin_tracked_request, send_own_messages};
 use crate::request_info::runs_queue;
 use crate::waiting::{classify_reply, note_reply_start, queue_shows_nothing};
-use dovetail_context::command::CommandId;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::table::LookupError;
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::CommandId;
+use dovetail_context::spec::Traits;
+use dovetail_context::table::LookupError;
 use dovetail_resp::Args;
 
 impl Runner<'_> {

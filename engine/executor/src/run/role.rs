@@ -1,9 +1,9 @@
 //! Closes connections and unblocks clients when this server becomes a primary or a replica.
 
 use crate::waiting::Blocked;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::ctx::{BlockedOn, UnblockReason};
-use dovetail_context::conn::{Conn, PRIMARY, SessionFlags, WritePause};
+use dovetail_connections::{Conn, PRIMARY, SessionFlags, WritePause};
+use dovetail_context::Ctx;
+use dovetail_context::ctx::{BlockedOn, UnblockReason};
 
 /// Aborts a shutdown that waits for replicas. Clients that called SHUTDOWN get an error.
 pub(crate) fn abort_shutdown(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {

@@ -23,14 +23,14 @@ use crate::waiting::{ReplyStart, end_late_reply, note_reply_start};
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Now};
-use dovetail_context::command::spec::{Flags, Traits};
-use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome};
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::script::{
+use dovetail_connections::SessionFlags;
+use dovetail_context::spec::{Flags, Traits};
+use dovetail_context::{CmdError, CommandId, Ctx, Outcome};
+use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
+use dovetail_scripting::{
     BusyFunction, BusyScript, Callee, ChangeTargets, KillReason, LuaVm, Resume, ScriptOutcome,
     ScriptRun, Yield,
 };
-use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
 use dovetail_seam::host::{Conversation, DebugFork};
 use dovetail_seam::log_event::{self, LogValue};
 

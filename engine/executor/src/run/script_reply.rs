@@ -2,9 +2,9 @@
 
 use super::script::REPLY_KEPT_BYTES;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Outcome};
-use dovetail_context::script::{Callee, LuaVm, NestedErrors, ScriptOutcome};
+use dovetail_context::{CmdError, CommandId, Ctx, Outcome};
 use dovetail_resp::ReplyBuf;
+use dovetail_scripting::{Callee, LuaVm, NestedErrors, ScriptOutcome};
 
 /// Gives the result of a script that has ended to its client.
 pub(super) fn pass_on_result(

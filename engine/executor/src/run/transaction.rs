@@ -6,10 +6,10 @@ use crate::admission::Source;
 use crate::monitoring::reply_with_error;
 use crate::request_info::flags_of_all;
 use dovetail_config::Text;
-use dovetail_context::command::options::db_index;
-use dovetail_context::command::spec::{Flags, Traits};
-use dovetail_context::command::{CmdError, CommandId, Ctx, roles};
-use dovetail_context::conn::{Multi, QueuedCommand, SessionFlags};
+use dovetail_connections::{Multi, QueuedCommand, SessionFlags};
+use dovetail_context::options::db_index;
+use dovetail_context::spec::{Flags, Traits};
+use dovetail_context::{CmdError, CommandId, Ctx, roles};
 use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
 
 /// The client's state before EXEC.

@@ -8,12 +8,12 @@ use crate::waiting::{end_late_reply, note_reply_start};
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_context::command::CommandId;
-use dovetail_context::command::ctx::WakeOn;
-use dovetail_context::conn::SessionFlags;
-use dovetail_context::persist::PersistRestriction;
-use dovetail_context::replication::ReplicationRestriction;
+use dovetail_connections::SessionFlags;
+use dovetail_context::CommandId;
+use dovetail_context::ctx::WakeOn;
 use dovetail_dataset::value::unblocks_clients;
+use dovetail_durability::PersistRestriction;
+use dovetail_replication::ReplicationRestriction;
 use dovetail_resp::{Args, Reply};
 
 impl Runner<'_> {

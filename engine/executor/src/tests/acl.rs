@@ -5,7 +5,7 @@ use super::{Rig, parts_with};
 use crate::{Engine, Parts};
 use dovetail_commands::FAMILIES;
 use dovetail_config::Text;
-use dovetail_context::conn::{PRIMARY, SessionFlags};
+use dovetail_connections::{PRIMARY, SessionFlags};
 
 const NO_KEY: &str = "-NOPERM No permissions to access a key\r\n";
 

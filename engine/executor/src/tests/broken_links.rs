@@ -6,7 +6,7 @@ use super::replication::{
 };
 use super::*;
 use crate::embed::NullHost;
-use dovetail_context::replication::Stage;
+use dovetail_replication::Stage;
 
 #[test]
 fn no_command_of_the_primary_blocks_or_ends_the_replica() {

@@ -5,7 +5,7 @@ use super::propagation::recorded;
 use super::replication::{follow_primary, rig_with as replicating};
 use super::{Rig, parts_with, wire};
 use dovetail_base::DbIndex;
-use dovetail_context::conn::{Conn, LOADER};
+use dovetail_connections::{Conn, LOADER};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
 use dovetail_resp::{OwnedArgs, ReplyBuf};

@@ -207,7 +207,7 @@ impl Rig {
 
     /// Bytes that do not count towards `maxmemory`.
     pub(super) fn transient(&self) -> u64 {
-        dovetail_context::command::memory::transient_bytes(
+        dovetail_context::memory::transient_bytes(
             &self.engine.world.clients,
             &self.engine.world.propagation,
             &self.engine.world.persist,

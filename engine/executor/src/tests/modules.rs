@@ -3,8 +3,8 @@
 use super::expiry::ticking;
 use super::{Rig, parts_with};
 use dovetail_base::Micros;
-use dovetail_context::command::module::{self, Module, ModuleState};
-use dovetail_context::command::{Ctx, Group, Outcome, Spec};
+use dovetail_context::module::{self, Module, ModuleState};
+use dovetail_context::{Ctx, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleId;

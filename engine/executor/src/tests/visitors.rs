@@ -4,8 +4,8 @@ use super::{Rig, parts_with};
 use crate::Parts;
 use dovetail_base::ListenerId;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
-use dovetail_context::command::Document;
-use dovetail_context::command::document::Content;
+use dovetail_context::Document;
+use dovetail_context::document::Content;
 use dovetail_seam::poller::{Close, Event};
 
 const HOST: &str = "Host: localhost\r\n\r\n";

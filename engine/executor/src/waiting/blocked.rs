@@ -10,9 +10,9 @@
 use crate::NEVER;
 use dovetail_base::map::{Map, hasher};
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
-use dovetail_context::command::ctx::{BlockedOn, UnblockReason, WakeOn};
-use dovetail_context::command::{CommandId, Ctx};
-use dovetail_context::conn::{Clients, SessionFlags};
+use dovetail_connections::{Clients, SessionFlags};
+use dovetail_context::ctx::{BlockedOn, UnblockReason, WakeOn};
+use dovetail_context::{CommandId, Ctx};
 use dovetail_dataset::keyspace::{Keyspace, Waiter};
 use dovetail_dataset::value::Kind;
 use dovetail_resp::{Args, OwnedArgs};

@@ -1,10 +1,10 @@
-//! Long computations on strings, in slices between the requests of other clients; see `conn::computation`.
+//! Long computations on strings, in slices between the requests of other clients; see `dovetail_connections::computation`.
 
 use crate::world::{Slice, World};
 use dovetail_base::ConnId;
-use dovetail_context::conn::{PRIMARY, SessionFlags};
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::replication::PrimaryConn;
+use dovetail_connections::{PRIMARY, SessionFlags};
+use dovetail_monitoring::jobs::Job;
+use dovetail_replication::PrimaryConn;
 
 /// How long a computation runs in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;

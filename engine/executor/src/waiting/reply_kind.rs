@@ -2,10 +2,10 @@
 
 use crate::messages::send_own_messages;
 use crate::request_info::ACCESSES_KEYS;
-use dovetail_context::command::spec::Traits;
-use dovetail_context::command::table::Row;
-use dovetail_context::command::{CommandId, Ctx, Group};
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
+use dovetail_context::spec::Traits;
+use dovetail_context::table::Row;
+use dovetail_context::{CommandId, Ctx, Group};
 use dovetail_resp::Mark;
 
 /// The state before a command's reply is written.

@@ -5,10 +5,8 @@ use super::reply_kind::{end_late_reply, note_reply_start};
 use crate::monitoring::{CommandStart, finish_command};
 use crate::world::World;
 use dovetail_base::ConnId;
-use dovetail_context::command::ctx::{
-    BlockedOn, SHUTDOWN_FAILED, UnblockReason, WAITAOF_NEEDS_LOG,
-};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::ctx::{BlockedOn, SHUTDOWN_FAILED, UnblockReason, WAITAOF_NEEDS_LOG};
+use dovetail_context::{CmdError, Ctx, Outcome};
 
 /// Why a client is unblocked.
 #[derive(Debug)]

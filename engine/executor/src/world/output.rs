@@ -3,7 +3,7 @@
 use super::World;
 use crate::memory_keeping::ClientLimit;
 use dovetail_base::ConnId;
-use dovetail_context::conn::SessionFlags;
+use dovetail_connections::SessionFlags;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::log_event::{self, LogEvent, LogValue};
 

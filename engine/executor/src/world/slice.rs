@@ -8,8 +8,8 @@
 use super::World;
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
-use dovetail_context::command::ctx::Stopwatch;
-use dovetail_context::observe::jobs::Job;
+use dovetail_context::ctx::Stopwatch;
+use dovetail_monitoring::jobs::Job;
 
 /// How long a job with a [`Pace`] pauses between two of its slices.
 const REST: Micros = Micros(100);

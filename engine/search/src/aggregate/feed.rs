@@ -2,8 +2,8 @@
 
 use super::row::{Costs, Row};
 use super::wire::unpack;
-use dovetail_context::command::module::shards::NodeId;
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::module::shards::NodeId;
+use dovetail_context::{CmdError, Outcome};
 use std::collections::VecDeque;
 
 /// An answer of a shard.

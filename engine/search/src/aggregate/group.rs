@@ -4,7 +4,7 @@ use super::reducers::{Reducer, Role, State};
 use super::row::{Around, Costs, Next, Row};
 use crate::expression::Value;
 use dovetail_base::map::{Map, map};
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use std::collections::BTreeMap;
 
 /// So many groups are kept in a hash table. More would make it grow with a pause.

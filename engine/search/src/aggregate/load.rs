@@ -5,7 +5,7 @@ use crate::catalog::Source;
 use crate::expression::Value;
 use crate::schema::KeyType;
 use dovetail_base::DbIndex;
-use dovetail_context::command::{CmdError, cold};
+use dovetail_context::{CmdError, cold};
 use dovetail_seam::index::DocId;
 use std::rc::Rc;
 

@@ -3,7 +3,7 @@
 use super::row::{Costs, Row};
 use super::wire::pack;
 use crate::matching::{Results, end_row};
-use dovetail_context::command::Outcome;
+use dovetail_context::Outcome;
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
 /// The rows of one reply.

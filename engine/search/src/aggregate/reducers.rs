@@ -2,7 +2,7 @@
 
 use super::row::{Around, Row};
 use crate::expression::Value;
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use std::collections::BTreeMap;
 
 /// What a reducer computes.

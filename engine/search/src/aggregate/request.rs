@@ -5,7 +5,7 @@ use crate::expression::Expression;
 use crate::matching;
 use dovetail_base::Micros;
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_context::command::options::{Options, is};
+use dovetail_context::options::{Options, is};
 use dovetail_resp::Args;
 use std::ops::RangeInclusive;
 

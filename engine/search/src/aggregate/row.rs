@@ -4,7 +4,7 @@ use crate::catalog::{Claim, Index};
 use crate::expression::{MATCHED_TERMS, Value};
 use crate::matching::Search;
 use dovetail_base::rng::Rng;
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;

@@ -1,7 +1,7 @@
 //! The stages that put rows in order. They grow and shrink without a pause.
 
 use super::row::{Around, Costs, Next, Row};
-use dovetail_context::command::Outcome;
+use dovetail_context::Outcome;
 use dovetail_seam::index::DocId;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use super::load::Load;
 use super::row::{Around, Costs, Next, Row};
 use super::sort::{Order, Sort};
 use crate::expression::{Expression, Failure, Value};
-use dovetail_context::command::CmdError;
+use dovetail_context::CmdError;
 
 /// An expression, with the column of each of its properties.
 #[derive(Debug)]

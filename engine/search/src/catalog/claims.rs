@@ -2,8 +2,8 @@
 
 use super::Catalog;
 use bytes::Bytes;
-use dovetail_context::command::module::state;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::module::state;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 

@@ -5,7 +5,7 @@ use super::{Catalog, Index, SharedIndex, slots::Served};
 use crate::schema::saved::{Items, VERSIONS, list, string};
 use crate::schema::{Members, Schema};
 use dovetail_base::Micros;
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};

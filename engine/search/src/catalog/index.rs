@@ -10,7 +10,7 @@ use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
 use dovetail_base::Micros;
-use dovetail_context::command::cold::with_value;
+use dovetail_context::cold::with_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};

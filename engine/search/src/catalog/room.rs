@@ -1,7 +1,7 @@
 //! Whether there is memory for building indexes.
 
 use dovetail_base::Micros;
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 
 /// Indexes may grow beyond `maxmemory` by this fraction of it, and at least by so many bytes. Eviction and spilling
 /// begin only beyond the limit, and need time to notice.

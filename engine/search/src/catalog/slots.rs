@@ -4,7 +4,7 @@
 
 use super::{Catalog, DB};
 use dovetail_base::hash_slot::{SLOTS, slot_of};
-use dovetail_context::command::module::shards::SlotSet;
+use dovetail_context::module::shards::SlotSet;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::index::{Progress, Steps};
 use std::cell::RefCell;

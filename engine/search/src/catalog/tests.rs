@@ -3,8 +3,8 @@
 use super::{Catalog, DB, SMALL_DATABASE};
 use crate::schema::Schema;
 use dovetail_base::Micros;
-use dovetail_context::command::Options;
-use dovetail_context::command::module::ModuleState;
+use dovetail_context::Options;
+use dovetail_context::module::ModuleState;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
 use dovetail_dataset::value::hash;

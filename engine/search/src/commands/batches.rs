@@ -10,9 +10,9 @@ use crate::aggregate::{Aggregation, Batch, Page, Side};
 use crate::catalog::{Catalog, PART_IDS};
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
-use dovetail_context::command::module::{shards, state};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::module::{shards, state};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Value};
 use dovetail_seam::index::Progress;
 

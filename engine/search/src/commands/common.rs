@@ -3,8 +3,8 @@
 use crate::catalog::{Catalog, Limits, SharedIndex};
 use crate::schema::Schema;
 use dovetail_base::DbIndex;
-use dovetail_context::command::module::{state, state_changed};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::module::{state, state_changed};
+use dovetail_context::{CmdError, Ctx, Outcome};
 
 /// The version of Redis that made search a part of the server.
 pub(super) const SINCE: &str = "8.0.0";

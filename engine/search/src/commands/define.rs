@@ -7,10 +7,10 @@ use super::{cluster, spelling};
 use crate::catalog::Catalog;
 use crate::schema::{Field, FieldKind, Schema};
 use dovetail_base::DbIndex;
-use dovetail_context::command::module::{may_suspend, state, suspend};
-use dovetail_context::command::options::is;
-use dovetail_context::command::rows::GROW;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_context::module::{may_suspend, state, suspend};
+use dovetail_context::options::is;
+use dovetail_context::rows::GROW;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
 

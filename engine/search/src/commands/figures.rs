@@ -2,7 +2,7 @@
 
 use crate::catalog::{Catalog, Failures, Index};
 use crate::schema::FieldKind;
-use dovetail_context::command::{Ctx, module};
+use dovetail_context::{Ctx, module};
 use dovetail_resp::{Reply, Value};
 use dovetail_seam::index::Sizes;
 

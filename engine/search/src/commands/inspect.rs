@@ -9,10 +9,10 @@ use crate::schema::{Field, FieldKind, Schema, whole_number};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
 use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
-use dovetail_context::command::module::state;
-use dovetail_context::command::options::is;
-use dovetail_context::command::rows::{UNORDERED, VARIES};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_context::module::state;
+use dovetail_context::options::is;
+use dovetail_context::rows::{UNORDERED, VARIES};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
 /// The rows of the commands.

@@ -28,7 +28,7 @@ mod spelling;
 mod suggest;
 mod tags;
 
-use dovetail_context::command::Spec;
+use dovetail_context::Spec;
 
 /// The rows of all commands.
 pub(crate) const FAMILIES: &[&[Spec]] = &[

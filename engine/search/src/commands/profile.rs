@@ -4,9 +4,9 @@ use super::aggregate::Running;
 use super::common::SINCE;
 use super::{cluster, search};
 use crate::matching::{Search, named};
-use dovetail_context::command::options::is;
-use dovetail_context::command::rows::VARIES;
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_context::options::is;
+use dovetail_context::rows::VARIES;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::Progress;
 

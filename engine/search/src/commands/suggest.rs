@@ -2,10 +2,10 @@
 
 use super::common::SINCE;
 use crate::suggestions::{Suggestions, characters};
-use dovetail_context::command::collections::{notify_write, read, read_number};
-use dovetail_context::command::options::{double, integer, is};
-use dovetail_context::command::rows::{DELETE, FAST_READ, GROW, READ, UPDATE};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, module};
+use dovetail_context::collections::{notify_write, read, read_number};
+use dovetail_context::options::{double, integer, is};
+use dovetail_context::rows::{DELETE, FAST_READ, GROW, READ, UPDATE};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, module};
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::{Args, Reply};

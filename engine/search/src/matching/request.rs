@@ -12,7 +12,7 @@ use crate::text::Language;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_config::Scorer;
-use dovetail_context::command::options::is;
+use dovetail_context::options::is;
 use dovetail_resp::Args;
 use dovetail_seam::index::{Condition, Point, TextFields};
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The form that the replies of FT.SEARCH and FT.AGGREGATE share: a total, and rows.
 
 use crate::catalog::Claim;
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use dovetail_resp::{Reply, ReplyBuf};
 
 /// Rows are put aside in pieces of at least so many bytes.

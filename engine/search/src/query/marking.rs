@@ -5,7 +5,7 @@ use super::{Node, Query, Test};
 use crate::schema::{FieldKind, Schema};
 use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK};
 use dovetail_base::number::parse_u64;
-use dovetail_context::command::Options;
+use dovetail_context::Options;
 use dovetail_resp::Args;
 use dovetail_seam::index::Pattern;
 use std::cmp::Reverse;

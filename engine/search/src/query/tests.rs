@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::schema::Members;
-use dovetail_context::command::Options;
+use dovetail_context::Options;
 use dovetail_resp::OwnedArgs;
 
 const SCHEMA: &str = "SCHEMA t TEXT u TEXT e TEXT INDEXEMPTY INDEXMISSING g TAG h TAG CASESENSITIVE INDEXEMPTY \

@@ -4,7 +4,7 @@ use super::{Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Schema, show
 use crate::expression::Expression;
 use crate::text::{Language, StopWords};
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_context::command::Options as Words;
+use dovetail_context::Options as Words;
 use std::ops::RangeInclusive;
 
 /// What can be wrong with the value of an option.

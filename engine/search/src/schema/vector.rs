@@ -3,8 +3,8 @@
 use super::parse::{ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
 use super::{FieldKind, Members, shown};
 use dovetail_base::number::parse_double;
-use dovetail_context::command::Options as Words;
-use dovetail_context::command::options::is;
+use dovetail_context::Options as Words;
+use dovetail_context::options::is;
 use dovetail_seam::index::{Component, Metric, VectorSettings};
 use std::ops::RangeInclusive;
 

@@ -23,7 +23,7 @@ pub use persist::JSON;
 pub use text::print;
 
 use document::Document;
-use dovetail_context::command::Module;
+use dovetail_context::Module;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module;
 

@@ -18,7 +18,7 @@ mod samples;
 mod saved;
 mod series;
 
-use dovetail_context::command::Module;
+use dovetail_context::Module;
 
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {

@@ -10,7 +10,7 @@ mod table;
 mod testing;
 
 use counters::{count_min, tdigest, top_k};
-use dovetail_context::command::{CmdError, Ctx, Module};
+use dovetail_context::{CmdError, Ctx, Module};
 use filters::{bloom, cuckoo};
 
 /// The module, under the name that clients look for.

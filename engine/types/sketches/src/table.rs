@@ -1,6 +1,6 @@
 //! Allocation of tables whose size a client chooses.
 
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 
 /// Before a table of more bytes than this is allocated, the server tests whether it can get the memory.
 const TRIED_BYTES: usize = 64 << 20;

@@ -14,7 +14,7 @@ mod saved;
 mod set;
 mod vector;
 
-use dovetail_context::command::Module;
+use dovetail_context::Module;
 
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {

@@ -8,7 +8,7 @@ use crate::watcher::Watcher;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_config::{Choice as _, LogLevel as LogLevelChoice};
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use dovetail_seam::log_event::{self, LogLevel};
 
 const CONFIG_USAGE: &str =

@@ -12,7 +12,7 @@ pub use table::catalog;
 use crate::engine_host::SharedWatcher;
 use crate::watch::Watch;
 use crate::watcher::Watcher;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::host::Host;
 use std::cell::RefMut;

@@ -10,7 +10,7 @@ use crate::election::Vote;
 use crate::hello::EPOCH_MAX;
 use crate::watch::Watch;
 use crate::watcher::Watcher;
-use dovetail_context::command::{CmdError, Outcome};
+use dovetail_context::{CmdError, Outcome};
 use dovetail_resp::Reply;
 
 fn write_all(reply: &mut Reply<'_>, all: &[Fields]) {

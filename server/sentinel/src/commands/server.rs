@@ -4,8 +4,8 @@ use super::{Call, error, watcher_of};
 use crate::hello::HELLO_CHANNEL;
 use crate::watcher::Watcher;
 use dovetail_commands::shared::sections;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 use dovetail_seam::log_event::{self, LogLevel};
 

@@ -3,8 +3,8 @@
 use super::{alter, query, serve, server};
 use dovetail_acl::Catalog;
 use dovetail_commands::shared;
-use dovetail_context::command::spec::Handler;
-use dovetail_context::command::{CmdError, CommandTable, Ctx, Flags, Group, Outcome, Spec, docs};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, CommandTable, Ctx, Flags, Group, Outcome, Spec, docs};
 use dovetail_resp::Args;
 
 /// Makes a command handler from a function that needs only the watcher.

@@ -4,8 +4,8 @@ use super::super::config;
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
 use dovetail_config::Config;
-use dovetail_context::command::ctx::{HostError, RESTART_FAILED};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::ctx::{HostError, RESTART_FAILED};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 

@@ -2,9 +2,9 @@
 
 use crate::common::compression;
 use dovetail_base::DbIndex;
-use dovetail_context::command::cold::make_hot;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::cold::make_hot;
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::dump::serialized_length;
 use dovetail_dataset::value::expiring::is_hollow;

@@ -1,10 +1,10 @@
 //! DEBUG CLIENT-EVICTION, MALLCTL, MALLCTL-STR and STRUCTSIZE: the memory of clients, the allocator and types.
 
 use dovetail_config::MemoryOrPercent;
-use dovetail_context::command::ctx::{AllocatorRequest, AllocatorValue, HostError};
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
-use dovetail_context::conn::Conn;
+use dovetail_connections::Conn;
+use dovetail_context::ctx::{AllocatorRequest, AllocatorValue, HostError};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::List;

@@ -1,7 +1,7 @@
 //! DEBUG PROTOCOL: replies with a value of a given RESP type, to test clients.
 
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 
 #[expect(clippy::approx_constant, reason = "Redis replies with this number")]

@@ -2,8 +2,8 @@
 
 use super::is_on;
 use dovetail_config::parse_memory;
-use dovetail_context::command::options::{integer, is};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::{integer, is};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::Args;
 

@@ -2,7 +2,7 @@
 
 use super::{InfoFields, View};
 use dovetail_cluster::ClusterBus;
-use dovetail_context::conn::PauseScope;
+use dovetail_connections::PauseScope;
 
 /// Writes the `clients` section of INFO.
 pub(super) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {

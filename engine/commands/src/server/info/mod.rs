@@ -14,8 +14,8 @@ pub(super) mod tiered;
 
 use crate::common::db_indexes;
 use crate::rows::{ANY_STATE, PER_SHARD};
-use dovetail_context::command::ctx::{ProcessStats, TlsCertificates};
-use dovetail_context::command::{Ctx, Group, Outcome, Spec};
+use dovetail_context::ctx::{ProcessStats, TlsCertificates};
+use dovetail_context::{Ctx, Group, Outcome, Spec};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
 use std::fmt::{Display, Write};
@@ -23,7 +23,7 @@ use std::fmt::{Display, Write};
 pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
     .of(Group::Server, "1.0.0", "O(1)")
     .flags(ANY_STATE)
-    .categories(dovetail_context::command::Categories::DANGEROUS)
+    .categories(dovetail_context::Categories::DANGEROUS)
     .tips(PER_SHARD)
     .history(&[("7.0.0", "Several sections in one call.")])
     .doc(

@@ -1,7 +1,7 @@
 //! The `persistence` section of INFO.
 
 use super::{InfoFields, View};
-use dovetail_context::persist::{LoadProgress, SaveHistory};
+use dovetail_durability::{LoadProgress, SaveHistory};
 
 /// Writes the `persistence` section of INFO: snapshots, the append-only file and loading.
 pub(super) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {

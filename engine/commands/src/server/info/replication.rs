@@ -2,8 +2,8 @@
 
 use super::{InfoFields, View};
 use dovetail_config::ReplicationMode;
-use dovetail_context::command::roles::replica_address;
-use dovetail_context::replication::{Primary, PrimaryConn, ReplicationId};
+use dovetail_context::roles::replica_address;
+use dovetail_replication::{Primary, PrimaryConn, ReplicationId};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {

@@ -1,7 +1,7 @@
 //! The `server` and `cpu` sections of INFO.
 
 use super::{InfoFields, View};
-use dovetail_context::command::ctx::TlsCertificates;
+use dovetail_context::ctx::TlsCertificates;
 
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {

@@ -2,10 +2,10 @@
 
 use super::{InfoFields, View};
 use dovetail_config::ExpiryCycle;
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::pubsub::Topic;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::keyspace::expire::Overdue;
+use dovetail_messages::pubsub::Topic;
+use dovetail_monitoring::jobs::Job;
 
 /// Writes the `stats` section of INFO: counters since the start or the last CONFIG RESETSTAT.
 pub(super) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {

@@ -3,7 +3,7 @@
 //! Source: where Dragonfly has a field with the same meaning, the name is the same.
 
 use super::{InfoFields, View, ratio};
-use dovetail_context::command::Ctx;
+use dovetail_context::Ctx;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_seam::cold::Refusal;
 

@@ -11,12 +11,12 @@ use crate::server::info::tiered::{STATES, state};
 use crate::server::info::{View, counters};
 use crate::server::memory::Usage;
 use dovetail_base::Micros;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::conditions;
-use dovetail_context::command::roles::replica_address;
-use dovetail_context::observe::histogram::Histogram;
-use dovetail_context::observe::stats::CommandStats;
-use dovetail_context::replication::Replica;
+use dovetail_context::Ctx;
+use dovetail_context::conditions;
+use dovetail_context::roles::replica_address;
+use dovetail_monitoring::histogram::Histogram;
+use dovetail_monitoring::stats::CommandStats;
+use dovetail_replication::Replica;
 use std::fmt::{Display, Write as _};
 
 /// The text of `/metrics` while it is being written.

@@ -12,7 +12,7 @@ mod readiness;
 mod tiered;
 
 use bytes::Bytes;
-use dovetail_context::command::document::{Content, Document};
+use dovetail_context::document::{Content, Document};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 

@@ -7,10 +7,10 @@ use super::tiered::figures;
 use crate::server::info::View;
 use crate::server::info::tiered::state;
 use crate::server::memory::Usage;
-use dovetail_context::command::Ctx;
-use dovetail_context::command::roles::replica_address;
-use dovetail_context::observe::slowlog::SlowEntry;
-use dovetail_context::observe::stats::CommandStats;
+use dovetail_context::Ctx;
+use dovetail_context::roles::replica_address;
+use dovetail_monitoring::slowlog::SlowEntry;
+use dovetail_monitoring::stats::CommandStats;
 use dovetail_resp::OwnedArgs;
 
 /// The page shows this many of the newest entries of the slow log.

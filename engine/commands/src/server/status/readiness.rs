@@ -1,7 +1,7 @@
 //! Whether the server is ready to serve clients, for `/readyz`.
 
-use dovetail_context::command::Ctx;
-use dovetail_context::replication::PrimaryConn;
+use dovetail_context::Ctx;
+use dovetail_replication::PrimaryConn;
 
 /// Why clients should not be sent to this server now, in one word; `None` if it is ready.
 ///

@@ -1,9 +1,9 @@
 //! The figures of tiering that `/metrics` and the status page show.
 
 use super::names::MetricKind::{self, Counter, Gauge};
-use dovetail_context::command::Ctx;
-use dovetail_context::observe::jobs::Job;
+use dovetail_context::Ctx;
 use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_monitoring::jobs::Job;
 
 /// One number about tiering.
 #[derive(Clone, Copy, Debug)]

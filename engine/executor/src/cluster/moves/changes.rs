@@ -7,12 +7,12 @@ use dovetail_aof::{LogItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::number::parse_u64;
-use dovetail_context::command::Flags;
-use dovetail_context::command::keys::keys_of;
-use dovetail_context::command::spec::{KeyFlags, Traits};
-use dovetail_context::slot_migration::{ChangedKey, Place};
+use dovetail_context::Flags;
+use dovetail_context::keys::keys_of;
+use dovetail_context::spec::{KeyFlags, Traits};
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_resp::Args;
+use dovetail_slots::{ChangedKey, Place};
 
 /// Parses this node's recorded changes, so that they can be forwarded to the targets of moves.
 #[derive(Debug)]

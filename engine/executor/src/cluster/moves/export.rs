@@ -15,17 +15,17 @@ use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::{ClusterView, NodeId, SlotSet};
-use dovetail_context::conn::WritePause;
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::persist::{StringBatch, write_key_part};
-use dovetail_context::slot_migration::{ChangedKey, GRANT_VALID_FOR, Place, Stage, Step, Transfer};
+use dovetail_connections::WritePause;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_dataset::value::parts::PartStart;
+use dovetail_durability::{StringBatch, write_key_part};
+use dovetail_monitoring::jobs::Job;
 use dovetail_resp::{Args, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_seam::poller::Close;
+use dovetail_slots::{ChangedKey, GRANT_VALID_FOR, Place, Stage, Step, Transfer};
 use std::rc::Rc;
 
 /// The minimum and the maximum number of bytes of keys that are added to the queue at a time.

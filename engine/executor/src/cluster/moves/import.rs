@@ -19,15 +19,15 @@ use dovetail_aof::{LogItem, Reader};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex, Micros, Now};
 use dovetail_cluster::{NodeId, SlotSet};
-use dovetail_context::command::keys::keys_of;
-use dovetail_context::conn::{Conn, IMPORTER, SessionFlags};
-use dovetail_context::observe::jobs::Job;
-use dovetail_context::slot_migration::{GRANT_VALID_FOR, SlotEvent, Stage};
+use dovetail_connections::{Conn, IMPORTER, SessionFlags};
+use dovetail_context::keys::keys_of;
 use dovetail_dataset::keyspace::EventClasses;
+use dovetail_monitoring::jobs::Job;
 use dovetail_resp::{Args, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Reading;
+use dovetail_slots::{GRANT_VALID_FOR, SlotEvent, Stage};
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;

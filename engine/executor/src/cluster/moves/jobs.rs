@@ -4,8 +4,8 @@ use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_cluster::{NodeId, SlotSet};
-use dovetail_context::slot_migration::{self, Operation, Stage};
 use dovetail_seam::log_event;
+use dovetail_slots::{Operation, Stage};
 
 /// The time between two checks of the timers of all moves.
 pub(crate) const TICK: Micros = Micros::from_millis(100);
@@ -85,7 +85,7 @@ pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
 }
 
 /// Writes the message that begins a move.
-pub(super) fn write_establish(out: &mut Vec<u8>, job: &slot_migration::Job) {
+pub(super) fn write_establish(out: &mut Vec<u8>, job: &dovetail_slots::Job) {
     let (source, name, ranges) = (
         job.source.digits(),
         job.name.digits(),

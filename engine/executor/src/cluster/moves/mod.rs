@@ -1,4 +1,4 @@
-//! Moves whole hash slots between this node and others. The jobs and the protocol are in `context::slot_migration`.
+//! Moves whole hash slots between this node and others. The jobs and the protocol are in `dovetail_slots`.
 //!
 //! Shape: a duty continues all moves at the end of each turn. By then every change of the turn is recorded, so a
 //! target gets a consistent state of the dataset. [`export`] sends slots, and [`import`] receives them. `leftovers`
@@ -20,9 +20,9 @@ use crate::world::World;
 use crate::{AT_ONCE, NEVER};
 use dovetail_base::{ConnId, Micros};
 use dovetail_cluster::{ClusterView, SlotSet};
-use dovetail_context::conn::HeldSlots;
-use dovetail_context::slot_migration::{Operation, SlotEvent, Stage};
+use dovetail_connections::HeldSlots;
 use dovetail_seam::machine::ConnectTicket;
+use dovetail_slots::{Operation, SlotEvent, Stage};
 use export::Exports;
 use import::Imports;
 use jobs::fail_move;

@@ -9,8 +9,8 @@ use super::jobs::{write_establish, write_sync};
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_cluster::{NodeId, OpenSlot};
-use dovetail_context::replication::{Replica, Stage as SyncStage};
-use dovetail_context::slot_migration::Stage;
+use dovetail_replication::{Replica, Stage as SyncStage};
+use dovetail_slots::Stage;
 
 impl Imports {
     /// Announces all moves again for replicas that begin to follow this node: they have missed or forgotten earlier

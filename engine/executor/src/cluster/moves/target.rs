@@ -4,8 +4,8 @@ use super::export::{Export, Settling};
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
 use crate::outbound::{ConnectionEvent, write_login};
 use crate::world::World;
-use dovetail_context::slot_migration::Stage;
 use dovetail_resp::Value;
+use dovetail_slots::Stage;
 
 /// Handles an event of the connection to a target.
 pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: ConnectionEvent<'_>) {

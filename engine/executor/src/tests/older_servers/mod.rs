@@ -6,10 +6,10 @@ mod words;
 use super::element_deadlines::Pair;
 use super::{FAMILIES, Rig};
 use crate::Parts;
-use dovetail_context::command::CommandTable;
-use dovetail_context::command::docs::arguments_of;
-use dovetail_context::command::docs::syntax::Argument;
-use dovetail_context::command::spec::{Flags, Spec};
+use dovetail_context::CommandTable;
+use dovetail_context::docs::arguments_of;
+use dovetail_context::docs::syntax::Argument;
+use dovetail_context::spec::{Flags, Spec};
 use words::{Language, Record, records_of, shown};
 
 /// One request in a line; the file explains the details.

@@ -2,8 +2,8 @@
 
 use crate::tests::FAMILIES;
 use dovetail_aof::write;
-use dovetail_context::command::CommandTable;
-use dovetail_context::command::docs::syntax::{self, Argument, Kind, Times};
+use dovetail_context::CommandTable;
+use dovetail_context::docs::syntax::{self, Argument, Kind, Times};
 use std::collections::BTreeMap;
 
 /// The words of a recorded command.

@@ -10,9 +10,9 @@ use super::lookup::Lookup;
 use super::part::{INTERNAL, refuse_all_but_nodes};
 use crate::catalog::SharedIndex;
 use dovetail_base::Micros;
-use dovetail_context::command::module::{self, shards};
-use dovetail_context::command::rows::GROW;
-use dovetail_context::command::{CmdError, CommandId, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::module::{self, shards};
+use dovetail_context::rows::GROW;
+use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf, Value, ValueReader};
 
 /// The rows of the commands. They are two because only the first is refused when memory is short.

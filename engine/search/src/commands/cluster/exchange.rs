@@ -2,8 +2,8 @@
 
 use super::part::{self, Kept, Step};
 use dovetail_base::Micros;
-use dovetail_context::command::module::shards::{self, NodeId, Shard};
-use dovetail_context::command::{CmdError, Ctx, module};
+use dovetail_context::module::shards::{self, NodeId, Shard};
+use dovetail_context::{CmdError, Ctx, module};
 use dovetail_resp::{OwnedArgs, Protocol, ReplyBuf, Value, ValueReader};
 use std::any::Any;
 use std::io::IoSlice;

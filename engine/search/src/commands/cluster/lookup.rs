@@ -4,8 +4,8 @@ use super::super::common;
 use super::exchange::{Answers, BAD_ANSWER, Exchange, Turn, reachable, without_errors};
 use super::part::{INTERNAL, Kept, Step, refuse_all_but_nodes};
 use crate::catalog::{Catalog, Definition, Handover, SharedIndex};
-use dovetail_context::command::module::{shards, state};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::module::{shards, state};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Value};
 
 /// The search for an index by its name or an alias.
@@ -108,7 +108,7 @@ pub(super) fn definition_part(
     Ok(Step::Done)
 }
 
-/// The row of the command that [`ModuleState::handover`](dovetail_context::command::module::ModuleState::handover) sends.
+/// The row of the command that [`ModuleState::handover`](dovetail_context::module::ModuleState::handover) sends.
 pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shardcopy", -3, take_handover)
     .of(Group::Search, common::SINCE, "O(N) for N indexes")
     .flags(Flags::WRITE)

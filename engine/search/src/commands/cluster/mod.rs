@@ -20,8 +20,8 @@ pub(super) use lookup::{Lookup, SPECS as COPY_SPECS};
 pub(super) use part::{Kept, SPECS, Step, is_behind};
 pub(super) use round::{Round, gather, reply_union, union};
 
-use dovetail_context::command::Ctx;
-use dovetail_context::command::module::shards;
+use dovetail_context::Ctx;
+use dovetail_context::module::shards;
 
 /// Whether the request of a client needs other nodes.
 pub(super) fn is_spread(ctx: &Ctx<'_>) -> bool {

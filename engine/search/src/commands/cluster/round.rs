@@ -5,8 +5,8 @@ use super::exchange::{Answers, BAD_ANSWER, Exchange, Turn, is_error, without_err
 use super::lookup::Lookup;
 use super::part::{NO_INDEX, needs_index};
 use crate::catalog::SharedIndex;
-use dovetail_context::command::module::{self, shards::NodeId};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::module::{self, shards::NodeId};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Value};
 use std::collections::BTreeSet;
 

@@ -10,7 +10,7 @@ use super::options::Options;
 use super::ranking::{Place, is_by_distance};
 use crate::catalog::Claim;
 use crate::matching::{Results, SLICE, end_row};
-use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::{Args, ReplyBuf, Value};
 use dovetail_seam::index::Progress;
 use std::collections::{BTreeMap, BTreeSet};

@@ -4,7 +4,7 @@ use crate::catalog::Limits;
 use crate::matching::{Request, counted, word};
 use crate::query::Marking;
 use dovetail_base::number::parse_u64;
-use dovetail_context::command::options::is;
+use dovetail_context::options::is;
 use dovetail_resp::Args;
 
 const COUNT_DEFAULT: usize = 10;

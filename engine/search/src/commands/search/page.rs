@@ -8,8 +8,8 @@ use crate::expression::Value;
 use crate::matching::{Results, Search, end_row, named};
 use dovetail_base::DbIndex;
 use dovetail_base::double::DoubleText;
-use dovetail_context::command::cold::with_value;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::cold::with_value;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 

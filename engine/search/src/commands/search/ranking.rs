@@ -6,7 +6,7 @@ use crate::catalog::{Document, Index};
 use crate::expression::Value;
 use crate::matching::Hit;
 use dovetail_base::crc64;
-use dovetail_context::command::CmdError;
+use dovetail_context::CmdError;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::index::{DocId, Progress, Steps};
 use std::cmp::{Ordering, Reverse};

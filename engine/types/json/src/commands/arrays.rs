@@ -11,8 +11,8 @@ use crate::document::edit::{self, Action, Edit};
 use crate::document::packed::{self, Shape};
 use crate::path::{Node, View};
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::Args;
 use std::ops::Range;
 

@@ -1,7 +1,7 @@
 //! The error replies of the JSON commands. The texts are those of Redis, odd grammar and missing codes included.
 
 use crate::path::PathError;
-use dovetail_context::command::CmdError;
+use dovetail_context::CmdError;
 use std::borrow::Cow;
 
 /// Makes an error that need not begin with a code such as `ERR`.

@@ -8,9 +8,9 @@ use super::replies::{
 use crate::document::ValueRef;
 use crate::path::Path;
 use crate::text::{Printer, Style};
-use dovetail_context::command::batch::each_key;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::batch::each_key;
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeSet;
 

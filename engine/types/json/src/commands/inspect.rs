@@ -8,8 +8,8 @@ use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error
 use super::replies::reply_each;
 use crate::document::{Document, Form, ValueRef};
 use crate::path::{Node, Number, View};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::cell::RefCell;
 use std::collections::BTreeMap;

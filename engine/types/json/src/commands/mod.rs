@@ -15,8 +15,8 @@ mod replies;
 mod scalars;
 mod set;
 
-use dovetail_context::command::rows::{CHANGE, DELETE, GROW, INSERT, READ, TAKE, UPDATE};
-use dovetail_context::command::{Flags, Group, Keys, Spec};
+use dovetail_context::rows::{CHANGE, DELETE, GROW, INSERT, READ, TAKE, UPDATE};
+use dovetail_context::{Flags, Group, Keys, Spec};
 
 const MATCHES: &str = "O(1) for a path of names and indexes; O(N) for a path that visits N values";
 const SIZE: &str = "O(N) where N is the size of the values, plus the values that the path visits";

@@ -5,7 +5,7 @@ use super::change::{Targets, commit, keep_outermost, locate};
 use crate::document::edit::Action;
 use crate::document::packed::{self, Shape};
 use crate::path::{Node, Number, View};
-use dovetail_context::command::{Ctx, Outcome};
+use dovetail_context::{Ctx, Outcome};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 

@@ -4,8 +4,8 @@ use super::errors::{REPLY_TOO_LONG, WRONG_REPLY_FORMAT};
 use crate::document::ValueRef;
 use crate::path::{Node, Number, View};
 use crate::text::{self, Printer};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Reply;
 
 /// A function that writes one value to a reply.

@@ -8,8 +8,8 @@ use crate::document::edit::Action;
 use crate::document::packed;
 use crate::path::{Node, Number, View};
 use crate::text;
-use dovetail_context::command::string_edits::LengthLimit;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::string_edits::LengthLimit;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 
 /// The calculation of one command.

@@ -8,8 +8,8 @@ use crate::document::edit::{Action, Edit};
 use crate::document::{ValueRef, packed};
 use crate::path::{Node, Path, Step, View};
 use crate::text::{self, Narrow, Parsed};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Args;
 

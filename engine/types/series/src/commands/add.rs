@@ -12,7 +12,7 @@ use crate::number::parse_value;
 use crate::series::{Ignore, Refused, Series};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_config::DuplicatePolicy;
-use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::module::{Opaque, boxed};
 use dovetail_resp::Args;

@@ -7,8 +7,8 @@ use crate::aggregate::{Aggregation, Aggregator};
 use crate::range::{Bucketing, Query, SampleFilter, TIME_MAX};
 use crate::samples::Order;
 use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_context::command::CmdError;
-use dovetail_context::command::options::is;
+use dovetail_context::CmdError;
+use dovetail_context::options::is;
 
 /// Some consecutive words of a request.
 pub(super) type Words<'w> = &'w [&'w [u8]];

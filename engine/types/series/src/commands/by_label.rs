@@ -10,8 +10,8 @@ use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
 use crate::range::Query;
 use crate::samples::Order;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 

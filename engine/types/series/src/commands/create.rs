@@ -13,8 +13,8 @@ use dovetail_base::double::DoubleText;
 use dovetail_base::hash_slot::{slot_of, tag_of};
 use dovetail_base::number::{Digits, parse_double};
 use dovetail_config::{Choice, ChunkEncoding, Compaction, DuplicatePolicy};
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_resp::Args;
 

@@ -5,7 +5,7 @@ use super::hot_series;
 use crate::series::Series;
 use dovetail_acl::KeyAccess;
 use dovetail_base::DbIndex;
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 
 const FORBIDDEN: CmdError = CmdError::fixed(

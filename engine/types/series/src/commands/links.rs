@@ -12,8 +12,8 @@ use crate::rule::{Rule, Update};
 use crate::series::{Series, Updates};
 use dovetail_base::DbIndex;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{Ctx, Outcome};
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
 use dovetail_resp::Args;
 

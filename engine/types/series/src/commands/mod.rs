@@ -10,9 +10,9 @@ mod links;
 mod read;
 
 use crate::series::Series;
-use dovetail_context::command::collections::notify_key_miss;
-use dovetail_context::command::rows::{CHANGE, DELETE, GROW, INSERT, READ, UPDATE};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::collections::notify_key_miss;
+use dovetail_context::rows::{CHANGE, DELETE, GROW, INSERT, READ, UPDATE};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key, Keyspace};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::Reply;

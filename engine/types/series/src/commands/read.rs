@@ -6,8 +6,8 @@ use crate::chunk::Sample;
 use crate::number::reply_samples;
 use crate::range::{Budget, EMPTY_BUCKETS_MAX, Query, TooLarge, Visible};
 use crate::samples::Order;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::ops::ControlFlow;
 

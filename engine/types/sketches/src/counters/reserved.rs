@@ -1,8 +1,8 @@
 //! Helpers for the commands of count-min, top-k and t-digest, which a client must create before it adds to them.
 
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::collections::{notify_key_miss, notify_write};
-use dovetail_context::command::{CmdError, Ctx, Outcome, module};
+use dovetail_context::collections::{notify_key_miss, notify_write};
+use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::{Args, Reply};

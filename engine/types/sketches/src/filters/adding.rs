@@ -1,6 +1,6 @@
 //! The steps that all commands which add items share: the reply for each item, and what is propagated.
 
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_resp::{Args, Reply};
 
 /// The index of the first item in a request without options.

@@ -7,7 +7,7 @@ use super::stored::{Filter, Open, put, store};
 use super::tables::{TOO_MANY_TABLES, Tables};
 use crate::table::Limit;
 use dovetail_base::number::Digits;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Reply;
 use dovetail_seam::value_type::{Position, Rebuilt};

@@ -13,8 +13,8 @@ mod tables;
 #[cfg(test)]
 mod testing;
 
-use dovetail_context::command::collections::{notify_key_miss, read};
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::collections::{notify_key_miss, read};
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 

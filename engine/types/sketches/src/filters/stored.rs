@@ -5,8 +5,8 @@
 
 use super::tables::Tables;
 use crate::table::{Limit, TooLarge};
-use dovetail_context::command::collections::notify_write;
-use dovetail_context::command::{CmdError, Ctx, module};
+use dovetail_context::collections::notify_write;
+use dovetail_context::{CmdError, Ctx, module};
 use dovetail_dataset::keyspace::{Deadline, Edited, Entry, EventClasses, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut, packed, resize_packed};
 use dovetail_seam::value_type::{

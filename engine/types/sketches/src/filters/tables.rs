@@ -1,7 +1,7 @@
 //! The tables of a filter: their growth within limits, their memory, and saving them in parts.
 
 use crate::table::{Limit, TooLarge};
-use dovetail_context::command::{CmdError, Ctx};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{ItemWriter, Position};
 use std::ops::{Deref, DerefMut};

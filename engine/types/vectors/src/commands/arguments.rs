@@ -4,8 +4,8 @@ use crate::set::DIMENSION_MAX;
 use crate::vector::{Form, Vector};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::CmdError;
-use dovetail_context::command::options::Options;
+use dovetail_context::CmdError;
+use dovetail_context::options::Options;
 use std::ops::RangeInclusive;
 
 /// The error for a vector that cannot be read or used.

@@ -13,9 +13,9 @@ mod inspect;
 mod similar;
 
 use crate::set::VectorSet;
-use dovetail_context::command::collections;
-use dovetail_context::command::rows::{DELETE, FAST_GROW, FAST_READ, GROW, READ, UPDATE, VARIES};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::collections;
+use dovetail_context::rows::{DELETE, FAST_GROW, FAST_READ, GROW, READ, UPDATE, VARIES};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module::boxed;
 use dovetail_indexes::vectors::graph::Near;

@@ -8,8 +8,8 @@ use super::{read, score};
 use crate::filter::{Expression, Invalid};
 use crate::set::VectorSet;
 use dovetail_base::double::parse_score;
-use dovetail_context::command::options::Options;
-use dovetail_context::command::{CmdError, Ctx, Outcome};
+use dovetail_context::options::Options;
+use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_indexes::vectors::graph::{Filter, Near};
 use dovetail_resp::{Args, Reply};
 

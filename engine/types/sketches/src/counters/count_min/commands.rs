@@ -8,9 +8,9 @@ use crate::table::Limit;
 use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::rows::{CHANGE, CREATE, FAST_READ, GROW, READ, UPDATE};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::rows::{CHANGE, CREATE, FAST_READ, GROW, READ, UPDATE};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
 const EXISTS: CmdError = CmdError::fixed("CMS: key already exists");

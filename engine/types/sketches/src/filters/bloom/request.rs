@@ -9,8 +9,8 @@ use crate::table::TooLarge;
 use crate::wrong_arity;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_config::BloomFormat;
-use dovetail_context::command::options::is;
-use dovetail_context::command::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Key;
 use dovetail_resp::Args;
 

@@ -10,11 +10,9 @@ use crate::filters::{BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, read_any
 use crate::table::{Limit, TooLarge};
 use crate::wrong_arity;
 use dovetail_base::number::parse_i64;
-use dovetail_context::command::options::is;
-use dovetail_context::command::rows::{
-    CREATE, DELETE, FAST_READ, FAST_WRITE, GROW, INSERT, READ, UPDATE,
-};
-use dovetail_context::command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::rows::{CREATE, DELETE, FAST_READ, FAST_WRITE, GROW, INSERT, READ, UPDATE};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::module::{boxed, packed};
 use dovetail_resp::Args;

@@ -1,0 +1,755 @@
+//! Persistence as commands and the executor see it: the running save, the next automatic save, and which
+//! commands persistence refuses.
+//!
+//! Shape: [`Persist`] holds the configured [`dovetail_seam::persistence`] implementation and at most one
+//! running save. The executor passes it the changes of each turn and asks which replies may be sent.
+//! Commands start saves and check their results.
+//! Not here: loading (`executor::load`), file formats (`dataset::rdb`, `aof`), file names and the order
+//! of file operations (the implementation).
+
+#![forbid(unsafe_code)]
+
+mod begin_save;
+mod key_commands;
+mod log_position;
+mod resume;
+mod save;
+mod schedule;
+mod slices;
+mod write_dataset;
+
+pub use key_commands::{StringBatch, write_key, write_key_part};
+pub use log_position::STORED_OFFSET_LIMIT;
+pub use resume::{COLD_KEYS_FIELD, Resumable, Resuming};
+pub use save::{FinishedSave, ModuleCommands, SaveContext};
+pub use schedule::DueSave;
+
+use dovetail_base::{Micros, Now};
+use dovetail_config::{AppendFsync, Config, ShutdownOptions};
+use dovetail_dataset::keyspace::LoadCounts;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::rdb::{self, VerifyChecksum};
+use dovetail_seam::disk::{DiskError, Open};
+use dovetail_seam::host::ChildProgress;
+use dovetail_seam::log_event::{self, LogEvent};
+use dovetail_seam::persistence::{
+    FileRole, Format, Fsync, LogFailure, LogStart, NULL, PersistError, PersistResult, Persistence,
+    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    unfinished_stem,
+};
+use slices::Slices;
+use std::path::PathBuf;
+use std::rc::Rc;
+
+/// How long the reply to a write waits for an append-only file that cannot be written. Long enough for a brief disk
+/// problem to pass, and short enough that clients do not time out.
+const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
+/// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
+const SYNC_BYTES: u64 = 4 << 20;
+/// The names of the persistence implementations, as the configuration spells them.
+const SNAPSHOTS_ONLY: &str = "rdb";
+const LOG: &str = "aof";
+const LOG_ON_SNAPSHOT: &str = "hybrid";
+
+/// The commands that persistence refuses at the moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PersistRestriction {
+    /// No command is refused.
+    #[default]
+    None,
+    /// Commands that write are refused, because their changes could not be stored.
+    ReadOnly,
+    /// Commands that use the dataset are refused while it is being loaded.
+    Loading,
+    /// A new dataset is loading while the old one is served: commands whose effect it would overwrite are refused.
+    AsyncLoading,
+}
+
+/// The results of all saves of one kind, for INFO and for retries.
+#[derive(Clone, Debug, Default)]
+pub struct SaveHistory {
+    /// When the last successful save ended, in unix seconds.
+    pub last_good_unix_secs: u64,
+    /// When the last save began.
+    pub last_try: Option<Micros>,
+    /// The error of the last save. `None` if it succeeded.
+    pub failure: Option<String>,
+    /// Duration of the last save in seconds.
+    pub last_secs: Option<u64>,
+    /// Number of successful saves.
+    pub count: u64,
+    /// Number of failed saves since the last successful one.
+    pub failures_in_a_row: u32,
+    /// Memory that copy-on-write took during the last save, in bytes.
+    pub cow_bytes: u64,
+}
+
+impl SaveHistory {
+    fn check(&self) {
+        assert_eq!(
+            self.failure.is_some(),
+            self.failures_in_a_row > 0,
+            "whether the last save failed, by its error and by the count of failures"
+        );
+        assert!(
+            self.failure.is_none() || self.last_try.is_some(),
+            "the failed save would be tried again at once, because its time is not known"
+        );
+    }
+}
+
+/// The writer of a save in the background.
+#[derive(Debug)]
+enum SavedBy {
+    /// The child process with this id.
+    Child(u32),
+    /// The event loop.
+    Slices(Box<Slices>),
+}
+
+/// A save in the background.
+#[derive(Debug)]
+pub struct RunningSave {
+    /// The file that is written. `None` for a snapshot that is streamed to replicas.
+    save: Option<Save>,
+    by: SavedBy,
+    /// When the save began.
+    pub since: Micros,
+    /// The dataset's change counter when the save began.
+    changes: u64,
+    /// The number of keys when the save began.
+    pub keys: u64,
+    /// The last known progress.
+    pub facts: ChildProgress,
+    /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
+    written_at: Option<Micros>,
+    /// Keeps the cold values in their store until the save has ended.
+    _cold: Option<Rc<ColdSnapshot>>,
+}
+
+impl RunningSave {
+    /// The purpose of the save. A snapshot for replicas counts as a snapshot.
+    #[must_use]
+    pub fn purpose(&self) -> SaveKind {
+        let save = self.save.as_ref();
+        save.map_or(SaveKind::Snapshot, |save| save.purpose)
+    }
+
+    /// Whether the snapshot is streamed to replicas, without a file.
+    #[must_use]
+    pub const fn is_for_replicas(&self) -> bool {
+        self.save.is_none()
+    }
+
+    /// Whether the event loop writes the save itself, in slices.
+    #[must_use]
+    pub const fn is_in_slices(&self) -> bool {
+        matches!(self.by, SavedBy::Slices(_))
+    }
+}
+
+/// Progress of loading, for INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LoadProgress {
+    /// When loading began, in unix seconds.
+    pub since_unix_secs: u64,
+    /// When loading began, on the monotonic clock.
+    pub since: Micros,
+    /// Size of all files in bytes.
+    pub total: u64,
+    /// Bytes loaded so far.
+    pub loaded: u64,
+}
+
+/// The state of persistence.
+#[derive(Debug)]
+pub struct Persist {
+    members: &'static [PersistenceEntry],
+    disk: SharedDisk,
+    pid: u32,
+    store: Box<dyn Persistence>,
+    progress: Progress,
+    restriction: PersistRestriction,
+    /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
+    /// get an error.
+    failing_since: Option<Micros>,
+    has_log_given_up: bool,
+    /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
+    is_debug_child: bool,
+    running: Option<RunningSave>,
+    /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
+    saved_changes: u64,
+    /// A snapshot starts as soon as no child is running.
+    pub snapshot_scheduled: bool,
+    /// A rewrite of the append-only file starts as soon as no child is running.
+    pub rewrite_scheduled: bool,
+    /// The append-only file is switched on or off at the end of this turn.
+    pub switch_scheduled: bool,
+    /// Results of snapshots.
+    pub snapshots: SaveHistory,
+    /// Results of rewrites of the append-only file.
+    pub rewrites: SaveHistory,
+    /// Progress of loading, while the server loads its dataset.
+    pub load: Option<LoadProgress>,
+    /// Whether another dataset is being loaded while the old one is served.
+    pub is_async_loading: bool,
+    /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
+    /// complete.
+    pub shutdown_after_rewrite: Option<ShutdownOptions>,
+    /// How many keys the last load has stored, and how many it found expired, for INFO.
+    pub last_load: LoadCounts,
+    /// How long the last fork blocked the process, in microseconds.
+    pub last_fork_us: u64,
+    /// Number of forks since the start.
+    pub forks: u64,
+    /// Number of background saves that have begun. It also serves as the id of the latest one.
+    pub saves_begun: u64,
+    /// The RDB format of the last snapshot, so that the server's log reports a format only once.
+    reported_format: Option<rdb::Format>,
+    /// Whether the checksums of snapshots and of RESTORE payloads are verified.
+    pub verify_checksums: VerifyChecksum,
+    /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
+    pub flush_delay_us: u64,
+    /// The longest fsync of the append-only file that has delayed replies, since the latency monitor last read this
+    /// value.
+    pub slowest_sync: Micros,
+    /// The state of keeping cold values across a restart.
+    pub resuming: Resuming,
+}
+
+impl Persist {
+    /// Creates the persistence state, with the implementation that `config` selects from the list `members`.
+    #[must_use]
+    pub fn new(
+        members: &'static [PersistenceEntry],
+        disk: SharedDisk,
+        config: &Config,
+        pid: u32,
+    ) -> Self {
+        let row = choose(members, config.persistence.appendonly, config);
+        let store = (row.open)(disk.clone(), &settings(config, pid));
+        Self {
+            members,
+            disk,
+            pid,
+            store,
+            progress: Progress::without_log(),
+            restriction: PersistRestriction::None,
+            failing_since: None,
+            has_log_given_up: false,
+            is_debug_child: false,
+            running: None,
+            saved_changes: 0,
+            snapshot_scheduled: false,
+            rewrite_scheduled: false,
+            switch_scheduled: false,
+            snapshots: SaveHistory::default(),
+            rewrites: SaveHistory::default(),
+            load: None,
+            is_async_loading: false,
+            shutdown_after_rewrite: None,
+            last_load: LoadCounts::default(),
+            last_fork_us: 0,
+            forks: 0,
+            saves_begun: 0,
+            reported_format: None,
+            verify_checksums: VerifyChecksum::Yes,
+            flush_delay_us: 0,
+            slowest_sync: Micros(0),
+            resuming: Resuming::default(),
+        }
+    }
+
+    /// The name of the implementation.
+    #[must_use]
+    pub fn name(&self) -> &'static str {
+        self.store.name()
+    }
+
+    /// Whether there is an append-only file, so that the changes of each turn must be passed to
+    /// [`Self::append`].
+    #[must_use]
+    pub fn keeps_log(&self) -> bool {
+        self.store.keeps_log()
+    }
+
+    /// Whether an append-only file is open, so that replies to writes may have to wait for it.
+    #[must_use]
+    #[inline]
+    pub const fn has_log(&self) -> bool {
+        self.progress.released != u64::MAX
+    }
+
+    /// Whether writing the append-only file has failed for so long that replies no longer wait for it. Clients whose
+    /// writes are not in the file get [`Self::error_for_unlogged_writes`].
+    #[must_use]
+    pub const fn has_log_given_up(&self) -> bool {
+        self.has_log_given_up
+    }
+
+    /// The error line for writes that were executed but cannot be written to the append-only file, once it has
+    /// failed for a while.
+    #[must_use]
+    pub fn error_for_unlogged_writes(&self) -> Option<String> {
+        debug_assert!(
+            !self.has_log_given_up || self.progress.failure.is_some(),
+            "the error would blame snapshots for a failure of the log"
+        );
+        let reason = self.has_log_given_up.then(|| self.restriction_error())?;
+        Some(format!(
+            "-{reason}. This change is in memory, but not in the AOF yet: it is lost if the server ends \
+             before the AOF can be written again\r\n"
+        ))
+    }
+
+    /// The disk, for reading stored files.
+    #[must_use]
+    pub fn disk(&self) -> SharedDisk {
+        self.disk.clone()
+    }
+
+    /// How much of the append-only file is written and synced.
+    #[must_use]
+    pub const fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// The background save that is running, if any.
+    #[must_use]
+    pub const fn running_save(&self) -> Option<&RunningSave> {
+        self.running.as_ref()
+    }
+
+    /// Whether a snapshot is being written in the background.
+    #[must_use]
+    pub fn is_saving_snapshot(&self) -> bool {
+        self.running
+            .as_ref()
+            .is_some_and(|running| running.purpose() == SaveKind::Snapshot)
+    }
+
+    /// Whether the append-only file is being rewritten.
+    #[must_use]
+    pub fn is_rewriting(&self) -> bool {
+        self.running.is_some() && !self.is_saving_snapshot()
+    }
+
+    /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
+    #[must_use]
+    #[inline]
+    pub const fn restriction(&self) -> PersistRestriction {
+        self.restriction
+    }
+
+    /// Number of changes since the last successful snapshot. `changes` is the dataset's change counter.
+    #[must_use]
+    pub const fn unsaved(&self, changes: u64) -> u64 {
+        changes.saturating_sub(self.saved_changes)
+    }
+
+    /// Whether nothing is left to save: the last snapshot succeeded, and the change counter `changes` has not grown
+    /// since.
+    #[must_use]
+    pub const fn has_saved(&self, changes: u64) -> bool {
+        self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
+    }
+
+    /// Whether a shutdown saves a snapshot: with SAVE, or if save points are configured and NOSAVE is not given.
+    #[must_use]
+    pub fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
+        options.save || !(options.nosave || self.save_points(config).is_empty())
+    }
+
+    /// A temporary file name for a snapshot received from a primary.
+    #[must_use]
+    pub fn temporary(&self, now: Now, config: &Config) -> PathBuf {
+        let snapshot = config.persistence.dbfilename.to_text();
+        let stem = unfinished_stem(&snapshot);
+        let name = format!("temp-{stem}.{}.{}.rdb", now.unix_secs(), self.pid);
+        folder(config).join(name)
+    }
+
+    /// Notes that the dataset was loaded from its files: `changes` is the change counter afterwards.
+    pub const fn mark_saved(&mut self, changes: u64) {
+        self.saved_changes = changes;
+    }
+
+    /// The stored files to load; see [`Persistence::find_files`].
+    ///
+    /// # Errors
+    /// When the files are damaged or incomplete, or cannot be read.
+    pub fn stored(&mut self) -> PersistResult<StoredFiles> {
+        self.store.find_files()
+    }
+
+    /// The files that make up the AOF, for DEBUG LOADAOF. Finds them even if `appendonly` is off.
+    ///
+    /// # Errors
+    /// As [`Self::stored`].
+    pub fn stored_log(&mut self, config: &Config) -> PersistResult<StoredFiles> {
+        if self.keeps_log() {
+            return self.store.find_files();
+        }
+        let row = choose(self.members, true, config);
+        (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
+    }
+
+    /// The snapshot file, as the only file to load.
+    ///
+    /// # Errors
+    /// When the file does not exist or cannot be opened.
+    pub fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
+        let name = config.persistence.dbfilename.to_text();
+        let path = folder(config).join(&name);
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&path, Open::Read);
+        let file = file.map_err(|error| error.to_string())?;
+        let len = disk.len(file);
+        disk.close(file);
+        let part = StoredFile {
+            path,
+            name,
+            role: FileRole::Snapshot,
+            len: len.map_err(|error| error.to_string())?,
+        };
+        Ok(vec![part])
+    }
+
+    /// Truncates a damaged file to `len` bytes.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn cut(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
+        self.store.truncate_file(part, len)
+    }
+
+    /// Starts persistence after loading. `offset` is the current offset of the recorded changes, and
+    /// `changes` the change counter: what was loaded counts as saved.
+    ///
+    /// # Errors
+    /// When the files cannot be created or opened.
+    pub fn begin(
+        &mut self,
+        now: Now,
+        offset: u64,
+        begin: LogStart,
+        changes: u64,
+    ) -> PersistResult<()> {
+        debug_assert!(
+            self.load.is_none(),
+            "the log would begin before the dataset is complete"
+        );
+        self.store.begin(offset, begin, &rdb::empty_snapshot(now))?;
+        self.mark_saved(changes);
+        self.snapshots.last_good_unix_secs = now.unix_secs();
+        let progress = self.store.advance(now);
+        self.set_progress(now, progress);
+        Ok(())
+    }
+
+    /// Appends the changes of a turn, which end at offset `end`.
+    pub fn append(&mut self, now: Now, records: &[u8], end: u64) {
+        self.store.append(now, records, end);
+    }
+
+    /// Continues to write and sync the append-only file. Returns a line for the server's log when writing starts to
+    /// fail or recovers.
+    pub fn advance(&mut self, now: Now, config: &Config) -> Option<(LogEvent, String)> {
+        let next = self.store.advance(now);
+        debug_assert!(
+            next.released >= self.progress.released,
+            "replies up to offset {} were sent, but only {} is stored",
+            self.progress.released,
+            next.released
+        );
+        let before = self.set_progress(now, next).failure;
+        self.update_restriction(config);
+        if before.is_none() && self.progress.failure.is_none() {
+            return None;
+        }
+        self.describe_trouble(before.as_ref())
+    }
+
+    /// Stores `next` as the progress of the append-only file, and tracks since when writes fail. Returns the old
+    /// progress.
+    fn set_progress(&mut self, now: Now, next: Progress) -> Progress {
+        self.failing_since = match next.failure {
+            Some(_) => self.failing_since.or(Some(now.monotonic)),
+            None => None,
+        };
+        let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
+        self.has_log_given_up = self.failing_since.is_some_and(has_waited);
+        self.slowest_sync = self.slowest_sync.max(next.slowest_sync);
+        std::mem::replace(&mut self.progress, next)
+    }
+
+    #[cold]
+    fn describe_trouble(&self, before: Option<&LogFailure>) -> Option<(LogEvent, String)> {
+        match &self.progress.failure {
+            now if now.as_ref() == before => None,
+            Some(LogFailure::Write(error)) => {
+                let line = format!("Error writing to the AOF file: {error}");
+                Some((log_event::AOF_WRITE_FAILED, line))
+            }
+            Some(LogFailure::Sync(error)) => {
+                let line = format!(
+                    "Error syncing the AOF file: {error}. Its data may not survive a power failure, so the \
+                     AOF is rewritten to a new file"
+                );
+                Some((log_event::AOF_SYNC_FAILED, line))
+            }
+            None => {
+                let line = "AOF write error looks solved. The server can write again.".to_owned();
+                Some((log_event::AOF_RECOVERED, line))
+            }
+        }
+    }
+
+    /// Applies new settings, except `appendonly`: see [`Self::switch`].
+    pub fn apply(&mut self, config: &Config) {
+        self.store.apply(&settings(config, self.pid));
+        self.update_restriction(config);
+    }
+
+    /// Sets the progress of loading. `None` when it has ended.
+    pub fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
+        self.load = load;
+        self.update_restriction(config);
+    }
+
+    /// Sets whether a dataset is being loaded while the old one is served.
+    pub fn set_async_loading(&mut self, is_loading: bool, config: &Config) {
+        self.is_async_loading = is_loading;
+        self.update_restriction(config);
+    }
+
+    fn update_restriction(&mut self, config: &Config) {
+        self.restriction = if self.load.is_some() {
+            PersistRestriction::Loading
+        } else if self.is_async_loading {
+            PersistRestriction::AsyncLoading
+        } else if self.progress.failure.is_some() || self.refuses_for_snapshot(config) {
+            PersistRestriction::ReadOnly
+        } else {
+            PersistRestriction::None
+        };
+    }
+
+    fn refuses_for_snapshot(&self, config: &Config) -> bool {
+        config.persistence.stop_writes_on_bgsave_error
+            && !self.save_points(config).is_empty()
+            && self.snapshots.failure.is_some()
+    }
+
+    /// Whether keys may be deleted in spite of [`PersistRestriction::ReadOnly`]. That is so if its only cause is a cold
+    /// value that the last snapshot could not read: no snapshot succeeds while its key exists.
+    #[must_use]
+    pub fn allows_deletions(&self) -> bool {
+        let failure = self.snapshots.failure.as_ref();
+        self.progress.failure.is_none()
+            && failure.is_some_and(|it| it.contains(write_dataset::UNREADABLE_VALUE))
+    }
+
+    /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
+    #[must_use]
+    pub fn restriction_error(&self) -> String {
+        let text = |error: &DiskError, more: &str| {
+            let (reason, op, path) = (error.cause.reason(), error.cause.op, error.path.display());
+            format!("MISCONF Errors writing to the AOF file: {reason} ({op} of {path}{more})")
+        };
+        match &self.progress.failure {
+            Some(LogFailure::Write(error)) => text(error, ""),
+            Some(LogFailure::Sync(error)) => text(error, "; the AOF is being rewritten"),
+            None => format!(
+                "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to \
+                 disk. Commands that may modify the data set are disabled, because this instance is configured \
+                 to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error \
+                 option). Please check the Redis logs for details about the RDB error: {}",
+                self.snapshots.failure.as_deref().unwrap_or("unknown")
+            ),
+        }
+    }
+
+    /// Decides whether replies must wait for the append-only file. `end` is the offset of the changes at the
+    /// end of this turn, and `last_write` the end of the connection's own last change. Returns the offset
+    /// to wait for, or `None` if the replies may be sent now.
+    #[must_use]
+    #[inline]
+    pub fn delays_until(&self, end: u64, last_write: u64) -> Option<u64> {
+        let progress = &self.progress;
+        let until = if progress.delays_reads && progress.failure.is_none() {
+            end
+        } else {
+            last_write
+        };
+        (until > progress.released).then_some(until)
+    }
+
+    /// Switches the append-only file on or off at runtime. `offset` is the current offset of the recorded changes.
+    /// Closes the old persistence implementation, and returns the error of that step if its file may lack changes.
+    ///
+    /// # Errors
+    /// When the new file cannot be created. The old implementation stays in use.
+    pub fn switch(
+        &mut self,
+        now: Now,
+        offset: u64,
+        config: &Config,
+    ) -> PersistResult<Option<PersistError>> {
+        debug_assert!(
+            self.load.is_none(),
+            "the new log would begin without the rest of the dataset"
+        );
+        debug_assert!(
+            !self.is_rewriting(),
+            "the new log would take over the base file of the old one"
+        );
+        let lost = self.store.close(now).err();
+        let row = choose(self.members, config.persistence.appendonly, config);
+        let mut next = (row.open)(self.disk.clone(), &settings(config, self.pid));
+        next.begin(offset, LogStart::Live, &rdb::empty_snapshot(now))?;
+        if self.running.as_ref().is_some_and(|it| it.save.is_some()) {
+            next.note_running_save();
+        }
+        self.store = next;
+        let progress = self.store.advance(now);
+        self.set_progress(now, progress);
+        self.update_restriction(config);
+        Ok(lost)
+    }
+
+    /// Asserts that the offsets reported as stored do not exceed `end`, the end of the recorded changes.
+    ///
+    /// # Panics
+    /// When replies could be sent although their changes are not stored.
+    pub fn check(&self, end: u64) {
+        let progress = &self.progress;
+        if self.keeps_log() && self.load.is_none() {
+            assert!(
+                progress.released <= end,
+                "replies are released up to offset {}, but the changes end at {end}",
+                progress.released
+            );
+            assert!(
+                progress.durable_offset <= end,
+                "changes up to offset {} are on disk, but they end at {end}",
+                progress.durable_offset
+            );
+        }
+        assert!(
+            progress.failure.is_none() || self.restriction != PersistRestriction::None,
+            "writes are accepted although the log cannot be written"
+        );
+        assert!(
+            self.keeps_log() || !self.has_log(),
+            "replies wait for a log that is switched off"
+        );
+        assert!(
+            self.keeps_log() || (progress.failure.is_none() && !progress.needs_base),
+            "a log that is switched off has failed, or asks for a base file"
+        );
+        assert_eq!(
+            progress.failure.is_some(),
+            self.failing_since.is_some(),
+            "whether the log fails, and whether it is known since when"
+        );
+        assert!(
+            !self.has_log_given_up || self.failing_since.is_some(),
+            "replies do not wait for the log although it can be written"
+        );
+        self.check_loading();
+        self.check_saves();
+    }
+
+    fn check_loading(&self) {
+        assert_eq!(
+            self.load.is_some(),
+            self.restriction == PersistRestriction::Loading,
+            "whether a dataset is loaded, and whether commands are refused because of it"
+        );
+        assert_eq!(
+            self.load.is_none() && self.is_async_loading,
+            self.restriction == PersistRestriction::AsyncLoading,
+            "whether another dataset is loaded, and whether commands are refused because of it"
+        );
+    }
+
+    fn check_saves(&self) {
+        self.snapshots.check();
+        self.rewrites.check();
+        if let Some(running) = &self.running {
+            assert!(
+                self.saves_begun > 0,
+                "replicas could not tell this snapshot from none"
+            );
+            assert!(
+                running.written_at.is_none() || running.save.is_some(),
+                "the store is taking over a file that does not exist"
+            );
+        }
+    }
+
+    /// Writes and syncs everything before the process exits.
+    ///
+    /// # Errors
+    /// When changes may be lost.
+    pub fn close(&mut self, now: Now) -> PersistResult<()> {
+        self.store.close(now)?;
+        let progress = self.store.advance(now);
+        self.set_progress(now, progress);
+        Ok(())
+    }
+}
+
+/// Selects the persistence implementation from `members`, by `keeps_log` and `aof-use-rdb-preamble`.
+fn choose(
+    members: &'static [PersistenceEntry],
+    keeps_log: bool,
+    config: &Config,
+) -> &'static PersistenceEntry {
+    let name = match (keeps_log, config.persistence.aof_use_rdb_preamble) {
+        (false, _) => SNAPSHOTS_ONLY,
+        (true, true) => LOG_ON_SNAPSHOT,
+        (true, false) => LOG,
+    };
+    debug_assert!(
+        members.iter().filter(|row| row.name == name).count() <= 1,
+        "the second implementation called {name} can never be selected"
+    );
+    members.iter().find(|row| row.name == name).unwrap_or(&NULL)
+}
+
+/// The settings that the implementation needs.
+fn settings(config: &Config, pid: u32) -> Settings {
+    let this = &config.persistence;
+    let bit_by_bit = |on: bool| on.then_some(SYNC_BYTES);
+    Settings {
+        dir: folder(config),
+        pid,
+        snapshot: this.dbfilename.to_text(),
+        log: this.appendfilename.to_text(),
+        log_folder: this.appenddirname.to_text(),
+        fsync: match this.appendfsync {
+            AppendFsync::Always => Fsync::Always,
+            AppendFsync::EverySec => Fsync::EverySec,
+            AppendFsync::No => Fsync::No,
+        },
+        no_fsync_on_rewrite: this.no_appendfsync_on_rewrite,
+        base_format: if this.aof_use_rdb_preamble {
+            Format::Rdb
+        } else {
+            Format::Commands
+        },
+        timestamps: this.aof_timestamp_enabled,
+        checksums: this.aof_checksum,
+        keeps_history: this.aof_disable_auto_gc,
+        snapshot_sync_bytes: bit_by_bit(this.rdb_save_incremental_fsync),
+        base_sync_bytes: bit_by_bit(this.aof_rewrite_incremental_fsync),
+    }
+}
+
+/// The path of the directive `dir`. If it is not UTF-8, returns ".", which is the same directory.
+fn folder(config: &Config) -> PathBuf {
+    let name = str::from_utf8(config.process.dir.as_bytes());
+    PathBuf::from(name.unwrap_or("."))
+}

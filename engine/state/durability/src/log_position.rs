@@ -1,0 +1,100 @@
+//! Stores the replication position at which the append-only file ends, so that a restart needs no full resync.
+//!
+//! Shape: one line in a file beside the log, written at shutdown and removed at the next start. The line also has
+//! the name of the log's last file and the length of all files, so it is ignored if another server or an operator
+//! has changed the log meanwhile.
+
+use super::Persist;
+use dovetail_base::DbIndex;
+use dovetail_config::Config;
+use dovetail_replication::{Ancestors, ReplicationId, StreamPosition};
+use dovetail_seam::disk::Open;
+use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
+use std::path::PathBuf;
+
+/// A replication offset read from a file is valid only below this limit. No stream gets that long, so a higher
+/// offset means damage, and could soon overflow the signed 64-bit offsets of the protocol.
+pub const STORED_OFFSET_LIMIT: u64 = 1 << 62;
+/// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
+const LINE_BYTES_MAX: usize = 1024;
+
+/// Returns the path of the file that stores the log's replication position, and the text that ties that file to this
+/// log: total size and last file name. `None` if `log` is not an append-only file.
+fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
+    let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
+    let name = format!("{}.position", config.persistence.appendfilename.to_text());
+    let bytes: u64 = log.iter().map(|file| file.len).sum();
+    let end = format!(" {bytes} {}\n", last.name);
+    Some((last.path.with_file_name(name), end))
+}
+
+impl Persist {
+    /// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
+    /// file.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn write_log_position(
+        &mut self,
+        position: StreamPosition,
+        config: &Config,
+    ) -> PersistResult<()> {
+        let progress = self.progress();
+        if progress.needs_base || progress.failure.is_some() {
+            // The log lacks some changes, so it does not end at `position`.
+            return Ok(());
+        }
+        let Some((path, end)) = describe(&self.store.find_files()?.files, config) else {
+            return Ok(());
+        };
+        let StreamPosition {
+            id,
+            offset,
+            db,
+            ancestors,
+        } = position;
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&path, Open::Create)?;
+        // After a short write, the next start ignores the incomplete line.
+        let written = disk.write(
+            file,
+            format!("{id} {offset} {} {ancestors}{end}", db.0).as_bytes(),
+        );
+        disk.close(file);
+        Ok(written.map(drop)?)
+    }
+
+    /// Reads from the position file the replication position at which this log ends, if there is one. Removes that
+    /// file, because the log will grow again.
+    pub fn take_log_position(
+        &mut self,
+        log: &[StoredFile],
+        config: &Config,
+    ) -> Option<StreamPosition> {
+        let (path, end) = describe(log, config)?;
+        let mut disk = self.disk.borrow_mut();
+        let file = disk.open(&path, Open::Read).ok()?;
+        let mut line = [0; LINE_BYTES_MAX];
+        let len = disk.read(file, 0, &mut line);
+        disk.close(file);
+        disk.remove(&path).ok()?;
+        let line = str::from_utf8(&line[..len.ok()?]).ok()?;
+        let mut words = line.strip_suffix(&end)?.split(' ');
+        Some(StreamPosition {
+            id: ReplicationId::parse(words.next()?.as_bytes())?,
+            offset: words
+                .next()?
+                .parse()
+                .ok()
+                .filter(|offset| *offset < STORED_OFFSET_LIMIT)?,
+            db: DbIndex(
+                words
+                    .next()?
+                    .parse()
+                    .ok()
+                    .filter(|db| *db < config.limits.databases)?,
+            ),
+            ancestors: Ancestors::read(words.next()?.as_bytes()),
+        })
+    }
+}

@@ -1,0 +1,406 @@
+//! Saving the dataset: blocking, or in the background, and how a save ends.
+//!
+//! Not here: how a save in the background begins (`begin_save`).
+
+use super::write_dataset::{SnapshotOptions, write_file};
+use super::{Persist, SaveHistory, SavedBy};
+use dovetail_base::{Micros, Now};
+use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
+use dovetail_replication::{SnapshotParts, StreamPosition};
+use dovetail_scripting::Functions;
+use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
+use dovetail_seam::log_event::{self, LogEvent, LogValue};
+use dovetail_seam::persistence::{Save, SaveKind};
+use dovetail_seam::value_type::ModuleId;
+use std::rc::Rc;
+use std::task::Poll;
+
+/// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
+const SIGNAL_WITHOUT_FAILURE: i32 = 10;
+
+/// The states of modules, as a base file of commands needs them.
+pub trait ModuleCommands {
+    /// Whether [`Self::commands`] stand for the blocks with `id`.
+    fn has_commands_for(&self, id: ModuleId) -> bool;
+
+    /// Gives `out` the commands that build the states.
+    fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+}
+
+/// What a save needs from the engine.
+pub struct SaveContext<'w> {
+    /// The dataset.
+    pub keyspace: &'w mut Keyspace,
+    /// The libraries of functions, which are a part of the dataset.
+    pub functions: &'w Functions,
+    /// The states of modules.
+    pub modules: &'w dyn ModuleCommands,
+    /// The configuration.
+    pub config: &'w Config,
+    /// The host process.
+    pub host: &'w mut dyn Host,
+    /// The current time.
+    pub now: Now,
+    /// The position of the dataset in the replication stream, if there is one.
+    pub position: Option<StreamPosition>,
+}
+
+/// The result of a child's save.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FinishedSave {
+    /// The file that was written. `None` for a snapshot that was streamed to replicas.
+    pub save: Option<Save>,
+    /// The error, if the save failed.
+    pub failure: Option<String>,
+    /// How long it took to put the finished file in place under its final name.
+    pub taken_over_in: Micros,
+}
+
+impl std::fmt::Debug for SaveContext<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("SaveContext")
+            .field("now", &self.now)
+            .finish_non_exhaustive()
+    }
+}
+
+impl SaveContext<'_> {
+    pub(super) fn snapshot_options(&mut self) -> SnapshotOptions {
+        let this = &self.config.persistence;
+        SnapshotOptions {
+            encoding: WriteOptions {
+                compression: match this.rdbcompression {
+                    true => Compression::On,
+                    false => Compression::Off,
+                },
+                checksum: match this.rdbchecksum {
+                    true => WriteChecksum::On,
+                    false => WriteChecksum::Off,
+                },
+            },
+            unix_secs: self.now.unix_secs(),
+            used_memory: self
+                .host
+                .used_memory()
+                .saturating_sub(self.keyspace.idle_memory()),
+            policy: self.config.memory.maxmemory_policy,
+            timestamps: this.aof_timestamp_enabled,
+            key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
+            position: self.position,
+            cold: ColdSnapshot::begin(self.keyspace).map(Rc::new),
+            format: self.keyspace.snapshot_format(this.rdb_format.into()),
+            parts: SnapshotParts::ALL,
+            module_blocks: match this.rdb_save_module_data {
+                true => self.keyspace.module_blocks(),
+                false => Rc::default(),
+            },
+            module_commands: Vec::new(),
+        }
+    }
+
+    pub(super) fn log(&mut self, event: LogEvent, line: &str) {
+        self.host.log(event, line);
+    }
+
+    pub(super) fn log_failure(&mut self, line: &str, why: &str) {
+        let fields = [("reason", LogValue::Text(why))];
+        (self.host).log_with(log_event::SAVE_FAILED, line, &fields);
+    }
+
+    pub(super) fn keys(&self) -> u64 {
+        self.keyspace.iter().map(|db| db.len() as u64).sum()
+    }
+}
+
+/// The progress reporter of a blocking save. It reports nothing, and only sleeps for `rdb-key-save-delay`.
+struct BlockingReporter<'h>(&'h mut dyn Host);
+
+impl ProgressReporter for BlockingReporter<'_> {
+    fn report_keys(&mut self, _keys: u64) {}
+
+    fn pause(&mut self, micros: u64) {
+        self.0.sleep(micros);
+    }
+}
+
+impl Persist {
+    pub(super) fn history_mut(&mut self, purpose: SaveKind) -> &mut SaveHistory {
+        match purpose {
+            SaveKind::Snapshot => &mut self.snapshots,
+            SaveKind::Base => &mut self.rewrites,
+        }
+    }
+
+    /// Writes a snapshot and blocks the server until it is complete.
+    ///
+    /// # Errors
+    /// Why the save failed. The error is also logged, and the previous snapshot file remains. Unlike a failed
+    /// background save, this does not make the server refuse writes, because the caller gets the error.
+    pub fn save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        debug_assert!(
+            !self.is_saving_snapshot(),
+            "a child is writing into the same file"
+        );
+        if self.is_debug_child {
+            return Ok(());
+        }
+        let done = self.try_save_blocking(context);
+        match &done {
+            Ok(()) => {
+                context.log(log_event::SAVE_ENDED, "DB saved on disk");
+                self.saved_changes = context.keyspace.change_count();
+                self.record_success(SaveKind::Snapshot, context.now, 0);
+            }
+            Err(why) => context.log(
+                log_event::SAVE_FAILED,
+                &format!("Error saving the DB: {why}"),
+            ),
+        }
+        self.update_restriction(context.config);
+        done
+    }
+
+    fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        let save = self.store.begin_save(context.now, SaveKind::Snapshot);
+        let save = save.map_err(|error| error.to_string())?;
+        let options = context.snapshot_options();
+        self.report_format(context, options.format);
+        let mut reporter = BlockingReporter(context.host);
+        let disk = self.disk();
+        let disk = &mut *disk.borrow_mut();
+        let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+        let written = write_file(disk, &save, keyspace, functions, &options, &mut reporter);
+        if let Err(error) = written {
+            self.store.abort_save(context.now, save);
+            return Err(error.to_string());
+        }
+        match self.store.finish_save(context.now, save) {
+            Poll::Ready(taken_over) => taken_over.map_err(|error| error.to_string()),
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// Updates the progress of the save in the background. Returns the result once it has ended.
+    pub fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
+        let end = self.poll_end(context)?;
+        let running = self.running.take()?;
+        if running.is_in_slices() {
+            // After a disk error, the remaining keys need not be captured.
+            context.keyspace.end_capture();
+        }
+        let failure = match &running.save {
+            Some(save) => self.end(save.purpose, &running, &end, context),
+            None => end.failure(),
+        };
+        let now = context.now.monotonic;
+        Some(FinishedSave {
+            save: running.save,
+            failure,
+            taken_over_in: running
+                .written_at
+                .map_or(Micros(0), |since| now.minus(since)),
+        })
+    }
+
+    /// Returns the result of the background save once its file has been installed or removed. `None` until then.
+    fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
+        let running = self.running.as_mut()?;
+        let taken_over = if running.written_at.is_some() {
+            self.store.poll_save()
+        } else {
+            let (facts, end) = match &mut running.by {
+                SavedBy::Child(_) => context.host.poll_child(),
+                SavedBy::Slices(slices) => slices.poll(),
+            };
+            running.facts = facts;
+            let end = end?;
+            let Some(save) = running.save.clone() else {
+                return Some(end);
+            };
+            if end != ChildEnd::Done {
+                self.store.abort_save(context.now, save);
+                return Some(end);
+            }
+            running.written_at = Some(context.now.monotonic);
+            self.store.finish_save(context.now, save)
+        };
+        match taken_over {
+            Poll::Pending => None,
+            Poll::Ready(Ok(())) => Some(ChildEnd::Done),
+            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.to_string())),
+        }
+    }
+
+    /// Records and logs how a save has ended. Returns the error, if any.
+    fn end(
+        &mut self,
+        purpose: SaveKind,
+        running: &super::RunningSave,
+        end: &ChildEnd,
+        context: &mut SaveContext<'_>,
+    ) -> Option<String> {
+        let super::RunningSave {
+            since,
+            changes,
+            facts,
+            ..
+        } = *running;
+        self.history_mut(purpose).last_secs = Some(context.now.monotonic.minus(since).as_secs());
+        self.history_mut(purpose).cow_bytes = facts.cow_bytes[1];
+        let what = match purpose {
+            SaveKind::Snapshot => "Background saving",
+            SaveKind::Base => "Background AOF rewrite",
+        };
+        if let ChildEnd::Killed(signal) = end {
+            let line = format!("{what} terminated by signal {signal}");
+            context.log(log_event::SAVE_FAILED, &line);
+        }
+        let failure = end.failure();
+        debug_assert!(
+            failure.is_some() || running.written_at.is_some(),
+            "a file that the store has not taken over counts as saved"
+        );
+        if let Some(why) = &failure {
+            self.note_failed_child(purpose, end, why, context);
+        } else {
+            if purpose == SaveKind::Snapshot {
+                self.saved_changes = changes;
+                context.log(log_event::SAVE_ENDED, "DB saved on disk");
+            }
+            let megabytes = facts.cow_bytes[1] >> 20;
+            let used_by = match running.by {
+                SavedBy::Child(_) => "by copy-on-write",
+                SavedBy::Slices(_) => "for data that waited for the disk",
+            };
+            let line = format!("{what}: {megabytes} MB of memory used {used_by}");
+            context.log(log_event::SAVE_ENDED, &line);
+            let line = format!("{what} terminated with success");
+            context.log(log_event::SAVE_ENDED, &line);
+            if purpose == SaveKind::Base {
+                let line = "Background AOF rewrite finished successfully";
+                context.log(log_event::SAVE_ENDED, line);
+            }
+            self.record_success(purpose, context.now, facts.cow_bytes[1]);
+        }
+        if let Some((event, line)) = self.advance(context.now, context.config) {
+            context.log(event, &line);
+        }
+        failure
+    }
+
+    /// Records and logs the failure of a child's save. A child that SIGUSR1 has ended does not count as failed.
+    fn note_failed_child(
+        &mut self,
+        purpose: SaveKind,
+        end: &ChildEnd,
+        why: &str,
+        context: &mut SaveContext<'_>,
+    ) {
+        if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
+            return;
+        }
+        if !matches!(end, ChildEnd::Killed(_)) {
+            let what = match purpose {
+                SaveKind::Snapshot => "Background saving error",
+                SaveKind::Base => "Background AOF rewrite terminated with error",
+            };
+            context.log_failure(&format!("{what}: {why}"), why);
+        }
+        self.record_failure(purpose, why.to_owned());
+        if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
+            let line = format!(
+                "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in \
+                 {minutes} minutes"
+            );
+            context.log(log_event::SAVE_FAILED, &line);
+        }
+    }
+
+    fn record_success(&mut self, purpose: SaveKind, now: Now, cow_bytes: u64) {
+        let record = self.history_mut(purpose);
+        record.last_good_unix_secs = now.unix_secs();
+        record.failure = None;
+        record.failures_in_a_row = 0;
+        record.count += 1;
+        record.cow_bytes = cow_bytes;
+    }
+
+    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: String) {
+        let record = self.history_mut(purpose);
+        record.failure = Some(why);
+        record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);
+    }
+
+    /// Marks this process as the child forked for SCRIPT DEBUG. The files and the running save belong to the parent,
+    /// so the child neither starts nor ends a save.
+    pub fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
+        self.is_debug_child = true;
+        if let Some(tier) = keyspace.tier() {
+            tier.become_debug_child();
+        }
+        keyspace.end_capture();
+        // The disk threads do not exist in the forked child, and dropping the save could wait for them. So leak it.
+        std::mem::forget(self.running.take());
+    }
+
+    /// Whether this process was forked for SCRIPT DEBUG. Its changes are discarded.
+    #[must_use]
+    pub const fn is_debug_child(&self) -> bool {
+        self.is_debug_child
+    }
+
+    /// Warns in the server's log if the snapshot is not written in the configured `rdb-format`, because that format
+    /// would lose data. Warns again only when the format changes.
+    pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
+        let configured = context.config.persistence.rdb_format;
+        let is_news = self.reported_format.replace(format) != Some(format);
+        if !is_news || format == Format::from(configured) {
+            return;
+        }
+        let (magic, word) = (format.magic(), configured.word());
+        let line = format!(
+            "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store the \
+             expiry times of all hash fields and set members. To make a file without them for an older server, \
+             use dovetail-check --convert"
+        );
+        context.log(log_event::SNAPSHOT_FORMAT, &line);
+    }
+
+    /// Cancels the background save, if there is one, and removes its file.
+    pub fn cancel_save(&mut self, context: &mut SaveContext<'_>) {
+        if let Some(running) = self.running.take() {
+            match running.by {
+                SavedBy::Child(_) => context.host.kill_child(),
+                SavedBy::Slices(mut slices) => slices.cancel(context.keyspace),
+            }
+            if let Some(save) = running.save {
+                self.store.abort_save(context.now, save);
+            }
+        }
+    }
+
+    /// Kills a running snapshot because its data is obsolete, even one that is streamed to replicas.
+    pub fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
+        if self.is_saving_snapshot() {
+            let line = "Cancelling the running snapshot, because its data are obsolete";
+            context.log(log_event::SAVE_KILLED, line);
+            self.cancel_save(context);
+        }
+    }
+
+    /// Kills a running rewrite, because the append-only file is being switched off.
+    pub fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
+        self.rewrite_scheduled = false;
+        if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {
+            let line = match running.by {
+                SavedBy::Child(pid) => format!("Killing running AOF rewrite child: {pid}"),
+                SavedBy::Slices(_) => "Cancelling the running AOF rewrite".to_owned(),
+            };
+            context.log(log_event::SAVE_KILLED, &line);
+            self.cancel_save(context);
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Interruptible versions of the `string` functions that can run very long even for short arguments.
+//!
+//! Lua's own pattern functions are cheaper to call, but cannot be interrupted. So the prelude uses them for texts up
+//! to the length that [`quick_len`] returns, and the functions here, which count their steps, for longer texts.
+
+mod pattern;
+#[cfg(test)]
+mod tests;
+
+use super::numbers;
+use crate::convert::truncated;
+use crate::lua_vm::MEMORY_BYTES_MAX;
+use crate::{pace, raise};
+use mlua::{Lua, LuaString, MultiValue, Table, Value};
+use pattern::{Capture, Matcher};
+use std::ops::Range;
+
+/// Lua's own pattern functions cannot be interrupted, so they are used only up to this many steps: about half a
+/// millisecond.
+const QUICK_STEPS: usize = 200_000;
+/// The step limit for Lua's own, uninterruptible matcher if the pattern never backtracks. It can be higher, because
+/// only a long string needs so many steps, and a script with long strings yields to the executor often anyway.
+const LINEAR_STEPS: usize = 8_000_000;
+
+/// Creates the table of interruptible string functions, which prelude.lua uses for long texts.
+pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
+    let table = lua.create_table()?;
+    let run = lua.create_function(|_, pattern: LuaString| Ok(quick_len(&pattern.as_bytes())))?;
+    table.raw_set("quick_len", run)?;
+    let run = lua.create_function(|lua, args: MultiValue| find(lua, &args))?;
+    table.raw_set("find", run)?;
+    let run = lua.create_function(|lua, args: MultiValue| first_match(lua, &args))?;
+    table.raw_set("match", run)?;
+    let run = lua.create_function(|lua, args: MultiValue| substitute(lua, &args))?;
+    table.raw_set("gsub", run)?;
+    table.raw_set("next_match", lua.create_function(next_match)?)?;
+    let run = lua.create_function(|lua, args: MultiValue| limit(lua, &args))?;
+    table.raw_set("gsub_limit", run)?;
+    let run = lua.create_function(|lua, text: String| Err::<(), _>(raise::text(lua, &text)))?;
+    table.raw_set("refuse", run)?;
+    Ok(table)
+}
+
+/// `string.rep`.
+pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
+    let text = numbers::string(lua, args, 0, "rep")?;
+    let times = as_count(numbers::argument(lua, args, 1, "rep")?);
+    let len = text.len().saturating_mul(times);
+    if len > MEMORY_BYTES_MAX.saturating_sub(lua.used_memory()) {
+        return Err(mlua::Error::MemoryError(String::new()));
+    }
+    let repeated = lua.create_string(text.repeat(times))?;
+    pace::note_string(lua, len)?;
+    Ok(repeated)
+}
+
+/// The maximum text length at which Lua's own matcher is quick for this pattern, even in the worst case. -1 if it
+/// never is.
+fn quick_len(pattern: &[u8]) -> i64 {
+    // Add one, because trying each start position is one more level of backtracking.
+    let choices = 1 + pattern::choices(pattern);
+    let most = if choices == 1 {
+        LINEAR_STEPS
+    } else {
+        QUICK_STEPS
+    };
+    let steps = |len: usize| {
+        let times = |ways: usize, choice| ways.checked_mul(len + choice).map(|all| all / choice);
+        (1..=choices).try_fold(pattern.len().max(1), times)
+    };
+    let lens = (0..24).map(|power| 1 << power);
+    let quick = lens.take_while(|len| steps(*len).is_some_and(|steps| steps <= most));
+    quick.last().map_or(-1, |len| len.cast_signed() as i64)
+}
+
+/// Converts a number to a count as Lua's C code does: it keeps 32 bits, and a negative count becomes 0.
+#[expect(clippy::cast_possible_truncation, reason = "Lua keeps 32 bits, too")]
+fn as_count(number: f64) -> usize {
+    usize::try_from(truncated(number) as i32).unwrap_or(0)
+}
+
+/// The offset at which `find` and `match` begin in a text of `len` bytes, from their third argument (`init`).
+fn beginning(lua: &Lua, args: &MultiValue, len: usize, function: &str) -> mlua::Result<usize> {
+    let position = numbers::optional(lua, args, 2, function)?.map_or(1, truncated);
+    let distance = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX);
+    Ok(match position {
+        ..0 => len.saturating_sub(distance),
+        _ => distance.saturating_sub(1).min(len),
+    })
+}
+
+/// The maximum number of replacements of `gsub`: its optional fourth argument.
+fn limit(lua: &Lua, args: &MultiValue) -> mlua::Result<usize> {
+    Ok(numbers::optional(lua, args, 3, "gsub")?.map_or(usize::MAX, as_count))
+}
+
+#[expect(clippy::cast_precision_loss, reason = "a position in a string")]
+const fn number(position: usize) -> Value {
+    Value::Number(position as f64)
+}
+
+/// The return values for a match: the values in `first`, then the captures. With `least` = 1, a pattern without
+/// captures yields the whole match.
+fn with_captures(
+    lua: &Lua,
+    first: &[Value],
+    matcher: &Matcher<'_>,
+    found: &Range<usize>,
+    least: usize,
+) -> mlua::Result<MultiValue> {
+    let captures = matcher.captures().max(least);
+    let mut values = MultiValue::with_capacity(first.len() + captures);
+    values.extend(first.iter().cloned());
+    for index in 0..captures {
+        values.push_back(match matcher.capture(index, found)? {
+            Capture::Text(text) => Value::String(lua.create_string(text)?),
+            Capture::Position(position) => number(position),
+        });
+    }
+    Ok(values)
+}
+
+fn nothing() -> MultiValue {
+    MultiValue::from_vec(vec![Value::Nil])
+}
+
+/// `string.find`.
+fn find(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
+    let text = numbers::string(lua, args, 0, "find")?;
+    let pattern = numbers::string(lua, args, 1, "find")?;
+    let from = beginning(lua, args, text.len(), "find")?;
+    let mut signs = pattern.iter().take_while(|byte| **byte != 0);
+    let is_plain = !matches!(args.get(3), None | Some(Value::Nil | Value::Boolean(false)))
+        || !signs.any(|byte| b"^$*+?.([%-".contains(byte));
+    if is_plain {
+        let found = memchr::memmem::find(&text[from..], &pattern).map(|at| from + at);
+        let ends = |at| MultiValue::from_vec(vec![number(at + 1), number(at + pattern.len())]);
+        return Ok(found.map_or_else(nothing, ends));
+    }
+    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let Some(found) = matcher.search(from)? else {
+        return Ok(nothing());
+    };
+    let ends = [number(found.start + 1), number(found.end)];
+    with_captures(lua, &ends, &matcher, &found, 0)
+}
+
+/// `string.match`.
+fn first_match(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
+    let text = numbers::string(lua, args, 0, "match")?;
+    let pattern = numbers::string(lua, args, 1, "match")?;
+    let from = beginning(lua, args, text.len(), "match")?;
+    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    match matcher.search(from)? {
+        Some(found) => with_captures(lua, &[], &matcher, &found, 1),
+        None => Ok(nothing()),
+    }
+}
+
+/// Finds the next match at offset `from` or later, for `gmatch`, and for `gsub` with a function or a table. Returns
+/// its start offset, its end and its captures, or nothing.
+fn next_match(
+    lua: &Lua,
+    (text, pattern, from, may_anchor): (LuaString, LuaString, usize, bool),
+) -> mlua::Result<MultiValue> {
+    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let mut matcher = Matcher::new(lua, &text, &pattern, may_anchor);
+    if matcher.is_anchored() && from > 0 {
+        return Ok(MultiValue::new());
+    }
+    let Some(found) = matcher.search(from)? else {
+        return Ok(MultiValue::new());
+    };
+    let ends = [number(found.start), number(found.end)];
+    with_captures(lua, &ends, &matcher, &found, 1)
+}
+
+/// `string.gsub`, if the replacement is a string.
+fn substitute(lua: &Lua, args: &MultiValue) -> mlua::Result<(LuaString, usize)> {
+    let text = numbers::string(lua, args, 0, "gsub")?;
+    let pattern = numbers::string(lua, args, 1, "gsub")?;
+    let limit = limit(lua, args)?;
+    let Ok(replacement) = numbers::string(lua, args, 2, "gsub") else {
+        let complaint = "string/function/table expected";
+        return Err(raise::bad_argument(lua, 3, "gsub", complaint));
+    };
+    let mut matcher = Matcher::new(lua, &text, &pattern, true);
+    let mut out = Vec::with_capacity(text.len());
+    let (mut copied, mut from, mut count) = (0, 0, 0);
+    while count < limit
+        && let Some(found) = matcher.search(from)?
+    {
+        out.extend_from_slice(&text[copied..found.start]);
+        let mut bytes = replacement.iter().copied();
+        while let Some(byte) = bytes.next() {
+            let before = out.len();
+            match (byte == b'%').then(|| bytes.next().unwrap_or(0)) {
+                None => out.push(byte),
+                Some(b'0') => out.extend_from_slice(&text[found.clone()]),
+                Some(digit @ b'1'..=b'9') => {
+                    match matcher.capture(usize::from(digit - b'1'), &found)? {
+                        Capture::Text(text) => out.extend_from_slice(text),
+                        Capture::Position(position) => out.extend(position.to_string().bytes()),
+                    }
+                }
+                Some(escaped) => out.push(escaped),
+            }
+            numbers::check_output(lua, &out)?;
+            matcher.count(1 + out.len() - before)?;
+        }
+        matcher.count(1)?;
+        (copied, from) = (found.end, found.end + usize::from(found.is_empty()));
+        count += 1;
+        if matcher.is_anchored() {
+            break;
+        }
+    }
+    out.extend_from_slice(&text[copied..]);
+    Ok((lua.create_string(out)?, count))
+}
