@@ -2,7 +2,7 @@
 //!
 //! The executor fetches the values of all named keys before the handler runs, so most handlers need nothing of this.
 
-use super::{CmdError, Ctx};
+use super::{CmdError, Ctx, Wait};
 use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_seam::cold::{ColdError, Refusal};
@@ -88,7 +88,7 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
     tier.wait_for(handle, ctx.conn);
     ctx.observed.tiered.readers.begin(ctx.now.monotonic);
     ctx.session().note_cold_wait(has_started);
-    ctx.effects().awaits_values = true;
+    ctx.wait(Wait::Store);
     true
 }
 

@@ -1,6 +1,6 @@
 //! How a handler gets the result of a long computation; see [`dovetail_connections::computation`].
 
-use super::Ctx;
+use super::{Ctx, Wait};
 use bytes::Bytes;
 use dovetail_connections::SessionFlags;
 use dovetail_connections::computation::{Computation, Steps};
@@ -62,7 +62,7 @@ impl Ctx<'_> {
             }
         }
         hashes.sort_unstable();
-        self.effects().compute = Some(Box::new(Computation {
+        self.wait(Wait::Computation(Box::new(Computation {
             client: self.conn,
             request: OwnedArgs::copy_of(args),
             db: self.db,
@@ -72,7 +72,7 @@ impl Ctx<'_> {
             attempt,
             nanos: 0,
             is_complete: false,
-        }));
+        })));
         None
     }
 }

@@ -18,7 +18,7 @@ use dovetail_cluster::{ClientSide, ClusterBus};
 use dovetail_config::{Changes, Config, ShutdownOptions};
 use dovetail_connections::computation::Computation;
 use dovetail_connections::{
-    Clients, IMPORTER, LOADER, PRIMARY, Pause, Session, SessionFlags, WritePause,
+    Clients, IMPORTER, LOADER, Multi, PRIMARY, Pause, Session, SessionFlags, WritePause,
 };
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::rdb::dump::FooterCheck;
@@ -257,32 +257,28 @@ pub struct Effects {
     pub restart: Option<Micros>,
     /// MIGRATE: send these keys to another server, while the client is blocked.
     pub migrate: Option<Box<Migration>>,
-    /// Run this long computation in slices, and then run the command again to use its result.
-    pub compute: Option<Box<Computation>>,
     /// The nanoseconds that the executor spent on this command's long computation, before the command ran again.
     pub computed_ns: u64,
-    /// Run the command again when the cold values that it has asked for have arrived; see [`super::cold::await_values`].
-    pub awaits_values: bool,
-    /// Send these requests to other nodes, and run the command again when they have answered.
-    pub inquiry: Option<Box<Inquiry>>,
-    /// Run the command again soon, for the next slice of its work; see [`super::module::suspend()`].
-    pub goes_on_later: bool,
-    /// Block the client, until the deadline if there is one.
-    pub block: Option<(BlockedOn, Option<Micros>)>,
+    /// The command has no reply yet, and waits for this; see [`Ctx::wait`].
+    pub wait: Option<Wait>,
     /// A rewritten request, which runs instead of the original when the blocked client is woken.
     pub retry_as: Option<OwnedArgs>,
 }
 
-impl Effects {
-    /// Whether the command blocks its client, or waits for a long computation, cold values or other nodes, and so has no reply yet.
-    #[must_use]
-    pub const fn is_unfinished(&self) -> bool {
-        self.block.is_some()
-            || self.compute.is_some()
-            || self.awaits_values
-            || self.inquiry.is_some()
-            || self.goes_on_later
-    }
+/// What a command that cannot finish yet waits for. Other clients are served meanwhile.
+#[derive(Debug)]
+pub enum Wait {
+    /// The result of this long computation. Then the request runs again, and uses the result.
+    Computation(Box<Computation>),
+    /// The cold values that the handler has asked for with [`await_values`](crate::cold::await_values). Then the request
+    /// runs again.
+    Store,
+    /// The answers of other nodes to these requests. Then the request runs again.
+    Nodes(Box<Inquiry>),
+    /// The time for the next slice of its long work; see [`suspend`](crate::module::suspend()).
+    Slice,
+    /// An event such as a push to a list, until the deadline if there is one. The client is blocked.
+    Event(BlockedOn, Option<Micros>),
 }
 
 /// Reads a monotonic counter of nanoseconds, for statistics and to limit slices of work. In simulations it always returns
@@ -514,6 +510,18 @@ impl Ctx<'_> {
         !self.session().flags.intersects(SessionFlags::EXECUTING)
     }
 
+    /// Makes the running command wait. Its handler must then return `Ok` without a reply.
+    pub fn wait(&mut self, wait: Wait) {
+        let former = self.effects().wait.replace(wait);
+        debug_assert!(former.is_none(), "the command waits for {former:?} already");
+    }
+
+    /// The transaction that the client has begun with MULTI.
+    #[must_use]
+    pub fn multi(&self) -> Option<&Multi> {
+        self.clients.session(self.conn)?.multi.as_deref()
+    }
+
     /// Blocks the client until one of the keys at the indexes `keys` has changed as `wake` says, or until
     /// `deadline`. In a transaction or a script it replies `null_reply` at once.
     pub fn block_on_keys(
@@ -528,12 +536,7 @@ impl Ctx<'_> {
             "a client that waits for no key waits forever"
         );
         if self.may_block() {
-            debug_assert!(
-                self.effects.block.is_none(),
-                "the client would wait for something else"
-            );
-            let on = BlockedOn::Keys { keys, wake };
-            self.effects().block = Some((on, deadline));
+            self.wait(Wait::Event(BlockedOn::Keys { keys, wake }, deadline));
         } else {
             null_reply.write(&mut self.reply);
         }

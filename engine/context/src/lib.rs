@@ -34,7 +34,7 @@ pub mod spec;
 pub mod string_edits;
 pub mod table;
 
-pub use ctx::{Ctx, Effects};
+pub use ctx::{Ctx, Effects, Wait};
 pub use document::Document;
 pub use error::CmdError;
 pub use module::Module;

@@ -5,7 +5,7 @@
 use crate::memory_keeping::Fetching;
 use crate::waiting::check_computation;
 use crate::world::World;
-use dovetail_connections::{Conn, LOADER, PRIMARY, SessionFlags, WritePause};
+use dovetail_connections::{Awaited, Conn, LOADER, PRIMARY, SessionFlags, WritePause};
 use dovetail_messages::pubsub::Topic;
 use dovetail_replication::{Promotion, Stage};
 use dovetail_resp::ReplyBuf;
@@ -46,29 +46,16 @@ pub(crate) fn check_world(world: &World) {
 }
 
 fn check_postponed_clients(world: &World) {
-    let (clients, postponed) = (&world.clients, world.clients.postponed.clients());
-    let unfinished = &clients.unfinished;
-    let (queue, asking) = (&unfinished.queue, &unfinished.asking);
-    for conn in postponed.iter().chain(queue).chain(asking) {
-        assert!(
-            clients.has_flag(*conn, SessionFlags::PAUSED),
-            "{conn:?} is postponed but runs requests"
-        );
-    }
-    let waits_or_ends =
-        |conn| clients.has_flag(conn, SessionFlags::PAUSED) || clients.is_closing(conn);
-    assert!(
-        unfinished.clients().all(waits_or_ends),
-        "the progress of a request that has ended is kept"
-    );
+    let clients = &world.clients;
     assert_eq!(
-        postponed.len() + queue.len() + asking.len() + Fetching::waiting_clients(world),
-        clients.count_flagged(SessionFlags::PAUSED),
-        "a postponed request would never run again"
+        Fetching::waiting_clients(world),
+        clients.awaiting_store,
+        "a request that waits for the store would never run again"
     );
     let is_debugged = world.scripts.busy.as_ref().is_some_and(|it| it.is_debugged);
+    let has_reason = clients.postponed.is_woken() || clients.may_delay() || is_debugged;
     assert!(
-        postponed.is_empty() || clients.postponed.is_woken() || clients.may_delay() || is_debugged,
+        has_reason || clients.awaiting(Awaited::EndOfPause).next().is_none(),
         "clients wait for the end of a pause that is over"
     );
 }

@@ -89,7 +89,7 @@ const DUTIES: &[Duty] = &[
     Duty {
         when: BETWEEN_SCRIPTS,
         run: |engine| engine.requests.resume_unfinished(&mut engine.world),
-        due: |engine| at_once_if(!engine.world.clients.unfinished.queue.is_empty()),
+        due: |engine| at_once_if(engine.world.clients.postponed.wants_slice()),
     },
     Duty {
         when: BETWEEN_SCRIPTS,

@@ -217,7 +217,7 @@ impl Engine {
         is_script_ready(world)
             || world.clients.computation().is_some()
             || world.clients.postponed.is_woken()
-            || !world.clients.unfinished.queue.is_empty()
+            || world.clients.postponed.wants_slice()
             || modules::next_module_work(world) == AT_ONCE
             || world
                 .keyspace

@@ -46,12 +46,7 @@ impl RequestFlags {
 /// The flags of a request. For EXEC, they include those of the queued commands.
 pub(crate) fn request_flags(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> RequestFlags {
     let own = RequestFlags::of_one(effective_flags(ctx, command, args));
-    let conn = ctx.clients.get(ctx.conn);
-    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
-    match multi {
-        Some(multi) if runs_queue(ctx, command) => own.join(flags_of_all(ctx, &multi.queue)),
-        _ => own,
-    }
+    own.join(flags_of_all(ctx, commands_of_exec(ctx, command)))
 }
 
 /// The combined flags of the queued commands.
@@ -70,10 +65,14 @@ pub(crate) fn flags_of_all(ctx: &Ctx<'_>, queue: &[QueuedCommand]) -> RequestFla
 /// Whether a request runs a script, itself or as a part of its transaction.
 pub(crate) fn runs_script(ctx: &Ctx<'_>, command: CommandId) -> bool {
     let is_script = |id| ctx.commands.row(id).spec.group == Group::Scripting;
-    let conn = ctx.clients.get(ctx.conn);
-    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
-    let mut queue = multi.iter().flat_map(|multi| &multi.queue);
-    is_script(command) || (runs_queue(ctx, command) && queue.any(|it| is_script(it.command)))
+    let queue = commands_of_exec(ctx, command);
+    is_script(command) || queue.iter().any(|it| is_script(it.command))
+}
+
+/// The queued commands that a request will run: those of the client's transaction if `command` is EXEC, otherwise none.
+pub(crate) fn commands_of_exec<'c>(ctx: &'c Ctx<'_>, command: CommandId) -> &'c [QueuedCommand] {
+    let multi = runs_queue(ctx, command).then(|| ctx.multi()).flatten();
+    multi.map_or(&[], |multi| &multi.queue)
 }
 
 /// Whether the command is EXEC.
@@ -169,12 +168,7 @@ pub(crate) fn each_word_with_slot(
         }
     };
     visit_all(command, args);
-    if !runs_queue(ctx, command) {
-        return;
-    }
-    let conn = ctx.clients.get(ctx.conn);
-    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
-    for queued in multi.iter().flat_map(|multi| &multi.queue) {
+    for queued in commands_of_exec(ctx, command) {
         visit_all(queued.command, &queued.args.args());
     }
 }

@@ -7,7 +7,7 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
 use dovetail_context::ctx::BlockedOn;
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, Wait};
 use dovetail_dataset::keyspace::Db;
 use dovetail_resp::Args;
 
@@ -91,7 +91,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_large = counts.sum::<usize>() > REMOVED_AT_ONCE;
     if is_large && ctx.may_block() && !ctx.replication.is_replica() {
         ctx.migrations.flushes.push_back(slot);
-        ctx.effects().block = Some((BlockedOn::SlotFlush { slot }, None));
+        ctx.wait(Wait::Event(BlockedOn::SlotFlush { slot }, None));
         return Ok(());
     }
     for index in db_indexes(ctx.keyspace) {
@@ -185,7 +185,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ctx.replication.wants_acks = true;
             let arrived = is_late.then_some(slot);
             let on = BlockedOn::SlotChange { offset: 0, arrived };
-            ctx.effects().block = Some((on, deadline));
+            ctx.wait(Wait::Event(on, deadline));
             return Ok(());
         }
     }

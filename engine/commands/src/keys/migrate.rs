@@ -9,7 +9,7 @@ use dovetail_context::migration::{Migration, OnConflict, SourceKeys};
 use dovetail_context::options::integer;
 use dovetail_context::spec::{Begin, Find, Traits};
 use dovetail_context::{
-    Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec,
+    Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, Wait,
 };
 use dovetail_resp::Args;
 
@@ -140,7 +140,7 @@ fn migrate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let effects = ctx.effects();
     effects.migrate = Some(Box::new(migration));
-    effects.block = Some((BlockedOn::Migration, None));
+    effects.wait = Some(Wait::Event(BlockedOn::Migration, None));
     Ok(())
 }
 

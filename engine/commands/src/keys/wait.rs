@@ -5,7 +5,7 @@ use dovetail_base::number::parse_i64;
 use dovetail_context::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
 use dovetail_context::options::{integer, integer_within};
 use dovetail_context::spec::Handler;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
 use dovetail_resp::Args;
 
 const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
@@ -43,7 +43,7 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(wanted) if ctx.may_block() => {
             let on = BlockedOn::Replicas { offset, wanted };
             ctx.replication.wants_acks = true;
-            ctx.effects().block = Some((on, deadline));
+            ctx.wait(Wait::Event(on, deadline));
         }
         _ => ctx.reply.count(count),
     }
@@ -84,7 +84,7 @@ fn waitaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             local,
             replicas,
         };
-        ctx.effects().block = Some((on, deadline));
+        ctx.wait(Wait::Event(on, deadline));
     } else {
         ctx.reply.array(2);
         ctx.reply.integer(i64::from(is_durable));

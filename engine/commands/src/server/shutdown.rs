@@ -5,7 +5,7 @@ use dovetail_config::ShutdownOptions;
 use dovetail_context::ctx::BlockedOn;
 use dovetail_context::options::is;
 use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait, roles};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
@@ -46,7 +46,7 @@ fn shutdown(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ctx.replication.pending_shutdown.is_some(),
             "the client would wait for a shutdown that never comes"
         );
-        ctx.effects().block = Some((BlockedOn::Shutdown, None));
+        ctx.wait(Wait::Event(BlockedOn::Shutdown, None));
     } else {
         ctx.effects().shutdown = Some(options);
     }

@@ -4,7 +4,7 @@
 //! runs the client's request again when it has all answers.
 
 use super::may_suspend;
-use crate::{CmdError, Ctx};
+use crate::{CmdError, Ctx, Wait};
 use dovetail_base::Micros;
 use dovetail_cluster::{ClusterBus, ClusterView};
 
@@ -84,10 +84,10 @@ pub fn served_slots(ctx: &Ctx<'_>) -> SlotSet {
 pub fn ask(ctx: &mut Ctx<'_>, requests: Vec<(NodeId, Vec<Vec<u8>>)>, delay: Micros) {
     debug_assert!(may_suspend(ctx), "the request would not run again");
     let not_before = ctx.now.monotonic.plus(delay);
-    ctx.effects().inquiry = Some(Box::new(Inquiry {
+    ctx.wait(Wait::Nodes(Box::new(Inquiry {
         requests,
         not_before,
-    }));
+    })));
 }
 
 /// Takes the answers to the last [`ask`] of the running request, in the order of its requests.

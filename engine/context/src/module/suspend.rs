@@ -1,6 +1,6 @@
 //! How a handler spreads long work over several turns; see [`dovetail_connections::unfinished`].
 
-use crate::Ctx;
+use crate::{Ctx, Wait};
 use dovetail_connections::unfinished::Progress;
 use std::any::Any;
 
@@ -14,7 +14,7 @@ pub fn may_suspend(ctx: &mut Ctx<'_>) -> bool {
 /// again from the start, and gets `progress` from [`resume`]. If it cannot run, `progress` is dropped.
 pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     keep(ctx, progress);
-    ctx.effects().goes_on_later = true;
+    ctx.wait(Wait::Slice);
 }
 
 /// Like [`suspend`], for a request that runs again because [`await_values`](crate::cold::await_values) has

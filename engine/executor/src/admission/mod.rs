@@ -33,7 +33,8 @@ pub(crate) use slots::{ScriptSlots, check_slots, is_redirection, judge_slots, se
 
 use crate::memory_keeping::{Eviction, OUT_OF_MEMORY};
 use crate::request_info::{
-    ACCESSES_KEYS, RequestFlags, each_key, effective_flags, request_flags, runs_queue, runs_script,
+    ACCESSES_KEYS, RequestFlags, commands_of_exec, each_key, effective_flags, request_flags,
+    runs_queue, runs_script,
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
@@ -169,7 +170,10 @@ pub(crate) fn admit_client(
     if flags.intersects(SessionFlags::CLOSING) {
         return Err(Refusal::Closing);
     }
-    check_login(ctx, flags, command)?;
+    let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
+    if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
+        return Err(CmdError::NoAuth.into());
+    }
     if flags.intersects(SessionFlags::OPERATOR) {
         check_operator(ctx, command)?;
     }
@@ -191,17 +195,6 @@ pub(crate) fn admit_client(
     // Check the memory last, because this evicts keys: a command that is refused must not cause
     // that.
     Ok(check_memory(ctx, eviction, request)?)
-}
-
-fn check_login(ctx: &mut Ctx<'_>, flags: SessionFlags, command: CommandId) -> Result<(), CmdError> {
-    if !flags.intersects(SessionFlags::UNAUTHENTICATED) {
-        return Ok(());
-    }
-    let row = ctx.commands.row(command);
-    match row.flags.intersects(Flags::NO_AUTH) {
-        true => Ok(()),
-        false => Err(CmdError::NoAuth),
-    }
 }
 
 /// Checks a command of a client that was accepted beyond `maxclients`, which may run only server and connection
@@ -487,13 +480,10 @@ fn changes_computed_string(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -
         flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
             && find_key(spec, args, |key| is_used(key.index)).is_ok_and(|key| key.is_some())
     };
-    let conn = ctx.clients.get(ctx.conn);
-    match conn.and_then(|conn| conn.session.multi.as_ref()) {
+    // Inside MULTI only EXEC can change the string: other commands are just queued.
+    let mut queue = commands_of_exec(ctx, command).iter();
+    match ctx.multi() {
         None => changes(command, args),
-        // Inside MULTI only EXEC can change the string: other commands are just queued.
-        Some(multi) => {
-            let mut queue = multi.queue.iter();
-            runs_queue(ctx, command) && queue.any(|it| changes(it.command, &it.args.args()))
-        }
+        Some(_) => queue.any(|it| changes(it.command, &it.args.args())),
     }
 }

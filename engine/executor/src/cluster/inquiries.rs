@@ -113,8 +113,11 @@ impl Call {
 
     /// Why the call must be given up now, if it must.
     fn reason_to_end(&mut self, world: &mut World, ticket: ConnectTicket) -> Option<&'static str> {
-        let asking = &world.clients.unfinished.asking;
-        if (self.asker).is_some_and(|(client, _)| !asking.contains(&client)) {
+        if (self.asker).is_some_and(|(client, _)| {
+            !world
+                .clients
+                .awaits(client, dovetail_connections::Awaited::Nodes)
+        }) {
             return Some("the client has gone");
         }
         if (world.cluster.as_deref()).is_none_or(|bus| bus.is_unreachable(self.node)) {
@@ -182,9 +185,9 @@ impl Inquiries {
         }
         self.collections.retain(|client, it| {
             let is_over = it.missing == 0 && it.not_before <= now;
-            if is_over {
+            if is_over && world.clients.end_wait_for_nodes(*client) {
                 let answers = std::mem::take(&mut it.answers);
-                (world.clients.unfinished).give_answers(*client, it.request, answers);
+                (world.clients.unfinished).keep_answers(*client, it.request, answers);
             }
             !is_over
         });
@@ -311,10 +314,10 @@ impl Inquiries {
 
     /// Asserts that each client that asks will go on, and that no connection is forgotten.
     pub(crate) fn check(&self, world: &World) {
-        for client in &world.clients.unfinished.asking {
+        for client in world.clients.awaiting(dovetail_connections::Awaited::Nodes) {
             let mut ordered = world.orders.inquiries.iter();
             assert!(
-                self.collections.contains_key(client) || ordered.any(|it| it.0 == *client),
+                self.collections.contains_key(&client) || ordered.any(|it| it.0 == client),
                 "{client:?} waits for answers that nobody collects"
             );
         }

@@ -286,7 +286,8 @@ pub(super) fn continue_slot_flush(world: &mut World) {
         if is_empty {
             world.migrations.flushes.pop_front();
             let end = world.propagation.last_record_end();
-            for conn in world.blocked.waiting_for(&BlockedOn::SlotFlush { slot }) {
+            let flush = BlockedOn::SlotFlush { slot };
+            for conn in world.blocked.waiting_for(&|on| *on == flush) {
                 finish_blocked_command(world, conn, Ok(()), Some(end));
             }
         }

@@ -6,6 +6,7 @@ use crate::waiting::finish_blocked_command;
 use crate::world::World;
 use dovetail_base::hash_slot::slot_of;
 use dovetail_connections::SessionFlags;
+use dovetail_context::ctx::BlockedOn;
 use dovetail_context::modes::unsubscribe;
 use dovetail_context::{CmdError, CommandId, Ctx};
 use dovetail_messages::pubsub::Topic;
@@ -13,7 +14,8 @@ use dovetail_resp::Args;
 
 /// Sends a redirection error to the clients that are blocked on keys which this node no longer serves.
 pub(super) fn redirect_blocked_clients(world: &mut World) {
-    for conn in world.blocked.waiting_for_keys() {
+    let is_for_keys = |on: &BlockedOn| matches!(on, BlockedOn::Keys { .. });
+    for conn in world.blocked.waiting_for(&is_for_keys) {
         let Some((command, args)) = world.blocked.request_of(conn) else {
             continue;
         };

@@ -6,7 +6,7 @@ use crate::run::end_debug_child;
 use crate::waiting::{cancel_computation, is_computing_for};
 use crate::world::World;
 use dovetail_base::ConnId;
-use dovetail_connections::SessionFlags;
+use dovetail_connections::{Awaited, SessionFlags};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Close;
@@ -48,24 +48,11 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     drop_subscriptions(&mut world.clients, &mut world.pubsub, id);
     let waited = world.blocked.forget(id, &mut world.keyspace);
     world.migrations.has_misled_replicas |= waited.is_some_and(|on| on.completes_import());
-    world.clients.postponed.forget(id);
-    world.clients.unfinished.forget(id);
     cancel_computation(world, id);
     end_debug_child(world, id);
-    let Some(conn) = world.clients.get_mut(id) else {
-        return;
-    };
-    let flags = conn.session.flags;
-    conn.session.flags.clear(SessionFlags::WAITING);
-    conn.session.flags.clear(SessionFlags::MONITOR);
-    let had_timeout = conn.session.flags.take(SessionFlags::HAS_TIMEOUT);
-    let has_awaited_store = conn.session.flags.take(SessionFlags::AWAITS_STORE);
-    world.clients.awaiting_store -= usize::from(has_awaited_store);
-    world.clients.with_timeout -= usize::from(had_timeout);
-    if flags.intersects(SessionFlags::WAITING) {
-        world.clients.blocked -= 1;
-    }
-    if flags.intersects(SessionFlags::MONITOR) {
+    world.clients.cancel_wait(id);
+    let conn = world.clients.get_mut(id);
+    if conn.is_some_and(|conn| conn.session.flags.take(SessionFlags::MONITOR)) {
         world.clients.monitors.retain(|monitor| *monitor != id);
     }
 }
@@ -80,7 +67,7 @@ fn close_if_peer_finished(world: &mut World, id: ConnId) {
     let flags = conn.session.flags;
     let is_behind = flags.intersects(SessionFlags::PAUSED) && world.clients.pause.is_none();
     let is_busy = is_behind
-        || flags.intersects(SessionFlags::AWAITS_STORE)
+        || world.clients.awaits(id, Awaited::Store)
         || is_computing_for(world, id)
         || world.blocked.waits_for_migration(id)
         || world.orders.reload.is_some_and(|(_, conn)| conn == id)

@@ -88,12 +88,10 @@ impl CoalescedRequests {
     /// Whether the bytes received from `id` may be put aside, to run later in this turn together with other clients'
     /// requests.
     pub(super) fn may_take(&self, world: &World, id: ConnId, bytes: &[u8]) -> bool {
-        let unfit = SessionFlags(
-            SessionFlags::WAITING.0
-                | SessionFlags::CLOSING.0
-                | SessionFlags::UNAUTHENTICATED.0
-                | SessionFlags::SLOT_SOURCE.0,
-        );
+        let unfit = SessionFlags::WAITING
+            | SessionFlags::CLOSING
+            | SessionFlags::UNAUTHENTICATED
+            | SessionFlags::SLOT_SOURCE;
         let conn = world.clients.get(id);
         bytes.len() <= CHUNK_BYTES_MAX
             && conn.is_some_and(|conn| {

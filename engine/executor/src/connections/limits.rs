@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
-use dovetail_connections::{Partial, SessionFlags};
+use dovetail_connections::{Awaited, Partial, SessionFlags};
 use dovetail_replication::Replica;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
@@ -63,17 +63,14 @@ pub(super) fn pace_input(world: &mut World, id: ConnId) {
     let Some(conn) = world.clients.get_mut(id) else {
         return;
     };
+    let waits = conn.session.awaited == Some(Awaited::Store);
     let (held, flags) = (conn.input.len(), &mut conn.session.flags);
-    let waits = flags.intersects(SessionFlags::AWAITS_STORE);
     let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
         false if waits && held > WAITING_INPUT_BYTES_MAX => Reading::Off,
         true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,
         _ => return,
     };
-    match reading {
-        Reading::Off => flags.set(SessionFlags::INPUT_STOPPED),
-        Reading::On => flags.clear(SessionFlags::INPUT_STOPPED),
-    }
+    flags.put(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
     world.out.actions.push(Action::Pause(id, reading));
 }
 
@@ -115,13 +112,11 @@ pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
     let Some(conn) = world.clients.get(id) else {
         return false;
     };
-    let exempt = SessionFlags(
-        SessionFlags::WAITING.0
-            | SessionFlags::PUBSUB.0
-            | SessionFlags::MONITOR.0
-            | SessionFlags::REPLICA.0
-            | SessionFlags::CLOSE_ASAP.0,
-    );
+    let exempt = SessionFlags::WAITING
+        | SessionFlags::PUBSUB
+        | SessionFlags::MONITOR
+        | SessionFlags::REPLICA
+        | SessionFlags::CLOSE_ASAP;
     timeout > 0
         && !conn.session.flags.intersects(exempt)
         && world.now.monotonic.minus(conn.session.last_active) > Micros::from_secs(timeout)

@@ -14,7 +14,7 @@ use crate::world::{Shutdown, Slice, World};
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
 use dovetail_config::Config;
-use dovetail_connections::{Partial, SessionFlags};
+use dovetail_connections::{Awaited, Partial, SessionFlags};
 use dovetail_monitoring::jobs::Job;
 use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
@@ -191,7 +191,7 @@ impl Requests {
         world.clients.clear_computation_queue();
         let computation = world.clients.computation();
         let served = computation.filter(|it| it.is_complete).map(|it| it.client);
-        for conn in world.clients.postponed.take() {
+        for conn in world.clients.postponed.take_paused() {
             begin_late_requests(world, conn);
             self.retry(world, conn);
             drop_unused_result(world, conn);
@@ -205,7 +205,7 @@ impl Requests {
     /// Runs the requests again that have waited for the store for cold values.
     pub(crate) fn resume_fetched(&mut self, world: &mut World) {
         for conn in Fetching::take_ready(world) {
-            if world.clients.has_flag(conn, SessionFlags::AWAITS_STORE) {
+            if world.clients.awaits(conn, Awaited::Store) {
                 begin_fetched_requests(world, conn);
                 self.retry(world, conn);
                 pace_input(world, conn);
@@ -215,14 +215,14 @@ impl Requests {
 
     /// Runs the next slices of requests that do long work, one client after the other.
     pub(crate) fn resume_unfinished(&mut self, world: &mut World) {
-        if world.clients.unfinished.queue.is_empty() {
+        if !world.clients.postponed.wants_slice() {
             return;
         }
         let slice = Slice::begin(world, Job::Computation);
         let mut slice = slice.limited(UNFINISHED_NANOS, UNFINISHED_SLICES_MAX);
         // The requests behind a finished one run too, and may leave a script suspended.
         while world.scripts.busy.is_none()
-            && let Some(conn) = world.clients.unfinished.queue.pop_front()
+            && let Some(conn) = world.clients.postponed.take_next_slice()
         {
             self.retry(world, conn);
             if !slice.goes_on() {

@@ -7,10 +7,10 @@
 
 use super::Eviction;
 use super::eviction::note_time;
-use crate::request_info::runs_queue;
+use crate::request_info::{commands_of_exec, runs_queue};
 use crate::world::World;
 use dovetail_base::{ConnId, DbIndex, Micros};
-use dovetail_connections::SessionFlags;
+use dovetail_connections::Awaited;
 use dovetail_context::cold::{make_hot, unreadable};
 use dovetail_context::keys::{find_key, resolved_flags};
 use dovetail_context::options::db_index;
@@ -167,7 +167,7 @@ impl Fetching {
     pub(crate) fn waiting_clients(world: &World) -> usize {
         let readers = world.keyspace.tier().map(|tier| tier.waiting_clients());
         let all = readers.iter().flatten().chain(&world.fetching.writers);
-        all.filter(|conn| world.clients.has_flag(**conn, SessionFlags::AWAITS_STORE))
+        all.filter(|conn| world.clients.awaits(**conn, Awaited::Store))
             .count()
     }
 }
@@ -231,12 +231,7 @@ fn each_cold_of_request(
     each_cold(ctx, db, command, args, &mut |_, key, handle| {
         visit(db, key, handle)
     });
-    let conn = ctx
-        .clients
-        .get(ctx.conn)
-        .filter(|_| runs_queue(ctx, command));
-    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
-    for queued in multi.iter().flat_map(|multi| &multi.queue) {
+    for queued in commands_of_exec(ctx, command) {
         let (spec, args) = (ctx.commands.row(queued.command).spec, queued.args.args());
         if spec.traits.intersects(Traits::SELECTS_DATABASE) {
             db = db_index(ctx, args.get(1)).unwrap_or(db);

@@ -30,10 +30,7 @@ impl EncodedMessage {
         if buf.is_empty() {
             write(&mut Reply { buf, protocol });
         }
-        match protocol {
-            Protocol::Resp2 => &self.resp2,
-            Protocol::Resp3 => &self.resp3,
-        }
+        buf
     }
 }
 

@@ -1,6 +1,6 @@
 //! Applies the effects of a command: the work that its handler cannot do itself and asks the engine to do.
 
-use super::postpone::{wait_for_computation, wait_for_next_slice, wait_for_nodes, wait_for_store};
+use super::postpone::{postpone, wait_for_computation};
 use super::role::{abort_shutdown, apply_role_change};
 use super::{Flow, Runner};
 use crate::admission::Source;
@@ -9,9 +9,9 @@ use crate::messages::{deliver, drop_subscriptions};
 use crate::monitoring::reply_with_error;
 use crate::world::Shutdown;
 use dovetail_config::ShutdownOptions;
-use dovetail_connections::{PRIMARY, SessionFlags, WritePause};
+use dovetail_connections::{Awaited, PRIMARY, SessionFlags, WritePause};
 use dovetail_context::ctx::{BlockedOn, HostError, RESTART_FAILED, Reload, SHUTDOWN_FAILED};
-use dovetail_context::{CmdError, CommandId, Effects, roles};
+use dovetail_context::{CmdError, CommandId, Effects, Wait, roles};
 use dovetail_replication::PrimaryConn;
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::log_event;
@@ -31,40 +31,33 @@ impl Runner<'_> {
         debug_assert!(!effects.run_script, "the script of this command never runs");
         debug_assert_eq!(
             effects.migrate.is_some(),
-            matches!(effects.block, Some((BlockedOn::Migration, _))),
+            matches!(effects.wait, Some(Wait::Event(BlockedOn::Migration, _))),
             "a client waits for a migration exactly while there is one"
         );
         self.carry_out(&mut effects);
-        let flow = if let Some(computation) = effects.compute {
-            wait_for_computation(&mut self.ctx, computation);
-            Flow::Postponed
-        } else if effects.awaits_values {
-            wait_for_store(&mut self.ctx)
-        } else if let Some(inquiry) = effects.inquiry {
-            let request = self.ctx.session().commands;
-            (self.orders.inquiries).push((self.ctx.conn, request, inquiry));
-            wait_for_nodes(&mut self.ctx)
-        } else if effects.goes_on_later {
-            wait_for_next_slice(&mut self.ctx)
-        } else if let Some((on, deadline)) = effects.block
-            && self.ctx.may_block()
-        {
-            let retry = effects.retry_as.as_ref().map(OwnedArgs::args);
-            self.blocked.block(
-                &mut self.ctx,
-                on,
-                deadline,
-                command,
-                retry.as_ref().unwrap_or(args),
-            );
-            Flow::Blocked
-        } else {
-            let halting = SessionFlags(SessionFlags::CLOSING.0 | SessionFlags::BLOCKED.0);
-            let conn = self.ctx.clients.get(self.ctx.conn);
-            let is_halted = conn.is_none_or(|conn| conn.session.flags.intersects(halting));
-            match is_halted || matches!(self.orders.shutdown, Shutdown::Requested(_)) {
-                true => Flow::Halt,
-                false => Flow::Continue,
+        let ctx = &mut self.ctx;
+        let flow = match effects.wait {
+            Some(Wait::Computation(computation)) => wait_for_computation(ctx, computation),
+            Some(Wait::Store) => postpone(ctx, Awaited::Store),
+            Some(Wait::Slice) => postpone(ctx, Awaited::Slice),
+            Some(Wait::Nodes(inquiry)) => {
+                let request = ctx.session().commands;
+                self.orders.inquiries.push((ctx.conn, request, inquiry));
+                postpone(ctx, Awaited::Nodes)
+            }
+            Some(Wait::Event(on, deadline)) if ctx.may_block() => {
+                let retry = effects.retry_as.as_ref().map_or(*args, OwnedArgs::args);
+                self.blocked.block(ctx, on, deadline, command, &retry);
+                Flow::Blocked
+            }
+            Some(Wait::Event(..)) | None => {
+                let halting = SessionFlags::CLOSING | SessionFlags::BLOCKED;
+                let session = ctx.clients.session(ctx.conn);
+                let is_halted = session.is_none_or(|session| session.flags.intersects(halting));
+                match is_halted || matches!(self.orders.shutdown, Shutdown::Requested(_)) {
+                    true => Flow::Halt,
+                    false => Flow::Continue,
+                }
             }
         };
         debug_assert!(
@@ -82,7 +75,7 @@ impl Runner<'_> {
     /// Carries out the effects of work that the server did without a client, such as a role change.
     pub(super) fn apply_own_effects(&mut self) {
         let mut effects = std::mem::take(self.ctx.effects);
-        debug_assert!(!effects.is_unfinished(), "the server itself cannot wait");
+        debug_assert!(effects.wait.is_none(), "the server itself cannot wait");
         self.carry_out(&mut effects);
     }
 
@@ -217,9 +210,7 @@ impl Runner<'_> {
             reply_with_error(&mut self.ctx, &CmdError::fixed(text));
             return;
         }
-        self.ctx
-            .clients
-            .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+        self.ctx.clients.block(self.ctx.conn, false);
         self.orders.reload = Some((reload, self.ctx.conn));
     }
 

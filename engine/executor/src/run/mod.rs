@@ -181,7 +181,7 @@ impl Runner<'_> {
             }
         }
         let ctx = &mut self.ctx;
-        if ctx.effects.any && ctx.effects.is_unfinished() {
+        if ctx.effects.any && ctx.effects.wait.is_some() {
             // A command that blocks is counted in the statistics only when it ends.
             ctx.measured_ns = (ctx.stopwatch)();
         } else {

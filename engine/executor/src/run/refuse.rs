@@ -74,9 +74,10 @@ fn send_refusal(ctx: &mut Ctx<'_>, command: Option<CommandId>, error: &CmdError)
     let mark = ctx.reply.buf.mark();
     reply_with_error(ctx, error);
     let session = ctx.session();
-    if session.flags.intersects(SessionFlags(
-        SessionFlags::REPLY_OFF.0 | SessionFlags::REPLY_SKIP_NEXT.0,
-    )) {
+    if session
+        .flags
+        .intersects(SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT)
+    {
         session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
         ctx.reply.buf.truncate(mark);
     } else if session.flags.intersects(SessionFlags::REPLICA) {

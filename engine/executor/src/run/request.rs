@@ -2,7 +2,7 @@
 //!
 //! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 
-use super::postpone::{postpone_request, wait_for_store};
+use super::postpone::postpone;
 use super::refuse::{disconnect_replica, refuse, refuse_malformed};
 use super::transaction::queue_command;
 use super::{Flow, Runner};
@@ -14,7 +14,7 @@ use crate::memory_keeping::Values;
 use crate::messages::{begin_tracked_request, send_own_messages};
 use crate::request_info::runs_queue;
 use crate::waiting::{classify_reply, note_reply_start, queue_shows_nothing};
-use dovetail_connections::SessionFlags;
+use dovetail_connections::{Awaited, SessionFlags};
 use dovetail_context::CommandId;
 use dovetail_context::spec::Traits;
 use dovetail_context::table::LookupError;
@@ -113,7 +113,7 @@ impl Runner<'_> {
                 send_own_messages(ctx);
                 return flow;
             }
-            Err(Refusal::Postponed) => return postpone_request(ctx),
+            Err(Refusal::Postponed) => return postpone(ctx, Awaited::EndOfPause),
             Err(Refusal::Closing) => return Flow::Halt,
         }
         let traits = ctx.commands.row(command).spec.traits;
@@ -154,7 +154,7 @@ impl Runner<'_> {
             .ask(&mut self.ctx, self.eviction, command, args)
         {
             Values::Hot => None,
-            Values::Awaited => Some(wait_for_store(&mut self.ctx)),
+            Values::Awaited => Some(postpone(&mut self.ctx, Awaited::Store)),
             Values::Unreadable(error) => Some(refuse(&mut self.ctx, command, &error)),
         }
     }

@@ -29,11 +29,8 @@ pub(super) fn apply_role_change(ctx: &mut Ctx<'_>, blocked: &mut Blocked) {
     } else {
         // Unblock all clients: they wait for writes, which a replica does not accept. Only callers of SHUTDOWN keep
         // waiting: in a cluster, the shutdown itself has caused this demotion.
-        let ends = blocked.waiting_for(&BlockedOn::Shutdown);
-        for conn in blocked.in_order_of_arrival() {
-            if !ends.contains(&conn) {
-                blocked.unblock(conn, UnblockReason::RoleChange);
-            }
+        for conn in blocked.waiting_for(&|on| *on != BlockedOn::Shutdown) {
+            blocked.unblock(conn, UnblockReason::RoleChange);
         }
         // As a replica, this server gets no acknowledgements and cannot know whether these
         // writes are safe: close the connections.

@@ -163,9 +163,7 @@ impl Runner<'_> {
                 let line = format!("Debugging a script of client {peer} in process {pid}");
                 self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
                 self.ctx.persist.note_fork(stopped_us);
-                self.ctx
-                    .clients
-                    .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+                self.ctx.clients.block(self.ctx.conn, false);
                 self.debug_children.push(self.ctx.conn);
                 // Set this so that the executor checks the effects, and notices that the client is blocked.
                 self.ctx.effects.any = true;
@@ -488,9 +486,7 @@ impl Runner<'_> {
             now: self.ctx.now,
             function,
         });
-        self.ctx
-            .clients
-            .begin_wait(self.ctx.conn, SessionFlags::BLOCKED);
+        self.ctx.clients.block(self.ctx.conn, false);
         debug_assert!(
             self.suspended_script.is_none(),
             "another suspended script would never end"
@@ -600,14 +596,9 @@ impl Runner<'_> {
     /// afterwards.
     fn finish_suspended_script(&mut self, suspended: SuspendedScript, driven: &VmEnd, now: Now) {
         // Unblock the client before its transaction continues: another slow script there may block it again.
-        let over = SessionFlags(SessionFlags::BLOCKED.0 | SessionFlags::UNBLOCKED.0);
-        let session = self.ctx.session();
-        debug_assert!(
-            session.flags.intersects(SessionFlags::BLOCKED),
-            "the client of a suspended script was not counted as blocked"
-        );
-        session.flags.clear(over);
-        self.ctx.clients.blocked -= 1;
+        self.ctx.session().flags.clear(SessionFlags::UNBLOCKED);
+        let was_waiting = self.ctx.clients.end_wait(self.ctx.conn);
+        debug_assert!(was_waiting, "the client of a suspended script is blocked");
         let SuspendedScript {
             running,
             command,

@@ -138,7 +138,7 @@ pub(super) fn queue_command(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'
         ctx.clients.update_memory(ctx.conn);
     }
     let session = ctx.session();
-    let silent = SessionFlags(SessionFlags::REPLY_OFF.0 | SessionFlags::REPLY_SKIP_NEXT.0);
+    let silent = SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT;
     if session.flags.intersects(silent) {
         session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
     } else {

@@ -123,13 +123,9 @@ impl Blocked {
             deadline.is_none_or(|deadline| deadline > ctx.now.monotonic),
             "the client would time out before it waits"
         );
-        ctx.clients.begin_wait(ctx.conn, SessionFlags::BLOCKED);
-        ctx.clients.with_timeout += usize::from(deadline.is_some());
+        ctx.clients.block(ctx.conn, deadline.is_some());
         let (db, args) = (ctx.db, OwnedArgs::copy_of(args));
         let session = ctx.session();
-        session
-            .flags
-            .put(SessionFlags::HAS_TIMEOUT, deadline.is_some());
         session.blocked_args_bytes = args.memory();
         let on = match on {
             BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
@@ -179,7 +175,7 @@ impl Blocked {
 
     /// Gives an error to the clients that have called SHUTDOWN, because the shutdown has failed.
     pub(crate) fn fail_shutdown_callers(&mut self) {
-        for conn in self.waiting_for(&BlockedOn::Shutdown) {
+        for conn in self.waiting_for(&|on| *on == BlockedOn::Shutdown) {
             self.unblock(conn, UnblockReason::Satisfied);
         }
     }
@@ -273,52 +269,17 @@ impl Blocked {
         self.to_unblock.push((conn, how));
     }
 
-    /// All blocked clients in the order of arrival.
-    pub(crate) fn in_order_of_arrival(&self) -> Vec<ConnId> {
-        let waiting = self.deadlines.iter();
-        let mut all: Vec<_> = waiting.map(|(_, ticket, conn)| (*ticket, *conn)).collect();
-        debug_assert_eq!(
-            all.len(),
-            self.waiting.len(),
-            "a blocked client is left out"
-        );
-        all.sort_unstable();
-        all.into_iter().map(|(_, conn)| conn).collect()
-    }
-
-    /// The clients that wait for keys, in the order of arrival.
-    pub(crate) fn waiting_for_keys(&self) -> Vec<ConnId> {
-        let mut all = self.in_order_of_arrival();
-        all.retain(|conn| self.wake_of(*conn).is_some());
-        all
-    }
-
-    /// The clients that wait for `on`, in the order of arrival.
-    pub(crate) fn waiting_for(&self, on: &BlockedOn) -> Vec<ConnId> {
-        let waiting = self.waiting.iter().filter(|(_, waiting)| waiting.on == *on);
-        let mut found: Vec<_> = waiting
-            .map(|(conn, waiting)| (waiting.ticket, *conn))
-            .collect();
+    /// The blocked clients that wait for something that passes `is_wanted`, in the order of arrival.
+    pub(crate) fn waiting_for(&self, is_wanted: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
+        let waiting = self.waiting.iter().filter(|(_, it)| is_wanted(&it.on));
+        let mut found: Vec<_> = waiting.map(|(conn, it)| (it.ticket, *conn)).collect();
         found.sort_unstable();
         found.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// The clients in WAIT or a similar wait for acknowledgements whose condition passes `has`, in the order of
-    /// arrival.
-    pub(super) fn satisfied(&self, has: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
-        if self.ack_waits == 0 {
-            return Vec::new();
-        }
-        let mut done: Vec<(u64, ConnId)> = (self.waiting.iter())
-            .filter(|(_, waiting)| waiting.waits_for_acks() && has(&waiting.on))
-            .map(|(conn, waiting)| (waiting.ticket, *conn))
-            .collect();
-        debug_assert!(
-            done.len() <= self.ack_waits,
-            "more clients are done than wait for acknowledgements"
-        );
-        done.sort_unstable_by_key(|(ticket, _)| *ticket);
-        done.into_iter().map(|(_, conn)| conn).collect()
+    /// Whether a client waits until replicas or the disk have its writes.
+    pub(super) const fn has_ack_waits(&self) -> bool {
+        self.ack_waits > 0
     }
 
     /// Whether `conn` is blocked by its own MIGRATE.
@@ -434,7 +395,7 @@ impl Blocked {
             };
             let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
             let flags = clients.get(waiter.conn).map(|conn| conn.session.flags);
-            let over = SessionFlags(SessionFlags::UNBLOCKED.0 | SessionFlags::CLOSING.0);
+            let over = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
             assert!(
                 !is_served || flags.is_none_or(|flags| flags.intersects(over)),
                 "{:?} waits for a key that has enough elements: {}",

@@ -1,7 +1,6 @@
 //! Clients that wait: for keys, for replicas or the disk, or for a long computation.
 //!
-//! There are two ways to wait. A *postponed* request has not run, and runs later in one piece (`run::postpone`). A *blocked*
-//! command has run, and gets its reply later (`blocked`).
+//! A handler names what it waits for with `Ctx::wait`. `run::effects` then postpones its request, or blocks its client.
 
 mod blocked;
 mod computation;

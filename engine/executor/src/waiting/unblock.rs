@@ -63,10 +63,13 @@ fn answer_blocked_command(world: &mut World, id: ConnId, waiting: &BlockedClient
 
 /// Unblocks the clients whose WAIT or WAITAOF is satisfied.
 pub(crate) fn unblock_satisfied_waits(world: &mut World) {
+    if !world.blocked.has_ack_waits() {
+        return;
+    }
     let (persist, replication) = (&world.persist, &world.replication);
     let replicas = &replication.replicas;
     let has = |count: usize, wanted: u64| count as u64 >= wanted;
-    let done = world.blocked.satisfied(&|on| match *on {
+    let done = world.blocked.waiting_for(&|on| match *on {
         BlockedOn::Replicas { offset, wanted } => has(replicas.count_acked(offset), wanted),
         BlockedOn::SlotChange { offset, .. } => {
             let there = replication.stream_offset(offset);

@@ -22,21 +22,7 @@ impl Clients {
             self.all().filter(indexed).count(),
             "the index of CLIENT IDs has a client that does not exist"
         );
-        assert_eq!(
-            self.blocked,
-            self.count_flagged(SessionFlags::WAITING),
-            "the number of blocked clients"
-        );
-        assert_eq!(
-            self.awaiting_store,
-            self.count_flagged(SessionFlags::AWAITS_STORE),
-            "the number of clients that wait for the store"
-        );
-        assert_eq!(
-            self.with_timeout,
-            self.count_flagged(SessionFlags::HAS_TIMEOUT),
-            "the number of blocked clients with a timeout"
-        );
+        self.check_waits();
         for id in &self.monitors {
             let flags = self.get(*id).map(|conn| conn.session.flags);
             assert!(
@@ -125,7 +111,7 @@ impl Session {
     /// Asserts that flags which exclude each other are not both set.
     fn check_modes(&self) {
         let (id, has) = (self.client_id, |flags| self.flags.intersects(flags));
-        let of_unit = SessionFlags(SessionFlags::MAY_WRITE.0 | SessionFlags::DATA_IS_STALE.0);
+        let of_unit = SessionFlags::MAY_WRITE | SessionFlags::DATA_IS_STALE;
         assert!(
             !has(of_unit) || has(SessionFlags::EXECUTING),
             "client {id} keeps the permissions of a transaction or script that has ended"

@@ -16,14 +16,16 @@ mod session;
 mod table;
 pub mod unfinished;
 mod users;
+mod waiting;
 
 pub use client_memory::ClientMemory;
 pub use delayed_replies::DelayedReplies;
 pub use input::{Input, Partial};
 pub use multi::{Multi, QueuedCommand};
-pub use pause::{HeldSlots, Pause, PauseScope, Postponed, WritePause};
+pub use pause::{HeldSlots, Pause, PauseScope, WritePause};
 pub use session::{ReplyMode, Session, SessionFlags, Subscriptions};
 pub use table::Clients;
+pub use waiting::{Awaited, Postponed};
 
 use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;

@@ -1,6 +1,6 @@
 //! The settings, modes and statistics of a connection.
 
-use super::multi::Multi;
+use super::{Awaited, Multi};
 use bytes::Bytes;
 use dovetail_acl::User;
 use dovetail_base::map::Set;
@@ -43,7 +43,7 @@ impl SessionFlags {
     pub const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
     /// The connection is closed at the end of the turn, without sending its replies.
     pub const CLOSE_ASAP: Self = Self(1 << 12);
-    /// The commands of the client wait for the end of a pause.
+    /// The request of the client is postponed. [`Session::awaited`] says what it waits for.
     pub const PAUSED: Self = Self(1 << 13);
     /// The client runs a transaction or a script.
     pub const EXECUTING: Self = Self(1 << 14);
@@ -107,10 +107,8 @@ impl SessionFlags {
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
     pub const LONE_CHANGE: Self = Self(1 << 37);
-    /// The request of the client waits for the store for cold values. [`Self::PAUSED`] is set too.
-    pub const AWAITS_STORE: Self = Self(1 << 38);
     /// The poller does not read from the client, because many of its requests wait for the store for cold values.
-    pub const INPUT_STOPPED: Self = Self(1 << 39);
+    pub const INPUT_STOPPED: Self = Self(1 << 38);
 
     /// The connection's requests are not run for now.
     pub const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
@@ -180,6 +178,15 @@ impl SessionFlags {
     }
 }
 
+impl std::ops::BitOr for SessionFlags {
+    type Output = Self;
+
+    #[inline]
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
 /// The modes of CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyMode {
@@ -230,6 +237,8 @@ pub struct Session {
     pub db: DbIndex,
     /// The protocol of the replies.
     pub protocol: Protocol,
+    /// What the postponed request of the client waits for.
+    pub awaited: Option<Awaited>,
     /// The command table index of the client's last command. `u16::MAX` before the first one.
     pub last_command: u16,
     /// When the client last sent something.
@@ -282,6 +291,7 @@ impl Session {
             flags: SessionFlags::default(),
             db: DbIndex(0),
             protocol: Protocol::Resp2,
+            awaited: None,
             last_command: u16::MAX,
             client_id,
             last_active: now,
@@ -411,11 +421,9 @@ impl Session {
 
     /// Applies CLIENT REPLY.
     pub fn set_reply_mode(&mut self, mode: ReplyMode) {
-        self.flags.clear(SessionFlags(
-            SessionFlags::REPLY_OFF.0
-                | SessionFlags::REPLY_SKIP_NEXT.0
-                | SessionFlags::REPLY_SKIP.0,
-        ));
+        self.flags.clear(
+            SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT | SessionFlags::REPLY_SKIP,
+        );
         match mode {
             ReplyMode::On => {}
             ReplyMode::Off => self.flags.set(SessionFlags::REPLY_OFF),
@@ -465,7 +473,7 @@ impl Session {
         let unix = self.is_unix().then_some('U');
         let mut flags = self.flags;
         // A client that only waits for the disk is not shown as blocked.
-        if flags.intersects(SessionFlags::AWAITS_STORE) {
+        if self.awaited == Some(Awaited::Store) {
             flags.clear(SessionFlags::PAUSED);
         }
         let has = |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);

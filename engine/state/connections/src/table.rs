@@ -3,9 +3,9 @@
 use super::client_memory::{EXEMPT, MemoryTotals};
 use super::computation::Computations;
 use super::unfinished::Unfinished;
-use super::{Conn, HeldSlots, Pause, Postponed, SessionFlags, WritePause};
+use super::{Conn, HeldSlots, Pause, Postponed, Session, SessionFlags, WritePause};
+use dovetail_base::ConnId;
 use dovetail_base::map::{Map, map};
-use dovetail_base::{ConnId, Micros};
 use dovetail_memory::prefetch;
 use std::ops::Range;
 
@@ -282,6 +282,13 @@ impl Clients {
         self.rows.get(slot)?.as_deref()
     }
 
+    /// The session of the connection `id`, if it still exists.
+    #[must_use]
+    #[inline]
+    pub fn session(&self, id: ConnId) -> Option<&Session> {
+        self.get(id).map(|conn| &conn.session)
+    }
+
     /// All client connections, by CLIENT ID. The connection to the primary is included.
     #[must_use]
     pub fn in_order(&self) -> Vec<&Conn> {
@@ -377,20 +384,6 @@ impl Clients {
         }
     }
 
-    /// Marks a connection as waiting, so that its next requests do not run. `how` is `BLOCKED` or `PAUSED`.
-    pub fn begin_wait(&mut self, id: ConnId, how: SessionFlags) {
-        let Some(conn) = self.get_mut(id) else {
-            return;
-        };
-        debug_assert!(
-            !conn.session.flags.intersects(SessionFlags::WAITING),
-            "a client that waits already would be counted as blocked twice"
-        );
-        conn.session.flags.set(how);
-        self.blocked += 1;
-        self.awaiting_store += usize::from(how.intersects(SessionFlags::AWAITS_STORE));
-    }
-
     /// Whether the connection exists and has one of these flags.
     #[must_use]
     #[inline]
@@ -412,37 +405,6 @@ impl Clients {
     pub fn peer_text(&self, id: ConnId) -> String {
         self.get(id)
             .map_or_else(String::new, |conn| conn.session.peer_text())
-    }
-
-    /// Ends the wait of a blocked or paused connection.
-    pub fn unblock(&mut self, id: ConnId, now: Micros) {
-        let Some(conn) = self.get_mut(id) else {
-            return;
-        };
-        // A blocked command has ended now, which uses up CLIENT REPLY SKIP. A paused command has not run yet, so it
-        // keeps the flag.
-        if conn.session.flags.intersects(SessionFlags::BLOCKED) {
-            conn.session.flags.clear(SessionFlags::REPLY_SKIP);
-        }
-        debug_assert!(
-            conn.session.flags.intersects(SessionFlags::WAITING),
-            "a client that does not wait would be subtracted from the blocked clients"
-        );
-        let wait_flags = SessionFlags(SessionFlags::WAITING.0 | SessionFlags::UNBLOCKED.0);
-        conn.session.flags.clear(wait_flags);
-        conn.session.last_active = now;
-        conn.session.blocked_args_bytes = 0;
-        let had_timeout = conn.session.flags.take(SessionFlags::HAS_TIMEOUT);
-        let has_awaited_store = conn.session.flags.take(SessionFlags::AWAITS_STORE);
-        debug_assert!(
-            self.blocked > 0,
-            "a client was blocked without being counted"
-        );
-        self.blocked -= 1;
-        self.awaiting_store -= usize::from(has_awaited_store);
-        self.with_timeout -= usize::from(had_timeout);
-        self.update_memory(id);
-        self.close_if_half_closed(id);
     }
 
     /// Closes a connection whose wait has ended, if the client has already closed its sending side.

@@ -9,7 +9,7 @@ use dovetail_cluster::NodeId;
 use dovetail_resp::Value;
 use std::any::Any;
 use std::cell::Cell;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 /// A node that was asked, with its reply or the reason why there is none.
@@ -29,10 +29,6 @@ pub struct Progress {
 /// The requests that have begun their work and not ended it.
 #[derive(Debug, Default)]
 pub struct Unfinished {
-    /// The clients that wait for their next slice, the next one first. The others wait for cold values, for nodes or in a pause.
-    pub queue: VecDeque<ConnId>,
-    /// The clients that wait for the answers of other nodes.
-    pub asking: BTreeSet<ConnId>,
     /// The bytes that handlers say they hold for such requests. They do not count towards `maxmemory`, so the handlers
     /// must limit them.
     pub memory: Rc<Cell<usize>>,
@@ -57,12 +53,9 @@ impl Unfinished {
         Some((*found.value.downcast().ok()?, found.nanos))
     }
 
-    /// Keeps the answers for `request` of a client that is `asking`, and queues the client for its next slice.
-    pub fn give_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
-        if self.asking.remove(&conn) {
-            self.answers.insert(conn, (request, answers));
-            self.queue.push_back(conn);
-        }
+    /// Keeps the answers of other nodes for `request` of a client.
+    pub fn keep_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
+        self.answers.insert(conn, (request, answers));
     }
 
     /// Takes the answers for a client, if they belong to `request`.
@@ -81,14 +74,6 @@ impl Unfinished {
         if (self.answers.get(&conn)).is_some_and(|(request, _)| *request <= ended) {
             self.answers.remove(&conn);
         }
-    }
-
-    /// Removes a client that has disconnected.
-    pub fn forget(&mut self, conn: ConnId) {
-        self.asking.remove(&conn);
-        self.answers.remove(&conn);
-        self.progress.remove(&conn);
-        self.queue.retain(|other| *other != conn);
     }
 
     /// The clients that have a progress or answers here.

@@ -7,7 +7,7 @@ use crate::catalog::Catalog;
 use dovetail_base::number::parse_u64;
 use dovetail_context::module::{self, shards, state};
 use dovetail_context::options::is;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::index::Progress;
 use std::any::Any;
@@ -138,7 +138,7 @@ fn follow_slots(ctx: &Ctx<'_>) -> Progress {
 pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
     while ctx.cluster.is_some() && follow_slots(ctx) == Progress::More {
         if module::may_suspend(ctx) {
-            ctx.effects().goes_on_later = true;
+            ctx.wait(Wait::Slice);
             return true;
         }
     }
