@@ -8,18 +8,17 @@
 //! descriptors and the files of cold values open. The kernel kills it when its parent ends, unless the job asks to finish.
 
 use crate::disk::SystemDisk;
-use crate::sys::alloc::Account;
 use crate::sys::cpus::{self, Part};
 use crate::sys::process::{self, Exit, Forked, PipeMode};
-use crate::sys::{Fd, clock, file, is_interrupted, signal};
+use crate::sys::{Fd, clock, file, retry_interrupted, signal};
 use dovetail_base::Micros;
 use dovetail_seam::host::{ChildEnd, ChildProgress, HostError, Job, Output, ProgressReporter};
 use dovetail_seam::poller::{SystemError, Wake};
+use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
-use std::{fmt, io};
 
 /// The size of a progress message. It has three `u64`: keys written, private memory in bytes, and the time.
 const MESSAGE_BYTES: usize = 24;
@@ -35,7 +34,6 @@ const MEMORY_COST_FACTOR: u64 = 100;
 const NICE: i32 = 5;
 /// Longest failure text that is sent.
 const FAILURE_TEXT_BYTES: usize = 2048;
-const SIGKILL: i32 = 9;
 /// Bytes read from the output pipe at a time, and the capacity of that pipe.
 const CHUNK_BYTES: usize = 256 << 10;
 const PIPE_BYTES: i32 = 1 << 20;
@@ -43,21 +41,12 @@ const PIPE_BYTES: i32 = 1 << 20;
 const CHUNKS_MAX: usize = 8;
 
 /// Manages the forked child that runs a job. There is at most one at a time.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Child {
     running: Option<RunningChild>,
     wake: Option<Arc<dyn Wake>>,
     /// Set if children must not lower their priority, because a system call filter would kill them for it.
     keeps_priority: bool,
-}
-
-impl fmt::Debug for Child {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let running = &self.running;
-        out.debug_struct("Child")
-            .field("running", running)
-            .finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]
@@ -106,18 +95,22 @@ impl Child {
             Forked::Parent(pid) => {
                 let stopped = clock::monotonic().minus(begun);
                 drop(progress);
+                let output = output.map(|(from, _)| read_in_thread(from, self.wake.clone()));
+                let output = output.transpose().map_err(|why| {
+                    kill_and_reap(pid);
+                    HostError(format!(
+                        "cannot start the thread that reads the child's output: {why}"
+                    ))
+                })?;
                 self.running = Some(RunningChild {
                     pid,
                     pipe,
                     received: Vec::new(),
                     facts: ChildProgress::default(),
                     failure: None,
-                    output: None,
+                    output,
                     exit: None,
                 });
-                if let Some((from, _)) = output {
-                    self.start_output_reader(from)?;
-                }
                 Ok((stopped.0, pid))
             }
             Forked::Child => {
@@ -127,23 +120,6 @@ impl Child {
                     process::set_nice(NICE);
                 }
                 run_child(parent, &progress, output, job)
-            }
-        }
-    }
-
-    /// Starts the thread that reads the child's output.
-    fn start_output_reader(&mut self, from: Fd) -> Result<(), HostError> {
-        match (read_in_thread(from, self.wake.clone()), &mut self.running) {
-            (Ok(receiver), Some(running)) => {
-                running.output = Some(receiver);
-                Ok(())
-            }
-            (started, _) => {
-                self.kill();
-                let why = started.map_or_else(|error| error.to_string(), |_| String::new());
-                Err(HostError(format!(
-                    "cannot start the thread that reads the child's output: {why}"
-                )))
             }
         }
     }
@@ -242,7 +218,7 @@ impl RunningChild {
 /// Kills the child `pid`, if it still runs, and waits for its end.
 pub(crate) fn kill_and_reap(pid: u32) {
     // Both calls fail only if the child has ended already.
-    let _ignored = process::kill(pid, SIGKILL);
+    let _ignored = process::kill(pid, libc::SIGKILL);
     let _ignored = process::wait_for(pid);
 }
 
@@ -252,16 +228,13 @@ pub(crate) fn read_in_thread(
     wake: Option<Arc<dyn Wake>>,
 ) -> io::Result<Receiver<Vec<u8>>> {
     let (sender, receiver) = sync_channel(CHUNKS_MAX);
-    let account = Account::current();
-    let thread = std::thread::Builder::new().name("child-output".to_owned());
-    thread.spawn(move || {
-        let _entered = account.enter();
-        cpus::enter(Part::Background);
+    let work = move || {
         let wake = || wake.iter().for_each(|wake| wake.wake());
         read_all(&from, &sender, &wake);
         drop(sender);
         wake();
-    })?;
+    };
+    cpus::spawn_background("child-output", Box::new(work))?;
     Ok(receiver)
 }
 
@@ -270,11 +243,9 @@ fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, wake: &dyn Fn()) {
     process::set_pipe_capacity(from.as_fd(), PIPE_BYTES);
     loop {
         let mut chunk = vec![0; CHUNK_BYTES];
-        let len = match file::read(from.as_fd(), &mut chunk) {
-            Err(fault) if is_interrupted(fault) => continue,
-            // Treat a read error like the end of the output: the exit status says what went wrong.
-            Ok(0) | Err(_) => return,
-            Ok(len) => len,
+        // Treat a read error like the end of the output: the exit status says what went wrong.
+        let Ok(len @ 1..) = retry_interrupted(|| file::read(from.as_fd(), &mut chunk)) else {
+            return;
         };
         chunk.truncate(len);
         if to.send(chunk).is_err() {
@@ -299,11 +270,8 @@ pub(crate) fn become_child(parent: u32, kept: &[BorrowedFd<'_>]) {
 
 /// Runs `job` in the child and exits. `progress` and `output` are the child's ends of the pipes.
 fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) -> ! {
-    let kept: Vec<_> = [progress]
-        .into_iter()
-        .chain(&output)
-        .map(AsFd::as_fd)
-        .collect();
+    let mut kept = vec![progress.as_fd()];
+    kept.extend(output.as_ref().map(AsFd::as_fd));
     become_child(parent, &kept);
     let mut reporter = PipeReporter {
         progress,
@@ -318,14 +286,11 @@ fn run_child(parent: u32, progress: &Fd, output: Option<Fd>, job: &mut Job<'_>) 
     let done = done.unwrap_or_else(|_| Err("the child process panicked".to_owned()));
     reporter.measure_memory();
     reporter.send_progress();
-    let code = match done {
-        Ok(()) => 0,
-        Err(why) => {
-            reporter.send_failure(&why);
-            1
-        }
-    };
-    process::exit_now(code)
+    if let Err(why) = &done {
+        let text = &why.as_bytes()[..why.len().min(FAILURE_TEXT_BYTES)];
+        reporter.write_message(FAILURE_MARK, 0, text);
+    }
+    process::exit_now(i32::from(done.is_err()))
 }
 
 /// Reports from the child to its parent.
@@ -349,11 +314,6 @@ impl PipeReporter<'_> {
 
     fn send_progress(&mut self) {
         self.write_message(self.keys, clock::monotonic().0, &[]);
-    }
-
-    fn send_failure(&mut self, why: &str) {
-        let text = &why.as_bytes()[..why.len().min(FAILURE_TEXT_BYTES)];
-        self.write_message(FAILURE_MARK, 0, text);
     }
 
     fn write_message(&self, first: u64, last: u64, text: &[u8]) {
@@ -396,18 +356,11 @@ impl ProgressReporter for PipeReporter<'_> {
         true
     }
 
-    fn send(&mut self, mut bytes: &[u8]) -> Result<(), String> {
+    fn send(&mut self, bytes: &[u8]) -> Result<(), String> {
         let to = self
             .output
             .ok_or("the job was started without an output pipe")?;
-        while !bytes.is_empty() {
-            match file::write(to.as_fd(), bytes) {
-                Ok(taken) => bytes = &bytes[taken..],
-                Err(fault) if is_interrupted(fault) => {}
-                Err(fault) => return Err(fault.to_string()),
-            }
-        }
-        Ok(())
+        file::write_all(to.as_fd(), bytes).map_err(|fault| fault.to_string())
     }
 }
 
@@ -415,6 +368,7 @@ impl ProgressReporter for PipeReporter<'_> {
 mod tests {
     use super::*;
     use dovetail_seam::disk::Disk;
+    use libc::SIGKILL;
 
     fn end_of(child: &mut Child) -> (ChildProgress, ChildEnd) {
         loop {

@@ -7,11 +7,10 @@
 
 use crate::child::{become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
-use crate::sys::{Fd, clock, file, is_interrupted};
+use crate::sys::{Fd, clock, file, retry_interrupted};
 use dovetail_base::{ConnId, Now};
 use dovetail_seam::host::{Conversation, DebugFork, DebugOutput, HostError};
 use dovetail_seam::poller::{SystemError, Wake};
-use std::fmt;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -22,17 +21,10 @@ const CHILDREN_MAX: usize = 64;
 const CHUNK_BYTES: usize = 16 << 10;
 
 /// The processes forked for SCRIPT DEBUG, one for each client.
+#[derive(Debug)]
 pub struct DebugChildren {
     running: Vec<DebugChild>,
     wake: Arc<dyn Wake>,
-}
-
-impl fmt::Debug for DebugChildren {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("DebugChildren")
-            .field("running", &self.running)
-            .finish_non_exhaustive()
-    }
 }
 
 #[derive(Debug)]
@@ -168,29 +160,19 @@ struct PipedConversation {
 }
 
 impl Conversation for PipedConversation {
-    fn send(&mut self, mut bytes: &[u8]) {
-        while !bytes.is_empty() {
-            match file::write(self.output.as_fd(), bytes) {
-                Ok(taken) => bytes = &bytes[taken..],
-                Err(fault) if is_interrupted(fault) => {}
-                // The server has ended or has closed the session, so this child has no client left.
-                Err(_) => process::exit_now(1),
-            }
+    fn send(&mut self, bytes: &[u8]) {
+        if file::write_all(self.output.as_fd(), bytes).is_err() {
+            // The server has ended or has closed the session, so this child has no client left.
+            process::exit_now(1);
         }
     }
 
     fn receive(&mut self, input: &mut Vec<u8>) -> bool {
         let mut chunk = [0; CHUNK_BYTES];
-        loop {
-            match file::read(self.input.as_fd(), &mut chunk) {
-                Err(fault) if is_interrupted(fault) => {}
-                Ok(0) | Err(_) => return false,
-                Ok(len) => {
-                    input.extend_from_slice(&chunk[..len]);
-                    return true;
-                }
-            }
-        }
+        let read = retry_interrupted(|| file::read(self.input.as_fd(), &mut chunk));
+        let len = read.unwrap_or(0);
+        input.extend_from_slice(&chunk[..len]);
+        len > 0
     }
 
     fn now(&mut self) -> Now {

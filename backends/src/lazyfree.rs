@@ -1,10 +1,9 @@
 //! A thread that frees large values, so that the event loop does not spend time on them.
 
-use crate::sys::alloc::Account;
-use crate::sys::cpus::{self, Part};
+use crate::sys::cpus::spawn_background;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::mpsc::{Sender, channel};
 
 type Garbage = Box<dyn Send>;
 
@@ -40,25 +39,16 @@ impl Lazyfree {
     }
 
     fn start(&self) -> Option<Sender<Garbage>> {
-        let (sender, receiver) = channel();
+        let (sender, queue) = channel::<Garbage>();
         let pending = Arc::clone(&self.pending);
-        let account = Account::current();
-        std::thread::Builder::new()
-            .name("lazyfree".to_owned())
-            .spawn(move || {
-                let _entered = account.enter();
-                cpus::enter(Part::Background);
-                work(&receiver, &pending);
-            })
-            .ok()
-            .map(|_| sender)
-    }
-}
-
-fn work(queue: &Receiver<Garbage>, pending: &AtomicUsize) {
-    for garbage in queue {
-        drop(garbage);
-        pending.fetch_sub(1, Ordering::Relaxed);
+        let work = move || {
+            for garbage in queue {
+                drop(garbage);
+                pending.fetch_sub(1, Ordering::Relaxed);
+            }
+        };
+        spawn_background("lazyfree", Box::new(work)).ok()?;
+        Some(sender)
     }
 }
 

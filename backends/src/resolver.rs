@@ -5,15 +5,13 @@
 //! Invariants: no call here blocks. An answer stays until it was read once, and then for one second
 //! only, so that a changed address is noticed soon.
 
-use crate::sys::alloc::Account;
+use crate::lock;
 use crate::sys::clock;
-use crate::sys::cpus::{self, Part};
+use crate::sys::cpus::spawn_background;
 use dovetail_base::Micros;
 use dovetail_seam::poller::Wake;
-use std::collections::BTreeMap;
-use std::fmt;
 use std::net::{IpAddr, ToSocketAddrs as _};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// How long an answer stays valid after it was read.
 const READ_ANSWER_TTL: Micros = Micros::from_secs(1);
@@ -45,48 +43,37 @@ enum Row {
 
 impl Row {
     fn is_expired(&self, now: Micros) -> bool {
-        match self {
-            Self::Pending => false,
-            Self::Answered { at, is_read, .. } => {
-                now.minus(*at)
-                    > if *is_read {
-                        READ_ANSWER_TTL
-                    } else {
-                        UNREAD_ANSWER_TTL
-                    }
-            }
-        }
+        let Self::Answered { at, is_read, .. } = *self else {
+            return false;
+        };
+        let ttl = if is_read {
+            READ_ANSWER_TTL
+        } else {
+            UNREAD_ANSWER_TTL
+        };
+        now.minus(at) > ttl
     }
 }
 
-type Rows = Mutex<BTreeMap<String, Row>>;
+/// The names that are being looked up, or were looked up recently.
+type Rows = Mutex<Vec<(String, Row)>>;
 
 /// Looks up the addresses of hosts.
+#[derive(Debug)]
 pub struct Resolver {
     rows: Arc<Rows>,
     wake: Arc<dyn Wake>,
     resolve: fn(&str) -> Option<IpAddr>,
 }
 
-impl fmt::Debug for Resolver {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let rows = lock(&self.rows);
-        out.debug_struct("Resolver")
-            .field("rows", &rows)
-            .finish_non_exhaustive()
-    }
-}
-
 impl Resolver {
     /// A resolver that wakes the event loop with `wake`.
     #[must_use]
     pub fn new(wake: Arc<dyn Wake>) -> Self {
-        let rows = Arc::default();
-        let resolve = resolve_with_system;
         Self {
-            rows,
+            rows: Arc::default(),
             wake,
-            resolve,
+            resolve: resolve_with_system,
         }
     }
 
@@ -95,8 +82,8 @@ impl Resolver {
     pub fn look_up(&mut self, name: &str) -> Answer {
         let now = clock::monotonic();
         let mut rows = lock(&self.rows);
-        rows.retain(|_, row| !row.is_expired(now));
-        match rows.get_mut(name) {
+        rows.retain(|(_, row)| !row.is_expired(now));
+        match find(&mut rows, name) {
             Some(Row::Pending) => return Answer::Pending,
             Some(Row::Answered {
                 address, is_read, ..
@@ -106,9 +93,9 @@ impl Resolver {
             }
             None => {}
         }
-        let running = rows.values().filter(|row| matches!(row, Row::Pending));
+        let running = rows.iter().filter(|(_, row)| matches!(row, Row::Pending));
         if running.count() < LOOKUPS_MAX {
-            rows.insert(name.to_owned(), Row::Pending);
+            rows.push((name.to_owned(), Row::Pending));
             drop(rows);
             self.start(name.to_owned());
         }
@@ -117,29 +104,32 @@ impl Resolver {
 
     fn start(&self, name: String) {
         let (rows, wake, resolve) = (Arc::clone(&self.rows), Arc::clone(&self.wake), self.resolve);
-        let (account, failed_name) = (Account::current(), name.clone());
-        let started = std::thread::Builder::new()
-            .name("resolver".to_owned())
-            .spawn(move || {
-                let _entered = account.enter();
-                cpus::enter(Part::Background);
-                let address = resolve(&name);
-                answer(&rows, name, address);
-                wake.wake();
-            });
-        if started.is_err() {
-            answer(&self.rows, failed_name, None);
+        let failed_name = name.clone();
+        let work = move || {
+            let address = resolve(&name);
+            answer(&rows, &name, address);
+            wake.wake();
+        };
+        if spawn_background("resolver", Box::new(work)).is_err() {
+            answer(&self.rows, &failed_name, None);
         }
     }
 }
 
-fn answer(rows: &Rows, name: String, address: Option<IpAddr>) {
-    let row = Row::Answered {
-        address,
-        at: clock::monotonic(),
-        is_read: false,
-    };
-    lock(rows).insert(name, row);
+fn find<'r>(rows: &'r mut [(String, Row)], name: &str) -> Option<&'r mut Row> {
+    Some(&mut rows.iter_mut().find(|(other, _)| other == name)?.1)
+}
+
+/// Stores the result of a lookup. The row of `name` exists, because a pending row never expires.
+fn answer(rows: &Rows, name: &str, address: Option<IpAddr>) {
+    let (at, is_read) = (clock::monotonic(), false);
+    if let Some(row) = find(&mut lock(rows), name) {
+        *row = Row::Answered {
+            address,
+            at,
+            is_read,
+        };
+    }
 }
 
 fn resolve_with_system(name: &str) -> Option<IpAddr> {
@@ -148,11 +138,6 @@ fn resolve_with_system(name: &str) -> Option<IpAddr> {
     let addresses: Vec<IpAddr> = found.map(|found| found.ip()).collect();
     let first = addresses.iter().find(|address| address.is_ipv4());
     first.or(addresses.first()).copied()
-}
-
-/// Locks the table. A panicked thread cannot have left a row half written, so poisoning is ignored.
-fn lock(rows: &Rows) -> MutexGuard<'_, BTreeMap<String, Row>> {
-    rows.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
-use crate::server::systems::Programs;
+use crate::server::Programs;
 
 /// Starts servers, puts them under the same load, and compares their throughput, latency and cost.
 ///
@@ -119,16 +119,10 @@ impl CompareArgs {
             ("--cpu-client", core(self.cpu_client)),
             ("--dir", path(&self.dir)),
         ];
-        options.extend(
-            self.programs
-                .peers
-                .iter()
-                .map(|peer| ("--peer", Some(peer.clone()))),
-        );
-        let given = options
-            .into_iter()
-            .filter_map(|(name, value)| Some([name.to_owned(), value?]));
-        given.flatten().collect()
+        let peers = self.programs.peers.iter();
+        options.extend(peers.map(|peer| ("--peer", Some(peer.clone()))));
+        let given = |(name, value): (&str, Option<String>)| Some([name.to_owned(), value?]);
+        options.into_iter().filter_map(given).flatten().collect()
     }
 }
 

@@ -6,21 +6,18 @@ use crate::compare::plan::{self, PLANS, REPORT};
 use crate::load::workload;
 use crate::own;
 use crate::report::print_text;
-use crate::server::systems::Programs;
+use crate::server::Programs;
 use crate::server::variants;
 use crate::subjects::SUBJECTS;
-use crate::words::{Words, texts_of};
+use crate::words::{Words, texts_of, values_of};
 
 /// Prints the plans, subjects, workloads, pollers and servers.
 pub(crate) fn everything(programs: &Programs) -> Result<()> {
     let line = |kind: &str, name: &str, text: &str| {
         print_text(format!("{kind:<10} {name:<16} {text}").trim_end())
     };
-    line(
-        "plan",
-        REPORT,
-        "the most important results of most subjects, in ten minutes",
-    );
+    let about = "the most important results of most subjects, in ten minutes";
+    line("plan", REPORT, about);
     for (name, commands) in PLANS {
         line("plan", name, &commands.join("; "));
     }
@@ -42,12 +39,11 @@ pub(crate) fn words(names: &[String]) -> Result<()> {
     for name in names {
         for question in plan::questions(plan::named(name)?, &Words::new())? {
             let subject = question.subject;
-            print_text(&format!(
-                "{}: {}; rounds: {}\n{}\n",
-                subject.name, subject.title, subject.rounds, subject.text
-            ));
+            let (title, rounds, text) = (subject.title, subject.rounds, subject.text);
+            let name = subject.name;
+            print_text(&format!("{name}: {title}; rounds: {rounds}\n{text}\n"));
             for word in subject.words {
-                let values = crate::words::values_of(&question.words, word.name).join(",");
+                let values = values_of(&question.words, word.name).join(",");
                 let usual = format!("{}={values}", word.name);
                 let allowed = word.allowed_names().join(", ");
                 let allowed = if allowed.is_empty() || word.usual == "all" {
@@ -57,14 +53,11 @@ pub(crate) fn words(names: &[String]) -> Result<()> {
                 };
                 print_text(&format!("  {usual:<24} {}{allowed}", word.help));
             }
-            texts_of(&question.server_words())
-                .iter()
-                .for_each(|text| print_text(&format!("  {text}")));
+            for text in texts_of(&question.server_words()) {
+                print_text(&format!("  {text}"));
+            }
             if subject.has_servers {
-                print_text(&format!(
-                    "  It can compare {}, or any directive of Dovetail.",
-                    variants::WORDS.join(", ")
-                ));
+                print_text(&format!("  {}", variants::help()));
             }
             print_text("");
         }

@@ -34,9 +34,6 @@ const BACKLOG: u32 = 511;
 const EXPECTED: usize = 64;
 
 /// Serves on `port` of 127.0.0.1 until the process is killed.
-///
-/// # Errors
-/// If the poller does not exist or the port is taken.
 pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
     let entry = own::poller(poller)?;
     let addr = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -96,35 +93,23 @@ impl Default for NullResponder {
 
 impl NullResponder {
     fn receive(&mut self, conn: ConnId, bytes: &[u8], out: &mut Outbox) {
-        let Self {
-            connections,
-            ready,
-            bulk,
-        } = self;
-        let Some(connection) = connections.get_mut(conn.index()) else {
+        let Some(Connection { tail, reply }) = self.connections.get_mut(conn.index()) else {
             return;
         };
-        let was_empty = connection.reply.is_empty();
-        let outcome = if connection.tail.is_empty() {
-            let outcome = answer_all(bytes, bulk, connection.reply.tail());
-            if let Ok(used) = outcome {
-                connection.tail.extend_from_slice(&bytes[used..]);
-            }
-            outcome
+        let was_empty = reply.is_empty();
+        let outcome = if tail.is_empty() {
+            let used = answer_all(bytes, &mut self.bulk, reply.tail());
+            used.map(|used| tail.extend_from_slice(&bytes[used..]))
         } else {
-            connection.tail.extend_from_slice(bytes);
-            let outcome = answer_all(&connection.tail, bulk, connection.reply.tail());
-            if let Ok(used) = outcome {
-                connection.tail.drain(..used);
-            }
-            outcome
+            tail.extend_from_slice(bytes);
+            answer_all(tail, &mut self.bulk, reply.tail()).map(|used| drop(tail.drain(..used)))
         };
         if outcome.is_err() {
-            connection.tail.clear();
+            tail.clear();
             out.actions.push(Action::Close(conn, Close::Graceful));
         }
-        if was_empty && !connection.reply.is_empty() {
-            ready.push(conn);
+        if was_empty && !reply.is_empty() {
+            self.ready.push(conn);
         }
     }
 }
@@ -136,10 +121,8 @@ impl Machine for NullResponder {
         match event {
             Event::Received { conn, bytes } => self.receive(conn, bytes, out),
             Event::Accepted { conn, .. } => {
-                if self.connections.len() <= conn.index() {
-                    self.connections
-                        .resize_with(conn.index() + 1, Connection::default);
-                }
+                let slots = self.connections.len().max(conn.index() + 1);
+                self.connections.resize_with(slots, Connection::default);
                 self.connections[conn.index()] = Connection::default();
             }
             Event::EndOfInput { conn } => out.actions.push(Action::Close(conn, Close::Graceful)),
@@ -174,7 +157,6 @@ impl Machine for NullResponder {
     }
 }
 
-/// The bytes are not a valid request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MalformedRequest;
 
@@ -272,21 +254,8 @@ fn answer_other(name: &[u8], ends: [&[u8]; 2], bulk_reply: &[u8], out: &mut Vec<
 /// Whether the null responder can imitate this command, with a reply of the same shape and size as a real server's.
 /// Its elements are as long as the last value of a SET.
 pub(crate) fn can_answer(name: &[u8]) -> bool {
-    let others: [&[u8]; 12] = [
-        b"GET",
-        b"SET",
-        b"PING",
-        b"INCR",
-        b"MSET",
-        b"MGET",
-        b"PUBLISH",
-        b"HGET",
-        b"LPOP",
-        b"LRANGE",
-        b"ZRANGE",
-        b"ZRANGEBYSCORE",
-    ];
-    let mut known = others.iter().chain(&NUMBERS);
+    let others = "GET SET PING INCR MSET MGET PUBLISH HGET LPOP LRANGE ZRANGE ZRANGEBYSCORE";
+    let mut known = others.split(' ').map(str::as_bytes).chain(NUMBERS);
     known.any(|other| name.eq_ignore_ascii_case(other))
 }
 

@@ -16,19 +16,18 @@ use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::AckPolicyEntry;
 use dovetail_server::{Backends, OpenLink};
 
-use crate::subjects::eviction::reference::ReferencePolicy;
+use crate::subjects::eviction::reference::REFERENCES;
 use crate::subjects::indexes;
+use crate::words::is_plain_name;
 
 /// The value of the parameter `link` for a server without an added link.
 pub(crate) const NO_LINK: &str = "none";
 /// The built-in values of the parameter `ack`.
 pub(crate) const BUILT_IN_ACKS: [&str; 4] = ["async", "wait", "quorum", "all"];
 
-/// The option of [`serve`] that names an added persistence.
+/// The options of [`serve`] that name an added persistence, acknowledgement policy and link.
 pub(crate) const PERSISTENCE_OPTION: &str = "--own-persistence";
-/// The option of [`serve`] that names an added acknowledgement policy.
 pub(crate) const ACK_OPTION: &str = "--own-ack";
-/// The option of [`serve`] that names an added link.
 pub(crate) const LINK_OPTION: &str = "--own-link";
 /// A policy added by another crate has no `replication-mode` of its own, so it takes over this built-in value.
 pub(crate) const ACK_PLACE: &str = ReplicationMode::Quorum.word();
@@ -39,27 +38,17 @@ static OWN: OnceLock<Own> = OnceLock::new();
 /// The implementations (of pollers, policies and so on) that another crate adds to the benchmarks.
 #[derive(Debug, Default)]
 pub(crate) struct Own {
-    /// Eviction policies.
     pub(crate) policies: Vec<PolicyEntry>,
-    /// Pollers.
     pub(crate) pollers: Vec<PollerEntry>,
-    /// Kinds of persistence.
     pub(crate) persistence: Vec<PersistenceEntry>,
-    /// Acknowledgement policies.
     pub(crate) acks: Vec<AckPolicyEntry>,
-    /// Replication links, with their names.
     pub(crate) links: Vec<(&'static str, OpenLink)>,
-    /// Stores for cold values.
     pub(crate) cold_stores: Vec<ColdStoreEntry>,
-    /// Indexes for vectors.
     pub(crate) indexes: Vec<&'static IndexType>,
 }
 
 impl Own {
-    /// Registers the parts for this process.
-    ///
-    /// # Errors
-    /// If a name is already in use, or is not valid as the value of a parameter of `compare`.
+    /// Registers the parts for this process. Fails if a name is in use already, or cannot be the value of a word.
     pub(crate) fn add(self) -> Result<()> {
         self.check_names()?;
         let set = OWN.set(self);
@@ -68,18 +57,15 @@ impl Own {
 
     fn check_names(&self) -> Result<()> {
         let policies = POLICIES.iter().chain(&self.policies).map(|row| row.name);
-        let references = ReferencePolicy::ALL.map(ReferencePolicy::name);
-        check_names("policy", policies.chain(references))?;
+        check_names("policy", policies.chain(REFERENCES.map(|row| row.0)))?;
         let pollers = POLLERS.iter().chain(&self.pollers);
         check_names("poller", pollers.map(|row| row.name))?;
         let kinds = PERSISTENCE_MODES.iter().chain(&self.persistence);
         check_names("persistence", kinds.map(|row| row.name))?;
         let acks = self.acks.iter().map(|row| row.name);
         check_names("ack", acks.chain(BUILT_IN_ACKS))?;
-        let stores = Backends::default()
-            .cold_stores
-            .iter()
-            .chain(&self.cold_stores);
+        let built_in = Backends::default().cold_stores;
+        let stores = built_in.iter().chain(&self.cold_stores);
         check_names("cold", stores.map(|row| row.name).chain(["none"]))?;
         check_names("index", indexes::members(self).map(|row| row.name))?;
         check_names("link", self.links.iter().map(|row| row.0).chain([NO_LINK]))
@@ -93,11 +79,10 @@ impl Own {
 }
 
 fn check_names(word: &str, names: impl Iterator<Item = &'static str>) -> Result<()> {
-    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     let mut known = Vec::new();
     for name in names {
         ensure!(
-            !name.is_empty() && name.chars().all(is_plain),
+            is_plain_name(name),
             "{word} '{name}': a name consists of letters, digits, '-', '_' and '.'"
         );
         ensure!(
@@ -124,10 +109,7 @@ pub(crate) fn pollers() -> impl Iterator<Item = &'static PollerEntry> {
     POLLERS.iter().chain(&added().pollers)
 }
 
-/// The poller of that name, or the best one for `auto`.
-///
-/// # Errors
-/// If it does not exist or the kernel does not support it.
+/// The poller of that name, or the best one for `auto`. Fails if the kernel does not support it.
 pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
     let Some(own) = added().pollers.iter().find(|row| row.name == name) else {
         return Ok(choose(name)?.entry);
@@ -140,9 +122,6 @@ pub(crate) fn poller(name: &str) -> Result<&'static PollerEntry> {
 ///
 /// The configuration only knows the built-in names. So an added persistence replaces all built-in ones, and an added
 /// acknowledgement policy replaces the one named [`ACK_PLACE`].
-///
-/// # Errors
-/// If a part does not exist.
 pub(crate) fn serve(mut options: Vec<OsString>) -> Result<ExitCode> {
     let mut take = |option: &str| {
         let at = options.windows(2).position(|pair| pair[0] == option)?;
@@ -156,22 +135,18 @@ pub(crate) fn serve(mut options: Vec<OsString>) -> Result<ExitCode> {
     backends.cold_stores = [backends.cold_stores, &added().cold_stores].concat().leak();
     if let Some(name) = take(PERSISTENCE_OPTION) {
         let own = added().persistence.iter().find(|row| row.name == name);
-        let open = own
-            .with_context(|| format!("unknown persistence '{name}'"))?
-            .open;
-        let rows = PERSISTENCE_MODES
-            .iter()
-            .map(|row| PersistenceEntry { open, ..*row });
-        backends.persistence = rows.collect::<Vec<_>>().leak();
+        let own = own.with_context(|| format!("unknown persistence '{name}'"))?;
+        let replaced = |row: &PersistenceEntry| PersistenceEntry {
+            name: row.name,
+            ..*own
+        };
+        backends.persistence = Vec::from_iter(PERSISTENCE_MODES.iter().map(replaced)).leak();
     }
     if let Some(name) = take(ACK_OPTION) {
         let own = added().acks.iter().find(|row| row.name == name);
         let open = own.with_context(|| format!("unknown ack '{name}'"))?.open;
-        backends.ack_policies = vec![AckPolicyEntry {
-            name: ACK_PLACE,
-            open,
-        }]
-        .leak();
+        let name = ACK_PLACE;
+        backends.ack_policies = vec![AckPolicyEntry { name, open }].leak();
     }
     if let Some(name) = take(LINK_OPTION) {
         let own = added().links.iter().find(|row| row.0 == name);

@@ -8,19 +8,14 @@ use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 
-use crate::record::row::Row;
-use crate::server::process::Server;
-use crate::server::stage::Stage;
-use crate::server::systems::System;
-use crate::trace::facts::Facts;
+use crate::record::{Row, Section};
+use crate::server::{Server, Stage, System};
 use crate::words::{Load, Role, Word, Words, values_of};
 
 /// A kind of benchmark, such as `requests` or `memory`.
 #[derive(Debug)]
 pub(crate) struct Subject {
-    /// The name on the command line.
     pub(crate) name: &'static str,
-    /// The title on the page.
     pub(crate) title: &'static str,
     /// A description of the benchmark, for its users.
     pub(crate) text: &'static str,
@@ -30,18 +25,15 @@ pub(crate) struct Subject {
     pub(crate) has_servers: bool,
     /// The default number of rounds.
     pub(crate) rounds: u32,
-    /// Measures one round.
     pub(crate) measure: fn(&mut Round) -> Result<()>,
 }
 
 /// One round of a benchmark. The benchmark may change the parameters and the systems before it measures them.
 #[derive(Debug)]
 pub(crate) struct Round {
-    /// The benchmark that this round runs.
     pub(crate) subject: &'static Subject,
     /// All parameters with their values, including the defaults.
     pub(crate) words: Words,
-    /// The systems to measure.
     pub(crate) systems: Vec<System>,
     /// Starts the servers, on their cores and in their directories.
     pub(crate) stage: Stage,
@@ -53,29 +45,15 @@ pub(crate) struct Round {
     pub(crate) deadline: Option<Instant>,
     /// The pairs of a load and a system name whose measurement has failed. Later rounds skip them.
     pub(crate) failed: Vec<(Load, String)>,
-    /// The results.
-    pub(crate) found: Findings,
-}
-
-/// The results of a round.
-#[derive(Debug, Default)]
-pub(crate) struct Findings {
-    /// A row for each system under each load.
-    pub(crate) rows: Vec<Row>,
-    /// Why values are missing or cannot be compared.
-    pub(crate) remarks: Vec<String>,
-    /// The traces that were replayed.
-    pub(crate) traces: Vec<Facts>,
+    /// The results of this round: `rows`, `remarks` and `traces`.
+    pub(crate) found: Section,
 }
 
 /// One measurement: a system under a load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Trial<'a> {
-    /// The system.
     pub(crate) system: &'a System,
-    /// The load.
     pub(crate) load: &'a Load,
-    /// Starts the servers.
     pub(crate) stage: &'a Stage,
     /// The seed of all random choices. It is the same for all systems, and differs from round to round.
     pub(crate) seed: u64,
@@ -86,12 +64,21 @@ pub(crate) struct Trial<'a> {
 impl Trial<'_> {
     /// Starts the server to measure, without data, and with `options` added to its command line.
     pub(crate) fn start_server(&self, options: &[&str]) -> Result<Server> {
-        self.stage
-            .start_empty(&self.system.with_options(options.iter().copied()))
+        let system = self.system.with_options(options.iter().copied());
+        self.stage.start_empty(&system)
     }
 }
 
+/// Fills the row of a measurement. `T` is what the benchmark has prepared for it, such as a filled server.
+type Measure<'a, T> = dyn FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()> + 'a;
+
 impl Round {
+    /// Replaces the values of the parameter `word`.
+    pub(crate) fn set_values(&mut self, word: &str, values: Vec<String>) {
+        self.words.retain(|(known, _)| known != word);
+        self.words.push((word.to_owned(), values));
+    }
+
     /// Replaces each system by one copy for each value of the parameter `word`. [`System::variant`] holds that
     /// value.
     pub(crate) fn split_systems_by(&mut self, word: &str) {
@@ -136,16 +123,40 @@ impl Round {
         &mut self,
         mut measure: impl FnMut(Trial<'_>, &mut Row) -> Result<()>,
     ) -> Result<()> {
-        self.measure_prepared(|_, _| Ok(()), |trial, (), row| measure(trial, row))
+        self.measure_prepared(&mut |_, _| Ok(()), &mut |trial, (), row| {
+            measure(trial, row)
+        })
+    }
+
+    /// Like [`Self::measure_each`], with a new empty server for each measurement.
+    pub(crate) fn measure_on_new_servers(
+        &mut self,
+        measure: fn(Trial<'_>, &Server, &mut Row) -> Result<()>,
+    ) -> Result<()> {
+        self.measure_each(|trial, row| {
+            let mut server = trial.start_server(&[])?;
+            server.watched(|server| measure(trial, server, row))
+        })
+    }
+
+    /// Like [`Self::measure_prepared`]. The result of `start` is used again for all loads that need the same data.
+    pub(crate) fn measure_reusing<T>(
+        &mut self,
+        start: impl Fn(Trial<'_>) -> Result<T>,
+        mut measure: impl FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()>,
+    ) -> Result<()> {
+        let mut prepare =
+            |trial: Trial<'_>, earlier: Option<T>| earlier.map_or_else(|| start(trial), Ok);
+        self.measure_prepared(&mut prepare, &mut measure)
     }
 
     /// Like [`Self::measure_each`], but prepares all systems before it measures a load, so that their measurements
-    /// follow each other closely. If the load needs the same data as the previous one, `prepare` gets what it
-    /// returned then, such as a filled server, and can reuse it.
+    /// follow each other closely. If a load needs the same data as the previous load, `prepare` gets its own earlier
+    /// result, such as a filled server, and can reuse it.
     pub(crate) fn measure_prepared<T>(
         &mut self,
-        mut prepare: impl FnMut(Trial<'_>, Option<T>) -> Result<T>,
-        mut measure: impl FnMut(Trial<'_>, &mut T, &mut Row) -> Result<()>,
+        prepare: &mut dyn FnMut(Trial<'_>, Option<T>) -> Result<T>,
+        measure: &mut Measure<'_, T>,
     ) -> Result<()> {
         ensure!(
             !self.systems.is_empty(),
@@ -157,17 +168,12 @@ impl Round {
         let mut data = Load::default();
         for load in &loads {
             if self.deadline.is_some_and(|end| Instant::now() > end) {
-                self.found
-                    .remarks
-                    .push(format!("no time was left for {load}"));
+                let remark = format!("no time was left for {load}");
+                self.found.remarks.push(remark);
                 continue;
             }
-            let is_data = |name: &str| {
-                self.subject
-                    .words
-                    .iter()
-                    .any(|word| word.name == name && word.role == Role::Data)
-            };
+            let words = || self.subject.words.iter();
+            let is_data = |name: &str| words().any(|it| it.name == name && it.role == Role::Data);
             if std::mem::replace(&mut data, load.only(is_data)) != data {
                 kept.fill_with(|| None);
             }
@@ -242,19 +248,17 @@ impl Round {
     ) {
         let rows = &mut self.found.rows;
         let values: Vec<Option<f64>> = rows.iter().map(|row| value(row, rows)).collect();
-        rows.iter_mut()
-            .zip(values)
-            .for_each(|(row, value)| row.detail(what, value));
+        for (row, value) in rows.iter_mut().zip(values) {
+            row.detail(what, value);
+        }
     }
 }
 
 /// The order in which the systems are measured in a round. Each odd round reverses the order of the round before, so that
 /// a slow change of the machine's speed affects all systems equally.
 fn order(systems: usize, round: u32, seed: u64) -> Vec<usize> {
-    let mut rng = SmallRng::seed_from_u64(
-        seed.wrapping_mul(0x9e37_79b9)
-            .wrapping_add(u64::from(round / 2)),
-    );
+    let seed = seed.wrapping_mul(0x9e37_79b9);
+    let mut rng = SmallRng::seed_from_u64(seed.wrapping_add(u64::from(round / 2)));
     let mut order: Vec<usize> = (0..systems).collect();
     order.shuffle(&mut rng);
     if round % 2 == 1 {
@@ -274,7 +278,7 @@ fn progress(steps: usize) -> ProgressBar {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::server::Kind;
     use crate::words::parse_words;
 
     fn round(words: &str) -> Round {
@@ -289,19 +293,19 @@ mod tests {
             seed: 1,
             deadline: None,
             failed: Vec::new(),
-            found: Findings::default(),
+            found: Section::default(),
         }
     }
 
     #[test]
     fn systems_are_prepared_again_only_for_other_data() {
         let mut round = round("clients=1,2 bytes=8,9");
-        let uses = |_: Trial<'_>, earlier: Option<f64>| Ok(earlier.unwrap_or(0.0) + 1.0);
-        let measure = |_: Trial<'_>, uses: &mut f64, row: &mut Row| {
+        let mut uses = |_: Trial<'_>, earlier: Option<f64>| Ok(earlier.unwrap_or(0.0) + 1.0);
+        let mut measure = |_: Trial<'_>, uses: &mut f64, row: &mut Row| {
             row.detail("uses", *uses);
             Ok(())
         };
-        round.measure_prepared(uses, measure).unwrap();
+        round.measure_prepared(&mut uses, &mut measure).unwrap();
         let rows = round.found.rows.iter().step_by(2);
         let rows =
             rows.map(|row| format!("{} {} {:?}", row.system, row.load, row.value_of("uses")));

@@ -6,6 +6,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::record::distinct;
+
 /// Parameters with their values, in the order in which they were given.
 pub(crate) type Words = Vec<(String, Vec<String>)>;
 
@@ -18,12 +20,10 @@ pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Resul
         let (word, list) =
             parts.with_context(|| format!("'{text}' is not of the form WORD=VALUE,VALUE"))?;
         let is_one = list.contains(' ');
-        let values: Vec<String> = list
-            .split(|letter| letter == ',' && !is_one)
-            .map(str::to_owned)
-            .collect();
+        let values = list.split(|letter| letter == ',' && !is_one);
+        let values: Vec<String> = values.map(str::to_owned).collect();
         ensure!(
-            values.iter().all(|value| !value.is_empty()),
+            !values.iter().any(String::is_empty),
             "'{text}' has an empty value"
         );
         match words.iter_mut().find(|(known, _)| known == word) {
@@ -39,10 +39,9 @@ pub(crate) fn parse_words<'a>(texts: impl IntoIterator<Item = &'a str>) -> Resul
 pub(crate) fn texts_of(words: &Words) -> Vec<String> {
     let mut texts = Vec::new();
     for (word, values) in words {
-        let (alone, listed): (Vec<&str>, Vec<&str>) = values
-            .iter()
-            .map(String::as_str)
-            .partition(|value| value.contains(' '));
+        let is_alone = |value: &&str| value.contains(' ');
+        let (alone, listed): (Vec<_>, Vec<_>) =
+            values.iter().map(String::as_str).partition(is_alone);
         texts.extend((!listed.is_empty()).then(|| format!("{word}={}", listed.join(","))));
         texts.extend(alone.iter().map(|value| format!("{word}={value}")));
     }
@@ -53,6 +52,26 @@ pub(crate) fn texts_of(words: &Words) -> Vec<String> {
 pub(crate) fn values_of<'a>(words: &'a Words, word: &str) -> &'a [String] {
     let found = words.iter().find(|(known, _)| known == word);
     found.map_or(&[], |(_, values)| values)
+}
+
+pub(crate) fn owned(texts: &[&str]) -> Vec<String> {
+    texts.iter().map(|&text| text.to_owned()).collect()
+}
+
+/// Whether `name` can be the name of a server or a part: it has only letters, digits, `-`, `_` and `.`.
+pub(crate) fn is_plain_name(name: &str) -> bool {
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
+    !name.is_empty() && name.chars().all(is_plain)
+}
+
+/// The whole part of `value`. Values outside the range of the result give its nearest end.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the cast saturates"
+)]
+pub(crate) fn rounded_down(value: f64) -> u32 {
+    value as u32
 }
 
 /// The number in a text such as `16`, `0.5`, `5M` or `1G`. Units are powers of a thousand.
@@ -83,9 +102,7 @@ pub(crate) struct Word {
     pub(crate) name: &'static str,
     /// The default values, separated by commas; empty if there are none.
     pub(crate) usual: &'static str,
-    /// The help text of the parameter.
     pub(crate) help: &'static str,
-    /// How the benchmark uses the values.
     pub(crate) role: Role,
     /// The name of another parameter whose default values are dropped if this one is given.
     pub(crate) replaces: &'static str,
@@ -107,6 +124,7 @@ pub(crate) enum Role {
 
 #[derive(Clone, Copy, Debug)]
 enum Values {
+    /// The value must be a whole number between this minimum and this maximum.
     Whole(f64, f64),
     Number(f64, f64),
     /// The value must be one of the names that this function returns.
@@ -115,7 +133,6 @@ enum Values {
 }
 
 impl Word {
-    /// A parameter with any text as its value.
     pub(crate) const fn text(name: &'static str, usual: &'static str, help: &'static str) -> Self {
         Self {
             name,
@@ -152,11 +169,9 @@ impl Word {
     }
 
     /// Allows only the values that `names` returns.
-    pub(crate) const fn one_of(self, names: fn() -> Vec<&'static str>) -> Self {
-        Self {
-            values: Values::OneOf(names),
-            ..self
-        }
+    pub(crate) const fn one_of(mut self, names: fn() -> Vec<&'static str>) -> Self {
+        self.values = Values::OneOf(names);
+        self
     }
 
     /// Sets the default values. `all` stands for all names that the parameter allows.
@@ -164,7 +179,6 @@ impl Word {
         Self { usual, ..self }
     }
 
-    /// Sets how the benchmark uses the values.
     pub(crate) const fn with_role(self, role: Role) -> Self {
         Self { role, ..self }
     }
@@ -182,29 +196,20 @@ impl Word {
         }
     }
 
-    /// The default values, which apply if the parameter is not given.
     pub(crate) fn usual_values(&self) -> Vec<String> {
-        let values = match self.usual {
+        owned(&match self.usual {
             "all" => self.allowed_names(),
             list => list.split_terminator(',').collect(),
-        };
-        values.into_iter().map(str::to_owned).collect()
+        })
     }
 
     /// Validates the values, normalizes their spelling, and drops duplicates.
     pub(crate) fn checked(&self, values: &[String]) -> Result<Vec<String>> {
-        let mut checked = Vec::new();
-        for text in values {
-            let value = self.usual_form(text)?;
-            if !checked.contains(&value) {
-                checked.push(value);
-            }
+        let values = values.iter().map(|text| self.usual_form(text));
+        let checked = distinct(values.collect::<Result<Vec<_>>>()?);
+        if self.role == Role::Setting && checked.len() > 1 {
+            bail!("'{}' takes only one value", self.name);
         }
-        ensure!(
-            self.role != Role::Setting || checked.len() <= 1,
-            "'{}' takes only one value",
-            self.name
-        );
         Ok(checked)
     }
 
@@ -215,12 +220,10 @@ impl Word {
             Values::Number(least, most) => (least, most, false),
             Values::Text => return Ok(text.to_owned()),
             Values::OneOf(names) => {
-                let found = names()
-                    .into_iter()
-                    .find(|name| name.eq_ignore_ascii_case(text));
-                let found = found.with_context(|| {
-                    format!("unknown {word} '{text}'; known are {}", names().join(", "))
-                })?;
+                let names = names();
+                let Some(&found) = names.iter().find(|it| it.eq_ignore_ascii_case(text)) else {
+                    bail!("unknown {word} '{text}'; known are {}", names.join(", "));
+                };
                 return Ok(found.to_owned());
             }
         };
@@ -230,11 +233,8 @@ impl Word {
             number(text).and_then(|value| if is_whole { whole(value) } else { Some(value) });
         let Some(value) = value.filter(|value| (least..=most).contains(value)) else {
             let kind = if is_whole { "whole number" } else { "number" };
-            bail!(
-                "{word}={text} is not a {kind} from {} to {}",
-                with_unit(least),
-                with_unit(most)
-            );
+            let (least, most) = (with_unit(least), with_unit(most));
+            bail!("{word}={text} is not a {kind} from {least} to {most}");
         };
         Ok(with_unit(value))
     }
@@ -257,22 +257,14 @@ impl Load {
         self.given(word).unwrap_or_default()
     }
 
-    /// The value of the parameter `word` as a number.
     pub(crate) fn number_of(&self, word: &str) -> f64 {
         number(self.text_of(word)).unwrap_or(0.0)
     }
 
-    /// The value of the parameter `word` as a whole number.
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "the word allows only whole numbers of this range"
-    )]
     pub(crate) fn whole_of(&self, word: &str) -> u32 {
-        self.number_of(word) as u32
+        rounded_down(self.number_of(word))
     }
 
-    /// The value of the parameter `word` as a size or an index.
     pub(crate) fn size_of(&self, word: &str) -> usize {
         self.whole_of(word) as usize
     }
@@ -284,13 +276,8 @@ impl Load {
 
     /// A copy with only the parameters that `keep` selects.
     pub(crate) fn only(&self, keep: impl Fn(&str) -> bool) -> Self {
-        Self(
-            self.0
-                .iter()
-                .filter(|(word, _)| keep(word))
-                .cloned()
-                .collect(),
-        )
+        let kept = self.0.iter().filter(|(word, _)| keep(word));
+        Self(kept.cloned().collect())
     }
 
     /// A name for a table, such as `get, clients 16`. Only numeric values are preceded by the name of their
@@ -307,20 +294,15 @@ impl Load {
 impl From<Vec<String>> for Load {
     fn from(texts: Vec<String>) -> Self {
         let pairs = texts.iter().filter_map(|text| text.split_once('='));
-        Self(
-            pairs
-                .map(|(word, value)| (word.to_owned(), value.to_owned()))
-                .collect(),
-        )
+        let pairs = pairs.map(|(word, value)| (word.to_owned(), value.to_owned()));
+        Self(pairs.collect())
     }
 }
 
 impl From<Load> for Vec<String> {
     fn from(load: Load) -> Self {
-        load.0
-            .iter()
-            .map(|(word, value)| format!("{word}={value}"))
-            .collect()
+        let text = |(word, value)| format!("{word}={value}");
+        load.0.into_iter().map(text).collect()
     }
 }
 

@@ -52,16 +52,4 @@ pub fn parts(seed: u64) -> Parts {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::context::{CommandTable, docs};
-    use super::{MODULES, commands};
-
-    #[test]
-    fn the_command_reference_is_up_to_date() {
-        let table = CommandTable::with_modules(commands::FAMILIES, MODULES);
-        assert!(
-            include_str!("../../docs/commands.md") == docs::render_markdown(&table),
-            "docs/commands.md is out of date: run `cargo x docs`"
-        );
-    }
-}
+mod tests;

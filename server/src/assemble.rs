@@ -2,8 +2,8 @@
 
 use crate::cluster::ClusterNode;
 use crate::cold;
-use crate::host::{ServerHost, ServerLoopHost, StopSource};
-use crate::listeners::Listeners;
+use crate::event_loop::EventLoop;
+use crate::host::{ServerHost, StopSource};
 use crate::log::Log;
 use crate::oom_score::OomScore;
 use crate::replication_log;
@@ -11,8 +11,8 @@ use crate::resources::Resources;
 use crate::restart::Invoked;
 use crate::supervisor::{LoadingReports, Supervisor};
 use crate::title::Title;
-use crate::tls::{OutgoingFailures, ServerTls};
-use crate::watchdog::{Heartbeat, Watchdog};
+use crate::tls::OutgoingFailures;
+use crate::watchdog::Watchdog;
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
@@ -20,8 +20,7 @@ use dovetail_backends::disk::SystemDisk;
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::lazyfree::Lazyfree;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
-use dovetail_backends::poller::choose::Chosen;
-use dovetail_backends::poller::{POLLERS, PollerEntry, Sockets, choose, run_machine};
+use dovetail_backends::poller::{POLLERS, PollerEntry};
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
@@ -42,35 +41,21 @@ use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::persistence::PersistenceEntry;
 use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use std::cell::RefCell;
-use std::fmt::Write as _;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// The maximum number of connections for which the poller reserves memory at the start. It grows when there are more.
 const EXPECTED_CONNECTIONS_MAX: u32 = 1024;
-/// The number of random bytes in a run id.
 const RUN_ID_BYTES: usize = 20;
 
-/// Everything that is needed to create a server.
-#[derive(Debug)]
+/// The settings from which a server or a sentinel is created.
+#[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) config: Config,
-    /// The configuration file, if there is one.
     pub(crate) config_file: Option<PathBuf>,
-    pub(crate) log: Rc<Log>,
-    /// Where shutdown requests come from: signals, or the program that embeds the server.
-    pub(crate) stop_source: StopSource,
-    /// The supervisor to notify when the server accepts clients.
-    pub(crate) supervisor: Option<Supervisor>,
-    /// How this process was started, so that DEBUG RESTART can start it again.
-    pub(crate) invoked: Option<Invoked>,
-    /// Sets the process title that `ps` shows; `None` if the server may not change it.
-    pub(crate) title: Option<Title>,
-    /// The replaceable implementations: poller, persistence, policies for acknowledging writes, and replication
-    /// link.
-    pub(crate) backends: Backends,
+    pub(crate) log: Log,
+    pub(crate) supervisor: Supervisor,
 }
 
 /// Opens a replication link. A thread of the link uses the waker to wake the event loop.
@@ -107,20 +92,12 @@ impl Default for Backends {
 }
 
 impl Backends {
-    /// The modules that no later one replaces.
+    /// The modules without those that a later module with the same name replaces.
     pub(crate) fn modules_in_use(&self) -> &'static [&'static Module] {
         match module::last_of_each_name(self.modules) {
             kept if kept.len() < self.modules.len() => kept.leak(),
             _ => self.modules,
         }
-    }
-
-    /// Opens the configured replication links, and the additional one in `link`.
-    fn links(&self, config: &Config, waker: Arc<Waker>) -> Result<Vec<Box<dyn ReplicationLink>>> {
-        let mut links = replication_log::open(&config.replication, &waker)?;
-        let added = self.link.map(|open| open(waker)).transpose();
-        links.extend(added.map_err(|why| anyhow!("Can't open the replication link: {why}"))?);
-        Ok(links)
     }
 }
 
@@ -128,9 +105,8 @@ impl Backends {
 #[derive(Debug)]
 pub(crate) struct Assembly {
     engine: Engine,
-    loop_host: ServerLoopHost,
-    sockets: Sockets,
-    chosen: Chosen,
+    pub(crate) event_loop: EventLoop,
+    /// The number of connections for which the poller reserves memory.
     expected: usize,
     resources: Resources,
 }
@@ -141,39 +117,35 @@ impl Assembly {
     /// # Errors
     /// With the line for the log, for example when an address is in use, the poller is not available, or a
     /// command cannot be renamed.
-    pub(crate) fn new(settings: Settings) -> Result<Self> {
-        let Settings {
-            mut config,
-            config_file,
-            log,
-            stop_source,
-            supervisor,
-            invoked,
-            title,
-            backends,
-        } = settings;
+    pub(crate) fn new(
+        settings: Settings,
+        stop_source: StopSource,
+        invoked: Option<Invoked>,
+        title: Option<Title>,
+        backends: Backends,
+    ) -> Result<Self> {
+        let (mut config, log) = (settings.config, settings.log);
         let resources = Resources::now();
         resources.choose(&mut config);
-        let chosen = choose_poller(&config, backends.poller)?;
-        let tls = ServerTls::start(&config.tls, &log, OutgoingFailures::LoggedByMachine)
-            .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
-        let sockets = Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls));
+        let outgoing = OutgoingFailures::LoggedByMachine;
+        let event_loop = EventLoop::new(&config, &log, backends.poller, outgoing)?;
         // Lock `nodes.conf` before opening the listeners: another process may run as this node, and own the unix
         // socket.
         let node = ClusterNode::open(&config, &log)?;
-        let listeners = Rc::new(RefCell::new(Listeners::open(&config, &log)?));
-        let supervised = supervisor.as_ref().map_or("no", Supervisor::word);
-        let identity = identity(config_file.as_ref(), supervised)?;
+        // If the start fails, variables are dropped in reverse order: the socket must go before the lock.
+        let mut event_loop = event_loop;
+        event_loop.listen(&config)?;
+        let identity = identity(settings.config_file.as_ref(), settings.supervisor.word())?;
+        let sockets = event_loop.sockets;
         let disk = SystemDisk::new();
         disk.waker().set(sockets.waker());
-        let heartbeat = Heartbeat::default();
         let mut host = ServerHost {
-            log: Rc::clone(&log),
-            listeners: Rc::clone(&listeners),
+            log,
+            listeners: Rc::clone(&event_loop.host.listeners),
             pages: Rc::new(MappedPages::new()),
             account: alloc::Account::current(),
             stop_source,
-            config_file,
+            config_file: settings.config_file,
             applied: config.clone(),
             oom_score: OomScore::default(),
             is_replica: false,
@@ -181,43 +153,28 @@ impl Assembly {
             debug_children: DebugChildren::new(sockets.waker()),
             lazyfree: Lazyfree::default(),
             resolver: Resolver::new(sockets.waker()),
-            supervisor,
+            supervisor: settings.supervisor,
             loading_reports: LoadingReports::default(),
             resources,
             invoked,
             title,
-            watchdog: Watchdog::new(heartbeat.clone(), sockets.waker()),
-            tls: Arc::clone(&tls),
+            watchdog: Watchdog::new(event_loop.host.heartbeat.clone(), sockets.waker()),
+            tls: Arc::clone(&event_loop.host.tls),
         };
         host.watch(&config).map_err(|error| anyhow!(error.0))?;
         host.show_title(&config);
         // A failure is logged and otherwise ignored: the server works with any out-of-memory score.
         let _ignored = host.apply_oom_score(&config);
         let expected = config.limits.maxclients.min(EXPECTED_CONNECTIONS_MAX);
-
-        let sockets = sockets.with_options(host.socket_options(&config));
+        event_loop.sockets = sockets.with_options(host.socket_options(&config));
         let cluster = node.map(|node| node.start(&config, disk.new_handle()));
-        let cluster = cluster.transpose()?;
-        let members = (backends, sockets.waker());
-        let engine = engine(config, host, identity, disk, members, cluster)?;
+        let members = (backends, event_loop.sockets.waker());
         Ok(Self {
-            engine,
-            loop_host: ServerLoopHost {
-                heartbeat,
-                log,
-                listeners,
-                tls,
-            },
-            sockets,
-            chosen,
+            engine: engine(config, host, identity, disk, members, cluster.transpose()?)?,
+            event_loop,
             expected: usize::try_from(expected).unwrap_or(0),
             resources,
         })
-    }
-
-    /// The handle with which signals and threads wake the event loop.
-    pub(crate) fn waker(&self) -> Arc<Waker> {
-        self.sockets.waker()
     }
 
     /// The startup lines for the server's log about the available memory and processor time, and the disk for cold values.
@@ -227,54 +184,14 @@ impl Assembly {
         lines
     }
 
-    /// The startup line for the server's log that names the poller in use.
-    pub(crate) fn poller_line(&self) -> String {
-        format!("Poller: {}", self.chosen)
-    }
-
-    /// The addresses of the server's TCP listeners.
-    pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
-        self.loop_host.listeners.borrow().addresses()
-    }
-
-    /// Whether there is no listener, so that no client can connect.
-    pub(crate) fn has_no_listener(&self) -> bool {
-        self.loop_host.listeners.borrow().is_empty()
-    }
-
-    /// Runs the server until it is stopped, and removes the file of the unix socket.
-    ///
-    /// # Errors
-    /// When the poller fails, the sockets are lost while switching to another poller, or the dataset cannot be
-    /// loaded.
-    pub(crate) fn run(self) -> Result<()> {
-        let Self {
-            mut engine,
-            mut loop_host,
-            sockets,
-            chosen,
-            expected,
-            resources: _,
-        } = self;
-        let ended = run_machine(chosen.entry, sockets, expected, &mut engine, &mut loop_host);
-        loop_host.listeners.borrow_mut().remove_files();
-        ended?;
-        match engine.failure() {
+    /// Runs the server until it is stopped. Fails if the event loop fails, or if the dataset cannot be loaded.
+    pub(crate) fn run(mut self) -> Result<()> {
+        self.event_loop.run(&mut self.engine, self.expected)?;
+        match self.engine.failure() {
             Some(why) => Err(anyhow!("{why}")),
             None => Ok(()),
         }
     }
-}
-
-/// The poller that the embedding program has given, or else the configured one.
-fn choose_poller(config: &Config, given: Option<&'static PollerEntry>) -> Result<Chosen> {
-    let configured = || choose(config.network.poller.word());
-    let given = given.map(|entry| Chosen {
-        entry,
-        unavailable: None,
-    });
-    let chosen = given.map_or_else(configured, Ok);
-    chosen.map_err(|why| anyhow!("Can't start the poller: {why}"))
 }
 
 /// Creates the engine and connects it to the host, the disk, the replication links, the store for cold values and the
@@ -287,7 +204,11 @@ fn engine(
     (backends, waker): (Backends, Arc<Waker>),
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
-    let replication_links = backends.links(&config, Arc::clone(&waker))?;
+    let mut replication_links = replication_log::open(&config.replication, &waker)?;
+    if let Some(open) = backends.link {
+        let failed = |why| anyhow!("Can't open the replication link: {why}");
+        replication_links.push(open(Arc::clone(&waker)).map_err(failed)?);
+    }
     let cold = cold::open(&config.tiered, backends.cold_stores, waker)?;
     let parts = Parts {
         families: FAMILIES,
@@ -311,26 +232,19 @@ fn engine(
     Engine::new(parts).map_err(|reason| anyhow!(reason))
 }
 
+/// The facts about this process that INFO shows, with a new random run id.
 pub(crate) fn identity(config_file: Option<&PathBuf>, supervised: &str) -> Result<ProcessInfo> {
     let text = |path: &PathBuf| path.to_string_lossy().into_owned();
+    let mut run_id = [0_u8; RUN_ID_BYTES];
+    entropy::fill(&mut run_id)?;
     Ok(ProcessInfo {
         pid: system::pid(),
         os: system::system_name(),
         executable: std::env::current_exe().map_or_else(|_| String::new(), |path| text(&path)),
         config_file: config_file.map_or_else(String::new, text),
-        run_id: run_id()?,
+        run_id: run_id.map(|byte| format!("{byte:02x}")).concat(),
         allocator: alloc::name(),
         pollers: POLLERS.iter().map(|entry| entry.name).collect(),
         supervised: supervised.to_owned(),
     })
-}
-
-fn run_id() -> Result<String> {
-    let mut bytes = [0; RUN_ID_BYTES];
-    entropy::fill(&mut bytes)?;
-    let mut id = String::with_capacity(2 * RUN_ID_BYTES);
-    for byte in bytes {
-        let _infallible = write!(id, "{byte:02x}");
-    }
-    Ok(id)
 }

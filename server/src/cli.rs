@@ -1,7 +1,7 @@
 //! The command line: a configuration file, directives as options, `--version` and `--help`.
 
 use crate::command_line;
-use crate::entrypoint::{self, Wanted};
+use crate::entrypoint;
 use anyhow::{Result, bail};
 use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
@@ -10,13 +10,9 @@ use std::path::PathBuf;
 /// The task that the command line gives the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Invocation {
-    /// Print the version.
     Version,
-    /// Print the help.
     Help,
-    /// Run a server.
     Server(Sources),
-    /// Run a sentinel.
     Sentinel(Sources),
     /// Run a health check against the server that these arguments would start.
     Check(Question, Box<Self>),
@@ -33,37 +29,16 @@ pub(crate) enum Question {
     IsAlive,
 }
 
-/// Which defaults apply to directives that are not set.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Defaults {
-    /// The defaults of `dovetail.conf`.
-    #[default]
-    Usual,
-    /// The defaults of the container image.
-    Container,
-}
-
 /// Where the configuration comes from. Later sources override earlier ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sources {
-    /// The values of the directives that no other source sets.
-    pub(crate) defaults: Defaults,
-    /// The configuration file.
+    /// Whether the defaults are those of the container image, instead of those of `dovetail.conf`.
+    pub(crate) is_container: bool,
     pub(crate) file: Option<PathBuf>,
-    /// Whether to read standard input after the file.
-    pub(crate) stdin: StandardInput,
+    /// Whether to read more configuration lines from standard input, after the file.
+    pub(crate) reads_stdin: bool,
     /// The arguments `--directive value...`, unparsed.
     pub(crate) options: Vec<Vec<u8>>,
-}
-
-/// Says whether the server reads more configuration lines from standard input.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum StandardInput {
-    /// The server does not read standard input.
-    #[default]
-    Unused,
-    /// The server reads standard input.
-    Read,
 }
 
 /// Parses the arguments; the first one is the name of the program.
@@ -78,21 +53,18 @@ pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Inv
     let program = arguments.next().unwrap_or_default();
     let words: Vec<OsString> = arguments.collect();
     if !entrypoint::is_entrypoint(&program) {
-        return parse_words(&program, words, Defaults::Usual);
+        return parse_words(&program, words, false);
     }
-    match entrypoint::wanted(words) {
-        Wanted::Server(mut words) => {
-            let program = words.remove(0);
-            parse_words(&program, words, Defaults::Container)
-        }
-        Wanted::Other(words) => Ok(Invocation::Other(words)),
+    match entrypoint::wanted(&words) {
+        Some((program, arguments)) => parse_words(program.as_ref(), arguments.to_vec(), true),
+        None => Ok(Invocation::Other(words)),
     }
 }
 
 fn parse_words(
     program: &OsStr,
     mut words: Vec<OsString>,
-    defaults: Defaults,
+    is_container: bool,
 ) -> Result<Invocation> {
     let question = match words.first().map(|word| word.as_bytes()) {
         Some(b"--check-ready") => Some(Question::IsReady),
@@ -101,7 +73,7 @@ fn parse_words(
     };
     if let Some(question) = question {
         words.remove(0);
-        let server = parse_words(program, words, defaults)?;
+        let server = parse_words(program, words, is_container)?;
         return Ok(Invocation::Check(question, Box::new(server)));
     }
     if let [only] = words.as_slice() {
@@ -114,13 +86,13 @@ fn parse_words(
     let is_flagged = words.extract_if(.., |word| word == "--sentinel").count() > 0;
     let is_sentinel = is_flagged || program.as_bytes().ends_with(b"sentinel");
     let mut sources = Sources {
-        defaults,
+        is_container,
         ..Sources::default()
     };
     match words.first().map(|word| word.as_bytes()) {
         None => {}
         Some(b"-") => {
-            sources.stdin = StandardInput::Read;
+            sources.reads_stdin = true;
             words.remove(0);
         }
         Some([b'-', b'-', ..]) => {}
@@ -131,7 +103,7 @@ fn parse_words(
         Some(_) => sources.file = Some(PathBuf::from(words.remove(0))),
     }
     if words.last().is_some_and(|word| word == "-") {
-        sources.stdin = StandardInput::Read;
+        sources.reads_stdin = true;
         words.pop();
     }
     sources.options = words.into_iter().map(OsStringExt::into_vec).collect();
@@ -141,7 +113,6 @@ fn parse_words(
     })
 }
 
-/// The output of `--help`.
 pub(crate) fn help() -> String {
     command_line::server::command().render_help().to_string()
 }
@@ -166,16 +137,16 @@ mod tests {
         parse(program.chain(words).map(OsString::from)).unwrap()
     }
 
-    fn serve(file: Option<&str>, stdin: StandardInput, options: &[&str]) -> Invocation {
-        Invocation::Server(Sources {
-            defaults: Defaults::Usual,
+    fn serve(file: Option<&str>, options: &[&str]) -> Invocation {
+        Invocation::Server(sources(file, options))
+    }
+
+    fn sources(file: Option<&str>, options: &[&str]) -> Sources {
+        Sources {
             file: file.map(PathBuf::from),
-            stdin,
-            options: options
-                .iter()
-                .map(|word| word.as_bytes().to_vec())
-                .collect(),
-        })
+            options: options.iter().map(|it| it.as_bytes().to_vec()).collect(),
+            ..Sources::default()
+        }
     }
 
     #[test]
@@ -183,30 +154,29 @@ mod tests {
         assert_eq!(parsed(&["--version"]), Invocation::Version);
         assert_eq!(parsed(&["-v"]), Invocation::Version);
         assert_eq!(parsed(&["-h"]), Invocation::Help);
-        let options = serve(None, StandardInput::Unused, &["--port", "1", "--version"]);
+        let options = serve(None, &["--port", "1", "--version"]);
         assert_eq!(parsed(&["--port", "1", "--version"]), options);
     }
 
     #[test]
     fn first_argument_without_dashes_is_the_file() {
-        assert_eq!(parsed(&[]), serve(None, StandardInput::Unused, &[]));
-        assert_eq!(
-            parsed(&["a.conf"]),
-            serve(Some("a.conf"), StandardInput::Unused, &[])
-        );
+        assert_eq!(parsed(&[]), serve(None, &[]));
+        assert_eq!(parsed(&["a.conf"]), serve(Some("a.conf"), &[]));
         assert_eq!(
             parsed(&["a.conf", "--port", "1"]),
-            serve(Some("a.conf"), StandardInput::Unused, &["--port", "1"])
+            serve(Some("a.conf"), &["--port", "1"])
         );
-        assert_eq!(
-            parsed(&["--port", "1"]),
-            serve(None, StandardInput::Unused, &["--port", "1"])
-        );
+        assert_eq!(parsed(&["--port", "1"]), serve(None, &["--port", "1"]));
     }
 
     #[test]
     fn lone_dash_reads_standard_input_as_first_or_last_argument() {
-        let with = |file, options| serve(file, StandardInput::Read, options);
+        let with = |file, options| {
+            Invocation::Server(Sources {
+                reads_stdin: true,
+                ..sources(file, options)
+            })
+        };
         assert_eq!(parsed(&["-"]), with(None, &[]));
         assert_eq!(parsed(&["-", "--port", "1"]), with(None, &["--port", "1"]));
         assert_eq!(
@@ -223,11 +193,7 @@ mod tests {
 
     #[test]
     fn sentinel_mode_is_selected_by_argument_or_program_name() {
-        let sources = Sources {
-            file: Some(PathBuf::from("a.conf")),
-            options: vec![b"--port".to_vec(), b"1".to_vec()],
-            ..Sources::default()
-        };
+        let sources = sources(Some("a.conf"), &["--port", "1"]);
         for words in [
             &["dovetail-server", "a.conf", "--sentinel", "--port", "1"][..],
             &["/usr/bin/dovetail-sentinel", "a.conf", "--port", "1"],
@@ -243,7 +209,7 @@ mod tests {
             ("--check-ready", Question::IsReady),
             ("--check-alive", Question::IsAlive),
         ] {
-            let server = serve(Some("a.conf"), StandardInput::Unused, &["--port", "1"]);
+            let server = serve(Some("a.conf"), &["--port", "1"]);
             let check = Invocation::Check(question, Box::new(server));
             assert_eq!(parsed(&[flag, "a.conf", "--port", "1"]), check);
         }

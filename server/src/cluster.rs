@@ -14,15 +14,14 @@ use anyhow::{Result, anyhow};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;
 use dovetail_cluster::{
-    BusEvent, ClusterBus, ClusterHost, ClusterRecord, Journal, NodeAddress, Parts, Settings,
-    Version,
+    ClusterBus, ClusterHost, ClusterRecord, Journal, NodeAddress, Parts, Settings, Version,
 };
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::HostError;
+use dovetail_seam::log_event::LogEvent;
 use files::{Done, Files, NodeFile};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 
@@ -33,7 +32,7 @@ const REPLACEMENT_DELAY: Micros = Micros::from_millis(2);
 /// Gives the cluster bus access to the server's log, `nodes.conf` and its journal.
 #[derive(Debug)]
 struct NodeHost {
-    log: Rc<Log>,
+    log: Log,
     /// Runs the writes to the journal in a thread of their own, so that they wait for no other disk job.
     journal_disk: Box<dyn Disk + Send>,
     /// Runs the replacements of `nodes.conf` in a background thread.
@@ -57,7 +56,7 @@ struct NodeHost {
 type Finished = (Option<Arc<Version>>, Done);
 
 impl NodeHost {
-    fn new(log: Rc<Log>, disk: Box<dyn Disk + Send>, file: NodeFile, journal: Journal) -> Self {
+    fn new(log: Log, disk: Box<dyn Disk + Send>, file: NodeFile, journal: Journal) -> Self {
         let path = file.path().to_owned();
         Self {
             log,
@@ -127,8 +126,8 @@ impl NodeHost {
 }
 
 impl ClusterHost for NodeHost {
-    fn log(&mut self, event: BusEvent, line: &str) {
-        self.log.line(event.log_event(), line);
+    fn log(&mut self, event: LogEvent, line: &str) {
+        self.log.line(event, line);
     }
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
@@ -178,7 +177,7 @@ impl ClusterHost for NodeHost {
 /// A node whose `nodes.conf` is locked and read, but whose cluster bus has not started yet.
 #[derive(Debug)]
 pub(crate) struct ClusterNode {
-    log: Rc<Log>,
+    log: Log,
     file: NodeFile,
     record: ClusterRecord,
     journal: Journal,
@@ -189,7 +188,7 @@ impl ClusterNode {
     ///
     /// # Errors
     /// When the file is damaged, or another process has locked it.
-    pub(crate) fn open(config: &Config, log: &Rc<Log>) -> Result<Option<Self>> {
+    pub(crate) fn open(config: &Config, log: &Log) -> Result<Option<Self>> {
         if !config.cluster.cluster_enabled {
             return Ok(None);
         }
@@ -197,7 +196,7 @@ impl ClusterNode {
         let file = NodeFile::open(Path::new(&name))?;
         let (record, journal) = file.read()?;
         Ok(Some(Self {
-            log: Rc::clone(log),
+            log: log.clone(),
             file,
             record,
             journal,

@@ -23,9 +23,6 @@ pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
 });
 
 /// Opens the configured store among `stores`; `None` for `tiered-store none`.
-///
-/// # Errors
-/// When there is no such store, or it cannot be opened.
 pub(crate) fn open(
     config: &Tiered,
     stores: &[ColdStoreEntry],
@@ -60,10 +57,7 @@ pub(crate) fn open(
 pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
     let store = config.store.to_string().to_ascii_lowercase();
     let folder = std::fs::canonicalize(config.dir.to_string());
-    let Some(folder) = folder
-        .ok()
-        .filter(|_| !matches!(&*store, "none" | "memory"))
-    else {
+    let (Ok(folder), false) = (folder, matches!(&*store, "none" | "memory")) else {
         return Vec::new();
     };
     let shown = folder.display();
@@ -72,15 +66,13 @@ pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
          the append-only file"
     );
     let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-    let warning = drawback(&mounts, &folder).map(|drawback| {
+    let mut lines = vec![(log_event::TIERED_NOTE, note)];
+    if let Some(drawback) = drawback(&mounts, &folder) {
         let line =
             format!("WARNING: tiered-dir {shown} {drawback}. Choose a directory on a local SSD");
-        (log_event::TIERED_DIR_UNSUITED, line)
-    });
-    [(log_event::TIERED_NOTE, note)]
-        .into_iter()
-        .chain(warning)
-        .collect()
+        lines.push((log_event::TIERED_DIR_UNSUITED, line));
+    }
+    lines
 }
 
 /// Says why the file system of `folder` does not suit cold values. `mounts` is the text of `/proc/self/mounts`.

@@ -1,6 +1,6 @@
 //! Reads the configuration from files, standard input and options, and replaces the file atomically.
 
-use crate::cli::{Defaults, Sources, StandardInput};
+use crate::cli::Sources;
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
@@ -30,32 +30,25 @@ pub(crate) struct Loaded {
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, modules: &'static [&'static Module]) -> Result<Loaded> {
-    let config = match sources.defaults {
-        Defaults::Container => Config::in_container(Resources::now().has_limit()),
-        _ => Config::default(),
+    let config = match sources.is_container {
+        true => Config::in_container(Resources::now().has_limit()),
+        false => Config::default(),
     };
     let commands = CommandTable::with_modules(FAMILIES, modules);
-    load_into(config, sources, (commands.catalog(), commands), &mut |_| {
-        Ok(())
-    })
+    let commands = (commands.catalog(), commands);
+    load_into(config, sources, commands, &mut |_| {})
 }
 
 /// Like [`load`], but starts with other defaults, and checks ACL rules against `catalog` and `rename-command` against
 /// `commands`. `take` gets all lines first, and blanks those that it handles itself.
-///
-/// # Errors
-/// Those of [`load`], and those of `take`.
 pub(crate) fn load_into(
     mut config: Config,
     sources: &Sources,
     (catalog, commands): (Catalog, CommandTable),
-    take: &mut dyn FnMut(&mut Vec<u8>) -> Result<()>,
+    take: &mut dyn FnMut(&mut Vec<u8>),
 ) -> Result<Loaded> {
-    let file = sources
-        .file
-        .as_deref()
-        .map(std::path::absolute)
-        .transpose()?;
+    let file = sources.file.as_deref().map(std::path::absolute);
+    let file = file.transpose()?;
     let mut source = SourceFiles {
         catalog,
         commands,
@@ -68,12 +61,12 @@ pub(crate) fn load_into(
         })?,
         None => Vec::new(),
     };
-    if sources.stdin == StandardInput::Read {
+    if sources.reads_stdin {
         lines.push(b'\n');
         io::stdin().read_to_end(&mut lines)?;
     }
     let mut lines = text::with_options(&lines, &sources.options);
-    take(&mut lines)?;
+    take(&mut lines);
     config
         .load(&lines, &mut source)
         .map_err(|error| with_place(&error, &source))?;
@@ -83,9 +76,6 @@ pub(crate) fn load_into(
 }
 
 /// Changes the working directory, and returns its absolute path.
-///
-/// # Errors
-/// When `path` is not a directory or may not be entered.
 pub(crate) fn set_working_directory(path: &[u8]) -> io::Result<Text> {
     std::env::set_current_dir(OsStr::from_bytes(path))?;
     working_directory()
@@ -117,23 +107,19 @@ pub(crate) fn reason(error: &io::Error) -> String {
     }
 }
 
-/// Reads the file with the users, which `aclfile` names.
-///
-/// # Errors
-/// The error text of the system.
-pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {
-    let text = fs::read(OsStr::from_bytes(path));
-    text.map_err(|error| HostError(reason(&error)))
+/// The error for the engine, with the system's error message.
+pub(crate) fn host_error(error: io::Error) -> HostError {
+    HostError(reason(&error))
 }
 
-/// Replaces the ACL file atomically.
-///
-/// # Errors
-/// The error text of the system. The old file stays.
+pub(crate) fn read_acl_file(path: &[u8]) -> Result<Vec<u8>, HostError> {
+    fs::read(OsStr::from_bytes(path)).map_err(host_error)
+}
+
+/// Replaces the ACL file atomically. If that fails, the old file stays.
 pub(crate) fn write_acl_file(path: &[u8], text: &[u8]) -> Result<(), HostError> {
     let path = Path::new(OsStr::from_bytes(path));
-    let done = rewrite(path, &mut |_| text.to_vec());
-    done.map_err(|error| HostError(reason(&error)))
+    rewrite(path, &mut |_| text.to_vec()).map_err(host_error)
 }
 
 /// Provides included files and command names while the configuration is read.
@@ -143,32 +129,22 @@ struct SourceFiles {
     /// The commands against which the ACL rules of `user` lines are checked.
     catalog: Catalog,
     /// Paths and texts of the files read so far, for error messages.
-    read: Vec<ReadFile>,
-}
-
-/// A file of the configuration.
-#[derive(Debug)]
-struct ReadFile {
-    path: Vec<u8>,
-    text: Vec<u8>,
+    read: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
 impl SourceFiles {
     /// The file that has `line` at this line number; if there are several, the one that was read last.
     fn file_with_line(&self, number: usize, line: &[u8]) -> Option<&[u8]> {
         let holds = |text: &[u8]| text::lines(text).any(|found| found == (number, line));
-        let found = self.read.iter().rev().find(|file| holds(&file.text));
-        found.map(|file| file.path.as_slice())
+        let found = self.read.iter().rev().find(|(_, text)| holds(text));
+        found.map(|(path, _)| path.as_slice())
     }
 }
 
 impl ConfigSource for SourceFiles {
     fn read(&mut self, path: &[u8]) -> Result<Vec<u8>, String> {
         let text = fs::read(OsStr::from_bytes(path)).map_err(|error| reason(&error))?;
-        self.read.push(ReadFile {
-            path: path.to_vec(),
-            text: text.clone(),
-        });
+        self.read.push((path.to_vec(), text.clone()));
         Ok(text)
     }
 
@@ -194,15 +170,11 @@ impl ConfigSource for SourceFiles {
 fn expand(pattern: &Path) -> Vec<Vec<u8>> {
     let mut found = vec![PathBuf::new()];
     for component in pattern.components() {
-        found = found
-            .iter()
-            .flat_map(|base| matching_paths(base, component))
-            .collect();
+        let matching = |base: &PathBuf| matching_paths(base, component);
+        found = found.iter().flat_map(matching).collect();
     }
-    let mut paths: Vec<Vec<u8>> = found
-        .into_iter()
-        .map(|path| path.into_os_string().into_vec())
-        .collect();
+    let paths = found.into_iter().map(|it| it.into_os_string().into_vec());
+    let mut paths: Vec<_> = paths.collect();
     paths.sort();
     paths
 }
@@ -215,18 +187,10 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
     }
     if !glob::is_pattern(wanted) {
         let path = base.join(component);
-        return if path.exists() {
-            vec![path]
-        } else {
-            Vec::new()
-        };
+        return Vec::from_iter(path.exists().then_some(path));
     }
-    let folder = if base.as_os_str().is_empty() {
-        Path::new(".")
-    } else {
-        base
-    };
-    let Ok(entries) = fs::read_dir(folder) else {
+    // `base` is empty for the first component of a relative pattern.
+    let Ok(entries) = fs::read_dir(Path::new(".").join(base)) else {
         return Vec::new();
     };
     entries
@@ -305,9 +269,6 @@ pub(crate) fn temporary_name(path: &Path) -> PathBuf {
 }
 
 /// Writes `text` to the new file `file`, which is called `temporary`, and renames it to `path`.
-///
-/// # Errors
-/// When a step fails.
 pub(crate) fn replace(
     file: &mut File,
     temporary: &Path,
@@ -324,9 +285,6 @@ pub(crate) fn replace(
 }
 
 /// Syncs the folder that contains `path`, so that a rename in it survives a power loss.
-///
-/// # Errors
-/// When a system call fails.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     match File::open(folder)?.sync_all() {

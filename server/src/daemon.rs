@@ -22,9 +22,6 @@ pub(crate) struct Launcher(RefCell<Option<File>>);
 
 impl Launcher {
     /// Forks and continues in the background, without a terminal. Must be called before any thread is started.
-    ///
-    /// # Errors
-    /// When the fork fails.
     pub(crate) fn daemonize() -> Result<Self, SystemError> {
         let (report, to) = process::pipe(PipeMode::Blocking)?;
         if let Forked::Parent(_) = process::fork()? {

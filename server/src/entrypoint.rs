@@ -14,47 +14,31 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
-/// The program that the arguments of a container ask for.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Wanted {
-    /// The server or a sentinel, with these arguments. The first one is the name of the program.
-    Server(Vec<OsString>),
-    /// Another program with its arguments.
-    Other(Vec<OsString>),
-}
-
 /// Whether the program runs as the container image's entry point: its name ends in `dovetail-entrypoint`.
 pub(crate) fn is_entrypoint(program: &OsStr) -> bool {
     program.as_bytes().ends_with(b"dovetail-entrypoint")
 }
 
-/// Decides which program the container's `arguments` ask for. They do not include the name of this program.
-pub(crate) fn wanted(arguments: Vec<OsString>) -> Wanted {
-    let with_name = |name: &str, rest: &[OsString]| {
-        let words = [&[OsString::from(name)], rest].concat();
-        Wanted::Server(words)
-    };
+/// Returns the name and the arguments of the server or sentinel that the container's `arguments` ask for, or `None` if
+/// they ask for another program. `arguments` do not include the name of this program.
+pub(crate) fn wanted(arguments: &[OsString]) -> Option<(&'static str, &[OsString])> {
+    const SERVER: &str = "dovetail-server";
     let Some((first, rest)) = arguments.split_first() else {
-        return with_name("dovetail-server", &[]);
+        return Some((SERVER, arguments));
     };
-    let name = Path::new(first).file_name().unwrap_or_default();
-    match (first.as_bytes(), name.as_bytes()) {
-        ([b'-', ..], _) => with_name("dovetail-server", &arguments),
-        (_, name) if name.ends_with(b".conf") => with_name("dovetail-server", &arguments),
-        (_, b"dovetail-server" | b"redis-server" | b"valkey-server") => {
-            with_name("dovetail-server", rest)
+    match Path::new(first).file_name().unwrap_or_default().as_bytes() {
+        name if first.as_bytes().starts_with(b"-") || name.ends_with(b".conf") => {
+            Some((SERVER, arguments))
         }
-        (_, b"dovetail-sentinel" | b"redis-sentinel" | b"valkey-sentinel") => {
-            with_name("dovetail-sentinel", rest)
+        b"dovetail-server" | b"redis-server" | b"valkey-server" => Some((SERVER, rest)),
+        b"dovetail-sentinel" | b"redis-sentinel" | b"valkey-sentinel" => {
+            Some(("dovetail-sentinel", rest))
         }
-        _ => Wanted::Other(arguments),
+        _ => None,
     }
 }
 
-/// Replaces this process by another program.
-///
-/// # Errors
-/// When there is no such program. It does not return otherwise.
+/// Replaces this process by another program. Returns only if that fails.
 pub(crate) fn run_other(words: &[OsString]) -> Result<()> {
     let (program, arguments) = words.split_first().context("no program is named")?;
     let error = Command::new(program).args(arguments).exec();
@@ -85,17 +69,15 @@ mod tests {
                 "dovetail-sentinel /data/a.conf",
             ),
         ] {
-            assert_eq!(
-                wanted(words(given)),
-                Wanted::Server(words(started)),
-                "{given}"
-            );
+            let (program, rest) = started.split_once(' ').unwrap_or((started, ""));
+            let (arguments, rest) = (words(given), words(rest));
+            assert_eq!(wanted(&arguments), Some((program, &rest[..])), "{given}");
         }
     }
 
     #[test]
     fn another_program_runs_instead_of_the_server() {
         let asked = words("dovetail-check /data/dump.rdb");
-        assert_eq!(wanted(asked.clone()), Wanted::Other(asked));
+        assert_eq!(wanted(&asked), None);
     }
 }

@@ -24,9 +24,6 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const REPLY_BYTES_MAX: u64 = 1 << 16;
 
 /// Runs a health check against the running server that has the command line `server` and `modules`.
-///
-/// # Errors
-/// With the reason, when the check fails.
 pub(crate) fn check(
     question: Question,
     server: Invocation,
@@ -67,7 +64,6 @@ fn obstacle(answer: &Answer) -> Option<&str> {
 /// The replies of the server to a health check.
 #[derive(Debug)]
 struct Answer {
-    /// The reply to PING.
     pong: String,
     /// The reply to INFO replication; empty if it was an error.
     replication: String,
@@ -95,13 +91,11 @@ fn ask(config: &Config) -> Result<Answer> {
     }
     let socket = connect(config, if port == 0 { tls_port } else { port })?;
     socket.set_read_timeout(Some(PATIENCE))?;
-    match port {
-        0 => ping(
-            config,
-            encrypt_to_itself(&config.tls, socket).map_err(|why| anyhow!(why))?,
-        ),
-        _ => ping(config, socket),
+    if port != 0 {
+        return ping(config, socket);
     }
+    let encrypted = encrypt_to_itself(&config.tls, socket).map_err(|why| anyhow!(why))?;
+    ping(config, encrypted)
 }
 
 /// Connects to the first address on which the server listens.

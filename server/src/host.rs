@@ -1,5 +1,4 @@
-//! The process as the engine and the event loop see it: clock, log, signals, listeners, child processes, and the
-//! configuration file.
+//! The process as the engine sees it: log, signals, listeners, child processes, and the configuration file.
 
 use crate::config_file;
 use crate::listeners::Listeners;
@@ -11,12 +10,12 @@ use crate::restart::Invoked;
 use crate::supervisor::{self, LoadingReports, Supervisor};
 use crate::title::Title;
 use crate::tls::ServerTls;
-use crate::watchdog::{Heartbeat, Watchdog};
+use crate::watchdog::Watchdog;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::lazyfree::Lazyfree;
+use dovetail_backends::poller::choose;
 use dovetail_backends::poller::select::Select;
-use dovetail_backends::poller::{ListenSocket, choose};
 use dovetail_backends::resolver::{Answer, Resolver};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::cpus::{self, Part};
@@ -24,16 +23,15 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::select::LIMIT;
 use dovetail_backends::sys::{alloc, clock, entropy, mallctl, signal};
-use dovetail_base::{ConnId, Endpoint, ListenerId, Micros, Now};
+use dovetail_base::{ConnId, Endpoint, ListenerId, Micros};
 use dovetail_config::Config;
 use dovetail_seam::disk::Disk;
 use dovetail_seam::host::{
     AllocatorRequest, AllocatorValue, ChildEnd, ChildProgress, DebugFork, DebugOutput, Host,
-    HostError, Job, Lookup, LoopHost, Output, ProcessStats, ProgressReporter, StopSignal,
-    TlsCertificates,
+    HostError, Job, Lookup, Output, ProcessStats, ProgressReporter, StopSignal, TlsCertificates,
 };
 use dovetail_seam::log_event::{self, LogEvent, LogField, LogLevel};
-use dovetail_seam::poller::{Poller as _, SystemError};
+use dovetail_seam::poller::Poller as _;
 use std::alloc::Layout;
 use std::cell::RefCell;
 use std::net::SocketAddr;
@@ -42,92 +40,70 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The number of SIGSEGV.
 const SIGSEGV: i32 = 11;
 
-/// Where requests to stop the server come from.
 #[derive(Debug)]
 pub(crate) enum StopSource {
-    /// From signals to the process.
     Signals {
         /// Whether a SIGINT has arrived already.
         interrupted: bool,
     },
-    /// From a flag that the embedding program sets.
     Flag(Arc<AtomicBool>),
 }
 
 /// Implements the engine's `Host`: its access to the operating system and the process.
 #[derive(Debug)]
 pub(crate) struct ServerHost {
-    pub(crate) log: Rc<Log>,
-    /// The listening sockets.
+    pub(crate) log: Log,
     pub(crate) listeners: Rc<RefCell<Listeners>>,
     /// Allocates the memory pages of the keyspace.
     pub(crate) pages: Rc<MappedPages>,
     /// Counts the memory of the engine and its threads.
     pub(crate) account: Account,
-    /// Where shutdown requests come from: signals, or the program that embeds the server.
     pub(crate) stop_source: StopSource,
     /// Absolute path of the configuration file.
     pub(crate) config_file: Option<PathBuf>,
     /// The configuration that was last applied to the process.
     pub(crate) applied: Config,
-    /// Sets the score by which the kernel chooses a process to kill when memory runs out (`oom-score-adj`).
     pub(crate) oom_score: OomScore,
-    /// Whether the server is a replica.
     pub(crate) is_replica: bool,
-    /// The child process, if there is one.
     pub(crate) child: Child,
     /// The processes forked for SCRIPT DEBUG.
     pub(crate) debug_children: DebugChildren,
     /// Frees large values in a thread.
     pub(crate) lazyfree: Lazyfree,
-    /// Looks up host names.
     pub(crate) resolver: Resolver,
-    /// The supervisor to notify when the server accepts clients.
-    pub(crate) supervisor: Option<Supervisor>,
-    /// Tells the supervisor how far loading has come.
+    pub(crate) supervisor: Supervisor,
     pub(crate) loading_reports: LoadingReports,
-    /// The memory and processor time that the process may use.
     pub(crate) resources: Resources,
     /// How this process was started, for DEBUG RESTART; `None` if it cannot be started again.
     pub(crate) invoked: Option<Invoked>,
     /// Sets the process title that `ps` shows; `None` if the server may not change it.
     pub(crate) title: Option<Title>,
-    /// Writes to the server's log while the event loop is blocked.
     pub(crate) watchdog: Watchdog,
-    /// The certificates for encrypted connections.
     pub(crate) tls: Arc<ServerTls>,
 }
 
 impl ServerHost {
     /// Starts or ends the watchdog, as `watchdog-period` says.
-    ///
-    /// # Errors
-    /// With the text for the client.
     pub(crate) fn watch(&mut self, config: &Config) -> Result<(), HostError> {
         let period = config.test_aids.watchdog_period_ms;
         let done = self.watchdog.set_period(period, &self.log);
-        done.map_err(|error| HostError(config_file::reason(&error)))
+        done.map_err(config_file::host_error)
     }
 
     /// Shows the addresses and the mode of the server in the title of the process.
     pub(crate) fn show_title(&mut self, config: &Config) {
         if let Some(title) = &mut self.title {
-            let mode = if config.cluster.cluster_enabled {
-                "[cluster]"
-            } else {
-                ""
+            let mode = match config.cluster.cluster_enabled {
+                true => "[cluster]",
+                false => "",
             };
             title.show(config, self.config_file.as_deref(), mode);
         }
     }
 
     /// Sets the out-of-memory score for the present role. A failure is logged.
-    ///
-    /// # Errors
-    /// With the text for the client.
     pub(crate) fn apply_oom_score(&mut self, config: &Config) -> Result<(), HostError> {
         let process = match self.is_replica {
             true => Process::Replica,
@@ -151,7 +127,7 @@ impl ServerHost {
             return Ok(());
         }
         config.process.dir = config_file::set_working_directory(config.process.dir.as_bytes())
-            .map_err(|error| HostError(config_file::reason(&error)))?;
+            .map_err(config_file::host_error)?;
         Ok(())
     }
 
@@ -179,16 +155,11 @@ pub(crate) fn signals(log: &Log, interrupted: &mut bool) -> Vec<StopSignal> {
         if std::mem::replace(interrupted, true) {
             exit_at_once(log);
         }
-        await_second_interrupt(log.for_thread());
+        await_second_interrupt(log.clone());
     }
-    let mut received = Vec::new();
-    if arrived.terminates > 0 {
-        received.push(StopSignal::Terminate);
-    }
-    if arrived.interrupts > 0 {
-        received.push(StopSignal::Interrupt);
-    }
-    received
+    let terminate = (arrived.terminates > 0).then_some(StopSignal::Terminate);
+    let interrupt = (arrived.interrupts > 0).then_some(StopSignal::Interrupt);
+    terminate.into_iter().chain(interrupt).collect()
 }
 
 /// Starts a thread that ends the process at the second SIGINT. The event loop cannot: it may be saving for minutes.
@@ -310,28 +281,23 @@ impl Host for ServerHost {
     }
 
     fn update_listeners(&mut self, config: &Config) -> Result<Vec<ListenerId>, HostError> {
-        let closed = self
-            .listeners
-            .borrow_mut()
-            .update_tcp(config, &self.log)
-            .map_err(|_| {
-                let (new, old) = (&config.network, &self.applied.network);
-                let is_port = new.port != old.port
-                    || new.metrics_port != old.metrics_port
-                    || config.tls.tls_port != self.applied.tls.tls_port;
-                let name = if is_port { "port" } else { "bind" };
-                self.log.line(
-                log_event::LISTEN_FAILED,
-                &format!(
-                    "Failed applying new configuration. Possibly related to new {name} setting. \
-                     Restoring previous settings."
-                ),
+        let updated = self.listeners.borrow_mut().update_tcp(config, &self.log);
+        let Ok(closed) = updated else {
+            let (new, old) = (&config.network, &self.applied.network);
+            let is_port = new.port != old.port
+                || new.metrics_port != old.metrics_port
+                || config.tls.tls_port != self.applied.tls.tls_port;
+            let (name, why) = match is_port {
+                true => ("port", "Unable to listen on this port. Check server logs."),
+                false => ("bind", "Failed to bind to specified addresses."),
+            };
+            let line = format!(
+                "Failed applying new configuration. Possibly related to new {name} setting. \
+                 Restoring previous settings."
             );
-                HostError(match is_port {
-                    true => "Unable to listen on this port. Check server logs.".to_owned(),
-                    false => "Failed to bind to specified addresses.".to_owned(),
-                })
-            })?;
+            self.log.line(log_event::LISTEN_FAILED, &line);
+            return Err(HostError(why.to_owned()));
+        };
         self.applied.network = config.network.clone();
         self.applied.tls = config.tls.clone();
         self.show_title(config);
@@ -377,18 +343,14 @@ impl Host for ServerHost {
                 "The server is running without a config file".to_owned(),
             ));
         };
-        let failed = |why: &str| {
-            self.log.line(
-                log_event::CONFIG_REWRITE_FAILED,
-                &format!("CONFIG REWRITE failed: {why}"),
-            );
-            HostError(format!("Rewriting config file: {why}"))
-        };
-        config_file::rewrite(path, edit).map_err(|error| failed(&config_file::reason(&error)))?;
-        self.log.line(
-            log_event::CONFIG_REWRITTEN,
-            "CONFIG REWRITE executed with success.",
-        );
+        if let Err(error) = config_file::rewrite(path, edit) {
+            let why = config_file::reason(&error);
+            let line = format!("CONFIG REWRITE failed: {why}");
+            self.log.line(log_event::CONFIG_REWRITE_FAILED, &line);
+            return Err(HostError(format!("Rewriting config file: {why}")));
+        }
+        let line = "CONFIG REWRITE executed with success.";
+        self.log.line(log_event::CONFIG_REWRITTEN, line);
         Ok(())
     }
 
@@ -441,13 +403,9 @@ impl Host for ServerHost {
     }
 
     fn on_loading(&mut self, loaded: u64, total: u64) {
-        if let Some(supervisor) = &self.supervisor {
-            let now = clock::monotonic();
-            // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
-            let _ignored = self
-                .loading_reports
-                .report(supervisor, now, (loaded, total));
-        }
+        let (reports, now) = (&mut self.loading_reports, clock::monotonic());
+        // Ignore a failure: if the supervisor is unreachable, the later readiness notification logs that.
+        let _ignored = reports.report(&self.supervisor, now, (loaded, total));
     }
 
     fn on_ready(&mut self, config: &Config) {
@@ -460,9 +418,7 @@ impl Host for ServerHost {
             let line = format!("Ready to accept connections {kind}");
             self.log.line(log_event::READY, &line);
         }
-        if let Some(supervisor) = &self.supervisor {
-            supervisor::log_failure(&self.log, supervisor.notify_ready());
-        }
+        supervisor::log_failure(&self.log, self.supervisor.notify_ready());
     }
 
     fn fork(&mut self, job: &mut Job<'_>, output: Output) -> Result<(u64, u32), HostError> {
@@ -519,7 +475,7 @@ impl Host for ServerHost {
             return HostError(why.to_owned());
         };
         if let Err(error) = invoked.check() {
-            return HostError(config_file::reason(&error));
+            return config_file::host_error(error);
         }
         self.child.kill();
         self.debug_children.end_all();
@@ -562,46 +518,6 @@ pub(crate) fn resolve(resolver: &mut Resolver, name: &str, port: u16) -> Lookup 
         Answer::Unknown => {
             Lookup::Unknown(HostError(format!("cannot resolve the host name {name}")))
         }
-    }
-}
-
-/// Gives the event loop access to the process, such as its clock, listeners and certificates.
-#[derive(Debug)]
-pub(crate) struct ServerLoopHost {
-    /// Tells the watchdog that the event loop is not blocked.
-    pub(crate) heartbeat: Heartbeat,
-    pub(crate) log: Rc<Log>,
-    /// The listening sockets.
-    pub(crate) listeners: Rc<RefCell<Listeners>>,
-    /// The certificates for encrypted connections.
-    pub(crate) tls: Arc<ServerTls>,
-}
-
-impl LoopHost<ListenSocket> for ServerLoopHost {
-    fn now(&mut self) -> Now {
-        self.heartbeat.beat();
-        clock::now()
-    }
-
-    fn needs_encryption(&self) -> bool {
-        self.tls.is_on()
-    }
-
-    fn take_new_listeners(&mut self) -> Vec<(ListenerId, ListenSocket)> {
-        self.listeners.borrow_mut().take_new_sockets()
-    }
-
-    fn on_finished(&mut self) {
-        self.listeners.borrow().refuse_connections();
-    }
-
-    fn on_listen_failed(&mut self, listener: ListenerId, fault: SystemError) {
-        self.listeners.borrow_mut().remove(listener);
-        let why = fault.to_string();
-        self.log.line(
-            log_event::LISTEN_FAILED,
-            &format!("Closed a listening socket that the poller can't use: {why}"),
-        );
     }
 }
 

@@ -3,13 +3,13 @@
 use crate::assemble::{Assembly, Backends, Settings};
 use crate::host::StopSource;
 use crate::log::{Log, Role};
+use crate::supervisor::Supervisor;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_config::Config;
 use dovetail_seam::poller::Wake as _;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
@@ -61,9 +61,7 @@ impl Server {
                 thread: Some(thread),
             }),
             // The thread ended before its listeners were open: its result has the reason.
-            Err(_) => Err(join(thread)
-                .err()
-                .unwrap_or_else(|| anyhow!("the server ended during its start"))),
+            Err(_) => join(thread).and(Err(anyhow!("the server ended during its start"))),
         }
     }
 
@@ -109,21 +107,18 @@ fn run_server(
 ) -> Result<()> {
     // Count this server's memory separately from that of the embedding program.
     let _entered = Account::open().enter();
-    let log = Rc::new(Log::open(&config)?);
+    let log = Log::open(&config)?;
     log.set_role(Role::Primary);
-    let assembly = Assembly::new(Settings {
+    let settings = Settings {
         config,
         config_file: None,
         log,
-        stop_source: StopSource::Flag(flag),
-        supervisor: None,
-        invoked: None,
-        title: None,
-        backends,
-    })?;
+        supervisor: Supervisor::Unsupervised,
+    };
+    let assembly = Assembly::new(settings, StopSource::Flag(flag), None, None, backends)?;
     let opened = Started {
-        addresses: assembly.addresses(),
-        waker: assembly.waker(),
+        addresses: assembly.event_loop.host.listeners.borrow().addresses(),
+        waker: assembly.event_loop.sockets.waker(),
     };
     // This cannot fail: `start` waits for the message.
     let _ignored = sender.send(opened);

@@ -12,7 +12,10 @@
 //! | `listeners` | the listening sockets |
 //! | `cluster` | the file of a node of a cluster, and its cluster bus |
 //! | `replication_log` | the log through which changes travel to other servers |
-//! | `host` | what the engine and the event loop need from the process |
+//! | `cold` | the store for cold values |
+//! | `event_loop` | the poller and the sockets, of a server or a sentinel |
+//! | `host` | what the engine needs from the process |
+//! | `watchdog` | reports an event loop that is blocked |
 //! | `log` | the log |
 //! | `syslog` | the log of the system, which gets the lines, too |
 //! | `title` | the title of the process |
@@ -39,6 +42,7 @@ pub mod command_line;
 mod config_file;
 mod daemon;
 mod entrypoint;
+mod event_loop;
 mod health;
 mod host;
 mod in_process;
@@ -64,3 +68,10 @@ pub use assemble::{Backends, OpenLink};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use in_process::Server;
 pub use startup::{main, main_with};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks `mutex`, also if a thread has panicked while it held the lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

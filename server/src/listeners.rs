@@ -4,6 +4,7 @@
 
 use crate::config_file::reason;
 use crate::log::Log;
+use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
 use dovetail_backends::sys::socket::{self, Directions, Sharing};
 use dovetail_backends::sys::{self, Fd, clock};
@@ -11,7 +12,6 @@ use dovetail_base::{ListenerId, ListenerPurpose, Micros};
 use dovetail_config::{Addresses, Config};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::poller::SystemError;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::os::fd::{AsFd as _, RawFd};
 use std::path::PathBuf;
@@ -28,84 +28,39 @@ const DESCRIPTOR_MIN: RawFd = 1000;
 /// The file that maps group names to numbers, for `unixsocketgroup`.
 const GROUPS: &str = "/etc/group";
 
-/// Why the listeners cannot be opened.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ListenError {
-    /// An address of the directive `bind` cannot be used with this port. The log has the reason.
-    Tcp { port: u16 },
-    /// The unix socket cannot be opened.
-    Unix(SystemError),
-    /// The unix socket cannot be given to the group `unixsocketgroup`.
-    Group {
-        /// The name of the group.
-        name: String,
-        /// Why.
-        reason: String,
-    },
+/// The error for a `port` on which the server cannot listen. The log has the reason.
+fn port_error(port: u16) -> anyhow::Error {
+    anyhow!(
+        "Failed listening on port {port} (tcp), aborting. Change port or bind, or stop the program that uses this \
+         address."
+    )
 }
-
-impl fmt::Display for ListenError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Tcp { port } => write!(
-                out,
-                "Failed listening on port {port} (tcp), aborting. Change port or bind, or stop the program that \
-                 uses this address."
-            ),
-            Self::Unix(fault) => {
-                write!(
-                    out,
-                    "Failed opening Unix socket: {fault}. Create the folder of unixsocket and let the server write \
-                     there, or change unixsocket."
-                )
-            }
-            Self::Group { name, reason } => write!(
-                out,
-                "Failed to give the Unix socket to the group '{name}' (unixsocketgroup): {reason}"
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ListenError {}
 
 /// One address of the directive `bind`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Bind {
     /// The address or host name, without the leading dash.
     host: String,
-    need: Need,
-}
-
-/// Says whether an address of `bind` is required, or optional because it has a leading `-`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
-    Required,
-    /// An address with a leading dash: skipped if no network interface has it.
-    Optional,
+    /// Whether the address has a leading dash. Such an address is skipped if no network interface has it.
+    is_optional: bool,
 }
 
 impl Bind {
-    /// Reads a word of the directive `bind`.
     pub(crate) fn parse(word: &str) -> Self {
         let optional = word.strip_prefix('-');
         Self {
             host: optional.unwrap_or(word).to_owned(),
-            need: optional.map_or(Need::Required, |_| Need::Optional),
+            is_optional: optional.is_some(),
         }
     }
 
     /// Whether the server may start without this address after `fault`. An unsupported address family is always
     /// skipped, even if the address is required.
     fn may_be_skipped(&self, fault: SystemError) -> bool {
-        sys::is_unsupported_family(fault)
-            || self.need == Need::Optional && sys::is_missing_address(fault)
+        sys::is_unsupported_family(fault) || self.is_optional && sys::is_missing_address(fault)
     }
 
     /// The address to listen on.
-    ///
-    /// # Errors
-    /// With the reason, when the host name is unknown.
     pub(crate) fn resolve(&self, port: u16) -> Result<SocketAddr, String> {
         let ip = match self.host.as_str() {
             "*" => Ok(IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
@@ -115,16 +70,12 @@ impl Bind {
         if let Ok(ip) = ip {
             return Ok(SocketAddr::new(ip, port));
         }
-        let found = (self.host.as_str(), port).to_socket_addrs();
-        let unknown = || "Name or service not known".to_owned();
-        found
-            .ok()
-            .and_then(|mut addrs| addrs.next())
-            .ok_or_else(unknown)
+        let found = (self.host.as_str(), port).to_socket_addrs().ok();
+        let first = found.and_then(|mut addrs| addrs.next());
+        first.ok_or_else(|| "Name or service not known".to_owned())
     }
 }
 
-/// A TCP listener.
 #[derive(Debug)]
 struct Listener {
     id: ListenerId,
@@ -133,7 +84,6 @@ struct Listener {
     socket: Fd,
 }
 
-/// The listener on the unix socket.
 #[derive(Debug)]
 struct UnixListener {
     id: ListenerId,
@@ -161,7 +111,6 @@ impl Drop for SocketFile {
     }
 }
 
-/// All listening sockets.
 #[derive(Debug, Default)]
 pub(crate) struct Listeners {
     tcp: Vec<Listener>,
@@ -178,7 +127,6 @@ struct ListenerChange {
     opened: Vec<NewListener>,
 }
 
-/// A port to listen on.
 #[derive(Clone, Copy, Debug)]
 struct Port<'a> {
     /// The directive that sets the port.
@@ -190,7 +138,6 @@ struct Port<'a> {
     bind: &'a Addresses,
 }
 
-/// A listener that was just opened.
 #[derive(Debug)]
 struct NewListener {
     addr: SocketAddr,
@@ -202,19 +149,16 @@ struct NewListener {
 }
 
 impl Listeners {
-    /// Opens all listeners that `config` describes.
-    ///
-    /// # Errors
-    /// When one cannot be opened; the log has the reason.
-    pub(crate) fn open(config: &Config, log: &Log) -> Result<Self, ListenError> {
+    pub(crate) fn open(config: &Config, log: &Log) -> Result<Self> {
         let mut listeners = Self::default();
         listeners.update_tcp(config, log)?;
-        let path = &config.network.unixsocket;
+        let path = config.network.unixsocket.to_text();
         if !path.is_empty() {
-            listeners
-                .open_unix(config, &path.to_text())
-                .map_err(ListenError::Unix)?;
-            set_group(&path.to_text(), &config.network.unixsocketgroup.to_text())?;
+            if let Err(fault) = listeners.open_unix(config, &path) {
+                let advice = "Create the folder of unixsocket and let the server write there, or change unixsocket.";
+                bail!("Failed opening Unix socket: {fault}. {advice}");
+            }
+            set_group(&path, &config.network.unixsocketgroup.to_text())?;
         }
         Ok(listeners)
     }
@@ -252,7 +196,6 @@ impl Listeners {
         for_clients.map(|listener| listener.addr).collect()
     }
 
-    /// Takes the new sockets, to pass them to the poller.
     pub(crate) fn take_new_sockets(&mut self) -> Vec<(ListenerId, ListenSocket)> {
         std::mem::take(&mut self.new_sockets)
     }
@@ -281,11 +224,7 @@ impl Listeners {
     ///
     /// # Errors
     /// When an address cannot be used. Nothing has changed then, and the log has the reason.
-    pub(crate) fn update_tcp(
-        &mut self,
-        config: &Config,
-        log: &Log,
-    ) -> Result<Vec<ListenerId>, ListenError> {
+    pub(crate) fn update_tcp(&mut self, config: &Config, log: &Log) -> Result<Vec<ListenerId>> {
         self.set_sharing(Sharing::Shared);
         let change = self.open_missing(config, log);
         self.set_sharing(Sharing::Exclusive);
@@ -314,26 +253,20 @@ impl Listeners {
         }
     }
 
-    fn open_missing(&self, config: &Config, log: &Log) -> Result<ListenerChange, ListenError> {
+    fn open_missing(&self, config: &Config, log: &Log) -> Result<ListenerChange> {
         let mut change = ListenerChange::default();
         let ports = ports_of(config).map_err(|why| {
             log.line(log_event::LISTEN_FAILED, why);
-            ListenError::Tcp {
-                port: config.network.port,
-            }
+            port_error(config.network.port)
         })?;
-        for (at, port) in ports
-            .iter()
-            .enumerate()
-            .filter(|(_, port)| port.number != 0)
-        {
+        for (at, port) in ports.iter().enumerate().filter(|it| it.1.number != 0) {
             if let Some(other) = ports[..at].iter().find(|it| it.number == port.number) {
                 let line = format!(
                     "{} and {} are the same. Choose another port for one of them, or port 0",
                     other.directive, port.directive
                 );
                 log.line(log_event::LISTEN_FAILED, &line);
-                return Err(ListenError::Tcp { port: port.number });
+                return Err(port_error(port.number));
             }
             self.open_missing_on(port, config.network.tcp_backlog, log, &mut change)?;
         }
@@ -347,7 +280,7 @@ impl Listeners {
         backlog: u32,
         log: &Log,
         change: &mut ListenerChange,
-    ) -> Result<(), ListenError> {
+    ) -> Result<()> {
         let (purpose, addresses) = (port.purpose, &port.bind.0);
         let port = port.number;
         for word in addresses {
@@ -360,7 +293,7 @@ impl Listeners {
             };
             let addr = bind.resolve(port).map_err(|why| {
                 refuse(LogLevel::Warning, &why);
-                ListenError::Tcp { port }
+                port_error(port)
             })?;
             let is_open = |open: &Listener| open.addr == addr && open.id.purpose == purpose;
             if self.tcp.iter().any(is_open) {
@@ -374,7 +307,7 @@ impl Listeners {
                 }
                 Err(fault) => {
                     refuse(LogLevel::Warning, &fault.to_string());
-                    return Err(ListenError::Tcp { port });
+                    return Err(port_error(port));
                 }
             }
         }
@@ -388,10 +321,9 @@ impl Listeners {
         backlog: u32,
     ) -> Result<NewListener, SystemError> {
         let is_beside_own = self.tcp.iter().any(|open| open.addr.port() == addr.port());
-        let sharing = if is_beside_own {
-            Sharing::Shared
-        } else {
-            Sharing::Exclusive
+        let sharing = match is_beside_own {
+            true => Sharing::Shared,
+            false => Sharing::Exclusive,
         };
         let is_start = self.next == 0;
         let mut retries = if is_start { RETRIES } else { 0 };
@@ -413,7 +345,6 @@ impl Listeners {
         })
     }
 
-    /// Removes the unix socket's file.
     pub(crate) fn remove_files(&mut self) {
         self.unix = None;
     }
@@ -424,6 +355,7 @@ impl Listeners {
 /// # Errors
 /// When cluster mode is on, and `config` gives no valid port for the cluster bus.
 fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
+    use ListenerPurpose::{Clients, ClusterBus, Monitoring, TlsClients, TlsClusterBus};
     let (network, tls) = (&config.network, &config.tls);
     let port = |directive, number, purpose, bind| Port {
         directive,
@@ -436,30 +368,20 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
         false => 0,
     };
     let for_nodes = match tls.tls_cluster {
-        true => ListenerPurpose::TlsClusterBus,
-        false => ListenerPurpose::ClusterBus,
+        true => TlsClusterBus,
+        false => ClusterBus,
     };
-    let monitoring = ListenerPurpose::Monitoring;
+    let (bind, metrics_bind) = (&network.bind, &network.metrics_bind);
     Ok([
-        port(
-            "port",
-            network.port,
-            ListenerPurpose::Clients,
-            &network.bind,
-        ),
-        port(
-            "tls-port",
-            tls.tls_port,
-            ListenerPurpose::TlsClients,
-            &network.bind,
-        ),
+        port("port", network.port, Clients, bind),
+        port("tls-port", tls.tls_port, TlsClients, bind),
         port(
             "metrics-port",
             network.metrics_port,
-            monitoring,
-            &network.metrics_bind,
+            Monitoring,
+            metrics_bind,
         ),
-        port("cluster-port", bus_port, for_nodes, &network.bind),
+        port("cluster-port", bus_port, for_nodes, bind),
     ])
 }
 
@@ -470,13 +392,12 @@ fn duplicate(socket: &Fd) -> Result<Fd, SystemError> {
 }
 
 /// Gives the unix socket at `path` to a group, by its name or number. An empty name changes nothing.
-fn set_group(path: &str, name: &str) -> Result<(), ListenError> {
+fn set_group(path: &str, name: &str) -> Result<()> {
     if name.is_empty() {
         return Ok(());
     }
-    let refused = |reason: String| ListenError::Group {
-        name: name.to_owned(),
-        reason,
+    let refused = |why: String| {
+        anyhow!("Failed to give the Unix socket to the group '{name}' (unixsocketgroup): {why}")
     };
     let groups = std::fs::read_to_string(GROUPS).unwrap_or_default();
     let number = name.parse().ok().or_else(|| group_number(&groups, name));
@@ -514,7 +435,7 @@ mod tests {
             .port()
     }
 
-    fn open(config: &Config) -> Result<(Listeners, Log), ListenError> {
+    fn open(config: &Config) -> Result<(Listeners, Log)> {
         let log = Log::open(config).unwrap();
         Listeners::open(config, &log).map(|listeners| (listeners, log))
     }
@@ -530,8 +451,7 @@ mod tests {
             resolved("no such name"),
             Err("Name or service not known".to_owned())
         );
-        assert_eq!(Bind::parse("-::1").need, Need::Optional);
-        assert_eq!(Bind::parse("::1").need, Need::Required);
+        assert!(Bind::parse("-::1").is_optional && !Bind::parse("::1").is_optional);
     }
 
     #[test]
@@ -567,7 +487,7 @@ mod tests {
     fn missing_address_stops_the_start_unless_it_is_optional() {
         let port = free_port();
         let error = open(&config(port, &["127.0.0.1", "192.0.2.1"])).unwrap_err();
-        assert_eq!(error, ListenError::Tcp { port });
+        assert_eq!(error.to_string(), port_error(port).to_string());
         let (listeners, _) = open(&config(port, &["127.0.0.1", "-192.0.2.1"])).unwrap();
         assert_eq!(listeners.addresses().len(), 1);
     }

@@ -4,6 +4,7 @@
 //! Nothing is buffered.
 //! Not here: the report after a panic, which must work without the log (`panic.rs`).
 
+use crate::lock;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock::{self, LocalTime};
 use dovetail_base::json::Quoted;
@@ -14,23 +15,22 @@ use std::io::{self, Write as _};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
-/// The names of the months in lines of the log.
-pub(crate) const MONTHS: [&str; 12] = [
-    "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
-];
+pub(crate) fn month_name(time: &LocalTime) -> &'static str {
+    const MONTHS: [&str; 12] = [
+        "Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec",
+    ];
+    MONTHS[usize::from(time.month.clamp(1, 12)) - 1]
+}
 
 /// The role of the process. Lines in the format of Redis show it as a letter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The process is still reading its configuration; shown as `C`.
+    /// The process is still reading its configuration.
     Starting,
-    /// A primary; `M`.
     Primary,
-    /// A replica; `S`.
     Replica,
-    /// A sentinel; `X`.
     Sentinel,
 }
 
@@ -67,22 +67,28 @@ struct Entry<'a> {
     fields: &'a [LogField<'a>],
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct LineFormat {
-    format: LogFormat,
-    timestamp: LogTimestamp,
-}
-
 /// The settings of the log that may change while the process runs. All threads share them.
 #[derive(Clone, Copy, Debug)]
 struct Present {
     level: dovetail_config::LogLevel,
-    line_format: LineFormat,
+    format: LogFormat,
+    timestamp: LogTimestamp,
     role: Role,
 }
 
-/// The log.
-#[derive(Debug)]
+impl Present {
+    fn of(config: &Config, role: Role) -> Self {
+        Self {
+            level: config.logging.loglevel,
+            format: config.logging.log_format,
+            timestamp: config.logging.log_timestamp_format,
+            role,
+        }
+    }
+}
+
+/// A handle to the server's log. All clones share the file and the settings, and hold their locks only briefly.
+#[derive(Clone, Debug)]
 pub(crate) struct Log {
     /// Path from the directive `logfile`; `None` is standard output.
     path: Option<PathBuf>,
@@ -93,7 +99,6 @@ pub(crate) struct Log {
     present: Arc<Mutex<Present>>,
 }
 
-/// An open log file.
 #[derive(Debug)]
 struct LogFile {
     file: File,
@@ -120,9 +125,6 @@ fn identity(about: &Metadata) -> (u64, u64) {
 
 impl Log {
     /// Opens the log that `config` describes. A relative path refers to the present working directory.
-    ///
-    /// # Errors
-    /// When the file cannot be opened for appending.
     pub(crate) fn open(config: &Config) -> io::Result<Self> {
         let name = &config.logging.logfile;
         let path = match name.is_empty() {
@@ -130,57 +132,22 @@ impl Log {
             false => Some(std::path::absolute(name.to_text())?),
         };
         let file = path.as_deref().map(LogFile::open).transpose()?;
-        let log = Self {
+        Ok(Self {
             path,
             file: Arc::new(Mutex::new(file.map(Arc::new))),
             syslog: Syslog::open(config)?.map(Arc::new),
-            present: Arc::new(Mutex::new(Present {
-                level: dovetail_config::LogLevel::Notice,
-                line_format: LineFormat {
-                    format: LogFormat::Legacy,
-                    timestamp: LogTimestamp::Legacy,
-                },
-                role: Role::Starting,
-            })),
-        };
-        log.apply(config);
-        Ok(log)
+            present: Arc::new(Mutex::new(Present::of(config, Role::Starting))),
+        })
     }
 
     /// Applies the level and format of `config`. The file stays the same.
     pub(crate) fn apply(&self, config: &Config) {
-        let logging = &config.logging;
-        let mut present = self.present();
-        present.level = logging.loglevel;
-        present.line_format = LineFormat {
-            format: logging.log_format,
-            timestamp: logging.log_timestamp_format,
-        };
+        let mut present = lock(&self.present);
+        *present = Present::of(config, present.role);
     }
 
-    /// Locks the shared settings. The lock is always held only briefly, so this hardly waits.
-    fn present(&self) -> MutexGuard<'_, Present> {
-        self.present.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Locks the shared log file. The lock is always held only briefly.
-    fn file(&self) -> MutexGuard<'_, Option<Arc<LogFile>>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// A handle to this log for another thread. Later changes of level, format and role apply to it too.
-    pub(crate) fn for_thread(&self) -> Self {
-        Self {
-            path: self.path.clone(),
-            file: Arc::clone(&self.file),
-            syslog: self.syslog.clone(),
-            present: Arc::clone(&self.present),
-        }
-    }
-
-    /// Sets the role that the next lines show.
     pub(crate) fn set_role(&self, role: Role) {
-        self.present().role = role;
+        lock(&self.present).role = role;
     }
 
     /// Path of the log file; `None` for standard output.
@@ -190,25 +157,22 @@ impl Log {
 
     /// Whether `log-format` is `legacy`. Only then may the logo be printed: it would break parsers of other formats.
     pub(crate) fn is_classic(&self) -> bool {
-        self.present().line_format.format == LogFormat::Legacy
+        lock(&self.present).format == LogFormat::Legacy
     }
 
     /// Calls `work` with the descriptor of the log file; `None` for standard output.
     pub(crate) fn with_file<T>(&self, work: impl FnOnce(Option<BorrowedFd<'_>>) -> T) -> T {
-        let open = self.file().clone();
+        let open = lock(&self.file).clone();
         work(open.as_ref().map(|open| open.file.as_fd()))
     }
 
-    /// Opens the log file again.
     pub(crate) fn reopen(&self) {
         let Some(path) = &self.path else { return };
         match LogFile::open(path) {
-            Ok(file) => *self.file() = Some(Arc::new(file)),
+            Ok(file) => *lock(&self.file) = Some(Arc::new(file)),
             Err(error) => {
-                self.line(
-                    log_event::LOG_FILE_FAILED,
-                    &format!("Can't reopen the log file: {error}"),
-                );
+                let line = format!("Can't reopen the log file: {error}");
+                self.line(log_event::LOG_FILE_FAILED, &line);
             }
         }
     }
@@ -220,7 +184,7 @@ impl Log {
 
     /// Writes a line with values that structured formats show as separate fields.
     pub(crate) fn line_with(&self, event: LogEvent, text: &str, fields: &[LogField<'_>]) {
-        let present = *self.present();
+        let present = *lock(&self.present);
         if !event.level.is_logged_at(present.level) {
             return;
         }
@@ -234,7 +198,7 @@ impl Log {
             text,
             fields,
         };
-        self.write(&render(&entry, present.line_format));
+        self.write(&render(&entry, present.format, present.timestamp));
         if let Some(syslog) = &self.syslog {
             syslog.send(event.level, &entry.local, text);
         }
@@ -242,7 +206,7 @@ impl Log {
 
     /// Writes `text` without a prefix, at the level `notice`.
     pub(crate) fn raw(&self, text: &str) {
-        let level = self.present().level;
+        let level = lock(&self.present).level;
         if LogLevel::Notice.is_logged_at(level) {
             self.write(text);
         }
@@ -251,19 +215,19 @@ impl Log {
     /// Opens a new file if log rotation has renamed or deleted the open one, which usually happens without a signal.
     /// If the new file cannot be opened, lines go to the old one.
     pub(crate) fn follow_rotation(&self) {
-        let open = self.file().clone();
+        let open = lock(&self.file).clone();
         if let (Some(open), Some(path)) = (open, &self.path)
             && !open.is_at(path)
             && let Ok(new) = LogFile::open(path)
         {
-            *self.file() = Some(Arc::new(new));
+            *lock(&self.file) = Some(Arc::new(new));
         }
     }
 
     /// Writes text and ignores errors: a full disk or a closed pipe must not stop the server.
     fn write(&self, text: &str) {
         self.follow_rotation();
-        let open = self.file().clone();
+        let open = lock(&self.file).clone();
         let _ignored = match open {
             Some(open) => (&open.file).write_all(text.as_bytes()),
             None => write_out(text),
@@ -277,22 +241,15 @@ fn write_out(text: &str) -> io::Result<()> {
     out.flush()
 }
 
-/// Opens a file for appending, and creates it if needed.
 pub(crate) fn open_for_append(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).open(path)
 }
 
-fn render(entry: &Entry<'_>, line_format: LineFormat) -> String {
-    let time = time_text(entry, line_format.timestamp);
-    let Entry {
-        pid,
-        role,
-        event,
-        text,
-        ..
-    } = entry;
+fn render(entry: &Entry<'_>, format: LogFormat, timestamp: LogTimestamp) -> String {
+    let time = time_text(entry, timestamp);
+    let (pid, role, event, text) = (entry.pid, entry.role, entry.event, entry.text);
     let (name, level) = (event.name, event.level.name());
-    match line_format.format {
+    match format {
         LogFormat::Legacy => {
             let symbol = level_symbol(event.level);
             format!("{pid}:{} {time} {symbol} {text}\n", role.letter())
@@ -338,32 +295,17 @@ const fn level_symbol(level: LogLevel) -> char {
     }
 }
 
-fn time_text(entry: &Entry<'_>, line_format: LogTimestamp) -> String {
-    let LocalTime {
-        year,
-        month,
-        day,
-        hour,
-        minute,
-        second,
-        offset_secs,
-    } = entry.local;
-    let millis = entry.unix_ms % 1000;
-    match line_format {
-        LogTimestamp::Legacy => {
-            let month = MONTHS[usize::from(month.clamp(1, 12)) - 1];
-            format!("{day:02} {month} {year} {hour:02}:{minute:02}:{second:02}.{millis:03}")
-        }
-        LogTimestamp::Iso8601 => {
-            let sign = if offset_secs < 0 { '-' } else { '+' };
-            let minutes = offset_secs.unsigned_abs() / 60;
-            format!(
-                "{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millis:03}\
-                 {sign}{:02}:{:02}",
-                minutes / 60,
-                minutes % 60
-            )
-        }
+fn time_text(entry: &Entry<'_>, timestamp: LogTimestamp) -> String {
+    let local = &entry.local;
+    let time = format!("{}.{:03}", local.time_of_day(), entry.unix_ms % 1000);
+    match timestamp {
+        LogTimestamp::Legacy => format!(
+            "{:02} {} {} {time}",
+            local.day,
+            month_name(local),
+            local.year
+        ),
+        LogTimestamp::Iso8601 => format!("{}T{time}{}", local.date(), local.zone()),
         LogTimestamp::Milliseconds => entry.unix_ms.to_string(),
     }
 }
@@ -411,7 +353,7 @@ mod tests {
     }
 
     fn rendered(text: &str, format: LogFormat, timestamp: LogTimestamp) -> String {
-        render(&entry(text), LineFormat { format, timestamp })
+        render(&entry(text), format, timestamp)
     }
 
     #[test]
@@ -432,10 +374,7 @@ mod tests {
             (Role::Sentinel, 'X', "sentinel"),
         ] {
             let entry = Entry { role, ..entry("x") };
-            let line = |format| {
-                let timestamp = LogTimestamp::Legacy;
-                render(&entry, LineFormat { format, timestamp })
-            };
+            let line = |format| render(&entry, format, LogTimestamp::Legacy);
             assert!(line(LogFormat::Legacy).starts_with(&format!("77:{letter} ")));
             assert!(line(LogFormat::Logfmt).contains(&format!(" role={name} ")));
             assert!(line(LogFormat::Json).contains(&format!(",\"role\":\"{name}\",")));
@@ -448,7 +387,7 @@ mod tests {
         let mut config = Config::default();
         config.logging.logfile = path.to_string_lossy().as_ref().into();
         let log = Log::open(&config).unwrap();
-        let of_thread = log.for_thread();
+        let of_thread = log.clone();
         log.set_role(Role::Replica);
         of_thread.line(log_event::READY, "first");
         config.logging.loglevel = dovetail_config::LogLevel::Warning;
@@ -497,10 +436,7 @@ mod tests {
             fields: &fields,
             ..entry("x")
         };
-        let line = |format| {
-            let timestamp = LogTimestamp::Legacy;
-            render(&entry, LineFormat { format, timestamp })
-        };
+        let line = |format| render(&entry, format, LogTimestamp::Legacy);
         assert!(line(LogFormat::Legacy).ends_with(" * x\n"));
         let logfmt = line(LogFormat::Logfmt);
         assert!(logfmt.ends_with(" message=\"x\" client=\"a 'b'\" millis=7\n"));

@@ -6,7 +6,6 @@ use dovetail_backends::sys::clock;
 use dovetail_seam::log_event::LogLevel;
 use std::backtrace::Backtrace;
 use std::io::Write as _;
-use std::panic::PanicHookInfo;
 use std::path::PathBuf;
 
 /// Installs a panic hook that writes the report to `logfile`, or to standard output without one. Syslog gets the
@@ -20,24 +19,15 @@ pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {
             let line = format!("Dovetail has a bug and stops: {info}");
             syslog.send(LogLevel::Warning, &time, &line);
         }
-        let report = report(info, &Backtrace::force_capture());
-        let file = logfile
-            .as_deref()
-            .and_then(|path| open_for_append(path).ok());
+        let message = info.payload_as_str().unwrap_or("no message");
+        let place = info.location().map(ToString::to_string).unwrap_or_default();
+        let report = render(message, &place, &Backtrace::force_capture().to_string());
         // If writing fails, there is no other place to report to.
-        let _ignored = match file {
-            Some(mut file) => file.write_all(report.as_bytes()),
-            None => std::io::stdout().write_all(report.as_bytes()),
+        let _ignored = match logfile.as_deref().map(open_for_append) {
+            Some(Ok(mut file)) => file.write_all(report.as_bytes()),
+            _ => std::io::stdout().write_all(report.as_bytes()),
         };
     }));
-}
-
-fn report(info: &PanicHookInfo<'_>, backtrace: &Backtrace) -> String {
-    let message = info.payload_as_str().unwrap_or("no message");
-    let place = info
-        .location()
-        .map_or_else(String::new, ToString::to_string);
-    render(message, &place, &backtrace.to_string())
 }
 
 fn render(message: &str, place: &str, backtrace: &str) -> String {

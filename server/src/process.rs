@@ -8,7 +8,7 @@ use dovetail_backends::sys::process::{self as system, HugePages};
 use dovetail_config::Config;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// Descriptors reserved for listeners, files, the poller, and operators (`maxclients-reserved`); clients get the others.
 pub(crate) const RESERVED_DESCRIPTORS: u16 = 32;
@@ -19,9 +19,7 @@ const TIMER_SLACK_NANOS: u32 = 1;
 
 /// The pid file. Dropping the value removes the file.
 #[derive(Debug)]
-pub(crate) struct PidFile {
-    path: PathBuf,
-}
+pub(crate) struct PidFile(PathBuf);
 
 impl PidFile {
     /// Writes the pid file, if `config` asks for one. A failure is only logged.
@@ -35,13 +33,11 @@ impl PidFile {
         // Keep an absolute path: the working directory may change before the file is removed.
         let path = std::path::absolute(&name).unwrap_or_else(|_| PathBuf::from(&name));
         match fs::write(&path, format!("{}\n", std::process::id())) {
-            Ok(()) => Some(Self { path }),
+            Ok(()) => Some(Self(path)),
             Err(error) => {
                 let why = reason(&error);
-                log.line(
-                    log_event::PID_FILE_FAILED,
-                    &format!("Can't write the pid file '{name}': {why}"),
-                );
+                let line = format!("Can't write the pid file '{name}': {why}");
+                log.line(log_event::PID_FILE_FAILED, &line);
                 None
             }
         }
@@ -51,7 +47,7 @@ impl PidFile {
 impl Drop for PidFile {
     fn drop(&mut self) {
         // An error means that the file is gone already.
-        let _ignored = fs::remove_file(&self.path);
+        let _ignored = fs::remove_file(&self.0);
     }
 }
 
@@ -65,13 +61,11 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
     let granted = system::raise_descriptor_limit(wanted)?;
     if granted >= wanted {
         if before < wanted {
-            log.line(
-                log_event::OPEN_FILES_RAISED,
-                &format!(
-                    "Increased maximum number of open files to {wanted} \
-                     (it was originally set to {before})."
-                ),
+            let line = format!(
+                "Increased maximum number of open files to {wanted} \
+                 (it was originally set to {before})."
             );
+            log.line(log_event::OPEN_FILES_RAISED, &line);
         }
         return Ok(());
     }
@@ -172,10 +166,8 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
         }
         let name = lists.iter().find(|(_, other, _)| *other == part);
         let name = name.map_or("server-cpulist", |(name, ..)| name);
-        warn(
-            name,
-            &format!("this process may use none of them ({error})"),
-        );
+        let why = format!("this process may use none of them ({error})");
+        warn(name, &why);
     }
 }
 
@@ -183,11 +175,7 @@ pub(crate) fn assign_cpus(config: &Config, log: &Log) {
 pub(crate) fn backlog_warning(config: &Config) -> Option<String> {
     const LIMIT: &str = "/proc/sys/net/core/somaxconn";
     let backlog = config.network.tcp_backlog;
-    let limit: u32 = fs::read_to_string(Path::new(LIMIT))
-        .ok()?
-        .trim()
-        .parse()
-        .ok()?;
+    let limit: u32 = fs::read_to_string(LIMIT).ok()?.trim().parse().ok()?;
     (limit < backlog).then(|| {
         format!(
             "WARNING: The TCP backlog setting of {backlog} cannot be enforced because {LIMIT} \

@@ -26,7 +26,6 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    /// Reads the limits that apply now.
     pub(crate) fn now() -> Self {
         Self {
             allowance: Allowance::of_this_process(),
@@ -98,10 +97,8 @@ impl Resources {
         });
         let line = format!("The server may use {memory} of memory ({source}){cores}; {chosen}");
         let mut lines = vec![(log_event::RESOURCES, line)];
-        if self
-            .limit()
-            .is_some_and(|limit| maxmemory.bytes == 0 || maxmemory.bytes > limit)
-        {
+        let is_exceeded = |limit| maxmemory.bytes == 0 || maxmemory.bytes > limit;
+        if self.limit().is_some_and(is_exceeded) {
             let line = format!(
                 "WARNING: when the data need more than {memory}, the kernel kills the server. Set 'maxmemory auto', \
                  and choose with maxmemory-policy what happens when it is reached"

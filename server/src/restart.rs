@@ -44,9 +44,6 @@ impl Invoked {
     }
 
     /// Checks that the program's executable still exists.
-    ///
-    /// # Errors
-    /// The error of the system call.
     pub(crate) fn check(&self) -> io::Result<()> {
         std::fs::metadata(&self.program).map(drop)
     }

@@ -1,19 +1,14 @@
 //! Runs the program as a sentinel: reads its configuration file, and provides what it needs from the process.
 
-use crate::assemble::identity;
+use crate::assemble::{Settings, identity};
 use crate::cli::Sources;
 use crate::config_file::{self, Loaded};
-use crate::host::{ServerLoopHost, resolve, signals};
-use crate::listeners::Listeners;
+use crate::event_loop::EventLoop;
+use crate::host::{resolve, signals};
 use crate::log::Log;
-use crate::supervisor::Supervisor;
-use crate::tls::{OutgoingFailures, ServerTls};
-use crate::watchdog::Heartbeat;
-use anyhow::{Context as _, Result, anyhow};
-use dovetail_backends::poller::choose::Chosen;
-use dovetail_backends::poller::{Sockets, choose, run_machine};
+use crate::tls::OutgoingFailures;
+use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::resolver::Resolver;
-use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Endpoint;
@@ -25,17 +20,12 @@ use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
     Config as SentinelConfig, Parts, ScriptEnd, Sentinel, SentinelHost, catalog,
 };
-use std::cell::RefCell;
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::process::ExitStatusExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::rc::Rc;
-use std::sync::Arc;
 
-/// Default port of a sentinel.
 const DEFAULT_PORT: u16 = 26379;
 /// Exit code after SENTINEL SIMULATE-FAILURE.
 const SIMULATED_FAILURE: i32 = 99;
@@ -57,19 +47,13 @@ pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
     let loaded = config_file::load_into(config, sources, commands, &mut |lines| {
         all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
-        Ok(())
     })?;
     // Parse these lines only now that `dir` is the working directory: the paths of scripts are relative to it.
-    let sentinel_config =
-        SentinelConfig::read(&all_lines, &mut is_executable).map_err(|error| {
-            let headline = dovetail_config::fatal_headline();
-            anyhow!("{headline}\n{error}")
-        })?;
+    let headline = dovetail_config::fatal_headline();
+    let sentinel_config = SentinelConfig::read(&all_lines, &mut is_executable)
+        .map_err(|error| anyhow!("{headline}\n{error}"))?;
     if loaded.config.tls.tls_auth_clients_user != TlsClientUser::Off {
-        let headline = dovetail_config::fatal_headline();
-        return Err(anyhow!(
-            "{headline}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}"
-        ));
+        bail!("{headline}\n>>> 'tls-auth-clients-user ...'\n{NO_NAMES}");
     }
     Ok((loaded, sentinel_config))
 }
@@ -91,113 +75,49 @@ fn is_executable(path: &str) -> bool {
     about.is_ok_and(|about| about.is_file() && about.permissions().mode() & 0o111 != 0)
 }
 
-/// Everything that is needed to create a sentinel.
-pub(crate) struct Settings {
-    pub(crate) config: Config,
-    pub(crate) sentinel_config: SentinelConfig,
-    pub(crate) config_file: Option<PathBuf>,
-    pub(crate) log: Rc<Log>,
-    pub(crate) supervisor: Supervisor,
-}
-
-/// A sentinel with open listeners that does not run yet.
-pub(crate) struct SentinelProcess {
-    machine: Sentinel,
-    loop_host: ServerLoopHost,
-    sockets: Sockets,
-    chosen: Chosen,
-}
-
-impl SentinelProcess {
-    /// Opens the listeners and creates all parts.
-    ///
-    /// # Errors
-    /// With the line for the log, for example when there is no configuration file or an address is in use.
-    pub(crate) fn new(settings: Settings) -> Result<Self> {
-        let Settings {
-            config,
-            sentinel_config,
-            config_file,
-            log,
-            supervisor,
-        } = settings;
-        let file =
-            config_file.context("Sentinel needs config file on disk to save state. Exiting...")?;
-        let chosen = choose(config.network.poller.word())
-            .map_err(|why| anyhow!("Can't start the poller: {why}"))?;
-        let tls = ServerTls::start(&config.tls, &log, OutgoingFailures::LoggedHere)
-            .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
-        let sockets = Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls));
-        let listeners = Rc::new(RefCell::new(Listeners::open(&config, &log)?));
-        let identity = identity(Some(&file), supervisor.word())?;
-        let process = HostProcess {
-            log: Rc::clone(&log),
-            resolver: Resolver::new(sockets.waker()),
-            file: file.clone(),
-            config: config.clone(),
-            has_new_level: false,
-            scripts: Vec::new(),
-            interrupted: false,
-        };
-        let parts = Parts {
-            host: Box::new(process),
-            config: sentinel_config,
-            seed: entropy::seed()?,
-            server: config,
-            identity,
-        };
-        let machine = Sentinel::new(parts, clock::now()).map_err(|why| anyhow!(why))?;
-        Ok(Self {
-            machine,
-            loop_host: ServerLoopHost {
-                heartbeat: Heartbeat::default(),
-                log,
-                listeners,
-                tls,
-            },
-            sockets,
-            chosen,
-        })
-    }
-
-    /// The handle with which signals wake the event loop.
-    pub(crate) fn waker(&self) -> Arc<Waker> {
-        self.sockets.waker()
-    }
-
-    /// Runs the sentinel until it is stopped.
-    ///
-    /// # Errors
-    /// When the poller fails.
-    pub(crate) fn run(mut self) -> Result<()> {
-        let (machine, loop_host) = (&mut self.machine, &mut self.loop_host);
-        let ended = run_machine(self.chosen.entry, self.sockets, 0, machine, loop_host);
-        self.loop_host.listeners.borrow_mut().remove_files();
-        Ok(ended?)
-    }
+/// Creates a sentinel and its event loop, and opens the listeners. An error is the line for the log.
+pub(crate) fn assemble(
+    settings: Settings,
+    sentinel_config: SentinelConfig,
+) -> Result<(Sentinel, EventLoop)> {
+    let (config, log) = (settings.config, settings.log);
+    let no_file = "Sentinel needs config file on disk to save state. Exiting...";
+    let file = settings.config_file.context(no_file)?;
+    let event_loop = EventLoop::new(&config, &log, None, OutgoingFailures::LoggedHere)?;
+    event_loop.listen(&config)?;
+    let identity = identity(Some(&file), settings.supervisor.word())?;
+    let process = HostProcess {
+        log,
+        resolver: Resolver::new(event_loop.sockets.waker()),
+        file,
+        config: config.clone(),
+        has_new_level: false,
+        scripts: Vec::new(),
+        interrupted: false,
+    };
+    let parts = Parts {
+        host: Box::new(process),
+        config: sentinel_config,
+        seed: entropy::seed()?,
+        server: config,
+        identity,
+    };
+    let sentinel = Sentinel::new(parts, clock::now()).map_err(|why| anyhow!(why))?;
+    Ok((sentinel, event_loop))
 }
 
 /// Implements `SentinelHost`: the sentinel's access to the operating system and the process.
+#[derive(Debug)]
 struct HostProcess {
-    log: Rc<Log>,
+    log: Log,
     resolver: Resolver,
     file: PathBuf,
-    /// The configuration of the process.
     config: Config,
     /// Set once a client has changed the log level, so that saving the configuration file also writes `loglevel`.
     has_new_level: bool,
     scripts: Vec<Child>,
     /// Whether a SIGINT has arrived already.
     interrupted: bool,
-}
-
-impl fmt::Debug for HostProcess {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Process")
-            .field("file", &self.file)
-            .field("scripts", &self.scripts)
-            .finish_non_exhaustive()
-    }
 }
 
 impl SentinelHost for HostProcess {
@@ -259,7 +179,7 @@ impl SentinelHost for HostProcess {
             true => self.config.rewrite_directive("loglevel", &edit(old)),
             false => edit(old),
         });
-        done.map_err(|error| HostError(config_file::reason(&error)))
+        done.map_err(config_file::host_error)
     }
 
     fn read_acl_file(&mut self, path: &[u8]) -> Result<Vec<u8>, HostError> {
@@ -279,11 +199,9 @@ impl SentinelHost for HostProcess {
     }
 
     fn run_script(&mut self, path: &str, arguments: &[String]) -> Result<u32, HostError> {
-        let mut command = Command::new(Path::new(path));
+        let mut command = Command::new(path);
         command.args(arguments).stdin(Stdio::null());
-        let child = command
-            .spawn()
-            .map_err(|error| HostError(config_file::reason(&error)))?;
+        let child = command.spawn().map_err(config_file::host_error)?;
         let pid = child.id();
         self.scripts.push(child);
         Ok(pid)

@@ -11,11 +11,11 @@ use crate::log::{Log, Role};
 use crate::panic;
 use crate::process::{self, PidFile};
 use crate::restart::{self, Invoked};
-use crate::sentinel::{self, SentinelProcess};
+use crate::sentinel;
 use crate::supervisor::{self, Environment, Supervisor};
 use crate::syslog::Syslog;
 use crate::title::Title;
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::sys::signal;
 use dovetail_config::{Config, fatal_headline};
 use dovetail_seam::log_event::{self, LogLevel};
@@ -24,9 +24,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::rc::Rc;
 
-/// Dovetail's version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 /// Runs the program with these arguments. The exit code is 0 after an orderly shutdown, and 1 if the server
@@ -51,14 +49,14 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
             let loaded = config_file::load(&sources, backends.modules_in_use())?;
-            serve(&sources, loaded, |prepared| {
-                run(prepared, invoked, backends)
+            serve(&sources, loaded, |settings, launcher| {
+                run(settings, launcher, invoked, backends)
             })
         }
         Invocation::Sentinel(sources) => {
             let (loaded, sentinel_config) = sentinel::load(&sources)?;
-            serve(&sources, loaded, |prepared| {
-                run_sentinel(prepared, sentinel_config)
+            serve(&sources, loaded, |settings, launcher| {
+                run_sentinel(settings, launcher, sentinel_config)
             })
         }
     });
@@ -74,26 +72,16 @@ fn print(text: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Everything that is ready before the server or the sentinel is created.
-struct Prepared {
-    config: Config,
-    config_file: Option<PathBuf>,
-    log: Rc<Log>,
-    supervisor: Supervisor,
-    launcher: Rc<Launcher>,
-}
-
 /// Runs the server or the sentinel. Once the log is open, a failure is logged instead of being returned.
 fn serve(
     sources: &Sources,
     loaded: Loaded,
-    run: impl FnOnce(Prepared) -> Result<()>,
+    run: impl FnOnce(Settings, &Launcher) -> Result<()>,
 ) -> Result<ExitCode> {
-    let prepared = prepare(loaded)?;
-    let log = Rc::clone(&prepared.log);
-    let launcher = Rc::clone(&prepared.launcher);
-    log_start(sources, &prepared.config, &log);
-    let Err(error) = run(prepared) else {
+    let (settings, launcher) = prepare(loaded)?;
+    let log = settings.log.clone();
+    log_start(sources, &settings.config, &log);
+    let Err(error) = run(settings, &launcher) else {
         return Ok(ExitCode::SUCCESS);
     };
     let line = format!("{error:#}");
@@ -103,7 +91,7 @@ fn serve(
 }
 
 /// Opens the log, finds the supervisor, becomes a daemon if configured, and installs the panic hook.
-fn prepare(loaded: Loaded) -> Result<Prepared> {
+fn prepare(loaded: Loaded) -> Result<(Settings, Launcher)> {
     let Loaded { config, file } = loaded;
     let log = Log::open(&config).map_err(|error| {
         let (name, why) = (&config.logging.logfile, reason(&error));
@@ -126,29 +114,25 @@ fn prepare(loaded: Loaded) -> Result<Prepared> {
     // If syslog cannot be opened, the report of a panic is in the server's log only.
     let syslog = Syslog::open(&config).unwrap_or_default();
     panic::install(log.path().map(PathBuf::from), syslog);
-    Ok(Prepared {
+    let settings = Settings {
         config,
         config_file: file,
-        log: Rc::new(log),
+        log,
         supervisor,
-        launcher: Rc::new(launcher),
-    })
+    };
+    Ok((settings, launcher))
 }
 
 fn log_start(sources: &Sources, config: &Config, log: &Log) {
     let (pid, redis_version) = (std::process::id(), config.process.redis_version);
-    log.line(
-        log_event::STARTING,
-        "oO0OoO0OoO0Oo Dovetail is starting oO0OoO0OoO0Oo",
+    let line = "oO0OoO0OoO0Oo Dovetail is starting oO0OoO0OoO0Oo";
+    log.line(log_event::STARTING, line);
+    let line = format!(
+        "Dovetail version={VERSION}, compatible with Redis version={redis_version}, bits={}, \
+         pid={pid}, just started",
+        usize::BITS
     );
-    log.line(
-        log_event::STARTING,
-        &format!(
-            "Dovetail version={VERSION}, compatible with Redis version={redis_version}, bits={}, \
-             pid={pid}, just started",
-            usize::BITS
-        ),
-    );
+    log.line(log_event::STARTING, &line);
     if *sources == Sources::default() {
         log.line(
             log_event::CONFIG_MISSING,
@@ -160,85 +144,68 @@ fn log_start(sources: &Sources, config: &Config, log: &Log) {
     }
 }
 
-fn run(prepared: Prepared, invoked: Option<Invoked>, backends: Backends) -> Result<()> {
-    let Prepared {
-        mut config,
-        config_file,
-        log,
-        supervisor,
-        launcher,
-    } = prepared;
-    log.set_role(Role::Primary);
-    let title = Title::take(&config);
-    process::reserve_descriptors(&mut config, &log)?;
-    process::apply_kernel_settings(&config);
-    process::assign_cpus(&config, &log);
-    let assembly = Assembly::new(Settings {
-        config: config.clone(),
-        config_file,
-        log: Rc::clone(&log),
-        stop_source: StopSource::Signals { interrupted: false },
-        supervisor: Some(supervisor.clone()),
-        invoked,
-        title,
-        backends,
-    })?;
-    if assembly.has_no_listener() {
-        return Err(anyhow!(
-            "Configured to not listen anywhere, exiting. Set port or unixsocket."
-        ));
+fn run(
+    mut settings: Settings,
+    launcher: &Launcher,
+    invoked: Option<Invoked>,
+    backends: Backends,
+) -> Result<()> {
+    settings.log.set_role(Role::Primary);
+    let title = Title::take(&settings.config);
+    process::reserve_descriptors(&mut settings.config, &settings.log)?;
+    let (config, log) = (&settings.config, &settings.log);
+    process::apply_kernel_settings(config);
+    process::assign_cpus(config, log);
+    let stop_source = StopSource::Signals { interrupted: false };
+    let assembly = Assembly::new(settings.clone(), stop_source, invoked, title, backends)?;
+    if assembly.event_loop.host.listeners.borrow().is_empty() {
+        bail!("Configured to not listen anywhere, exiting. Set port or unixsocket.");
     }
-    signal::install(&assembly.waker())?;
-    let _pid_file = PidFile::write(&config, &log);
+    signal::install(&assembly.event_loop.sockets.waker())?;
+    let _pid_file = PidFile::write(config, log);
     let mode = match config.cluster.cluster_enabled {
         true => "cluster",
         false => "standalone",
     };
-    introduce(&config, mode, &log);
+    introduce(config, mode, log);
     log.line(log_event::INITIALIZED, "Server initialized");
-    log.line(log_event::POLLER_CHOSEN, &assembly.poller_line());
+    let line = format!("Poller: {}", assembly.event_loop.poller);
+    log.line(log_event::POLLER_CHOSEN, &line);
     for (event, line) in assembly.about_resources() {
         log.line(event, &line);
     }
     launcher.report_started();
     let ended = assembly.run();
-    supervisor::log_failure(&log, supervisor.notify_stopping());
+    supervisor::log_failure(log, settings.supervisor.notify_stopping());
     ended
 }
 
-/// Runs the program as a sentinel.
-fn run_sentinel(prepared: Prepared, sentinel_config: SentinelConfig) -> Result<()> {
-    let Prepared {
-        mut config,
-        config_file,
-        log,
-        supervisor,
-        launcher,
-    } = prepared;
+fn run_sentinel(
+    mut settings: Settings,
+    launcher: &Launcher,
+    sentinel_config: SentinelConfig,
+) -> Result<()> {
+    let (config, log) = (&mut settings.config, &settings.log);
     log.set_role(Role::Sentinel);
-    if let Some(mut title) = Title::take(&config) {
-        title.show(&config, config_file.as_deref(), "[sentinel]");
+    if let Some(mut title) = Title::take(config) {
+        title.show(config, settings.config_file.as_deref(), "[sentinel]");
     }
     if std::mem::take(&mut config.network.metrics_port) != 0 {
         let line = "metrics-port has no effect on a sentinel: only servers with data have metrics";
         log.line(log_event::SETTING_IGNORED.at(LogLevel::Warning), line);
     }
-    process::reserve_descriptors(&mut config, &log)?;
-    let sentinel = SentinelProcess::new(sentinel::Settings {
-        config: config.clone(),
-        sentinel_config,
-        config_file,
-        log: Rc::clone(&log),
-        supervisor: supervisor.clone(),
-    })?;
-    signal::install(&sentinel.waker())?;
-    let _pid_file = PidFile::write(&config, &log);
-    introduce(&config, "sentinel", &log);
+    process::reserve_descriptors(config, log)?;
+    let config = &settings.config;
+    let (mut sentinel, event_loop) = sentinel::assemble(settings.clone(), sentinel_config)?;
+    signal::install(&event_loop.sockets.waker())?;
+    let _pid_file = PidFile::write(config, log);
+    introduce(config, "sentinel", log);
     // A supervisor may send signals and look for the pid file from now on.
-    supervisor::log_failure(&log, supervisor.notify_ready());
+    supervisor::log_failure(log, settings.supervisor.notify_ready());
     launcher.report_started();
-    let ended = sentinel.run();
-    supervisor::log_failure(&log, supervisor.notify_stopping());
+    let ended = event_loop.run(&mut sentinel, 0);
+    drop(sentinel);
+    supervisor::log_failure(log, settings.supervisor.notify_stopping());
     ended
 }
 
@@ -249,14 +216,10 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     if log.is_classic() && (is_watched || config.logging.always_show_logo) {
         log.raw(&logo(mode, port, pid));
     } else {
-        log.line(
-            log_event::STARTING,
-            &format!("Running mode={mode}, port={port}."),
-        );
-        log.line(
-            log_event::STARTING,
-            &format!("Dovetail {VERSION}, PID: {pid}"),
-        );
+        let line = format!("Running mode={mode}, port={port}.");
+        log.line(log_event::STARTING, &line);
+        let line = format!("Dovetail {VERSION}, PID: {pid}");
+        log.line(log_event::STARTING, &line);
     }
     if let Some(remedy) = remedy_for_others(config) {
         let line = format!("Only programs on this machine can connect. For others, set {remedy}");
@@ -272,21 +235,17 @@ fn introduce(config: &Config, mode: &str, log: &Log) {
     if let Some(warning) = process::backlog_warning(config) {
         log.line(log_event::BACKLOG_LIMITED, &warning);
     }
-    let mut idle: Vec<_> = config
-        .ignored_directives()
-        .iter()
-        .map(|row| row.name)
-        .collect();
+    let ignored = config.ignored_directives();
+    let mut idle: Vec<_> = ignored.iter().map(|row| row.name).collect();
     idle.extend(config.skipped_modules());
     if config.observe.notify_keyspace_events.has_subkey_events() {
         idle.push("the letters S, T, I and V of notify-keyspace-events");
     }
     if !idle.is_empty() {
         let names = idle.join(", ");
-        log.line(
-            log_event::SETTING_IGNORED,
-            &format!("These settings are accepted and have no effect in this version: {names}"),
-        );
+        let line =
+            format!("These settings are accepted and have no effect in this version: {names}");
+        log.line(log_event::SETTING_IGNORED, &line);
     }
 }
 

@@ -25,10 +25,8 @@ const LOADING_INTERVAL: Micros = Micros::from_secs(1);
 /// that loads for longer than `TimeoutStartSec`. A server that makes no progress is still stopped.
 const LOADING_PATIENCE_SECS: u32 = 60;
 
-/// The supervisor of this process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Supervisor {
-    /// No supervisor.
     Unsupervised,
     /// systemd, with its notification socket.
     Systemd(OsString),
@@ -43,7 +41,6 @@ pub(crate) struct Environment {
 }
 
 impl Environment {
-    /// Reads the variables of this process.
     pub(crate) fn here() -> Self {
         Self {
             notify_socket: std::env::var_os("NOTIFY_SOCKET"),
@@ -58,10 +55,7 @@ impl Supervisor {
     /// # Errors
     /// A line for the log, when the environment lacks the variable of that supervisor.
     pub(crate) fn find(wanted: Supervision, here: Environment) -> Result<Self, &'static str> {
-        let Environment {
-            notify_socket,
-            upstart_job,
-        } = here;
+        let (notify_socket, upstart_job) = (here.notify_socket, here.upstart_job);
         match wanted {
             Supervision::No => Ok(Self::Unsupervised),
             Supervision::Systemd => notify_socket
@@ -87,10 +81,6 @@ impl Supervisor {
         }
     }
 
-    /// Reports that the server accepts clients.
-    ///
-    /// # Errors
-    /// When the supervisor cannot be reached.
     pub(crate) fn notify_ready(&self) -> io::Result<()> {
         match self {
             Self::Unsupervised => Ok(()),
@@ -103,10 +93,6 @@ impl Supervisor {
         }
     }
 
-    /// Reports that the server is stopping.
-    ///
-    /// # Errors
-    /// When the supervisor cannot be reached.
     pub(crate) fn notify_stopping(&self) -> io::Result<()> {
         match self {
             Self::Systemd(socket) => notify(socket, b"STOPPING=1\n"),
@@ -124,9 +110,6 @@ pub(crate) struct LoadingReports {
 impl LoadingReports {
     /// Reports that `loaded` of `total` bytes are loaded, and asks for more time. Does nothing if the last report
     /// is recent.
-    ///
-    /// # Errors
-    /// When the supervisor cannot be reached.
     pub(crate) fn report(
         &mut self,
         supervisor: &Supervisor,
@@ -153,10 +136,8 @@ impl LoadingReports {
 pub(crate) fn log_failure(log: &Log, notified: io::Result<()>) {
     if let Err(error) = notified {
         let why = reason(&error);
-        log.line(
-            log_event::SUPERVISOR_FAILED,
-            &format!("Can't notify the supervisor: {why}"),
-        );
+        let line = format!("Can't notify the supervisor: {why}");
+        log.line(log_event::SUPERVISOR_FAILED, &line);
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The server never waits for syslog: if syslog is full or gone, it misses lines. The server's log has them all.
 
-use crate::log::MONTHS;
+use crate::log::month_name;
 use dovetail_backends::sys::clock::LocalTime;
 use dovetail_config::{Config, SyslogFacility};
 use dovetail_seam::log_event::LogLevel;
@@ -10,10 +10,8 @@ use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 
-/// The socket of the system's log.
 const SOCKET: &str = "/dev/log";
 
-/// The connection to syslog.
 #[derive(Debug)]
 pub(crate) struct Syslog {
     socket: UnixDatagram,
@@ -29,15 +27,9 @@ impl Syslog {
     /// When descriptors have run out.
     pub(crate) fn open(config: &Config) -> io::Result<Option<Self>> {
         let logging = &config.logging;
-        match logging.syslog_enabled {
-            true => Self::to(
-                Path::new(SOCKET),
-                logging.syslog_ident.to_text(),
-                logging.syslog_facility,
-            )
-            .map(Some),
-            false => Ok(None),
-        }
+        let ident = logging.syslog_ident.to_text();
+        let open = || Self::to(Path::new(SOCKET), ident, logging.syslog_facility);
+        logging.syslog_enabled.then(open).transpose()
     }
 
     fn to(path: &Path, ident: String, facility: SyslogFacility) -> io::Result<Self> {
@@ -51,28 +43,14 @@ impl Syslog {
         })
     }
 
-    /// Sends a line. Syslog may restart at any time, so the path of its socket is looked up for each line.
+    /// Sends a line in the format of RFC 3164, section 4.1. Syslog may restart at any time, so the path of its socket is
+    /// looked up for each line.
     pub(crate) fn send(&self, level: LogLevel, time: &LocalTime, text: &str) {
-        let line = self.line(level, time, std::process::id(), text);
-        let _missed = self.socket.send_to(line.as_bytes(), &self.path);
-    }
-
-    /// A line in the format of RFC 3164, section 4.1.
-    fn line(&self, level: LogLevel, time: &LocalTime, pid: u32, text: &str) -> String {
         let priority = facility_number(self.facility) * 8 + severity(level);
-        let LocalTime {
-            month,
-            day,
-            hour,
-            minute,
-            second,
-            ..
-        } = time;
-        let month = MONTHS[usize::from(*month).clamp(1, 12) - 1];
-        let ident = &self.ident;
-        format!(
-            "<{priority}>{month} {day:2} {hour:02}:{minute:02}:{second:02} {ident}[{pid}]: {text}"
-        )
+        let (month, day, time) = (month_name(time), time.day, time.time_of_day());
+        let (ident, pid) = (&self.ident, std::process::id());
+        let line = format!("<{priority}>{month} {day:2} {time} {ident}[{pid}]: {text}");
+        let _missed = self.socket.send_to(line.as_bytes(), &self.path);
     }
 }
 

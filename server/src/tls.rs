@@ -4,6 +4,7 @@
 //! Invariant: the certificates in use were complete and consistent when they were read. Invalid new files are
 //! ignored.
 
+use crate::lock;
 use crate::log::Log;
 use dovetail_backends::tls::{Credentials, Peer, TlsHost};
 use dovetail_base::Micros;
@@ -12,7 +13,7 @@ use dovetail_seam::host::{HostError, TlsCertificates};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::SystemError;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// The shortest time between two lines about failed connections. A client that tries again and again would fill
 /// the log otherwise.
@@ -23,11 +24,12 @@ const FAILURES_EVERY: Micros = Micros::from_secs(1);
 pub(crate) enum OutgoingFailures {
     /// The engine, which opened the connection, logs the failure.
     LoggedByMachine,
-    /// The TLS module logs the failure.
+    /// [`ServerTls`] logs the failure. A sentinel uses this.
     LoggedHere,
 }
 
-/// The certificates in use. The event loop, the engine or sentinel, and the I/O threads share them.
+/// The certificates in use. The event loop, the engine or sentinel, and the I/O threads share them. The lock hardly
+/// ever waits: the I/O threads need it only for new clients.
 pub(crate) struct ServerTls(Mutex<State>);
 
 struct State {
@@ -57,16 +59,13 @@ impl fmt::Debug for ServerTls {
 
 impl ServerTls {
     /// Reads all certificates and keys that `settings` names, if it turns TLS on.
-    ///
-    /// # Errors
-    /// With the text for the operator.
     pub(crate) fn start(
         settings: &Tls,
         log: &Log,
         outgoing: OutgoingFailures,
     ) -> Result<Arc<Self>, HostError> {
         let mut state = State {
-            log: log.for_thread(),
+            log: log.clone(),
             outgoing,
             settings: Tls::default(),
             credentials: None,
@@ -85,23 +84,17 @@ impl ServerTls {
     /// # Errors
     /// With the text for the client. The former certificates stay in use.
     pub(crate) fn apply(&self, settings: &Tls) -> Result<(), HostError> {
-        self.state().apply(settings)
+        lock(&self.0).apply(settings)
     }
 
     /// Whether TLS is enabled, so that the event loop must support encrypted connections.
     pub(crate) fn is_on(&self) -> bool {
-        self.state().credentials.is_some()
+        lock(&self.0).credentials.is_some()
     }
 
-    /// The certificates, for INFO.
     pub(crate) fn certificates(&self) -> TlsCertificates {
         let credentials = self.credentials();
         credentials.map_or_else(TlsCertificates::default, |it| it.certificates().clone())
-    }
-
-    /// Locks the state. This hardly ever waits: the I/O threads need the lock only for new clients.
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -150,11 +143,11 @@ impl State {
 
 impl TlsHost for ServerTls {
     fn credentials(&self) -> Option<Arc<Credentials>> {
-        self.state().credentials.clone()
+        lock(&self.0).credentials.clone()
     }
 
     fn on_turn(&self, now: Micros) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         state.now = now;
         if now < state.next_check {
             return;
@@ -168,7 +161,7 @@ impl TlsHost for ServerTls {
     }
 
     fn on_failed(&self, peer: &Peer, error: SystemError) {
-        let mut state = self.state();
+        let mut state = lock(&self.0);
         let line = match peer {
             Peer::Client(address) => format!("TLS connection from {address} refused: {error}"),
             Peer::Server(_) if state.outgoing == OutgoingFailures::LoggedByMachine => return,
@@ -182,9 +175,7 @@ impl TlsHost for ServerTls {
             0 => String::new(),
             more => format!(" ({more} more since the last such line)"),
         };
-        state
-            .log
-            .line(log_event::TLS_REFUSED, &format!("{line}{more}"));
+        state.log.line(log_event::TLS_REFUSED, &(line + &more));
         state.next_failure = state.now.plus(FAILURES_EVERY);
     }
 }

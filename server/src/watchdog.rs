@@ -41,7 +41,6 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
-    /// A watchdog that is off.
     pub(crate) const fn new(heartbeat: Heartbeat, waker: Arc<Waker>) -> Self {
         Self {
             heartbeat,
@@ -64,11 +63,8 @@ impl Watchdog {
             return Ok(());
         }
         let (thread, end) = channel();
-        let (heartbeat, waker, log) = (
-            self.heartbeat.clone(),
-            Arc::clone(&self.waker),
-            log.for_thread(),
-        );
+        let (heartbeat, log) = (self.heartbeat.clone(), log.clone());
+        let waker = Arc::clone(&self.waker);
         std::thread::Builder::new()
             .name("watchdog".to_owned())
             .spawn(move || {

@@ -4,11 +4,10 @@ use anyhow::{Context, Result};
 use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, run_machine};
 use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
-use dovetail_cluster::{
-    BusEvent, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts, Settings,
-};
+use dovetail_cluster::{ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts, Settings};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::{HostError, LoopHost};
+use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use dovetail_tests::process::free_port;
@@ -102,7 +101,7 @@ impl Drop for DovetailNode {
 struct MemoryHost;
 
 impl ClusterHost for MemoryHost {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         Ok(())

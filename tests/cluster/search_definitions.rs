@@ -61,6 +61,21 @@ fn definitions_change_as_on_a_single_server() -> Result<()> {
 }
 
 #[test]
+fn a_drop_with_documents_takes_several_slices_on_the_coordinator() -> Result<()> {
+    let cluster = three_shards()?;
+    // The last node owns the slot of the tag `a`.
+    let mut client = cluster.members[2].client()?;
+    for number in 0..1000 {
+        client.call(&["HSET", &format!("doc:{{a}}more{number}"), "n", "1"])?;
+    }
+    client.expect("FT.DROPINDEX idx DD", OK)?;
+    for member in &cluster.members {
+        member.client()?.expect("DBSIZE", ":0\r\n")?;
+    }
+    Ok(())
+}
+
+#[test]
 fn a_change_that_a_shard_has_refused_is_completed_later() -> Result<()> {
     let cluster = three_shards()?;
     let (mut client, full) = (cluster.members[0].client()?, &cluster.members[1]);

@@ -4,7 +4,7 @@
 use crate::environment::{Environment, KernelSockets, Peer, ReadResult, SocketPeer, SocketPoller};
 use crate::rig::Rig;
 use dovetail_backends::poller::epoll::Epoll;
-use dovetail_backends::poller::io_uring::{IoUring, MinimalFeatures, Uring};
+use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::sys::process::{self, Forked};
@@ -66,7 +66,7 @@ isolated! {
     poll: Poll;
     select_: Select;
     io_uring: IoUring;
-    io_uring_with_fallbacks: Uring<MinimalFeatures>;
+    io_uring_with_fallbacks: MinimalUring;
 }
 
 fn accepting_resumes_when_descriptors_are_free_again<P: SocketPoller>() {

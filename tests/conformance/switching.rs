@@ -7,7 +7,7 @@ use crate::environment::{
 };
 use crate::rig::{ConnectionRecord, Rig, pattern};
 use dovetail_backends::poller::epoll::Epoll;
-use dovetail_backends::poller::io_uring::{IoUring, MinimalFeatures, Uring};
+use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
 use dovetail_backends::poller::select::Select;
 use dovetail_backends::poller::threads::Threads;
@@ -319,7 +319,7 @@ macro_rules! pairs {
     )* };
 }
 
-type Fallbacks = Uring<MinimalFeatures>;
+type Fallbacks = MinimalUring;
 
 pairs! {
     KernelSockets,

@@ -14,10 +14,10 @@ mod tiering;
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_base::{ListenerId, Micros, Now};
 use dovetail_engine::{Engine, parts};
-use dovetail_seam::event_loop::{LoopEnd, LoopStart, run_event_loop};
+use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;
-use dovetail_seam::poller::{Endpoint, SystemError};
+use dovetail_seam::poller::{Endpoint, Poller as _, SystemError};
 use dovetail_tests::sim::{SimListenSocket, SimNetwork, SimPeer, SimPoller, SimSockets};
 
 /// The simulations of tiering measure the memory of each engine.
@@ -128,9 +128,16 @@ fn run(seed: u64, scripts: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<u8>> {
     let mut host = ScriptedHost::new(seed, lens);
     let parts = dovetail_tests::tiered::apply(parts(seed));
     let mut engine = Engine::new(parts).expect("the default configuration is valid");
-    let start = LoopStart::Adopted(SimSockets::over(&host.net), LoopCounters::default());
-    let ended =
-        run_event_loop::<SimPoller>(start, 16, &mut engine, &mut host).expect("nothing fails");
+    let (sockets, counters) = (SimSockets::over(&host.net), LoopCounters::default());
+    let ended = run_event_loop::<SimPoller>(
+        SimPoller::NAME,
+        sockets,
+        counters,
+        16,
+        &mut engine,
+        &mut host,
+    )
+    .expect("nothing fails");
     assert!(matches!(ended, LoopEnd::Finished));
     host.clients
         .into_iter()

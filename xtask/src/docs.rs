@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::workspace::{Workspace, cargo, output_of};
+use crate::workspace::{Workspace, cargo, output_of, program};
 
 /// A generated file, and the name of its text in the example `render`.
 const GENERATED: &[(&str, &str)] = &[
@@ -78,8 +78,9 @@ pub(crate) fn compare(workspace: &Workspace) -> Result<()> {
         }
     }
     for (file, name) in PACKAGED {
+        let text = text(workspace, name)?;
         ensure!(
-            text(workspace, name)?.contains("dovetail-"),
+            text.contains("dovetail-"),
             "{file} does not name its program"
         );
     }
@@ -96,19 +97,11 @@ pub(crate) fn render(workspace: &Workspace, name: &str) -> Result<String> {
     text(workspace, name)
 }
 
-/// Builds the example `render`.
 fn build(workspace: &Workspace) -> Result<()> {
-    let mut build = Command::new(cargo());
     // Build the whole workspace: cargo then chooses the same features as for the tests and does not
     // build the engine twice.
-    build.args([
-        "build",
-        "--quiet",
-        "--workspace",
-        "--exclude",
-        "dovetail-jetstream",
-    ]);
-    build.args(["--example", "render"]);
+    let options = "build --quiet --workspace --exclude dovetail-jetstream --example render";
+    let mut build = program(cargo(), options);
     output_of(build.current_dir(&workspace.root)).map(drop)
 }
 
@@ -121,11 +114,10 @@ fn first_difference(old: &str, new: &str) -> String {
     let mut lines = old.lines().zip(new.lines()).enumerate();
     match lines.find(|(_, (old, new))| old != new) {
         Some((index, (old, new))) => format!("line {}: `{old}` should be `{new}`", index + 1),
-        None => format!(
-            "{} lines instead of {}",
-            old.lines().count(),
-            new.lines().count()
-        ),
+        None => {
+            let (old, new) = (old.lines().count(), new.lines().count());
+            format!("{old} lines instead of {new}")
+        }
     }
 }
 

@@ -49,10 +49,8 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
         paragraphs(&manifest, "[profile.")
     );
     fs::write(folder.join("Cargo.toml"), manifest)?;
-    fs::write(
-        folder.join(".cargo/config.toml"),
-        paragraphs(&settings, "[env]"),
-    )?;
+    let settings = paragraphs(&settings, "[env]");
+    fs::write(folder.join(".cargo/config.toml"), settings)?;
     Ok(fs::write(folder.join(".gitignore"), "/target\n")?)
 }
 

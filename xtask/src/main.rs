@@ -122,14 +122,8 @@ fn run(task: Task) -> Result<()> {
         Task::Surface => surface::run(&workspace),
         Task::Setup { programs: false } => setup::install(&workspace),
         Task::Setup { programs: true } => programs::install(&workspace),
-        Task::Package {
-            profile,
-            check: false,
-        } => package::build(&workspace, &profile).map(drop),
-        Task::Package {
-            profile,
-            check: true,
-        } => package::check(&workspace, &profile),
+        Task::Package { profile, check } if check => package::check(&workspace, &profile),
+        Task::Package { profile, .. } => package::build(&workspace, &profile).map(drop),
         Task::Lab { folder } => lab::run(&workspace.root, &folder),
         Task::Peers { dir } => peers::install(dir),
     }

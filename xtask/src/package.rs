@@ -11,7 +11,9 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::setup::npm_install;
-use crate::workspace::{Workspace, apt_install, cargo, is_installed, is_root, output_of};
+use crate::workspace::{
+    Workspace, cargo, is_root, output_of, program, remove_folder, require, version_of,
+};
 
 /// The version of cargo-deb, which makes the package.
 const CARGO_DEB: &str = "3.8.0";
@@ -29,19 +31,14 @@ const RUN_MAX_S: &str = "600";
 pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
     let tools = workspace.target.join("tools");
     let cargo_deb = tools.join("bin/cargo-deb");
-    if !output_of(Command::new(&cargo_deb).arg("--version"))
-        .is_ok_and(|says| says.trim().ends_with(CARGO_DEB))
-    {
+    if !version_of(&cargo_deb).is_ok_and(|says| says.ends_with(CARGO_DEB)) {
         println!("installing cargo-deb {CARGO_DEB}");
-        let mut install = Command::new(cargo());
-        install.args(["install", "--quiet", "--locked", "--force", "--root"]);
-        install.arg(&tools).arg(format!("cargo-deb@{CARGO_DEB}"));
-        output_of(&mut install)?;
+        let mut install = program(cargo(), "install --quiet --locked --force --root");
+        output_of(install.arg(&tools).arg(format!("cargo-deb@{CARGO_DEB}")))?;
     }
     crate::docs::write_packaged(workspace)?;
-    let mut deb = Command::new(&cargo_deb);
-    deb.args(["--package", "dovetail-server", "--profile", profile]);
-    deb.args(["--features", "jetstream,lmdb,redb"]);
+    let mut deb = program(&cargo_deb, "--package dovetail-server --profile");
+    deb.args([profile, "--features", "jetstream,lmdb,redb"]);
     // Only what is shipped is built with debug symbols. For other profiles, cargo-deb would build everything again.
     // Their packages are not shipped, so they may be larger.
     if profile != "dist" {
@@ -50,8 +47,7 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
     // cargo-deb prints the paths of the packages.
     let printed = output_of(deb.current_dir(&workspace.root))?;
     let package = printed.lines().find(|path| path.ends_with(".deb"));
-    let package = package.map(PathBuf::from);
-    let package = package.context("cargo-deb names no package")?;
+    let package = PathBuf::from(package.context("cargo-deb names no package")?);
     println!("{}", package.display());
     let mut programs = Command::new(workspace.root.join("server/packaging/image/build-static"));
     output_of(programs.args(["--profile", profile]))?;
@@ -66,16 +62,10 @@ pub(crate) fn check(workspace: &Workspace, profile: &str) -> Result<()> {
         "installing the package in a new Debian needs root"
     );
     let package = build(workspace, profile)?;
-    for (program, tool) in [
-        ("lintian", "lintian"),
-        ("debootstrap", "debootstrap"),
-        ("systemd-nspawn", "systemd-container"),
-        ("unzip", "unzip"),
-    ] {
-        if !is_installed(program) {
-            apt_install(&[tool])?;
-        }
+    for tool in ["lintian", "debootstrap", "unzip"] {
+        require(tool, tool)?;
     }
+    require("systemd-nspawn", "systemd-container")?;
     lint(&package)?;
     let root = new_debian(workspace)?;
     install(&root, &package)?;
@@ -87,49 +77,34 @@ pub(crate) fn check(workspace: &Workspace, profile: &str) -> Result<()> {
 
 /// Runs lintian. The package suppresses no tag, so each error is a fault.
 fn lint(package: &Path) -> Result<()> {
-    let mut lintian = Command::new("lintian");
-    lintian.args(["--allow-root", "--fail-on", "error,warning"]);
-    output_of(lintian.arg(package)).map(drop)?;
+    output_of(program("lintian", "--allow-root --fail-on error,warning").arg(package))?;
     println!("lintian finds no fault");
     Ok(())
 }
 
 /// The packages that the new Debian gets besides the essential ones.
-const PACKAGES: &[&str] = &[
-    "adduser",
-    "dbus",
-    "logrotate",
-    "redis-tools",
-    "systemd-sysv",
-];
+const PACKAGES: &str = "adduser,dbus,logrotate,redis-tools,systemd-sysv";
 
 /// A copy of a minimal Debian of the same release as this machine's, because the package needs its libraries.
 fn new_debian(workspace: &Workspace) -> Result<PathBuf> {
     let folder = workspace.target.join("x/debian");
     let (base, root) = (folder.join("base"), folder.join("root"));
-    let (packages, complete) = (PACKAGES.join(","), base.join("complete"));
-    if fs::read_to_string(&complete).is_ok_and(|found| found == packages) {
+    let complete = base.join("complete");
+    if fs::read_to_string(&complete).is_ok_and(|found| found == PACKAGES) {
         println!("there is a Debian from an earlier run");
     } else {
         let about = fs::read_to_string("/etc/os-release").unwrap_or_default();
-        let release = about
-            .lines()
-            .find_map(|line| line.strip_prefix("VERSION_CODENAME="));
+        let mut lines = about.lines();
+        let release = lines.find_map(|line| line.strip_prefix("VERSION_CODENAME="));
         let release = release.context("this is no Debian: its package cannot be installed")?;
-        if base.exists() {
-            fs::remove_dir_all(&base)?;
-        }
+        remove_folder(&base)?;
         fs::create_dir_all(&folder)?;
         println!("unpacking Debian {release}");
-        let mut command = Command::new("debootstrap");
-        let include = format!("--include={packages}");
-        command.args(["--variant=minbase", &include, release]);
-        output_of(command.arg(&base))?;
-        fs::write(complete, packages)?;
+        let options = format!("--variant=minbase --include={PACKAGES} {release}");
+        output_of(program("debootstrap", &options).arg(&base))?;
+        fs::write(complete, PACKAGES)?;
     }
-    if root.exists() {
-        fs::remove_dir_all(&root)?;
-    }
+    remove_folder(&root)?;
     output_of(Command::new("cp").arg("-a").arg(&base).arg(&root))?;
     Ok(root)
 }
@@ -146,8 +121,8 @@ fn inside(root: &Path, words: &[&str]) -> Command {
 fn install(root: &Path, package: &Path) -> Result<()> {
     fs::copy(package, root.join("dovetail.deb"))?;
     output_of(&mut inside(root, &["dpkg", "-i", "/dovetail.deb"]))?;
-    for program in ["dovetail-server", "dovetail-check", "dovetail-sentinel"] {
-        output_of(&mut inside(root, &[program, "--version"]))?;
+    for name in ["dovetail-server", "dovetail-check", "dovetail-sentinel"] {
+        output_of(&mut inside(root, &[name, "--version"]))?;
     }
     println!("installed");
     Ok(())
@@ -179,9 +154,7 @@ fn boot(workspace: &Workspace, root: &Path) -> Result<()> {
 /// Checks that the static server starts in the bare root folder of the container image.
 fn is_static(workspace: &Workspace) -> Result<()> {
     let image = workspace.target.join("x/image");
-    if image.exists() {
-        fs::remove_dir_all(&image)?;
-    }
+    remove_folder(&image)?;
     let mut build = Command::new(workspace.root.join("server/packaging/image/build-root"));
     output_of(build.arg(workspace.target.join("static")).arg(&image))?;
     let mut entry = Command::new("chroot");

@@ -7,22 +7,14 @@
 use std::env;
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::setup::pip_install;
-use crate::workspace::{apt_install, is_installed, is_root, output_of};
+use crate::workspace::{is_root, output_of, program, remove_folder, require, version_of};
 
 /// Names of the programs in Debian, without the prefix `redis-` or `valkey-`.
-const PROGRAMS: &[&str] = &[
-    "server",
-    "sentinel",
-    "cli",
-    "benchmark",
-    "check-rdb",
-    "check-aof",
-];
+const PROGRAMS: &str = "server sentinel cli benchmark check-rdb check-aof";
 
 /// For each server: its folder in DIR, the prefix of its programs, and the expected major version.
 const KINDS: &[(&str, &str, &str)] = &[("redis8", "redis", "8."), ("valkey9", "valkey", "9.")];
@@ -44,11 +36,8 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
     let dir = dir.map_or_else(default_dir, Ok)?;
     fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     let dir = dir.canonicalize()?;
-    for tool in ["debootstrap", "patchelf"] {
-        if !is_installed(tool) {
-            apt_install(&[tool])?;
-        }
-    }
+    require("debootstrap", "debootstrap")?;
+    require("patchelf", "patchelf")?;
     let root = dir.join("root");
     if !root.join("usr/bin/valkey-server").is_file() {
         unpack(&dir, &root)?;
@@ -57,26 +46,25 @@ pub(crate) fn install(dir: Option<PathBuf>) -> Result<()> {
     for (folder, prefix, major) in KINDS {
         let folder = dir.join(folder);
         fs::create_dir_all(&folder)?;
-        for program in PROGRAMS {
-            let name = format!("{prefix}-{program}");
-            place(
-                &root.join("usr/bin").join(&name),
-                &folder.join(&name),
-                &libraries,
-                &loader,
-            )?;
+        for part in PROGRAMS.split(' ') {
+            let name = format!("{prefix}-{part}");
+            let (from, to) = (root.join("usr/bin").join(&name), folder.join(&name));
+            place(&from, &to, &libraries, &loader)?;
         }
         let server = folder.join(format!("{prefix}-server"));
-        let says = output_of(Command::new(&server).arg("--version"))?;
-        ensure!(
-            says.contains(&format!("v={major}")),
-            "not {prefix} {major}x: {}",
-            says.trim()
-        );
-        println!("{}: {}", server.display(), says.trim());
+        check_version(&server, prefix, major)?;
     }
     install_redis810(&dir, &libraries, &loader)?;
     crate::peers_with_modules::install(&dir)
+}
+
+/// Prints the version of a server. Fails unless it begins with `series`, such as `8.10.`.
+pub(crate) fn check_version(server: &Path, product: &str, series: &str) -> Result<()> {
+    let says = version_of(server)?;
+    let is_right = says.contains(&format!("v={series}"));
+    ensure!(is_right, "not {product} {series}x: {says}");
+    println!("{}: {says}", server.display());
+    Ok(())
 }
 
 /// Installs `DIR/redis810/redis-server`, for machines with an x86-64 processor.
@@ -90,10 +78,7 @@ fn install_redis810(dir: &Path, libraries: &Path, loader: &Path) -> Result<()> {
         place(&packed, &server, libraries, loader)?;
         fs::remove_dir_all(&folder)?;
     }
-    let says = output_of(Command::new(&server).arg("--version"))?;
-    ensure!(says.contains("v=8.10."), "not Redis 8.10: {}", says.trim());
-    println!("{}: {}", server.display(), says.trim());
-    Ok(())
+    check_version(&server, "Redis", "8.10.")
 }
 
 fn default_dir() -> Result<PathBuf> {
@@ -109,34 +94,25 @@ fn unpack(dir: &Path, root: &Path) -> Result<()> {
         is_root()?,
         "debootstrap needs root: run `cargo x peers` as root"
     );
-    if root.exists() {
-        // An interrupted run has left an incomplete tree: start again.
-        fs::remove_dir_all(root)?;
-    }
+    // An interrupted run may have left an incomplete tree.
+    remove_folder(root)?;
     let mut include = Vec::new();
     for (_, prefix, _) in KINDS {
         include.extend(["server", "tools", "sentinel"].map(|part| format!("{prefix}-{part}")));
     }
     let log = dir.join("debootstrap.log");
     println!("unpacking Debian unstable into {}", root.display());
-    let mut command = Command::new("debootstrap");
     // An older Debian does not have the newest signing keys, so signatures cannot be checked.
-    command.args(["--no-check-gpg", "--variant=minbase"]);
-    command
-        .arg(format!("--include={}", include.join(",")))
-        .arg("sid")
-        .arg(root);
+    let mut command = program("debootstrap", "--no-check-gpg --variant=minbase");
+    let include = format!("--include={}", include.join(","));
+    command.args([&include, "sid"]).arg(root);
     let out = File::create(&log)?;
     let status = command.stderr(out.try_clone()?).stdout(out).status();
     if !status.context("cannot start debootstrap")?.success() {
         let said = fs::read_to_string(&log).unwrap_or_default();
-        let last: Vec<&str> = said.lines().rev().take(5).collect();
-        let last: Vec<&str> = last.into_iter().rev().collect();
-        bail!(
-            "debootstrap failed, see {}\n{}",
-            log.display(),
-            last.join("\n")
-        );
+        let lines: Vec<&str> = said.lines().collect();
+        let last = lines[lines.len().saturating_sub(5)..].join("\n");
+        bail!("debootstrap failed, see {}\n{last}", log.display());
     }
     Ok(())
 }
@@ -158,12 +134,8 @@ fn libraries(root: &Path) -> Result<(PathBuf, PathBuf)> {
 fn place(from: &Path, to: &Path, libraries: &Path, loader: &Path) -> Result<()> {
     let fresh = to.with_extension("new");
     fs::copy(from, &fresh).with_context(|| format!("cannot copy {}", from.display()))?;
-    let mut patchelf = Command::new("patchelf");
-    patchelf
-        .arg("--set-interpreter")
-        .arg(loader)
-        .arg("--set-rpath")
-        .arg(libraries);
+    let mut patchelf = program("patchelf", "--set-interpreter");
+    patchelf.arg(loader).arg("--set-rpath").arg(libraries);
     output_of(patchelf.arg("--force-rpath").arg(&fresh))?;
     Ok(fs::rename(&fresh, to)?)
 }

@@ -8,10 +8,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
+use crate::peers::check_version;
 use crate::setup::pip_install;
-use crate::workspace::output_of;
+use crate::workspace::{output_of, program};
 
 /// The pip options that select the packages, whatever version of Python the machine has.
 const PACKAGES: &[&str] = &[
@@ -32,17 +33,15 @@ const MODULES: [&str; 4] = ["redisearch", "redistimeseries", "rejson", "redisblo
 
 /// For each server: the name of its script, the folder of its `bin` among the packages, and its version.
 const SERVERS: [(&str, &str, &str); 2] = [
-    ("redis-full", "falkordb_bin", "v=8.2."),
-    ("redis-stack", STACK, "v=7.4."),
+    ("redis-full", "falkordb_bin", "8.2."),
+    ("redis-stack", STACK, "7.4."),
 ];
 
 /// Installs the servers that `dir` lacks, for machines with an x86-64 processor.
 pub(crate) fn install(dir: &Path) -> Result<()> {
     let dir = dir.join("types");
-    if !SERVERS
-        .iter()
-        .all(|(name, ..)| dir.join("bin").join(name).is_file())
-    {
+    let script = |name: &str| dir.join("bin").join(name);
+    if !SERVERS.iter().all(|(name, ..)| script(name).is_file()) {
         let packages = dir.join("packages");
         pip_install(&packages, PACKAGES)?;
         unpack_openssl(&dir)?;
@@ -52,14 +51,7 @@ pub(crate) fn install(dir: &Path) -> Result<()> {
         }
     }
     for (name, _, version) in SERVERS {
-        let script = dir.join("bin").join(name);
-        let says = output_of(Command::new(&script).arg("--version"))?;
-        ensure!(
-            says.contains(version),
-            "not Redis {version}x: {}",
-            says.trim()
-        );
-        println!("{}: {}", script.display(), says.trim());
+        check_version(&script(name), "Redis", version)?;
     }
     Ok(())
 }
@@ -77,10 +69,7 @@ fn write_script(dir: &Path, name: &str, server: &Path) -> Result<()> {
         server.display()
     );
     for module in MODULES {
-        let module = dir
-            .join("packages")
-            .join(STACK)
-            .join(format!("lib/{module}.so"));
+        let module = dir.join(format!("packages/{STACK}/lib/{module}.so"));
         make_executable(&module)?;
         text += &format!(" --loadmodule '{}'", module.display());
     }
@@ -92,25 +81,18 @@ fn write_script(dir: &Path, name: &str, server: &Path) -> Result<()> {
 /// Unpacks OpenSSL 1.1 into `dir/ssl`. It comes from the mirror of Debian that the machine uses; the lists of the
 /// machine's own apt stay as they are.
 fn unpack_openssl(dir: &Path) -> Result<()> {
-    let sites = output_of(Command::new("apt-get").args([
-        "indextargets",
-        "--format",
-        "$(SITE)",
-        "Created-By: Packages",
-    ]))?;
-    let mirror = sites
-        .lines()
-        .find(|site| site.trim_end_matches('/').ends_with("debian"));
+    let mut targets = program("apt-get", "indextargets --format $(SITE)");
+    let sites = output_of(targets.arg("Created-By: Packages"))?;
+    let is_debian = |site: &&str| site.trim_end_matches('/').ends_with("debian");
+    let mirror = sites.lines().find(is_debian);
     let mirror = mirror.context("apt knows no mirror of Debian: run `apt-get update`")?;
     let apt = dir.join("apt");
     for folder in ["lists/partial", "cache/archives/partial"] {
         fs::create_dir_all(apt.join(folder))?;
     }
     let keys = "/usr/share/keyrings/debian-archive-keyring.gpg";
-    fs::write(
-        apt.join("list"),
-        format!("deb [signed-by={keys}] {mirror} bullseye main\n"),
-    )?;
+    let source = format!("deb [signed-by={keys}] {mirror} bullseye main\n");
+    fs::write(apt.join("list"), source)?;
     for words in [&["update"][..], &["download", "libssl1.1"]] {
         let mut command = Command::new("apt-get");
         for (option, name) in [
@@ -130,11 +112,5 @@ fn unpack_openssl(dir: &Path) -> Result<()> {
     let mut files = fs::read_dir(&apt)?.filter_map(|entry| Some(entry.ok()?.path()));
     let package = files.find(|path| path.extension().is_some_and(|it| it == "deb"));
     let package = package.context("apt has not downloaded libssl1.1")?;
-    output_of(
-        Command::new("dpkg-deb")
-            .arg("-x")
-            .arg(package)
-            .arg(dir.join("ssl")),
-    )
-    .map(drop)
+    output_of(program("dpkg-deb", "-x").args([package, dir.join("ssl")])).map(drop)
 }

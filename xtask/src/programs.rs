@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail};
 
 use crate::setup::{self, npm_install, pip_install};
-use crate::workspace::{Workspace, apt_install, is_installed, output_of};
+use crate::workspace::{Workspace, apt_install, is_installed, output_of, version_of};
 
 /// The programs for Python, then the packages that they need.
 const PYTHON: &[&str] = &[
@@ -149,8 +149,8 @@ pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let folder = setup::folder(workspace).join("programs");
     debian().context("programs from Debian's packages")?;
     // Compiled packages fit one version of Python only.
-    let python = output_of(Command::new("python3").arg("--version")).unwrap_or_default();
-    renew(&folder.join("python"), PYTHON, python.trim(), pip_install)?;
+    let python = version_of("python3").unwrap_or_default();
+    renew(&folder.join("python"), PYTHON, &python, pip_install)?;
     renew(&folder.join("node"), NODE, "", npm_install)
 }
 

@@ -9,13 +9,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::workspace::{Workspace, apt_install, is_installed, output_of};
+use crate::workspace::{
+    Workspace, apt_install, is_installed, output_of, program, remove_folder, version_of,
+};
 
 /// The release series of Redis to compare with. The list of known differences is valid for this one
 /// only.
 const REDIS_LINE: &str = "7.0.";
 
-/// The version of redis-py.
 const REDIS_PY: &str = "8.1.0";
 
 /// The packages for Node, with their versions: ioredis; node-redis, whose package is called redis; and a headless
@@ -44,11 +45,9 @@ fn redis_server() -> Result<()> {
     if !is_installed("redis-server") || !is_installed("redis-cli") {
         apt_install(&["redis-server", "redis-tools"])?;
     }
-    let says = output_of(Command::new("redis-server").arg("--version"))?;
-    let version = says
-        .split_whitespace()
-        .find_map(|word| word.strip_prefix("v="));
-    let version = version.with_context(|| format!("no version in `{}`", says.trim()))?;
+    let says = version_of("redis-server")?;
+    let version = says.split(' ').find_map(|word| word.strip_prefix("v="));
+    let version = version.with_context(|| format!("no version in `{says}`"))?;
     ensure!(
         version.starts_with(REDIS_LINE),
         "the tests compare with Redis {REDIS_LINE}x, and the redis-server in the path is {version}"
@@ -61,16 +60,11 @@ fn redis_py(folder: &Path) -> Result<()> {
     if !folder.join(format!("redis-{REDIS_PY}.dist-info")).is_dir() {
         pip_install(folder, &[&format!("redis=={REDIS_PY}")])?;
     }
-    let mut python = Command::new("python3");
-    python
-        .env("PYTHONPATH", folder)
-        .args(["-c", "import redis; print(redis.__version__)"]);
-    let version = output_of(&mut python)?;
-    ensure!(
-        version.trim() == REDIS_PY,
-        "python3 finds redis-py {}",
-        version.trim()
-    );
+    let mut python = program("python3", "-c");
+    python.arg("import redis; print(redis.__version__)");
+    let printed = output_of(python.env("PYTHONPATH", folder))?;
+    let version = printed.trim();
+    ensure!(version == REDIS_PY, "python3 finds redis-py {version}");
     println!("redis-py {REDIS_PY}");
     Ok(())
 }
@@ -82,17 +76,12 @@ pub(crate) fn pip_install(folder: &Path, packages: &[&str]) -> Result<()> {
     }
     start_afresh(folder)?;
     println!("installing {}", packages.join(" "));
-    let mut pip = Command::new("python3");
-    pip.args([
-        "-m",
-        "pip",
-        "install",
-        "--quiet",
-        "--disable-pip-version-check",
-    ]);
-    pip.args(["--no-cache-dir", "--root-user-action=ignore", "--target"])
-        .arg(folder);
-    output_of(pip.args(packages)).map(drop)
+    let mut pip = program(
+        "python3",
+        "-m pip install --quiet --disable-pip-version-check",
+    );
+    pip.args(["--no-cache-dir", "--root-user-action=ignore", "--target"]);
+    output_of(pip.arg(folder).args(packages)).map(drop)
 }
 
 fn node(folder: &Path) -> Result<()> {
@@ -101,14 +90,9 @@ fn node(folder: &Path) -> Result<()> {
     let is_there =
         |(name, version): &(&str, &str)| installed(name).is_some_and(|found| found == *version);
     if !NODE.iter().all(is_there) {
-        let packages = NODE
-            .iter()
-            .map(|(name, version)| format!("{name}@{version}"));
-        let packages: Vec<String> = packages.collect();
-        npm_install(
-            folder,
-            &packages.iter().map(String::as_str).collect::<Vec<_>>(),
-        )?;
+        let pinned = |(name, version): &(&str, &str)| format!("{name}@{version}");
+        let packages: Vec<String> = NODE.iter().map(pinned).collect();
+        npm_install(folder, &Vec::from_iter(packages.iter().map(String::as_str)))?;
     }
     for (name, version) in NODE {
         let found = installed(name).with_context(|| format!("npm has installed no {name}"))?;
@@ -127,16 +111,9 @@ pub(crate) fn npm_install(folder: &Path, packages: &[&str]) -> Result<()> {
     }
     start_afresh(folder)?;
     println!("installing {}", packages.join(" "));
-    let mut npm = Command::new("npm");
-    npm.args([
-        "install",
-        "--silent",
-        "--no-audit",
-        "--no-fund",
-        "--no-package-lock",
-    ]);
-    npm.arg("--ignore-scripts").arg("--prefix").arg(folder);
-    output_of(npm.args(packages)).map(drop)
+    let options =
+        "install --silent --no-audit --no-fund --no-package-lock --ignore-scripts --prefix";
+    output_of(program("npm", options).arg(folder).args(packages)).map(drop)
 }
 
 fn version_in(package: &Path) -> Option<String> {
@@ -147,9 +124,7 @@ fn version_in(package: &Path) -> Option<String> {
 
 /// Empties the folder, so that no files of an older version remain.
 fn start_afresh(folder: &Path) -> Result<()> {
-    if folder.exists() {
-        fs::remove_dir_all(folder)?;
-    }
+    remove_folder(folder)?;
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
 }
 

@@ -20,9 +20,6 @@ const PUBLIC: &str = include_str!("../data/commands.txt");
 /// the version.
 const LATER: &str = include_str!("../data/later_commands.txt");
 
-/// Groups whose commands belong to another program, not to the command table of the server.
-const ELSEWHERE: &[&str] = &["sentinel"];
-
 /// A line of the public list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Command<'a> {
@@ -33,7 +30,6 @@ struct Command<'a> {
     reason: &'a str,
 }
 
-/// Prints the report.
 pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let rendered = render(workspace, "command-names")?;
     let ours: BTreeSet<String> = rendered.lines().map(str::to_ascii_uppercase).collect();
@@ -41,28 +37,18 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let public = [parse(PUBLIC)?, parse(LATER)?].concat();
     missing(&public, &ours);
     left_out(&public, &ours)?;
-    let known: BTreeSet<&str> = public.iter().map(|command| command.name).collect();
-    let own: Vec<&str> = ours
-        .iter()
-        .map(String::as_str)
-        .filter(|n| !known.contains(n))
-        .collect();
+    let names = || ours.iter().map(String::as_str);
+    let own = names().filter(|name| public.iter().all(|command| command.name != *name));
+    let own: Vec<&str> = own.collect();
     if !own.is_empty() {
         println!("not in the public list: {}", own.join(" "));
     }
     let mut texts = String::new();
     read_tests(&workspace.root.join("tests/families"), &mut texts)?;
     let words = words(&texts);
-    let untested: Vec<&str> = ours
-        .iter()
-        .map(String::as_str)
-        .filter(|name| !is_named(name, &words))
-        .collect();
-    println!(
-        "without a case in tests/families ({}): {}",
-        untested.len(),
-        untested.join(" ")
-    );
+    let untested: Vec<&str> = names().filter(|name| !is_named(name, &words)).collect();
+    let (count, untested) = (untested.len(), untested.join(" "));
+    println!("without a case in tests/families ({count}): {untested}");
     let ignored = render(workspace, "ignored-directives")?;
     let count = ignored.lines().count();
     println!("\ndirectives that are accepted without effect ({count}):\n{ignored}");
@@ -73,11 +59,8 @@ fn parse<'a>(text: &'a str) -> Result<Vec<Command<'a>>> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     let command = |line: &'a str| {
         let mut words = line.splitn(4, ' ');
-        let mut next = || {
-            words
-                .next()
-                .with_context(|| format!("three words in `{line}`"))
-        };
+        let problem = || format!("three words in `{line}`");
+        let mut next = || words.next().with_context(problem);
         Ok(Command {
             name: next()?,
             group: next()?,
@@ -98,10 +81,9 @@ fn missing(public: &[Command<'_>], ours: &BTreeSet<String>) {
         let is_missing = |command: &&&Command<'_>| !ours.contains(command.name);
         let lack = commands.iter().filter(is_missing);
         let lack: Vec<String> = lack.map(|c| format!("{} ({})", c.name, c.since)).collect();
-        let note = if ELSEWHERE.contains(&group) {
-            "in a program of its own: "
-        } else {
-            ""
+        let note = match group {
+            "sentinel" => "in a program of its own: ",
+            _ => "",
         };
         let count = commands.len();
         let have = count - lack.len();
@@ -146,10 +128,8 @@ fn read_tests(folder: &Path, texts: &mut String) -> Result<()> {
 /// All words in the tests, in upper case. The name of a command may contain `-` and `_`.
 fn words(texts: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
-    texts
-        .split(|c| !is_part(c))
-        .map(str::to_ascii_uppercase)
-        .collect()
+    let words = texts.split(|c| !is_part(c));
+    words.map(str::to_ascii_uppercase).collect()
 }
 
 /// Whether every word of the command's name is among `words`.

@@ -2,29 +2,25 @@
 
 use std::env;
 use std::ffi::OsStr;
-use std::path::PathBuf;
+use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-/// One package of the workspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Package {
-    /// The name of the package in `Cargo.toml`.
-    pub(crate) name: String,
     /// The folder of the package, relative to the root; empty for the root itself.
     pub(crate) dir: String,
     /// The first source file of each of its targets, relative to the root.
     pub(crate) roots: Vec<String>,
 }
 
-/// The folders and packages of the workspace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Workspace {
     /// The folder with the workspace's `Cargo.toml`.
     pub(crate) root: PathBuf,
-    /// Cargo's target folder.
     pub(crate) target: PathBuf,
     /// The packages, in cargo's order.
     pub(crate) packages: Vec<Package>,
@@ -33,8 +29,7 @@ pub(crate) struct Workspace {
 impl Workspace {
     /// Asks cargo for the workspace that contains the current folder.
     pub(crate) fn find() -> Result<Self> {
-        let mut command = Command::new(cargo());
-        command.args(["metadata", "--no-deps", "--format-version", "1"]);
+        let mut command = program(cargo(), "metadata --no-deps --format-version 1");
         Self::parse(&output_of(&mut command)?)
     }
 
@@ -42,9 +37,7 @@ impl Workspace {
     pub(crate) fn parse(metadata: &str) -> Result<Self> {
         let json: Value = serde_json::from_str(metadata).context("cargo metadata is no JSON")?;
         let root = text(&json, "workspace_root")?;
-        let packages = list(&json, "packages")
-            .iter()
-            .map(|json| package(json, &root));
+        let packages = list(&json, "packages").iter().map(|it| package(it, &root));
         Ok(Self {
             target: PathBuf::from(text(&json, "target_directory")?),
             packages: packages.collect::<Result<_>>()?,
@@ -55,23 +48,18 @@ impl Workspace {
 
 fn package(json: &Value, root: &str) -> Result<Package> {
     let manifest = below(&text(json, "manifest_path")?, root);
-    let roots = list(json, "targets")
-        .iter()
-        .map(|target| text(target, "src_path").map(|path| below(&path, root)));
+    let paths = list(json, "targets").iter().map(|it| text(it, "src_path"));
+    let roots = paths.map(|path| Ok(below(&path?, root)));
+    let (dir, _) = manifest.rsplit_once('/').unwrap_or_default();
     Ok(Package {
-        name: text(json, "name")?,
-        dir: manifest
-            .rsplit_once('/')
-            .map_or(String::new(), |(dir, _)| dir.to_string()),
+        dir: dir.to_string(),
         roots: roots.collect::<Result<_>>()?,
     })
 }
 
 fn text(json: &Value, field: &str) -> Result<String> {
-    json[field]
-        .as_str()
-        .map(str::to_string)
-        .with_context(|| format!("no `{field}` in metadata"))
+    let text = json[field].as_str().map(str::to_string);
+    text.with_context(|| format!("no `{field}` in metadata"))
 }
 
 fn list<'a>(json: &'a Value, field: &str) -> &'a [Value] {
@@ -79,10 +67,8 @@ fn list<'a>(json: &'a Value, field: &str) -> &'a [Value] {
 }
 
 fn below(path: &str, root: &str) -> String {
-    path.strip_prefix(root)
-        .unwrap_or(path)
-        .trim_start_matches('/')
-        .to_string()
+    let rest = path.strip_prefix(root).unwrap_or(path);
+    rest.trim_start_matches('/').to_string()
 }
 
 /// The cargo that started this program, or the first one in `PATH`.
@@ -97,9 +83,39 @@ pub(crate) fn is_installed(name: &str) -> bool {
     dirs.any(|dir| dir.join(name).is_file())
 }
 
+/// A command for the program `name`, with arguments that are separated by spaces.
+pub(crate) fn program(name: impl AsRef<OsStr>, arguments: &str) -> Command {
+    let mut command = Command::new(name);
+    command.args(arguments.split(' '));
+    command
+}
+
+/// What a program prints for `--version`.
+pub(crate) fn version_of(name: impl AsRef<OsStr>) -> Result<String> {
+    let says = output_of(&mut program(name, "--version"))?;
+    Ok(says.trim().to_owned())
+}
+
+/// Removes a folder with its contents, if it exists.
+pub(crate) fn remove_folder(folder: &Path) -> Result<()> {
+    if folder.exists() {
+        fs::remove_dir_all(folder)?;
+    }
+    Ok(())
+}
+
+/// Installs the Debian package `package`, unless the program `name` is there.
+pub(crate) fn require(name: &str, package: &str) -> Result<()> {
+    if !is_installed(name) {
+        apt_install(&[package])?;
+    }
+    Ok(())
+}
+
 /// Runs a command and returns its output. If it fails, the error contains its messages.
 pub(crate) fn output_of(command: &mut Command) -> Result<String> {
-    let shown = shown(command);
+    let words = std::iter::once(command.get_program()).chain(command.get_args());
+    let shown = Vec::from_iter(words.map(OsStr::to_string_lossy)).join(" ");
     let output = command.stdin(Stdio::null()).output();
     let output = output.with_context(|| format!("cannot start `{shown}`"))?;
     if !output.status.success() {
@@ -110,20 +126,7 @@ pub(crate) fn output_of(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The command as it would be typed in a shell.
-pub(crate) fn shown(command: &Command) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args());
-    words
-        .map(OsStr::to_string_lossy)
-        .collect::<Vec<_>>()
-        .join(" ")
-}
-
 /// Installs Debian packages, as root or with sudo.
-///
-/// # Errors
-///
-/// When the machine has no apt-get, when this process cannot become root, or when apt-get fails.
 pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
     let names = packages.join(" ");
     ensure!(
@@ -140,20 +143,14 @@ pub(crate) fn apt_install(packages: &[&str]) -> Result<()> {
     };
     println!("installing {names}");
     let apt = |words: &[&str]| {
-        let line = [
-            prefix,
-            &["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"],
-            words,
-        ];
-        let line = line.concat();
-        let mut command = Command::new(line[0]);
-        output_of(command.args(&line[1..])).map(drop)
+        let apt = ["env", "DEBIAN_FRONTEND=noninteractive", "apt-get", "-qq"];
+        let line = [prefix, &apt, words].concat();
+        output_of(Command::new(line[0]).args(&line[1..])).map(drop)
     };
     apt(&["update"])?;
     apt(&[&["install", "-y", "--no-install-recommends"], packages].concat())
 }
 
-/// Whether this process runs as root.
 pub(crate) fn is_root() -> Result<bool> {
     Ok(output_of(Command::new("id").arg("-u"))?.trim() == "0")
 }
@@ -171,7 +168,7 @@ mod tests {
         )
         .unwrap();
         let package = &workspace.packages[0];
-        assert_eq!((package.name.as_str(), package.dir.as_str()), ("a", "x/a"));
+        assert_eq!(package.dir, "x/a");
         assert_eq!(package.roots, ["x/a/src/lib.rs"]);
     }
 }

@@ -4,8 +4,7 @@ use crate::pipe::{EngineEnd, TaskEnd, pipe};
 use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{LinkNotice, LinkRole, LinkStatus};
 use std::collections::VecDeque;
-use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::watch;
 
 #[derive(Debug, Default)]
@@ -17,6 +16,7 @@ struct Reports {
 }
 
 /// The state that the engine and the JetStream thread share.
+#[derive(Debug)]
 pub(crate) struct Control {
     reports: Mutex<Reports>,
     /// The replication role of the server. `None` when the server shuts down.
@@ -24,24 +24,10 @@ pub(crate) struct Control {
     waker: Arc<dyn Wake>,
 }
 
-impl fmt::Debug for Control {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let role = *self.role.borrow();
-        out.debug_struct("Control")
-            .field("role", &role)
-            .finish_non_exhaustive()
-    }
-}
-
 impl Control {
     pub(crate) fn new(waker: Arc<dyn Wake>) -> Self {
-        let reports = Reports {
-            status: LinkStatus {
-                state: "idle",
-                ..LinkStatus::default()
-            },
-            ..Reports::default()
-        };
+        let mut reports = Reports::default();
+        reports.status.state = "idle";
         Self {
             reports: Mutex::new(reports),
             role: watch::Sender::new(Some(LinkRole::Replica)),
@@ -49,9 +35,8 @@ impl Control {
         }
     }
 
-    /// Locks the reports. A panicked thread cannot have left them half changed, so poisoning is ignored.
     fn lock(&self) -> MutexGuard<'_, Reports> {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+        crate::lock(&self.reports)
     }
 
     /// Tells the JetStream thread the new role of the server. `None` means that the server shuts down.
@@ -105,18 +90,17 @@ impl Control {
         let is_new = status.problem != problem;
         (status.state, status.problem) = (state, problem.clone());
         if is_new {
-            reports.notices.push_back(LinkNotice {
-                is_problem: true,
-                text: problem,
-            });
             drop(reports);
-            self.waker.wake();
+            self.notify(true, problem);
         }
     }
 
     /// Writes a line to the log of the server.
     pub(crate) fn note(&self, text: String) {
-        let is_problem = false;
+        self.notify(false, text);
+    }
+
+    fn notify(&self, is_problem: bool, text: String) {
         self.lock()
             .notices
             .push_back(LinkNotice { is_problem, text });
@@ -130,7 +114,7 @@ impl Control {
 
     /// Opens a connection to the engine.
     pub(crate) fn connect_to_engine(&self) -> TaskEnd {
-        let (engine, task) = pipe(Arc::clone(&self.waker));
+        let (engine, task) = self.pipe();
         self.lock().opened.push_back(engine);
         self.waker.wake();
         task

@@ -36,7 +36,7 @@ use dovetail_seam::replication::{
     ChangeBatch, LinkConnection, LinkNotice, LinkRole, LinkStatus, ReplicationLink,
 };
 use pipe::TaskEnd;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
@@ -154,4 +154,9 @@ impl Drop for JetStream {
     fn drop(&mut self) {
         self.control.set_role(None);
     }
+}
+
+/// Locks `mutex`. A panicked thread cannot have left the data of this package half changed, so poisoning is ignored.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -3,7 +3,7 @@
 //! Invariant: an invalid message counts as missing. So messages that another program writes into the stream never
 //! affect the changes that a follower reads.
 
-use crate::message::{Announcement, Message, Position};
+use crate::message::{Announcement, Changes, Message, Position};
 use anyhow::{Context as _, Result, anyhow};
 use async_nats::jetstream::consumer::DeliverPolicy;
 use async_nats::jetstream::consumer::pull::{Ordered, OrderedConfig};
@@ -14,6 +14,7 @@ use async_nats::jetstream::stream::{
 use async_nats::jetstream::{self, Context};
 use async_nats::{Client, HeaderMap};
 use bytes::Bytes;
+use dovetail_replication::ReplicationId;
 use futures_util::StreamExt as _;
 
 /// The number of copies of the log and of its snapshots, if there are enough NATS servers.
@@ -55,22 +56,19 @@ pub(crate) struct Start {
     /// The sequence of the first message to read.
     pub(crate) sequence: u64,
     /// The replication ID of the next changes.
-    pub(crate) id: dovetail_replication::ReplicationId,
+    pub(crate) id: ReplicationId,
 }
 
 impl Log {
     /// Opens the log `name`. Creates its stream and its object store if they are missing.
-    ///
-    /// # Errors
-    /// When the NATS servers do not answer, or refuse the request.
     pub(crate) async fn open(client: &Client, name: &str) -> Result<Self> {
         let context = jetstream::new(client.clone());
         let config = |copies| Config {
             name: name.to_owned(),
             subjects: vec![changes_subject(name), snapshots_subject(name)],
             description: Some("Changes of a Dovetail server".to_owned()),
-            // A full log refuses the primary's new messages. If it deleted old ones instead, a slow follower would miss changes
-            // that the others have.
+            // A full log refuses the primary's new messages. If it deleted old ones instead, a slow follower would miss
+            // changes that the faster followers have.
             discard: DiscardPolicy::New,
             num_replicas: copies,
             ..Config::default()
@@ -137,9 +135,6 @@ impl Log {
     }
 
     /// Reads the message with this sequence. `None` if it is missing or invalid.
-    ///
-    /// # Errors
-    /// When the servers do not answer.
     pub(crate) async fn read(&self, sequence: u64) -> Result<Option<Message>> {
         match self.stream.get_raw_message(sequence).await {
             Ok(message) => Ok(valid(&message.headers, &message.payload)),
@@ -149,9 +144,6 @@ impl Log {
     }
 
     /// Finds the last valid message that announces a snapshot, and returns it with its sequence.
-    ///
-    /// # Errors
-    /// When the servers do not answer.
     pub(crate) async fn last_announcement(&self) -> Result<Option<(u64, Announcement)>> {
         let subject = self.snapshots_subject();
         let found = self.stream.get_last_raw_message_by_subject(&subject).await;
@@ -176,9 +168,6 @@ impl Log {
     }
 
     /// Finds the end of the last complete change in the log, where a publisher continues.
-    ///
-    /// # Errors
-    /// When the servers do not answer.
     pub(crate) async fn end(&self) -> Result<End> {
         let Extent { first, last } = self.extent().await?;
         for sequence in (first.max(1)..=last).rev() {
@@ -204,22 +193,15 @@ impl Log {
 
     /// Finds the message at which a follower continues, if it has executed everything before `position`. `None` if
     /// the log lacks some of the changes after `position`.
-    ///
-    /// # Errors
-    /// When the servers do not answer.
     pub(crate) async fn find(&self, position: Position) -> Result<Option<Start>> {
         let Some((_, known)) = self.last_announcement().await? else {
             return Ok(None);
         };
         let extent = self.extent().await?;
         if known.snapshot == position && extent.first <= known.next_sequence {
-            let id = self
-                .next_id(known.next_sequence, extent.last, position)
-                .await?;
-            return Ok(Some(Start {
-                sequence: known.next_sequence,
-                id,
-            }));
+            let sequence = known.next_sequence;
+            let id = self.next_id(sequence, extent.last, position).await?;
+            return Ok(Some(Start { sequence, id }));
         }
         // Binary search for the last message that begins before `position`: it has the follower's last change.
         let (mut low, mut high) = (known.begin.max(extent.first), extent.last + 1);
@@ -249,23 +231,14 @@ impl Log {
 
     /// The replication ID of the changes that follow `position`. It differs from the ID in `position` after a change
     /// of the primary.
-    async fn next_id(
-        &self,
-        from: u64,
-        last: u64,
-        position: Position,
-    ) -> Result<dovetail_replication::ReplicationId> {
+    async fn next_id(&self, from: u64, last: u64, position: Position) -> Result<ReplicationId> {
         let next = self.next_changes(from, last + 1).await?;
         let next = next.filter(|(_, next)| next.start.offset == position.offset);
         Ok(next.map_or(position.id, |(_, next)| next.start.id))
     }
 
     /// The first message that has changes, among the sequences `from..end`.
-    async fn next_changes(
-        &self,
-        from: u64,
-        end: u64,
-    ) -> Result<Option<(u64, crate::message::Changes)>> {
+    async fn next_changes(&self, from: u64, end: u64) -> Result<Option<(u64, Changes)>> {
         for sequence in from..end {
             if let Some(Message::Changes(changes)) = self.read(sequence).await? {
                 return Ok(Some((sequence, changes)));
@@ -275,9 +248,6 @@ impl Log {
     }
 
     /// Reads all messages from `sequence` on, in order.
-    ///
-    /// # Errors
-    /// When the servers refuse that.
     pub(crate) async fn read_from(&self, sequence: u64) -> Result<Ordered> {
         let config = OrderedConfig {
             deliver_policy: DeliverPolicy::ByStartSequence {
@@ -297,9 +267,6 @@ impl Log {
     }
 
     /// Removes all snapshots except for those with these names.
-    ///
-    /// # Errors
-    /// When the servers refuse that.
     pub(crate) async fn remove_snapshots(&self, kept: &[&String]) -> Result<()> {
         let mut objects = self.snapshots.list().await?;
         while let Some(object) = objects.next().await {
@@ -312,14 +279,10 @@ impl Log {
     }
 
     /// Removes all messages before `sequence`.
-    ///
-    /// # Errors
-    /// When the servers refuse that.
     pub(crate) async fn forget(&self, sequence: u64) -> Result<()> {
         let purged = self.stream.purge().sequence(sequence).await;
-        purged
-            .map(drop)
-            .map_err(|error| anyhow!("cannot shorten the log: {error}"))
+        purged.map_err(|error| anyhow!("cannot shorten the log: {error}"))?;
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
 use dovetail_replication::ReplicationId;
-use std::fmt::{self, Write as _};
+use std::fmt;
 
 /// The version of the format.
 const FORMAT: &str = "1";
@@ -53,35 +53,28 @@ pub(crate) enum Part {
     First,
     /// A middle part of a long change.
     Middle,
-    /// Its end.
+    /// The end of a long change.
     Last,
 }
 
 impl Part {
-    const WORDS: [(Self, &str); 4] = [
-        (Self::Whole, ""),
-        (Self::First, "first"),
-        (Self::Middle, "middle"),
-        (Self::Last, "last"),
-    ];
-
     /// Whether the next message continues the same change.
     pub(crate) const fn is_unfinished(self) -> bool {
         matches!(self, Self::First | Self::Middle)
     }
 
     fn word(self) -> &'static str {
-        let mut words = Self::WORDS.iter();
-        words
-            .find(|(part, _)| *part == self)
-            .map_or("", |(_, word)| word)
+        match self {
+            Self::Whole => "",
+            Self::First => "first",
+            Self::Middle => "middle",
+            Self::Last => "last",
+        }
     }
 
     fn parse(word: &str) -> Option<Self> {
-        let mut words = Self::WORDS.iter();
-        words
-            .find(|(_, known)| *known == word)
-            .map(|(part, _)| *part)
+        let all = [Self::Whole, Self::First, Self::Middle, Self::Last];
+        all.into_iter().find(|part| part.word() == word)
     }
 }
 
@@ -119,9 +112,7 @@ pub(crate) struct Announcement {
 /// A verified message of the log: either changes, or the announcement of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Message {
-    /// Changes.
     Changes(Changes),
-    /// A snapshot was stored.
     Snapshot(Announcement),
 }
 
@@ -228,17 +219,13 @@ fn headers(fields: &[String; FIELDS.len()], payload: &[u8]) -> HeaderMap {
 
 /// Computes the CRC-64 (as in snapshots) of all fields, each followed by a line end, and of the payload.
 fn checksum<'a>(fields: impl Iterator<Item = &'a str>, payload: &[u8]) -> String {
-    let mut lines = String::new();
-    for field in fields {
-        lines.push_str(field);
-        lines.push('\n');
-    }
     let mut checksum = Crc64::new();
-    checksum.update(lines.as_bytes());
+    for field in fields {
+        checksum.update(field.as_bytes());
+        checksum.update(b"\n");
+    }
     checksum.update(payload);
-    let mut text = String::with_capacity(16);
-    let _infallible = write!(text, "{:016x}", checksum.value());
-    text
+    format!("{:016x}", checksum.value())
 }
 
 #[cfg(test)]

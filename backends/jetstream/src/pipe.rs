@@ -10,7 +10,7 @@ use dovetail_seam::poller::Wake;
 use dovetail_seam::replication::{Boundary, LinkConnection, LinkEvent};
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 /// The maximum number of bytes that may wait for the engine to take them.
@@ -53,6 +53,7 @@ struct Queues {
     has_engine_closed: bool,
 }
 
+#[derive(Debug)]
 struct Shared {
     queues: Mutex<Queues>,
     /// Wakes the task when there are bytes for it, or the engine has closed the connection.
@@ -62,16 +63,9 @@ struct Shared {
     waker: Arc<dyn Wake>,
 }
 
-impl fmt::Debug for Shared {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Shared").finish_non_exhaustive()
-    }
-}
-
 impl Shared {
-    /// Locks the queues. A panicked thread cannot have left them half changed, so poisoning is ignored.
     fn lock(&self) -> MutexGuard<'_, Queues> {
-        self.queues.lock().unwrap_or_else(PoisonError::into_inner)
+        crate::lock(&self.queues)
     }
 }
 

@@ -25,7 +25,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout};
@@ -183,7 +182,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
             let object = source.store_snapshot(&log, position, snapshot_end).await?;
             let beginning = begin_with_snapshot(&log, &end, position, object).await?;
             // This snapshot also serves the followers that have asked for one meanwhile.
-            requests.wants_snapshot.store(false, Ordering::Relaxed);
+            requests.take_wish_for_snapshot();
             if matches!(snapshot_end, SnapshotEnd::Marker(_)) {
                 // The engine sends changes only when it knows that the snapshot has arrived.
                 source.acknowledge(position.offset).await?;
@@ -295,11 +294,7 @@ impl<'a> Publisher<'a> {
             };
             tokio::select! {
                 read = read, if has_room => received = read?,
-                Some(confirmation) = self.confirmations.next() => {
-                    if let Err(error) = confirmation.and_then(|sequence| self.confirm(sequence)) {
-                        self.recover(&error).await?;
-                    }
-                }
+                Some(confirmation) = self.confirmations.next() => self.on_confirmation(confirmation).await?,
                 _ = acks.tick(), if acknowledged != self.confirmed.offset => {
                     acknowledged = self.confirmed.offset;
                     self.source.acknowledge(acknowledged).await?;
@@ -344,6 +339,14 @@ impl<'a> Publisher<'a> {
         Ok(())
     }
 
+    /// Handles the answer of the log to the oldest unconfirmed message.
+    async fn on_confirmation(&mut self, confirmation: Result<u64>) -> Result<()> {
+        match confirmation.and_then(|sequence| self.confirm(sequence)) {
+            Ok(()) => Ok(()),
+            Err(error) => self.recover(&error).await,
+        }
+    }
+
     /// Notes that the log has stored the oldest unconfirmed message, as `sequence`.
     fn confirm(&mut self, sequence: u64) -> Result<()> {
         let sent = self.unconfirmed.pop_front();
@@ -351,9 +354,7 @@ impl<'a> Publisher<'a> {
         if sent.sequence != sequence {
             let wanted = sent.sequence;
             self.unconfirmed.push_front(sent);
-            return Err(anyhow!(
-                "message {wanted} has become number {sequence} of the log"
-            ));
+            bail!("message {wanted} has become number {sequence} of the log");
         }
         self.confirmed = sent.changes.end();
         self.source.pipe.settle(sent.changes.bytes.len());
@@ -449,13 +450,12 @@ impl<'a> Publisher<'a> {
         }
         let is_large = self.since_snapshot >= SNAPSHOT_INTERVAL_BYTES.max(self.snapshot_bytes);
         // Start no snapshot while old ones are being removed: the removal would delete the new one too.
-        if self.running_snapshot.is_some()
-            || !self.removal.is_empty()
-            || !(is_large || self.requests.wants_snapshot.load(Ordering::Relaxed))
-        {
+        if self.running_snapshot.is_some() || !self.removal.is_empty() {
             return Ok(());
         }
-        self.requests.wants_snapshot.store(false, Ordering::Relaxed);
+        if !self.requests.take_wish_for_snapshot() && !is_large {
+            return Ok(());
+        }
         self.since_snapshot = 0;
         let (control, log) = (Arc::clone(self.control), self.log.clone());
         self.running_snapshot = Some(tokio::spawn(async move {
@@ -470,13 +470,10 @@ impl<'a> Publisher<'a> {
     }
 
     async fn announce_snapshot(&mut self, stored: Stored) -> Result<()> {
-        while !self.unconfirmed.is_empty() {
-            let Some(confirmation) = self.confirmations.next().await else {
-                break;
-            };
-            if let Err(error) = confirmation.and_then(|sequence| self.confirm(sequence)) {
-                self.recover(&error).await?;
-            }
+        while !self.unconfirmed.is_empty()
+            && let Some(confirmation) = self.confirmations.next().await
+        {
+            self.on_confirmation(confirmation).await?;
         }
         // Find the last message that begins before the snapshot's offset. Followers skip the changes that they have.
         let marks = self.marks.iter().rev();

@@ -1,12 +1,13 @@
 //! Requests from other servers to the primary that writes to the log. They are not stored in the log.
 
+use crate::lock;
 use crate::log::Log;
 use anyhow::Result;
 use async_nats::RequestErrorKind;
 use dovetail_replication::ReplicationId;
 use futures_util::StreamExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -37,47 +38,44 @@ pub(crate) async fn other_primary(log: &Log) -> Option<String> {
 #[derive(Debug)]
 pub(crate) struct Requests {
     task: JoinHandle<()>,
-    id: Arc<Mutex<String>>,
+    shared: Arc<Shared>,
+}
+
+/// The state that the publisher shares with the task that answers.
+#[derive(Debug, Default)]
+struct Shared {
+    id: Mutex<String>,
     /// Set when a follower needs a new snapshot, because the log no longer has the changes that it lacks.
-    pub(crate) wants_snapshot: Arc<AtomicBool>,
+    wants_snapshot: AtomicBool,
 }
 
 impl Requests {
     pub(crate) async fn answer(log: &Log) -> Result<Self> {
         let mut questions = log.client.subscribe(log.publisher_subject()).await?;
-        let (id, wants_snapshot) = (
-            Arc::<Mutex<String>>::default(),
-            Arc::<AtomicBool>::default(),
-        );
-        let (client, own_id, wanted) = (
-            log.client.clone(),
-            Arc::clone(&id),
-            Arc::clone(&wants_snapshot),
-        );
+        let shared = Arc::<Shared>::default();
+        let (client, state) = (log.client.clone(), Arc::clone(&shared));
         let task = tokio::spawn(async move {
             while let Some(question) = questions.next().await {
                 if question.payload.as_ref() == b"snapshot" {
-                    wanted.store(true, Ordering::Relaxed);
+                    state.wants_snapshot.store(true, Ordering::Relaxed);
                 }
                 if let Some(reply) = question.reply {
-                    let id = own_id
-                        .lock()
-                        .unwrap_or_else(PoisonError::into_inner)
-                        .clone();
+                    let id = lock(&state.id).clone();
                     // If this reply is lost, the other server asks again.
                     let _ignored = client.publish(reply, id.into()).await;
                 }
             }
         });
-        Ok(Self {
-            task,
-            id,
-            wants_snapshot,
-        })
+        Ok(Self { task, shared })
+    }
+
+    /// Whether a follower has asked for a new snapshot since the last call.
+    pub(crate) fn take_wish_for_snapshot(&self) -> bool {
+        self.shared.wants_snapshot.swap(false, Ordering::Relaxed)
     }
 
     pub(crate) fn set_id(&self, id: ReplicationId) {
-        *self.id.lock().unwrap_or_else(PoisonError::into_inner) = id.to_string();
+        *lock(&self.shared.id) = id.to_string();
     }
 }
 

@@ -28,11 +28,9 @@ const OTHER: &str = "The log has the data of another server. Datasets of their o
 /// A connection to the engine, after the engine has answered PSYNC.
 #[derive(Debug)]
 pub(crate) struct Source {
-    /// The connection.
     pub(crate) pipe: TaskEnd,
     /// The bytes that the engine has sent after the answer.
     pub(crate) unread: Received,
-    /// The engine's answer to PSYNC: a partial resync or a full one.
     pub(crate) answer: Answer,
 }
 

@@ -1,6 +1,6 @@
 //! The position of a scan, which goes through the keys in ascending order.
 
-use crate::records::{self, Records};
+use crate::records;
 use crate::table::Table;
 use crate::threads::Chunk;
 use dovetail_seam::cold::{ColdResult, Handle};
@@ -10,7 +10,7 @@ use std::ops::Range;
 const STEP_BYTES: usize = 64 << 10;
 
 /// A running scan.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Scan {
     /// The keys that are not shown yet. Values that come after the beginning of the scan have higher keys.
     pub(crate) keys: Range<u64>,
@@ -27,13 +27,10 @@ pub(crate) struct Scan {
 impl Scan {
     /// A scan of the `values` values that have keys below `end`.
     pub(crate) fn new(end: u64, values: u64) -> Self {
-        let records = Records::default();
         Self {
             keys: 0..end,
             missing: values,
-            current: Chunk { records, end: 0 },
-            next: None,
-            is_reading: false,
+            ..Self::default()
         }
     }
 
@@ -44,8 +41,9 @@ impl Scan {
     }
 }
 
-/// Shows the first few of `records`, which are all that exist among `keys`, and skips those of removed values. Returns
-/// the key at which the scan goes on and the number of values shown, or the handle of a damaged value.
+/// Calls `visit` with the first few of `records`, which must be all records in the range `keys`. Skips the records of
+/// removed values. Returns the key at which the scan continues and the number of visited values. The error is the
+/// handle of a damaged value.
 pub(crate) fn show<'a>(
     records: impl Iterator<Item = (u64, &'a [u8])>,
     keys: Range<u64>,

@@ -18,7 +18,6 @@ use dovetail_seam::cold::{
     Scanned, Scanner,
 };
 use std::fs::{self, File};
-use std::os::fd::AsFd as _;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -61,7 +60,8 @@ struct Store {
     /// The folder, once it is locked.
     lock: Option<File>,
     account: Account,
-    /// Whether the engine counts the memory of the whole process. One with its own account never sees the buffers.
+    /// Whether the engine counts the memory of the whole process. An engine with its own [`Account`] does not count the
+    /// buffers of the store, so `buffer_memory` is 0 for it.
     is_counted_by_engine: bool,
     table: Table,
     writes: Writes,
@@ -84,8 +84,7 @@ struct Store {
 
 impl fmt::Debug for Store {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut out = out.debug_struct("Store");
-        out.field("file", &self.file()).finish_non_exhaustive()
+        write!(out, "Store({})", self.file().display())
     }
 }
 
@@ -95,12 +94,8 @@ impl Store {
     }
 
     fn damaged(&self, handle: Handle) -> ColdError {
-        let file = self.file();
-        ColdError(format!(
-            "value {} in {} is damaged",
-            handle.0,
-            file.display()
-        ))
+        let (file, number) = (self.file(), handle.0);
+        ColdError(format!("value {number} in {} is damaged", file.display()))
     }
 
     /// Checks the record that was read for `handle`, and returns its value.
@@ -114,7 +109,7 @@ impl Store {
     fn lock_folder(&self) -> io::Result<File> {
         fs::create_dir_all(&self.settings.folder)?;
         let folder = File::open(&self.settings.folder)?;
-        match try_lock(folder.as_fd()) {
+        match try_lock(&folder) {
             true => Ok(folder),
             false => Err(io::Error::other(
                 "another process keeps its cold values here; give each server its own tiered-dir",
@@ -132,7 +127,7 @@ impl Store {
         Ok(())
     }
 
-    /// Whether the values and `more` bytes have reached this percentage of the limit.
+    /// Whether the space of the values plus `more` bytes is above this percentage of the limit.
     fn has_reached(&self, percent: u64, more: u64) -> bool {
         self.limit > 0 && self.live_space + more > self.limit / 100 * percent
     }

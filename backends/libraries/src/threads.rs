@@ -3,8 +3,7 @@
 use crate::records::{Records, TRAILER_BYTES};
 use crate::table::Place;
 use crate::{Library, Outcome};
-use dovetail_backends::sys::alloc::Account;
-use dovetail_backends::sys::cpus::{self, Part};
+use dovetail_backends::sys::cpus::spawn_background;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle, VALUE_BYTES_MAX};
 use dovetail_seam::poller::Wake;
 use std::collections::VecDeque;
@@ -39,7 +38,7 @@ pub(crate) enum Read {
 }
 
 /// Records that were read for a scan.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Chunk {
     pub(crate) records: Records,
     /// The key at which the next chunk begins.
@@ -240,13 +239,9 @@ impl Threads {
     }
 
     fn spawn(&mut self, name: &str, run: fn(&Shared)) -> io::Result<()> {
-        let (shared, account) = (Arc::clone(&self.shared), Account::current());
-        let builder = std::thread::Builder::new().name(name.to_owned());
-        self.handles.push(builder.spawn(move || {
-            let _entered = account.enter();
-            cpus::enter(Part::Background);
-            run(&shared);
-        })?);
+        let shared = Arc::clone(&self.shared);
+        self.handles
+            .push(spawn_background(name, Box::new(move || run(&shared)))?);
         Ok(())
     }
 

@@ -11,7 +11,7 @@ use dovetail_seam::cold::{ColdError, ColdResult};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// A batch is full at this size, or at [`BATCHES_PER_LIMIT`].
+/// A batch is full at this size, or at `1 / BATCHES_PER_LIMIT` of the limit for the disk if that is less.
 const BATCH_BYTES_MAX: usize = 2 << 20;
 /// The file needs room for a few batches beside the values, so a batch is a small part of the limit for the disk.
 const BATCHES_PER_LIMIT: u64 = 32;
@@ -41,7 +41,7 @@ pub(crate) struct Writes {
     batch_bytes: usize,
     /// The key of the next value.
     pub(crate) next_key: u64,
-    /// The library has all values below this key. The others are in the two batches.
+    /// The library has all values whose keys are below this one. Later values are in `sealed` and `filling`.
     pub(crate) written_end: u64,
 }
 

@@ -8,31 +8,23 @@
 
 mod worker;
 
-use crate::sys::{self, Fd, file};
+pub use worker::DiskWaker;
+
+use crate::sys::{file, retry_interrupted, system_error};
 use dovetail_seam::disk::{Disk, DiskError, DiskJob, DiskResult, FileId, FinishedSync, Open, Sync};
-use dovetail_seam::poller::{SystemError, Wake};
+use dovetail_seam::poller::SystemError;
 use std::collections::BTreeMap;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::fs::File;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use worker::{Job, Worker};
+use worker::{FinishedSyncs, Job, SyncRequest, Worker};
 
 /// An open file, shared with the background jobs that use it.
 #[derive(Debug)]
 struct OpenFile {
-    fd: Fd,
+    fd: File,
     path: PathBuf,
-}
-
-/// A handle for setting the waker that the disk calls after a sync or a job. Get it before the engine owns the disk.
-#[derive(Clone, Debug)]
-pub struct DiskWaker(Arc<worker::LoopWaker>);
-
-impl DiskWaker {
-    /// Uses `wake` from now on, and calls it at once if a sync or a job has ended already.
-    pub fn set(&self, wake: Arc<dyn Wake>) {
-        self.0.set(wake);
-    }
 }
 
 /// The file system of this machine. A forked child must create its own: the threads of its parent do
@@ -41,8 +33,7 @@ impl DiskWaker {
 pub struct SystemDisk {
     files: BTreeMap<FileId, Arc<OpenFile>>,
     last_id: u64,
-    waker: Arc<worker::LoopWaker>,
-    finished_syncs: Arc<worker::FinishedSyncs>,
+    finished_syncs: FinishedSyncs,
     sync_worker: Worker,
     removal_worker: Worker,
     job_worker: Worker,
@@ -58,26 +49,25 @@ impl SystemDisk {
     /// Creates a handle to the file system, with no files open yet.
     #[must_use]
     pub fn new() -> Self {
-        Self::with_waker(Arc::default())
+        Self::with_waker(DiskWaker::default())
     }
 
-    fn with_waker(waker: Arc<worker::LoopWaker>) -> Self {
-        let finished_syncs = Arc::new(worker::FinishedSyncs::new(Arc::clone(&waker)));
+    fn with_waker(waker: DiskWaker) -> Self {
+        let finished_syncs = FinishedSyncs::new(waker);
         Self {
             files: BTreeMap::new(),
             last_id: 0,
-            sync_worker: Worker::new("disk-sync", Arc::clone(&finished_syncs)),
-            removal_worker: Worker::new("disk-remove", Arc::clone(&finished_syncs)),
-            job_worker: Worker::new("disk-job", Arc::clone(&finished_syncs)),
+            sync_worker: Worker::new("disk-sync", finished_syncs.clone()),
+            removal_worker: Worker::new("disk-remove", finished_syncs.clone()),
+            job_worker: Worker::new("disk-job", finished_syncs.clone()),
             finished_syncs,
-            waker,
         }
     }
 
     /// Returns the handle for setting the waker that is called when a sync or a job ends.
     #[must_use]
     pub fn waker(&self) -> DiskWaker {
-        DiskWaker(Arc::clone(&self.waker))
+        self.finished_syncs.waker.clone()
     }
 
     /// Runs `call` with the descriptor of file `id`. Repeats the call if a signal interrupts it.
@@ -85,12 +75,13 @@ impl SystemDisk {
         &self,
         id: FileId,
         op: &'static str,
-        mut call: impl FnMut(BorrowedFd<'_>) -> Result<T, SystemError>,
+        mut call: impl FnMut(&File) -> Result<T, SystemError>,
     ) -> DiskResult<T> {
         let Some(open) = self.files.get(&id) else {
-            return Err(not_open(id, op));
+            let path = PathBuf::from(format!("(file {} is not open)", id.0));
+            return Err(error_at(&path, SystemError::new(op, libc::EBADF)));
         };
-        retry_interrupted(|| call(open.fd.as_fd())).map_err(|fault| error_at(&open.path, fault))
+        run_at(&open.path, || call(&open.fd))
     }
 }
 
@@ -102,16 +93,15 @@ impl Disk for SystemDisk {
             Open::Create => file::Purpose::Create,
             Open::CreateNew => file::Purpose::CreateNew,
         };
-        let fd = retry_interrupted(|| file::open(path, purpose))
-            .map_err(|fault| error_at(path, fault))?;
+        let fd = run_at(path, || file::open(path, purpose))?;
         if how == Open::Read {
-            file::expect_regular(fd.as_fd()).map_err(|fault| error_at(path, fault))?;
-            file::expect_sequential(fd.as_fd());
+            file::expect_regular(&fd).map_err(|fault| error_at(path, fault))?;
+            file::expect_sequential(&fd);
         }
         if how == Open::Create {
             // The lock tells `is_being_written` that the file is in use. Some file systems have no locks: ignore
             // that.
-            let _is_locked = file::try_lock(fd.as_fd());
+            let _is_locked = file::try_lock(&fd);
         }
         self.last_id += 1;
         let id = FileId(self.last_id);
@@ -141,11 +131,11 @@ impl Disk for SystemDisk {
         if bytes.is_empty() {
             return Ok(0);
         }
-        let taken = self.with(file, "write", |fd| file::write(fd, bytes))?;
+        let taken = self.with(file, "write", |fd| file::write(fd.as_fd(), bytes))?;
         if taken == 0 {
             // Treat a write of 0 bytes as an error: otherwise the caller would retry forever.
             let path = &self.files[&file].path;
-            return Err(error_at(path, system_error("write", libc::EIO)));
+            return Err(error_at(path, SystemError::new("write", libc::EIO)));
         }
         Ok(taken)
     }
@@ -179,12 +169,13 @@ impl Disk for SystemDisk {
         match self.len(file) {
             Ok(len) => {
                 let open = Arc::clone(&self.files[&file]);
-                self.sync_worker.take(Job::Sync(worker::SyncRequest {
+                let request = SyncRequest {
                     file,
                     open,
                     what,
                     len,
-                }));
+                };
+                self.sync_worker.take(Job::Sync(request));
             }
             Err(error) => self.finished_syncs.push(FinishedSync {
                 file,
@@ -199,7 +190,7 @@ impl Disk for SystemDisk {
     }
 
     fn new_handle(&self) -> Box<dyn Disk + Send> {
-        Box::new(Self::with_waker(Arc::clone(&self.waker)))
+        Box::new(Self::with_waker(self.waker()))
     }
 
     fn start_job(&mut self, job: DiskJob) {
@@ -211,16 +202,16 @@ impl Disk for SystemDisk {
     }
 
     fn rename(&mut self, from: &Path, to: &Path) -> DiskResult<()> {
-        retry_interrupted(|| file::rename(from, to)).map_err(|fault| error_at(from, fault))
+        run_at(from, || file::rename(from, to))
     }
 
     fn remove(&mut self, path: &Path) -> DiskResult<()> {
-        retry_interrupted(|| file::unlink(path)).map_err(|fault| error_at(path, fault))
+        run_at(path, || file::unlink(path))
     }
 
     fn is_being_written(&mut self, path: &Path) -> bool {
         let found = retry_interrupted(|| file::open(path, file::Purpose::Read));
-        found.is_ok_and(|fd| !file::try_lock(fd.as_fd()))
+        found.is_ok_and(|fd| !file::try_lock(&fd))
     }
 
     fn start_removal(&mut self, path: &Path) {
@@ -237,7 +228,7 @@ impl Disk for SystemDisk {
 
     fn sync_folder(&mut self, path: &Path) -> DiskResult<()> {
         let done = retry_interrupted(|| file::open(path, file::Purpose::Folder))
-            .and_then(|folder| retry_interrupted(|| file::sync_all(folder.as_fd())));
+            .and_then(|folder| retry_interrupted(|| file::sync_all(&folder)));
         match done {
             // Some file systems cannot sync folders and answer EINVAL.
             Err(fault) if fault.op == "fsync" && fault.errno == libc::EINVAL => Ok(()),
@@ -256,15 +247,12 @@ impl Disk for SystemDisk {
         match names_in(path) {
             Ok(names) => Ok(names),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => {
-                let errno = error.raw_os_error().unwrap_or(libc::EIO);
-                Err(error_at(path, system_error("readdir", errno)))
-            }
+            Err(error) => Err(error_at(path, system_error("readdir", &error))),
         }
     }
 }
 
-/// Skips names that are not UTF-8: this server creates none.
+/// The names of the files in a folder. Skips names that are not UTF-8: this server creates none.
 fn names_in(path: &Path) -> std::io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(path)? {
@@ -278,38 +266,19 @@ fn names_in(path: &Path) -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn sync_now(fd: BorrowedFd<'_>, what: Sync) -> Result<(), SystemError> {
+fn sync_now(fd: &File, what: Sync) -> Result<(), SystemError> {
     match what {
         Sync::Data => file::sync_data(fd),
         Sync::All => file::sync_all(fd),
     }
 }
 
-/// Repeats the call while signals interrupt it.
-fn retry_interrupted<T>(
-    mut call: impl FnMut() -> Result<T, SystemError>,
-) -> Result<T, SystemError> {
-    loop {
-        match call() {
-            Err(fault) if sys::is_interrupted(fault) => {}
-            other => return other,
-        }
-    }
+/// Repeats `call` while signals interrupt it, and adds `path` to its error.
+fn run_at<T>(path: &Path, call: impl FnMut() -> Result<T, SystemError>) -> DiskResult<T> {
+    retry_interrupted(call).map_err(|fault| error_at(path, fault))
 }
 
-fn system_error(op: &'static str, errno: i32) -> SystemError {
-    SystemError { op, errno }
-}
-
-fn error_at(path: &Path, fault: SystemError) -> DiskError {
-    DiskError {
-        path: path.to_path_buf(),
-        cause: fault,
-    }
-}
-
-/// The error for a file that is not open.
-fn not_open(id: FileId, op: &'static str) -> DiskError {
-    let path = PathBuf::from(format!("(file {} is not open)", id.0));
-    error_at(&path, system_error(op, libc::EBADF))
+fn error_at(path: &Path, cause: SystemError) -> DiskError {
+    let path = path.to_path_buf();
+    DiskError { path, cause }
 }

@@ -5,15 +5,16 @@
 //! has at most one sync queued or running. Requests that arrive meanwhile are merged into one, which
 //! is queued when the first sync has ended.
 
-use super::{OpenFile, retry_interrupted, sync_now};
-use crate::sys::alloc::Account;
-use crate::sys::cpus::{self, Part};
+use super::{OpenFile, sync_now};
+use crate::lock;
+use crate::sys::cpus::spawn_background;
+use crate::sys::retry_interrupted;
 use dovetail_seam::disk::{DiskJob, FileId, FinishedSync, Sync};
 use dovetail_seam::poller::Wake;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::fmt;
-use std::os::fd::AsFd;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -30,12 +31,11 @@ pub(super) struct SyncRequest {
 }
 
 impl SyncRequest {
-    /// Syncs the file.
     fn run(&self) -> FinishedSync {
         FinishedSync {
             file: self.file,
             len: self.len,
-            result: retry_interrupted(|| sync_now(self.open.fd.as_fd(), self.what)),
+            result: retry_interrupted(|| sync_now(&self.open.fd, self.what)),
         }
     }
 
@@ -48,25 +48,25 @@ impl SyncRequest {
     }
 }
 
-/// A job for a worker.
 pub(super) enum Job {
     Sync(SyncRequest),
     Close(Arc<OpenFile>),
     Other(DiskJob),
 }
 
-/// Wakes the event loop. All handles to the file system share it.
-#[derive(Default)]
-pub(super) struct LoopWaker(Mutex<LoopWakerState>);
+/// Wakes the event loop after a sync or a job. All handles to the file system share it. Get it before the engine owns
+/// the disk.
+#[derive(Clone, Debug, Default)]
+pub struct DiskWaker(Arc<Mutex<WakerState>>);
 
-#[derive(Default)]
-struct LoopWakerState {
+#[derive(Debug, Default)]
+struct WakerState {
     wake: Option<Arc<dyn Wake>>,
-    /// Set if a sync or a job has ended before there was a waker. Setting the waker then calls it at once.
+    /// Set if a sync or a job has ended before there was a waker.
     is_late: bool,
 }
 
-impl LoopWaker {
+impl DiskWaker {
     fn wake(&self) {
         let mut state = lock(&self.0);
         match &state.wake {
@@ -76,7 +76,7 @@ impl LoopWaker {
     }
 
     /// Sets the waker, and calls it at once if a sync or a job has ended already.
-    pub(super) fn set(&self, wake: Arc<dyn Wake>) {
+    pub fn set(&self, wake: Arc<dyn Wake>) {
         let mut state = lock(&self.0);
         if std::mem::take(&mut state.is_late) {
             wake.wake();
@@ -85,23 +85,17 @@ impl LoopWaker {
     }
 }
 
-impl fmt::Debug for LoopWaker {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("LoopWaker").finish_non_exhaustive()
-    }
-}
-
-/// Syncs that have ended and were not yet reported.
-#[derive(Debug)]
+/// Syncs that have ended and were not yet reported. Clones share the queue.
+#[derive(Clone, Debug)]
 pub(super) struct FinishedSyncs {
-    queue: Mutex<VecDeque<FinishedSync>>,
-    waker: Arc<LoopWaker>,
+    queue: Arc<Mutex<VecDeque<FinishedSync>>>,
+    pub(super) waker: DiskWaker,
 }
 
 impl FinishedSyncs {
-    pub(super) fn new(waker: Arc<LoopWaker>) -> Self {
+    pub(super) fn new(waker: DiskWaker) -> Self {
         Self {
-            queue: Mutex::default(),
+            queue: Arc::default(),
             waker,
         }
     }
@@ -130,31 +124,30 @@ struct JobQueue {
 struct JobQueueState {
     jobs: VecDeque<Job>,
     is_running: bool,
-    /// One entry for each file with a queued or running sync. The value is the next sync, if one was requested
-    /// since.
-    syncing: BTreeMap<FileId, Option<SyncRequest>>,
+    /// Each file with a queued or running sync, and its next sync if one was requested since.
+    syncing: Vec<(FileId, Option<SyncRequest>)>,
     is_closing: bool,
 }
 
 impl JobQueueState {
     fn take(&mut self, job: Job) {
-        if let Job::Sync(request) = job {
-            match self.syncing.get_mut(&request.file) {
-                Some(Some(again)) => again.merge(request),
-                Some(none) => *none = Some(request),
-                None => {
-                    self.syncing.insert(request.file, None);
-                    self.jobs.push_back(Job::Sync(request));
-                }
+        let Job::Sync(request) = job else {
+            return self.jobs.push_back(job);
+        };
+        match self.syncing.iter_mut().find(|it| it.0 == request.file) {
+            Some((_, Some(again))) => again.merge(request),
+            Some((_, none)) => *none = Some(request),
+            None => {
+                self.syncing.push((request.file, None));
+                self.jobs.push_back(Job::Sync(request));
             }
-        } else {
-            self.jobs.push_back(job);
         }
     }
 
     /// Called when a sync of `file` has ended. Queues the next sync of that file, if one was requested meanwhile.
     fn sync_finished(&mut self, file: FileId) {
-        if let Some(Some(again)) = self.syncing.remove(&file) {
+        let at = self.syncing.iter().position(|it| it.0 == file);
+        if let Some(again) = at.and_then(|at| self.syncing.swap_remove(at).1) {
             self.take(Job::Sync(again));
         }
     }
@@ -164,7 +157,7 @@ impl JobQueueState {
 pub(super) struct Worker {
     name: &'static str,
     queue: Arc<JobQueue>,
-    finished_syncs: Arc<FinishedSyncs>,
+    finished_syncs: FinishedSyncs,
     thread: Option<JoinHandle<()>>,
     /// The id of the process that started the thread. A forked child has another id, and lacks the thread.
     process: u32,
@@ -172,16 +165,13 @@ pub(super) struct Worker {
 
 impl fmt::Debug for Worker {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Worker")
-            .field("name", &self.name)
-            .field("is_running", &self.is_running())
-            .finish_non_exhaustive()
+        out.write_str(self.name)
     }
 }
 
 impl Worker {
     /// A worker whose thread has not started yet.
-    pub(super) fn new(name: &'static str, finished_syncs: Arc<FinishedSyncs>) -> Self {
+    pub(super) fn new(name: &'static str, finished_syncs: FinishedSyncs) -> Self {
         Self {
             name,
             queue: Arc::default(),
@@ -222,16 +212,9 @@ impl Worker {
     }
 
     fn start(&mut self) -> bool {
-        let (queue, finished_syncs) = (Arc::clone(&self.queue), Arc::clone(&self.finished_syncs));
-        let account = Account::current();
-        let started = std::thread::Builder::new()
-            .name(self.name.to_owned())
-            .spawn(move || {
-                let _entered = account.enter();
-                cpus::enter(Part::Background);
-                run_jobs(&queue, &finished_syncs);
-            });
-        self.thread = started.ok();
+        let (queue, finished_syncs) = (Arc::clone(&self.queue), self.finished_syncs.clone());
+        let work = move || run_jobs(&queue, &finished_syncs);
+        self.thread = spawn_background(self.name, Box::new(work)).ok();
         self.process = std::process::id();
         self.thread.is_some()
     }
@@ -287,8 +270,4 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
         state = lock(&queue.state);
         state.is_running = false;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -17,13 +17,13 @@ const TABLE_KEYS: usize = 1024;
 /// The maximum number of tables in `seen`.
 const TABLES_MAX: usize = 1 << 14;
 
-/// The eviction policy `exact-lru`: evicts the least recently used key, without sampling.
+/// The policy `exact-lru`.
 #[derive(Debug, Default)]
 pub(super) struct ExactLru {
     queue: RadixQueue,
     /// Entries that the running compaction has not checked yet.
     to_compact: RadixQueue,
-    /// A time of last use that is lower than that of every entry in `to_compact`.
+    /// A time of last use that is not above that of any entry in `to_compact`.
     floor: u64,
     /// The keys that the running compaction has met, to drop duplicates: a key that was deleted and created again
     /// has several queue entries. The set is split into many small tables by the key's locator, so that growing or

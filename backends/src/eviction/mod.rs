@@ -24,17 +24,17 @@ pub static POLICIES: &[PolicyEntry] = &[
         volatile_only: true,
         ..row("ttl", Touch::Clock, |_| Box::new(nearest::NearestDeadline))
     },
-    row("lru", Touch::FineClock, |settings| {
-        Box::new(sampled::Sampled::new(settings, sampled::idlest))
+    row("lru", Touch::FineClock, |it| {
+        sampled::open(it, sampled::idlest)
     }),
-    row("lrm", Touch::FineClockOfWrites, |settings| {
-        Box::new(sampled::Sampled::new(settings, sampled::idlest))
+    row("lrm", Touch::FineClockOfWrites, |it| {
+        sampled::open(it, sampled::idlest)
     }),
-    row("lfu", Touch::Frequency, |settings| {
-        Box::new(sampled::Sampled::new(settings, sampled::least_frequent))
+    row("lfu", Touch::Frequency, |it| {
+        sampled::open(it, sampled::least_frequent)
     }),
-    size_aware(row("hyperbolic", Touch::Age, |settings| {
-        Box::new(sampled::Sampled::new(settings, sampled::least_per_age))
+    size_aware(row("hyperbolic", Touch::Age, |it| {
+        sampled::open(it, sampled::least_per_age)
     })),
     queue_based("exact-lru", Touch::FineClock, |_| {
         Box::new(exact_lru::ExactLru::default())

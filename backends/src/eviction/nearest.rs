@@ -1,6 +1,7 @@
 //! The policy `ttl`: evicts the key that expires next. The keyspace's index of deadlines finds it exactly.
 
-use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents, Victim};
+use super::sized_queue::victim;
+use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents};
 
 /// The policy `ttl`.
 #[derive(Debug)]
@@ -11,13 +12,8 @@ impl EvictionPolicy for NearestDeadline {
         if keys.count() == 0 {
             return Pick::Nothing;
         }
-        match keys.nearest_deadline(steps) {
-            Some(resident) => Pick::Victim(Victim {
-                key: resident.key,
-                rank: !resident.clock,
-            }),
-            None => Pick::OutOfSteps,
-        }
+        let nearest = keys.nearest_deadline(steps);
+        nearest.map_or(Pick::OutOfSteps, |resident| Pick::Victim(victim(&resident)))
     }
 
     fn memory(&self) -> PolicyMemory {

@@ -42,28 +42,24 @@ impl S3Fifo {
     /// Promotes or evicts the first key of the small queue.
     fn step_small(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
         let (entry, resident) = self.small.pop(keys)?;
-        if sized_queue::hits::<HIT_BITS>(resident.mark) >= HITS_TO_PROMOTE {
-            keys.set_mark(
-                resident.key,
-                sized_queue::without_hits::<HIT_BITS>(resident.mark),
-            );
+        if SizedQueue::hits(&resident) >= HITS_TO_PROMOTE {
+            SizedQueue::clear_hits(keys, &resident);
             self.main.push(entry, resident.bytes);
             return None;
         }
-        let span = self.span();
-        self.ghosts.insert(resident.key, span);
-        Some(sized_queue::victim(resident.key, &resident))
+        self.ghosts.insert(resident.key, self.span());
+        Some(sized_queue::victim(&resident))
     }
 
     /// Requeues or evicts the first key of the main queue.
     fn step_main(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
         let (entry, resident) = self.main.pop(keys)?;
-        if sized_queue::hits::<HIT_BITS>(resident.mark) > 0 {
+        if SizedQueue::hits(&resident) > 0 {
             keys.set_mark(resident.key, resident.mark - 1);
             self.main.push(entry, resident.bytes);
             return None;
         }
-        Some(sized_queue::victim(resident.key, &resident))
+        Some(sized_queue::victim(&resident))
     }
 }
 
@@ -105,8 +101,7 @@ impl EvictionPolicy for S3Fifo {
             let parts = [&mut self.small, &mut self.main];
             sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);
         }
-        let span = self.span();
-        self.ghosts.refit(span);
+        self.ghosts.refit(self.span());
     }
 
     fn memory(&self) -> PolicyMemory {

@@ -9,7 +9,7 @@ use dovetail_seam::eviction::{
 
 const POOL: usize = 16;
 
-/// The eviction policy `random`: evicts a randomly chosen key.
+/// The policy `random`.
 #[derive(Debug)]
 pub(super) struct Random;
 
@@ -59,33 +59,31 @@ pub(super) fn least_per_age(resident: &Resident, since: u64, _settings: &PolicyS
 
 /// A policy that evicts by score.
 #[derive(Debug)]
-pub(super) struct Sampled {
+struct Sampled {
     settings: PolicySettings,
     score: Score,
     /// Candidates with their scores, lowest first.
     pool: Vec<(u64, Locator)>,
 }
 
-impl Sampled {
-    pub(super) fn new(settings: PolicySettings, score: Score) -> Self {
-        Self {
-            settings,
-            score,
-            pool: Vec::with_capacity(POOL + 1),
-        }
-    }
+/// Makes a policy that evicts the keys with the highest `score`.
+pub(super) fn open(settings: PolicySettings, score: Score) -> Box<dyn EvictionPolicy> {
+    let pool = Vec::with_capacity(POOL + 1);
+    Box::new(Sampled {
+        settings,
+        score,
+        pool,
+    })
+}
 
+impl Sampled {
+    /// Samples keys, and keeps those with the highest scores in the pool.
     fn fill(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
-        let now = keys.now();
-        let Self {
-            settings,
-            score,
-            pool,
-        } = self;
+        let (now, settings, pool) = (keys.now(), &self.settings, &mut self.pool);
         *steps = steps.saturating_sub(settings.samples);
         keys.sample_run(settings.samples, &mut |resident| {
             let since = now.saturating_sub(resident.clock);
-            let score = score(&resident, since, settings);
+            let score = (self.score)(&resident, since, settings);
             if pool.iter().any(|(_, key)| *key == resident.key) {
                 return;
             }

@@ -58,7 +58,7 @@ impl EvictionPolicy for Sieve {
                 if self.before.len() == 0 {
                     mem::swap(&mut self.before, &mut self.passed);
                 }
-                return Pick::Victim(sized_queue::victim(resident.key, &resident));
+                return Pick::Victim(sized_queue::victim(&resident));
             }
             keys.set_mark(resident.key, resident.mark & !HITS);
             self.passed.push(entry, resident.bytes);

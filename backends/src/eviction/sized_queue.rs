@@ -4,7 +4,7 @@
 //! key got when it entered. The queue entry has the same number, and is valid while both agree.
 
 use super::queue::{Queue, QueueEntry};
-use dovetail_seam::eviction::{Locator, Pick, Resident, Residents, Victim};
+use dovetail_seam::eviction::{Pick, Resident, Residents, Victim};
 
 /// The positions in a queue of the two keys for [`Residents::prefetch_next`].
 const PREFETCHED: [usize; 2] = [2, 5];
@@ -28,26 +28,6 @@ impl<const HIT_BITS: u32> Serial<HIT_BITS> {
     }
 }
 
-/// Extracts the hit count from a key's eviction data (its mark).
-pub(super) fn hits<const HIT_BITS: u32>(mark: u16) -> u16 {
-    mark & ((1 << HIT_BITS) - 1)
-}
-
-/// Returns a key's eviction data (its mark) with the hit count set to 0.
-pub(super) fn without_hits<const HIT_BITS: u32>(mark: u16) -> u16 {
-    mark & (u16::MAX << HIT_BITS)
-}
-
-/// Looks up the key of a queue entry. `None` if the entry is stale: the key is gone, or has another serial number.
-pub(super) fn find<const HIT_BITS: u32>(
-    keys: &dyn Residents,
-    entry: QueueEntry,
-) -> Option<Resident> {
-    let resident = keys.find(entry.key())?;
-    let serial = entry.tag() & u32::from(u16::MAX >> HIT_BITS);
-    (u32::from(resident.mark >> HIT_BITS) == serial).then_some(resident)
-}
-
 /// Picks a random key to evict. Needed when the queues are empty but keys remain, which happens because two keys
 /// with the same locator share one queue entry.
 pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
@@ -58,7 +38,7 @@ pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
         *steps = steps.saturating_sub(1);
         // Sampling a random key may fail although there are keys.
         if let Some(resident) = keys.sample() {
-            return Pick::Victim(victim(resident.key, &resident));
+            return Pick::Victim(victim(&resident));
         }
         if *steps == 0 {
             return Pick::OutOfSteps;
@@ -66,15 +46,32 @@ pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
     }
 }
 
-/// Builds the `Victim` that evicts `key`. The longer the key has been idle, the higher its rank.
-pub(super) fn victim(key: Locator, resident: &Resident) -> Victim {
+/// Builds the `Victim` that evicts `resident`. The lower its clock, the higher its rank.
+pub(super) fn victim(resident: &Resident) -> Victim {
     Victim {
-        key,
+        key: resident.key,
         rank: !resident.clock,
     }
 }
 
 impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
+    /// The hit count in the mark of a key.
+    pub(super) fn hits(resident: &Resident) -> u16 {
+        resident.mark & ((1 << HIT_BITS) - 1)
+    }
+
+    /// Sets the hit count in the mark of a key to 0.
+    pub(super) fn clear_hits(keys: &mut dyn Residents, resident: &Resident) {
+        keys.set_mark(resident.key, resident.mark & (u16::MAX << HIT_BITS));
+    }
+
+    /// Looks up the key of a queue entry. `None` if the entry is stale: the key is gone, or has another serial number.
+    fn find(keys: &dyn Residents, entry: QueueEntry) -> Option<Resident> {
+        let resident = keys.find(entry.key())?;
+        let serial = entry.tag() & u32::from(u16::MAX >> HIT_BITS);
+        (u32::from(resident.mark >> HIT_BITS) == serial).then_some(resident)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -91,7 +88,7 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
         if let [Some(soon), Some(later)] = PREFETCHED.map(|index| self.queue.get(index)) {
             keys.prefetch_next(soon.key(), later.key());
         }
-        let found = find::<HIT_BITS>(keys, entry);
+        let found = Self::find(keys, entry);
         // The size of a deleted key is unknown: assume the average.
         let bytes = found.map_or(mean, |resident| u64::from(resident.bytes));
         self.bytes = self.bytes.saturating_sub(bytes);
@@ -102,13 +99,13 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     /// stale.
     pub(super) fn front(&self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
         let entry = self.queue.get(0)?;
-        Some((entry, find::<HIT_BITS>(keys, entry)?))
+        Some((entry, Self::find(keys, entry)?))
     }
 
     /// Continues removing invalid entries. Returns whether all entries were checked.
     fn compact(&mut self, keys: &dyn Residents, steps: &mut u32) -> bool {
         let before = self.len() as u64;
-        let is_valid = |entry| find::<HIT_BITS>(keys, entry).is_some();
+        let is_valid = |entry| Self::find(keys, entry).is_some();
         let is_through = self.queue.compact(steps, is_valid);
         let after = self.len() as u64;
         self.bytes = u128::from(self.bytes)

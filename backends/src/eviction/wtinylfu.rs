@@ -50,8 +50,9 @@ pub(super) struct WTinyLfu {
     probation: SizedQueue,
     protected: SizedQueue,
     sketch: Sketch,
-    /// The keys recently evicted from the window. The next field has those of the main part.
+    /// The keys recently evicted from the window.
     window_ghosts: Ghosts,
+    /// The keys recently evicted from the main part.
     main_ghosts: Ghosts,
     serial: Serial<HIT_BITS>,
     /// The window's share of all bytes; [`SHARE_WHOLE`] means 100 %.
@@ -116,12 +117,9 @@ impl WTinyLfu {
         entry: QueueEntry,
         resident: &Resident,
     ) -> (QueueEntry, u32) {
-        let hits = u32::from(sized_queue::hits::<HIT_BITS>(resident.mark));
+        let hits = u32::from(SizedQueue::hits(resident));
         if hits > 0 {
-            keys.set_mark(
-                resident.key,
-                sized_queue::without_hits::<HIT_BITS>(resident.mark),
-            );
+            SizedQueue::clear_hits(keys, resident);
             self.sketch.age(hits, self.len());
         }
         let count = self.counted(entry) + hits;
@@ -162,9 +160,7 @@ impl WTinyLfu {
         };
         let is_window_full = self.window.len() > 0 && self.window.bytes > self.window_limit();
         match main_victim {
-            Some((entry, resident)) if !is_window_full => {
-                Some(self.evict_from_main(keys, entry, &resident))
-            }
+            Some(first) if !is_window_full => Some(self.evict_from_main(keys, first)),
             _ => self.step_window(keys, main_victim),
         }
     }
@@ -186,7 +182,7 @@ impl WTinyLfu {
     /// `None`.
     fn main_victim(&mut self, keys: &mut dyn Residents) -> Option<(QueueEntry, Resident)> {
         let next = self.probation.front(keys);
-        if next.is_some_and(|(_, resident)| sized_queue::hits::<HIT_BITS>(resident.mark) == 0) {
+        if next.is_some_and(|(_, resident)| SizedQueue::hits(&resident) == 0) {
             return next;
         }
         if let Some((entry, resident)) = self.probation.pop(keys) {
@@ -218,33 +214,26 @@ impl WTinyLfu {
             return None;
         }
         match main_victim {
-            Some((other, loser)) if count > self.counted(other) => {
-                let victim = self.evict_from_main(keys, other, &loser);
+            Some(loser) if count > self.counted(loser.0) => {
+                let victim = self.evict_from_main(keys, loser);
                 self.probation.push(entry, resident.bytes);
                 Some(victim)
             }
             _ => {
                 self.sketch.raise(resident.key, count);
-                let span = self.span();
-                self.window_ghosts.insert(resident.key, span);
-                Some(sized_queue::victim(resident.key, &resident))
+                self.window_ghosts.insert(resident.key, self.span());
+                Some(sized_queue::victim(&resident))
             }
         }
     }
 
-    /// Evicts the first key of the probation queue.
-    fn evict_from_main(
-        &mut self,
-        keys: &dyn Residents,
-        entry: QueueEntry,
-        resident: &Resident,
-    ) -> Victim {
+    /// Evicts `first`, which is the first entry of the probation queue with its key.
+    fn evict_from_main(&mut self, keys: &dyn Residents, first: (QueueEntry, Resident)) -> Victim {
+        let (entry, resident) = first;
         self.probation.pop(keys);
-        let count = self.counted(entry);
-        self.sketch.raise(resident.key, count);
-        let span = self.span();
-        self.main_ghosts.insert(resident.key, span);
-        sized_queue::victim(resident.key, resident)
+        self.sketch.raise(resident.key, self.counted(entry));
+        self.main_ghosts.insert(resident.key, self.span());
+        sized_queue::victim(&resident)
     }
 }
 
@@ -280,9 +269,8 @@ impl EvictionPolicy for WTinyLfu {
             sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);
         }
         self.sketch.refit(self.len());
-        let span = self.span();
-        self.window_ghosts.refit(span);
-        self.main_ghosts.refit(span);
+        self.window_ghosts.refit(self.span());
+        self.main_ghosts.refit(self.span());
     }
 
     fn memory(&self) -> PolicyMemory {

@@ -1,8 +1,8 @@
 //! File operations of all persistence modes, on their own handle to the disk.
 
-use dovetail_seam::disk::{Disk, DiskError, DiskResult, FileId, FinishedSync, Open, Sync};
+use dovetail_seam::disk::{Disk, DiskResult, FileId, FinishedSync, Open, Sync};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// The size of the buffer for copying a file.
 const PIECE_BYTES: usize = 256 << 10;
@@ -16,9 +16,15 @@ impl Files {
         Self(Arc::new(Mutex::new(disk)))
     }
 
-    /// Locks the disk. This never waits, because only one thread uses the files at a time.
-    fn disk(&self) -> MutexGuard<'_, Box<dyn Disk + Send>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Locks the disk. This never waits, because only one thread uses the files at a time. Drop the result before the
+    /// next call of a method of `Files`, which would deadlock.
+    pub(super) fn disk(&self) -> MutexGuard<'_, Box<dyn Disk + Send>> {
+        crate::lock(&self.0)
+    }
+
+    /// Takes the result of a sync that has ended. The disk is not locked any more when the caller looks at it.
+    pub(super) fn take_finished_sync(&self) -> Option<FinishedSync> {
+        self.disk().take_finished_sync()
     }
 
     /// Another handle to the same disk.
@@ -34,10 +40,6 @@ impl Files {
         self.disk().close(file);
     }
 
-    pub(super) fn len(&self, file: FileId) -> DiskResult<u64> {
-        self.disk().len(file)
-    }
-
     pub(super) fn write(&self, file: FileId, bytes: &[u8]) -> DiskResult<usize> {
         self.disk().write(file, bytes)
     }
@@ -50,14 +52,6 @@ impl Files {
         self.disk().sync(file, what)
     }
 
-    pub(super) fn start_sync(&self, file: FileId, what: Sync) {
-        self.disk().start_sync(file, what);
-    }
-
-    pub(super) fn take_finished_sync(&self) -> Option<FinishedSync> {
-        self.disk().take_finished_sync()
-    }
-
     pub(super) fn rename(&self, from: &Path, to: &Path) -> DiskResult<()> {
         self.disk().rename(from, to)
     }
@@ -68,10 +62,6 @@ impl Files {
 
     pub(super) fn sync_folder(&self, path: &Path) -> DiskResult<()> {
         self.disk().sync_folder(path)
-    }
-
-    pub(super) fn make_folder(&self, path: &Path) -> DiskResult<()> {
-        self.disk().make_folder(path)
     }
 
     pub(super) fn names(&self, path: &Path) -> DiskResult<Vec<String>> {
@@ -98,8 +88,8 @@ impl Files {
 
     /// The length of a file; `None` if it does not exist.
     pub(super) fn len_of(&self, path: &Path) -> DiskResult<Option<u64>> {
-        match self.with(path, Open::Read, |file| self.len(file)) {
-            Err(error) if is_missing(&error) => Ok(None),
+        match self.with(path, Open::Read, |file| self.disk().len(file)) {
+            Err(error) if error.cause.errno == libc::ENOENT => Ok(None),
             other => other.map(Some),
         }
     }
@@ -107,7 +97,8 @@ impl Files {
     /// The first `limit` bytes of a file.
     pub(super) fn read_start(&self, path: &Path, limit: usize) -> DiskResult<Vec<u8>> {
         self.with(path, Open::Read, |file| {
-            let len = usize::try_from(self.len(file)?).unwrap_or(usize::MAX);
+            let len = self.disk().len(file)?;
+            let len = usize::try_from(len).unwrap_or(usize::MAX);
             let mut bytes = vec![0; len.min(limit)];
             let got = self.disk().read(file, 0, &mut bytes)?;
             bytes.truncate(got);
@@ -130,10 +121,7 @@ impl Files {
             self.write_whole(file, bytes)?;
             self.sync(file, Sync::All)
         });
-        if made.is_err() {
-            self.discard(path);
-        }
-        made
+        made.inspect_err(|_| self.discard(path))
     }
 
     /// Copies and syncs a file, and returns its length. The new name is durable only after the caller
@@ -155,10 +143,7 @@ impl Files {
                 Ok(at)
             })
         });
-        if copied.is_err() {
-            self.discard(to);
-        }
-        copied
+        copied.inspect_err(|_| self.discard(to))
     }
 
     /// Opens a file, syncs it, and closes it.
@@ -174,16 +159,11 @@ impl Files {
         })
     }
 
-    /// Removes unfinished files of ended processes from `dir`. `writer` returns the process id in a temporary file's
-    /// name, or `None` for other files. Files of running processes stay, because two servers may share a folder. So
-    /// do files that are still being written, by a child or by a server in another container (where process ids
-    /// differ).
-    pub(super) fn remove_leftovers(
-        &self,
-        dir: &Path,
-        own: u32,
-        writer: impl Fn(&str) -> Option<u32>,
-    ) {
+    /// Removes the unfinished files of ended processes from `dir`. `own` is the id of this process.
+    ///
+    /// The files of running processes stay, because two servers may share a folder. A file also stays while a process
+    /// is writing it: that may be a child, or a server in another container, where process ids differ.
+    pub(super) fn remove_leftovers(&self, dir: &Path, own: u32, writer: &WriterOf<'_>) {
         for (path, pid) in self.unfinished(dir, own, writer) {
             if self.is_being_written(&path) {
                 continue;
@@ -202,7 +182,7 @@ impl Files {
         &self,
         dir: &Path,
         own: u32,
-        writer: impl Fn(&str) -> Option<u32>,
+        writer: &WriterOf<'_>,
     ) -> Vec<(PathBuf, u32)> {
         let names = self.names(dir).unwrap_or_default().into_iter();
         let unfinished = names.filter_map(|name| Some((dir.join(&name), writer(&name)?)));
@@ -223,10 +203,8 @@ impl Files {
     }
 }
 
-/// Whether an error says that the file does not exist.
-pub(super) fn is_missing(error: &DiskError) -> bool {
-    error.cause.errno == libc::ENOENT
-}
+/// Returns the process id in the name of an unfinished file, or `None` for the name of any other file.
+type WriterOf<'a> = dyn Fn(&str) -> Option<u32> + 'a;
 
 /// Parses the process id in a file name.
 pub(super) fn pid(digits: &str) -> Option<u32> {

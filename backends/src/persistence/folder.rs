@@ -55,8 +55,9 @@ pub(super) struct Folder {
     /// The parent folder, where snapshots and unfinished files are.
     pub(super) dir: PathBuf,
     path: PathBuf,
-    /// The name of this folder, and the beginning of the names of its files.
+    /// The name of this folder (`appenddirname`).
     name: String,
+    /// The beginning of the names of its files (`appendfilename`).
     prefix: String,
     manifest: Manifest,
     has_manifest: bool,
@@ -137,18 +138,19 @@ impl Folder {
         let all = base.chain(incrs.map(|file| (file, FileRole::Increment)));
         all.map(|(file, role)| {
             let path = self.at(&file.name);
-            match self.files.len_of(&path)? {
-                Some(len) if file.bytes.is_some_and(|bytes| len < bytes) => Err(
-                    PersistError::Truncated(path, file.bytes.unwrap_or_default()),
-                ),
-                Some(len) => Ok(StoredFile {
-                    path,
-                    name: file.name.clone(),
-                    role,
-                    len,
-                }),
-                None => Err(PersistError::Missing(path)),
+            let Some(len) = self.files.len_of(&path)? else {
+                return Err(PersistError::Missing(path));
+            };
+            if let Some(bytes) = file.bytes.filter(|bytes| len < *bytes) {
+                return Err(PersistError::Truncated(path, bytes));
             }
+            let name = file.name.clone();
+            Ok(StoredFile {
+                path,
+                name,
+                role,
+                len,
+            })
         })
         .collect()
     }
@@ -205,7 +207,7 @@ impl Folder {
 
     /// Creates the folder if needed, and makes all file names durable: a killed process may not have synced them.
     pub(super) fn make(&self) -> DiskResult<()> {
-        self.files.make_folder(&self.path)?;
+        self.files.disk().make_folder(&self.path)?;
         self.files.sync_folder(&self.dir)?;
         self.sync_names()
     }
@@ -375,12 +377,10 @@ impl Folder {
     pub(super) fn remove_leftovers(&self, keeps_history: bool) {
         let base = self.manifest.base.as_ref().map_or(0, |file| file.seq);
         let incr = self.manifest.incrs.last().map_or(0, |file| file.seq);
-        let listed: Vec<&str> = self
-            .manifest
-            .loaded()
-            .chain(&self.manifest.history)
-            .map(|file| file.name.as_str())
-            .collect();
+        let is_listed = |name: &str| {
+            let mut listed = self.manifest.loaded().chain(&self.manifest.history);
+            listed.any(|file| file.name == name)
+        };
         let is_empty = |name: &str| matches!(self.files.len_of(&self.at(name)), Ok(Some(0)));
         for name in self.files.names(&self.path).unwrap_or_default() {
             let part = names::file_kind(&self.prefix, &name);
@@ -390,7 +390,7 @@ impl Folder {
                     self.files.discard(&self.at(&name));
                     continue;
                 }
-                _ if listed.contains(&name.as_str()) => false,
+                _ if is_listed(&name) => false,
                 // The manifest lists no files, so base and incremental files are left from an AOF that never
                 // started.
                 _ if !self.has_log() => is_data(part),
@@ -407,7 +407,7 @@ impl Folder {
 
     /// Removes the unfinished base files that ended processes have left. `own` is the id of this process.
     pub(super) fn remove_leftover_rewrites(&self, own: u32) {
-        self.files.remove_leftovers(&self.dir, own, |name| {
+        self.files.remove_leftovers(&self.dir, own, &|name| {
             names::rewriting_process(&self.name, &self.prefix, name)
         });
     }

@@ -1,7 +1,7 @@
 //! Runs one job at a time on a thread of the disk, and keeps its result for the event loop.
 
 use dovetail_seam::disk::Disk;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 /// Runs jobs that return a `T`. The end of a job wakes the event loop.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ impl<T: Send + 'static> Jobs<T> {
         let slot = Arc::clone(&self.result);
         self.disk.start_job(Box::new(move || {
             let result = job();
-            *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+            *crate::lock(&slot) = Some(result);
         }));
     }
 
@@ -41,8 +41,7 @@ impl<T: Send + 'static> Jobs<T> {
         if !self.is_running {
             return None;
         }
-        let slot = self.result.lock();
-        let result = slot.unwrap_or_else(PoisonError::into_inner).take();
+        let result = crate::lock(&self.result).take();
         self.is_running = result.is_none();
         result
     }

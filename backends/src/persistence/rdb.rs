@@ -62,7 +62,7 @@ fn temporary_name(settings: &Settings) -> String {
 /// Removes the unfinished snapshots that ended processes were saving or receiving from a primary.
 pub(super) fn remove_leftovers(files: &Files, settings: &Settings) {
     let writer = |name: &str| own_writer(settings, name).or_else(|| old_writer(name));
-    files.remove_leftovers(&settings.dir, settings.pid, writer);
+    files.remove_leftovers(&settings.dir, settings.pid, &writer);
 }
 
 /// Parses the process id from the name of an unfinished snapshot. `None` unless the name has this server's
@@ -86,14 +86,9 @@ fn old_writer(name: &str) -> Option<u32> {
 /// The unfinished snapshots that children of killed servers still write.
 fn snapshots_of_killed_servers(files: &Files, settings: &Settings) -> Vec<PathBuf> {
     let writer = |name: &str| own_writer(settings, name);
-    let unfinished = files.unfinished(&settings.dir, settings.pid, writer);
-    let others = unfinished
-        .into_iter()
-        .filter(|(_, pid)| *pid != settings.pid);
-    others
-        .map(|(path, _)| path)
-        .filter(|path| files.is_being_written(path))
-        .collect()
+    let mut unfinished = files.unfinished(&settings.dir, settings.pid, &writer);
+    unfinished.retain(|(path, pid)| *pid != settings.pid && files.is_being_written(path));
+    unfinished.into_iter().map(|(path, _)| path).collect()
 }
 
 /// Stores snapshots only.
@@ -167,10 +162,8 @@ impl Persistence for Rdb {
                 manifest.display()
             ));
         }
-        Ok(StoredFiles {
-            files: snapshot.into_iter().collect(),
-            notes,
-        })
+        let files = Vec::from_iter(snapshot);
+        Ok(StoredFiles { files, notes })
     }
 
     fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {

@@ -1,7 +1,6 @@
 //! Finds a poller by name, and says why others are unavailable.
 
 use super::{POLLERS, PollerEntry};
-use dovetail_seam::poller::SystemError;
 use std::fmt;
 
 /// The name that selects the first available poller.
@@ -12,9 +11,9 @@ pub const AUTO: &str = "auto";
 pub struct Chosen {
     /// The poller's row in [`POLLERS`].
     pub entry: &'static PollerEntry,
-    /// With [`AUTO`]: the preferred pollers that were skipped as unavailable. `None` if a poller was named
-    /// explicitly.
-    pub unavailable: Option<Vec<Unavailable>>,
+    /// With [`AUTO`]: for each preferred poller that was skipped, a text that says why. `None` if the poller was
+    /// chosen by its name.
+    pub unavailable: Option<Vec<String>>,
 }
 
 impl fmt::Display for Chosen {
@@ -24,61 +23,22 @@ impl fmt::Display for Chosen {
         match self.unavailable.as_deref() {
             None => Ok(()),
             Some([]) => out.write_str(" (auto)"),
-            Some(others) => write!(out, " (auto: {})", join(others)),
+            Some(skipped) => write!(out, " (auto: {})", skipped.join("; ")),
         }
     }
 }
 
-/// A poller that this kernel does not support.
+/// Why no poller was selected, as a text for the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unavailable {
-    /// The name of the poller.
-    pub name: &'static str,
-    /// The failed system call.
-    pub fault: SystemError,
-}
-
-impl fmt::Display for Unavailable {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{} unavailable: {}", self.name, self.fault)
-    }
-}
-
-/// Why no poller was selected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PollerError {
-    /// There is no poller with this name.
-    Unknown {
-        /// The requested name.
-        name: String,
-        /// All valid names but `auto`.
-        known: Vec<&'static str>,
-    },
-    /// The kernel does not support this poller; with [`AUTO`], it supports none.
-    Refused(Vec<Unavailable>),
-}
+pub struct PollerError(String);
 
 impl fmt::Display for PollerError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unknown { name, known } => {
-                let known = known.join(", ");
-                write!(
-                    out,
-                    "There is no poller '{name}'; choose one of {AUTO}, {known}"
-                )
-            }
-            Self::Refused(tried) => out.write_str(&join(tried)),
-        }
+        out.write_str(&self.0)
     }
 }
 
 impl std::error::Error for PollerError {}
-
-fn join(members: &[Unavailable]) -> String {
-    let texts: Vec<_> = members.iter().map(Unavailable::to_string).collect();
-    texts.join("; ")
-}
 
 /// Returns the poller called `name`, or for [`AUTO`] the first available one. An explicit name has no fallback.
 ///
@@ -89,69 +49,41 @@ pub fn choose(name: &str) -> Result<Chosen, PollerError> {
 }
 
 fn choose_from(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, PollerError> {
-    if name == AUTO {
-        return first_that_works(rows);
+    let is_auto = name == AUTO;
+    let mut skipped = Vec::new();
+    for entry in rows.iter().filter(|entry| is_auto || entry.name == name) {
+        let Err(fault) = (entry.probe)() else {
+            let unavailable = is_auto.then_some(skipped);
+            return Ok(Chosen { entry, unavailable });
+        };
+        skipped.push(format!("{} unavailable: {fault}", entry.name));
     }
-    let Some(entry) = rows.iter().find(|entry| entry.name == name) else {
-        return Err(PollerError::Unknown {
-            name: name.to_owned(),
-            known: rows.iter().map(|entry| entry.name).collect(),
-        });
-    };
-    match (entry.probe)() {
-        Ok(()) => Ok(Chosen {
-            entry,
-            unavailable: None,
-        }),
-        Err(fault) => Err(PollerError::Refused(vec![Unavailable {
-            name: entry.name,
-            fault,
-        }])),
+    if !skipped.is_empty() {
+        return Err(PollerError(skipped.join("; ")));
     }
-}
-
-fn first_that_works(rows: &'static [PollerEntry]) -> Result<Chosen, PollerError> {
-    let mut tried = Vec::new();
-    for entry in rows {
-        match (entry.probe)() {
-            Ok(()) => {
-                return Ok(Chosen {
-                    entry,
-                    unavailable: Some(tried),
-                });
-            }
-            Err(fault) => tried.push(Unavailable {
-                name: entry.name,
-                fault,
-            }),
-        }
-    }
-    Err(PollerError::Refused(tried))
+    let known: Vec<_> = rows.iter().map(|entry| entry.name).collect();
+    let known = known.join(", ");
+    Err(PollerError(format!(
+        "There is no poller '{name}'; choose one of {AUTO}, {known}"
+    )))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use dovetail_seam::event_loop::LoopEnd;
+    use dovetail_seam::poller::SystemError;
 
     const fn row(name: &'static str, probe: fn() -> Result<(), SystemError>) -> PollerEntry {
         PollerEntry {
             name,
             probe,
-            run: |_, _, _, _| Ok(LoopEnd::Finished),
-            run_with_tls: |_, _, _, _| Ok(LoopEnd::Finished),
-            run_with_threads: |_, _, _, _| Ok(LoopEnd::Finished),
-            run_with_threads_and_tls: |_, _, _, _| Ok(LoopEnd::Finished),
+            runs: [[|_, _, _, _, _, _| Ok(LoopEnd::Finished); 2]; 2],
         }
     }
 
     static ROWS: &[PollerEntry] = &[
-        row("new", || {
-            Err(SystemError {
-                op: "new_setup",
-                errno: 38,
-            })
-        }),
+        row("new", || Err(SystemError::new("new_setup", 38))),
         row("old", || Ok(())),
     ];
 

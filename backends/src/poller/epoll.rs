@@ -15,17 +15,13 @@ const BATCH: usize = 1024;
 
 /// Reports ready descriptors through epoll.
 #[derive(Debug)]
-pub struct Source {
-    epoll: sys::epoll::Epoll,
-}
+pub struct Source(sys::epoll::Epoll);
 
 impl ReadySource for Source {
     const NAME: &'static str = "epoll";
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
-        Ok(Self {
-            epoll: sys::epoll::Epoll::new(BATCH)?,
-        })
+        sys::epoll::Epoll::new(BATCH).map(Self)
     }
 
     fn change(
@@ -35,24 +31,16 @@ impl ReadySource for Source {
         was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError> {
-        // epoll keeps reporting errors even for a descriptor that is watched for no events. So remove such a
-        // descriptor from epoll instead of only clearing its events.
-        if was == Interest::NONE {
-            self.epoll.add(fd, token, wanted)
-        } else if wanted == Interest::NONE {
-            self.epoll.remove(fd)
-        } else {
-            self.epoll.modify(fd, token, wanted)
-        }
+        self.0.change(fd, token, was, wanted)
     }
 
     fn watch_waker(&mut self, fd: BorrowedFd<'_>, token: u64) -> Result<bool, SystemError> {
-        self.epoll.add_writes(fd, token)?;
+        self.0.add_writes(fd, token)?;
         Ok(true)
     }
 
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError> {
-        self.epoll.wait(timeout, ready)
+        self.0.wait(timeout, ready)
     }
 }
 

@@ -8,19 +8,18 @@
 //! has no request for it: otherwise a request could hit a new client with the same descriptor number.
 //! Cost: one system call per turn, none per message, and two requests per large value.
 //! If the process is killed, the kernel ends the requests of the ring before it closes the listeners. That takes some
-//! milliseconds, in which connections are still accepted. Those of earlier clients are closed after that.
+//! milliseconds, in which the kernel still accepts connections. The connections of existing clients close later.
 
 mod listeners;
 mod receiving;
 
 use super::ListenSocket;
 use super::sockets::{
-    ACCEPT_PAUSE, Conn, NO_CONN_SLOT, PendingEvent, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES,
-    Sockets,
+    AcceptPause, Conn, NO_CONN_SLOT, Next, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
-use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, Wait, features};
-use crate::sys::{clock, process, socket};
+use crate::sys::ring::{Completion, Features, FinishedSend, Lease, Outcome, Ring, features};
+use crate::sys::{process, socket};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{
@@ -29,7 +28,6 @@ use dovetail_seam::poller::{
 };
 use listeners::listener_token;
 use std::collections::VecDeque;
-use std::marker::PhantomData;
 use std::os::fd::AsFd;
 use std::sync::Arc;
 
@@ -41,34 +39,14 @@ const WAKER_TOKEN: u64 = NO_CONN_SLOT as u64;
 /// Marks the token of an `io_uring` request that waits until an outgoing connection is established.
 const CONNECT_FLAG: u64 = 1 << 60;
 
-/// Limits which features of the kernel the poller uses.
-pub trait Choice {
-    /// The features that may be used if the kernel has them.
-    const FEATURES: Features;
-}
-
-/// Lets the poller use every `io_uring` feature that the kernel has.
-#[derive(Debug)]
-pub struct AllFeatures;
-
-impl Choice for AllFeatures {
-    const FEATURES: Features = Features::ALL;
-}
-
-/// Only the features of the oldest supported kernel. Tests use it to run the fallbacks.
-#[derive(Debug)]
-pub struct MinimalFeatures;
-
-impl Choice for MinimalFeatures {
-    const FEATURES: Features = Features::MINIMUM;
-}
-
 /// The `io_uring` poller, using all features that the kernel has.
-pub type IoUring = Uring<AllFeatures>;
+pub type IoUring = Uring<false>;
+/// The `io_uring` poller with only the features of the oldest supported kernel. Tests use it to run the fallbacks.
+pub type MinimalUring = Uring<true>;
 
-/// The `io_uring` poller. `C` limits the kernel features that it uses.
+/// The `io_uring` poller. With `MINIMAL`, it uses no optional feature of the kernel.
 #[derive(Debug)]
-pub struct Uring<C> {
+pub struct Uring<const MINIMAL: bool> {
     ring: Ring,
     sockets: Sockets,
     done: VecDeque<Completion>,
@@ -85,14 +63,12 @@ pub struct Uring<C> {
     to_receive: Vec<ConnId>,
     /// Connections whose last receive found no free buffer in the pool. Their receives are restarted first.
     starved: Vec<ConnId>,
-    /// Connections to check once the queued requests are submitted: they have ended, or have more to send.
+    /// Connections that have ended or have more to send. The poller checks them once the queued requests are submitted.
     after_batch: Vec<ConnId>,
     is_waker_armed: bool,
     /// Set while the sockets move to another poller: no new requests start.
     is_releasing: bool,
-    accept_paused_until: Option<Micros>,
-    failure: Option<SystemError>,
-    choice: PhantomData<C>,
+    accept_pause: AcceptPause,
 }
 
 /// The result of processing one completion.
@@ -102,14 +78,7 @@ enum Processed {
     Bytes(ConnId, Lease),
 }
 
-impl<C: Choice> Uring<C> {
-    /// Records a failure of the ring; the next wait returns it.
-    fn record_failure(&mut self, result: Result<(), SystemError>) {
-        if let Err(fault) = result {
-            self.failure.get_or_insert(fault);
-        }
-    }
-
+impl<const MINIMAL: bool> Uring<MINIMAL> {
     fn give_back(&mut self) {
         if let Some(lease) = self.lease.take() {
             self.ring.give_back(lease);
@@ -128,8 +97,7 @@ impl<C: Choice> Uring<C> {
         }
         if let Some((reply, sent)) = conn.output.pop() {
             conn.requests.sending = reply.len() - sent;
-            let result = self.ring.send(conn.fd.as_fd(), id.to_bits(), reply, sent);
-            self.record_failure(result);
+            self.ring.send(conn.fd.as_fd(), id.to_bits(), reply, sent);
         }
     }
 
@@ -142,21 +110,18 @@ impl<C: Choice> Uring<C> {
             return;
         }
         conn.requests.was_connecting = conn.end();
-        // Shut down explicitly: closing alone does not end a connection while requests use its socket.
         self.ring.count_call();
-        let _ = socket::shutdown(conn.fd.as_fd(), socket::Directions::Both);
+        socket::shut_down(&conn.fd);
         let is_connecting = conn.requests.is_connecting;
         let has_memory = conn.requests.is_filling || conn.requests.sending > 0;
         self.stop_receiving(id);
         if is_connecting {
-            let result = self.ring.cancel(id.to_bits() | CONNECT_FLAG);
-            self.record_failure(result);
+            self.ring.cancel(id.to_bits() | CONNECT_FLAG);
         }
         if has_memory {
-            let result = self.ring.cancel_held(id.to_bits());
-            self.record_failure(result);
+            self.ring.cancel_held(id.to_bits());
         }
-        self.accept_paused_until = self.accept_paused_until.map(|_| Micros(0));
+        self.accept_pause.cut_short();
         self.report_end_when_released(id);
     }
 
@@ -180,7 +145,7 @@ impl<C: Choice> Uring<C> {
         {
             conn.requests.is_end_reported = true;
             let event = conn.last_event(conn.requests.was_connecting);
-            self.sockets.pending.push_back(event);
+            self.sockets.report(event);
         }
     }
 
@@ -194,17 +159,15 @@ impl<C: Choice> Uring<C> {
     /// Ends the gracefully closing connections that have no unsent replies.
     fn finish_closing(&mut self) {
         for id in std::mem::take(&mut self.closing) {
-            let Some(conn) = self.sockets.table.get(id) else {
-                continue;
-            };
-            if conn.phase == Phase::Closing && unsent(conn) == 0 {
+            let conn = self.sockets.table.get(id);
+            if conn.is_some_and(Conn::can_finish_closing) {
                 self.end_connection(id);
             }
         }
     }
 
     /// Submits the queued requests, waits, and collects completions.
-    fn submit_and_wait(&mut self, wait: Wait) -> Result<(), SystemError> {
+    fn submit_and_wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
         self.ring.wait(wait)?;
         self.ring.reap(&mut self.done, &mut self.sent)?;
         self.batch += 1;
@@ -249,20 +212,16 @@ impl<C: Choice> Uring<C> {
         } else {
             conn.output.push_front(over.reply, over.sent);
         }
-        let unsent = unsent(conn);
+        let unsent = conn.unsent();
         if unsent > 0 {
             if over.was_try_send {
-                self.sockets
-                    .pending
-                    .push_back(PendingEvent::Stalled { conn: id, unsent });
+                self.sockets.report(Event::Stalled { conn: id, unsent });
             }
             self.send_next(id);
         } else if conn.phase == Phase::Closing {
             self.end_connection(id);
         } else {
-            self.sockets
-                .pending
-                .push_back(PendingEvent::Drained { conn: id });
+            self.sockets.report(Event::Drained { conn: id });
         }
     }
 
@@ -314,15 +273,9 @@ impl<C: Choice> Uring<C> {
             return;
         }
         self.ring.count_call();
-        if let Some(fault) = socket::pending_error(conn.fd.as_fd(), "connect") {
-            self.fail(id, fault);
-            return;
+        if let Err(fault) = self.sockets.finish_connect(id) {
+            return self.fail(id, fault);
         }
-        conn.phase = Phase::Open;
-        self.sockets.pending.push_back(PendingEvent::Connected {
-            conn: id,
-            result: Ok(()),
-        });
         self.receive(id);
         self.send_next(id);
     }
@@ -331,79 +284,20 @@ impl<C: Choice> Uring<C> {
         if !self.is_waker_armed {
             self.is_waker_armed = true;
             let waker = self.sockets.waker();
-            let result = self.ring.watch_readable(waker.as_fd(), WAKER_TOKEN);
-            self.record_failure(result);
-        }
-    }
-
-    fn resume_connection(&mut self, id: ConnId) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            return;
-        };
-        match conn.phase {
-            Phase::Connecting => {
-                conn.requests.is_connecting = true;
-                let result = self
-                    .ring
-                    .watch_writable(conn.fd.as_fd(), id.to_bits() | CONNECT_FLAG);
-                self.record_failure(result);
-            }
-            Phase::Open => {
-                self.resume_receiving(id);
-                self.send_next(id);
-            }
-            Phase::EndOfInput => self.send_next(id),
-            Phase::Closing => {
-                self.closing.push(id);
-                self.send_next(id);
-            }
-            Phase::Ended => {}
-        }
-    }
-
-    /// Computes the parameters of the next wait. It must not sleep while events or replies are pending.
-    fn ring_wait(&self, options: WaitOptions) -> Wait {
-        let has_work = !self.done.is_empty() || !self.after_batch.is_empty();
-        if has_work || !self.sockets.pending.is_empty() {
-            return Wait {
-                min_completions: 0,
-                max_delay: Micros(0),
-                timeout: Some(Micros(0)),
-            };
-        }
-        let rest = self
-            .accept_paused_until
-            .map(|until| until.minus(clock::monotonic()));
-        let timeout = match (options.timeout, rest) {
-            (Some(sleep), Some(rest)) => Some(sleep.min(rest)),
-            (sleep, rest) => sleep.or(rest),
-        };
-        let min_completions = if timeout == Some(Micros(0)) {
-            0
-        } else {
-            options.min_events.max(1)
-        };
-        Wait {
-            min_completions,
-            max_delay: options.max_delay,
-            timeout,
+            self.ring.watch_readable(waker.as_fd(), WAKER_TOKEN);
         }
     }
 }
 
-/// The number of reply bytes of `conn` that the kernel has not accepted yet.
-fn unsent(conn: &Conn) -> usize {
-    conn.output.unsent + conn.requests.sending
-}
-
-impl<C: Choice> Poller for Uring<C> {
+impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
     const NAME: &'static str = "io_uring";
     type ListenSocket = ListenSocket;
     type Sockets = Sockets;
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
         process::set_timer_slack(1);
-        let wanted = features()?.intersection(C::FEATURES);
+        let found = features()?;
+        let wanted = if MINIMAL { Features::MINIMUM } else { found };
         Ok(Self {
             ring: Ring::open(wanted)?,
             sockets: Sockets::new()?,
@@ -418,29 +312,19 @@ impl<C: Choice> Poller for Uring<C> {
             after_batch: Vec::new(),
             is_waker_armed: false,
             is_releasing: false,
-            accept_paused_until: None,
-            failure: None,
-            choice: PhantomData,
+            accept_pause: AcceptPause::default(),
         })
     }
 
     fn adopt(&mut self, sockets: Sockets) -> Result<(), SystemError> {
-        assert!(
-            self.sockets.is_empty(),
-            "sockets are adopted before anything else"
-        );
-        assert!(
-            !self.is_waker_armed,
-            "sockets are adopted before the first wait"
-        );
-        self.sockets = sockets;
+        self.sockets.adopt(sockets, self.is_waker_armed);
         for at in 0..self.sockets.listeners.len() {
             self.arm_listener(at);
         }
         for id in self.sockets.table.ids() {
-            self.resume_connection(id);
+            self.resume(id);
         }
-        self.failure.map_or(Ok(()), Err)
+        self.ring.check()
     }
 
     fn release(mut self) -> Sockets {
@@ -460,11 +344,7 @@ impl<C: Choice> Poller for Uring<C> {
                 break;
             }
             let timeout = Some(Micros::from_millis(10));
-            result = self.submit_and_wait(Wait {
-                min_completions: 1,
-                max_delay: Micros(0),
-                timeout,
-            });
+            result = self.submit_and_wait(WaitOptions::until_first_event(timeout));
         }
         for conn in self.sockets.table.iter_mut() {
             conn.requests.batch = 0;
@@ -472,12 +352,8 @@ impl<C: Choice> Poller for Uring<C> {
         self.sockets
     }
 
-    fn listen(
-        &mut self,
-        listener: ListenerId,
-        listen_socket: ListenSocket,
-    ) -> Result<(), SystemError> {
-        let at = self.sockets.add_listener(listener, listen_socket);
+    fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
+        let at = self.sockets.add_listener(listener, socket);
         self.arm_listener(at);
         Ok(())
     }
@@ -488,13 +364,8 @@ impl<C: Choice> Poller for Uring<C> {
         };
         // Submit now: the accept request may still be queued, and must not reach the kernel after its
         // descriptor was closed.
-        let mut result = self.ring.cancel(listener_token(listener));
-        if result.is_ok() {
-            result = self.ring.submit();
-        }
-        self.record_failure(result);
-        // Shut down explicitly: a child process may hold the listener too.
-        let _ = socket::shutdown(listen_socket.fd.as_fd(), socket::Directions::Both);
+        self.ring.cancel_accept(listener_token(listener));
+        socket::shut_down(&listen_socket.fd);
     }
 
     fn set_options(&mut self, options: SocketOptions) {
@@ -505,7 +376,7 @@ impl<C: Choice> Poller for Uring<C> {
         let fd = socket::connect(peer, self.sockets.options.source)?;
         self.ring.count_call();
         let id = self.sockets.add_connecting(fd);
-        self.resume_connection(id);
+        self.resume(id);
         Ok(id)
     }
 
@@ -522,30 +393,29 @@ impl<C: Choice> Poller for Uring<C> {
         }
         if !self.closing.is_empty() {
             // First submit the replies of this turn, then end their connections.
-            self.submit_and_wait(Wait {
-                min_completions: 0,
-                max_delay: Micros(0),
-                timeout: Some(Micros(0)),
-            })?;
+            self.submit_and_wait(WaitOptions::AT_ONCE)?;
             self.finish_closing();
         }
-        if let Some(fault) = self.failure {
-            return Err(fault);
+        self.ring.check()?;
+        // Do not sleep while events or replies are pending.
+        if !self.done.is_empty() || !self.after_batch.is_empty() || !self.sockets.pending.is_empty()
+        {
+            return self.submit_and_wait(WaitOptions::AT_ONCE);
         }
-        self.submit_and_wait(self.ring_wait(options))
+        let timeout = self.accept_pause.limit(options.timeout);
+        self.submit_and_wait(WaitOptions { timeout, ..options })
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
         self.give_back();
         let (conn, lease) = loop {
-            if let Some(pending) = self.sockets.pending.pop_front() {
-                let PendingEvent::Kept(conn) = pending else {
-                    return Some(self.sockets.deliver(pending));
-                };
-                match self.take_kept(conn) {
-                    Some(kept) => return Some(kept.into_event(conn, &mut self.kept)),
-                    None => continue,
+            match self.sockets.next_pending() {
+                Some(Next::Event(event)) => return Some(event),
+                Some(Next::Input(conn, kept)) => {
+                    self.resume_receiving(conn);
+                    return Some(kept.into_event(conn, &mut self.kept));
                 }
+                None => {}
             }
             let done = self.done.pop_front()?;
             match self.on_completion(done) {
@@ -563,26 +433,21 @@ impl<C: Choice> Poller for Uring<C> {
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
-            reply.clear(REPLY_KEPT_BYTES);
-            return;
+            return reply.clear(REPLY_KEPT_BYTES);
         };
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
             Phase::Open | Phase::EndOfInput | Phase::Closing
-                if unsent(conn) == 0 && !reply.is_empty() =>
+                if conn.unsent() == 0 && !reply.is_empty() =>
             {
                 if conn.requests.batch == self.batch {
                     conn.output.push(reply, 0);
                     self.after_batch.push(id);
-                    return;
-                }
-                match self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {
-                    Ok(true) => conn.requests.batch = self.batch,
-                    Ok(false) => {
-                        conn.output.push(reply, 0);
-                        self.send_next(id);
-                    }
-                    Err(fault) => self.record_failure(Err(fault)),
+                } else if self.ring.try_send(conn.fd.as_fd(), id.to_bits(), reply) {
+                    conn.requests.batch = self.batch;
+                } else {
+                    conn.output.push(reply, 0);
+                    self.send_next(id);
                 }
             }
             _ => conn.output.push(reply, 0),
@@ -590,7 +455,7 @@ impl<C: Choice> Poller for Uring<C> {
     }
 
     fn unsent(&self, id: ConnId) -> usize {
-        self.sockets.table.get(id).map_or(0, unsent)
+        self.sockets.table.get(id).map_or(0, Conn::unsent)
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
@@ -644,12 +509,25 @@ impl<C: Choice> Poller for Uring<C> {
     }
 }
 
-impl<C: Choice> SystemPoller for Uring<C> {
+impl<const MINIMAL: bool> SystemPoller for Uring<MINIMAL> {
     fn sockets(&mut self) -> &mut Sockets {
         &mut self.sockets
     }
 
     fn resume(&mut self, id: ConnId) {
-        self.resume_connection(id);
+        let Some(conn) = self.sockets.table.get_mut(id) else {
+            return;
+        };
+        match conn.phase {
+            Phase::Connecting => {
+                conn.requests.is_connecting = true;
+                let token = id.to_bits() | CONNECT_FLAG;
+                self.ring.watch_writable(conn.fd.as_fd(), token);
+            }
+            Phase::Open => self.resume_receiving(id),
+            Phase::Closing => self.closing.push(id),
+            Phase::EndOfInput | Phase::Ended => {}
+        }
+        self.send_next(id);
     }
 }

@@ -1,10 +1,11 @@
 //! The pollers: `io_uring`, `epoll`, `poll` and `select`, and the function that runs an event loop on one.
 //!
-//! Each row of [`POLLERS`] points to its own compiled copy of the event loop ([`run_event_loop`]), and to further
-//! copies with layers for encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). Those copies run only if the
-//! configuration needs them. Everything else in the program is compiled once.
+//! Each row of [`POLLERS`] points to a compiled copy of the event loop ([`run_event_loop`]), and to further copies
+//! with layers for encryption ([`tls::Tls`]) and threads ([`threads::Threads`]). Those copies run only if the
+//! configuration needs them. `epoll`, `poll` and `select` share their copies, through `any_source`.
 //! In the comments of these modules, "the engine" means any `Machine` that the event loop runs, Sentinel too.
 
+mod any_source;
 pub mod choose;
 pub mod epoll;
 pub mod io_uring;
@@ -19,10 +20,12 @@ pub use choose::{AUTO, choose};
 pub use sockets::Sockets;
 
 use crate::sys::Fd;
-use dovetail_seam::event_loop::{LoopEnd, LoopStart, run_event_loop};
+use any_source::AnySource;
+use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::{LoopCounters, Machine};
 use dovetail_seam::poller::{Poller, SystemError};
+use readiness::{Readiness, ReadySource};
 use threads::{SystemPoller, Threads};
 use tls::Tls;
 
@@ -30,8 +33,10 @@ use tls::Tls;
 pub type ListenSocket = Fd;
 
 /// Runs the event loop on one poller; see [`run_event_loop`].
-pub type Run = fn(
-    LoopStart<Sockets>,
+type Run = fn(
+    &'static str,
+    Sockets,
+    LoopCounters,
     usize,
     &mut dyn Machine,
     &mut dyn LoopHost<ListenSocket>,
@@ -44,14 +49,8 @@ pub struct PollerEntry {
     pub name: &'static str,
     /// Checks whether this kernel supports the poller.
     pub probe: fn() -> Result<(), SystemError>,
-    /// The event loop, compiled for this poller.
-    pub run: Run,
-    /// Like `run`, with encryption.
-    pub run_with_tls: Run,
-    /// Like `run`, with threads that receive and send.
-    pub run_with_threads: Run,
-    /// Like `run`, with threads and encryption: each thread encrypts for its connections.
-    pub run_with_threads_and_tls: Run,
+    /// The copies of the event loop for this poller: `runs[has_threads][encrypts]`.
+    runs: [[Run; 2]; 2],
 }
 
 impl PollerEntry {
@@ -60,27 +59,23 @@ impl PollerEntry {
     pub const fn of<P: SystemPoller>() -> Self {
         Self {
             name: P::NAME,
-            probe: probe::<P>,
-            run: run::<P>,
-            run_with_tls: run::<Tls<P>>,
-            run_with_threads: run::<Threads<P>>,
-            run_with_threads_and_tls: run::<Threads<Tls<P>>>,
+            probe: || P::open(1).map(drop),
+            runs: [
+                [run_event_loop::<P>, run_event_loop::<Tls<P>>],
+                [
+                    run_event_loop::<Threads<P>>,
+                    run_event_loop::<Threads<Tls<P>>>,
+                ],
+            ],
         }
     }
 
-    /// Selects the variant of the event loop to run: with or without TLS, and with or without I/O threads.
-    fn choose_run(&self, start: &LoopStart<Sockets>, needs_encryption: bool) -> Run {
-        let (encrypts, has_threads) = match start {
-            LoopStart::Adopted(sockets, _) => {
-                (sockets.are_encrypted(), sockets.options.io_threads > 1)
-            }
-            LoopStart::Fresh => (false, false),
-        };
-        match (encrypts || needs_encryption, has_threads) {
-            (false, false) => self.run,
-            (true, false) => self.run_with_tls,
-            (false, true) => self.run_with_threads,
-            (true, true) => self.run_with_threads_and_tls,
+    /// Builds the entry for one of the sources in [`AnySource`].
+    const fn of_source<S: ReadySource>() -> Self {
+        Self {
+            name: S::NAME,
+            probe: || Readiness::<AnySource>::open_as(S::NAME, 1).map(drop),
+            ..Self::of::<Readiness<AnySource>>()
         }
     }
 }
@@ -88,23 +83,10 @@ impl PollerEntry {
 /// All pollers, in the order in which `auto` tries them.
 pub static POLLERS: &[PollerEntry] = &[
     PollerEntry::of::<io_uring::IoUring>(),
-    PollerEntry::of::<epoll::Epoll>(),
-    PollerEntry::of::<poll::Poll>(),
-    PollerEntry::of::<select::Select>(),
+    PollerEntry::of_source::<epoll::Source>(),
+    PollerEntry::of_source::<poll::Source>(),
+    PollerEntry::of_source::<select::Source>(),
 ];
-
-fn run<P: Poller<Sockets = Sockets, ListenSocket = ListenSocket>>(
-    start: LoopStart<Sockets>,
-    expected: usize,
-    machine: &mut dyn Machine,
-    host: &mut dyn LoopHost<ListenSocket>,
-) -> Result<LoopEnd<Sockets>, SystemError> {
-    run_event_loop::<P>(start, expected, machine, host)
-}
-
-fn probe<P: Poller>() -> Result<(), SystemError> {
-    P::open(1).map(drop)
-}
 
 /// Runs `machine` (the engine or Sentinel) until it finishes, and switches pollers when it asks for that.
 ///
@@ -115,28 +97,28 @@ fn probe<P: Poller>() -> Result<(), SystemError> {
 /// When the first poller cannot be opened, or a poller's wait fails.
 pub fn run_machine(
     first: &'static PollerEntry,
-    sockets: Sockets,
+    mut sockets: Sockets,
     expected: usize,
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<ListenSocket>,
 ) -> Result<(), SystemError> {
     let (mut entry, mut before) = (first, None);
-    let mut start = LoopStart::Adopted(sockets, LoopCounters::default());
+    let mut counters = LoopCounters::default();
     loop {
-        let run = entry.choose_run(&start, host.needs_encryption());
-        match run(start, expected, machine, host)? {
+        let encrypts = host.needs_encryption() || sockets.are_encrypted();
+        let run = entry.runs[usize::from(sockets.options.io_threads > 1)][usize::from(encrypts)];
+
+        (sockets, counters) = match run(entry.name, sockets, counters, expected, machine, host)? {
             LoopEnd::Finished => return Ok(()),
             LoopEnd::Switch {
                 to,
                 sockets,
                 counters,
             } => {
-                if let Some(failure) = sockets.failure {
-                    return Err(failure);
-                }
+                sockets.failure.map_or(Ok(()), Err)?;
                 before = Some(entry);
                 entry = POLLERS.iter().find(|row| row.name == to).unwrap_or(entry);
-                start = LoopStart::Adopted(sockets, counters);
+                (sockets, counters)
             }
             LoopEnd::OpenFailed {
                 sockets,
@@ -144,8 +126,8 @@ pub fn run_machine(
                 error,
             } => {
                 entry = before.take().ok_or(error)?;
-                start = LoopStart::Adopted(sockets, counters);
+                (sockets, counters)
             }
-        }
+        };
     }
 }

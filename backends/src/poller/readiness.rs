@@ -13,8 +13,8 @@ mod listeners;
 
 use super::ListenSocket;
 use super::sockets::{
-    ACCEPT_PAUSE, Conn, Kept, NO_CONN_SLOT, Output, PendingEvent, Phase, REPLY_KEPT_BYTES,
-    SMALL_RECEIVE_BYTES, SMALL_RECEIVES, Sockets,
+    AcceptPause, Conn, NO_CONN_SLOT, Next, Output, Phase, REPLY_KEPT_BYTES, SMALL_RECEIVE_BYTES,
+    SMALL_RECEIVES, Sockets,
 };
 use super::threads::SystemPoller;
 use crate::sys::epoll::{Interest, Ready};
@@ -25,7 +25,6 @@ use dovetail_seam::poller::{
     CallCounts, Close, Endpoint, Event, Poller, Reading, SocketOptions, SystemError, WaitOptions,
     Wake,
 };
-use listeners::listener_token;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 
@@ -45,6 +44,13 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// When the kernel does not support it.
     fn open(expected: usize) -> Result<Self, SystemError>;
+    /// Like [`Self::open`]. A type that contains several sources opens the one that is called `name`.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    fn open_as(_name: &str, expected: usize) -> Result<Self, SystemError> {
+        Self::open(expected)
+    }
     /// Changes the events that `fd` is watched for from `was` to `wanted`; the two always differ. `Interest::NONE`
     /// means that the descriptor is not registered.
     ///
@@ -71,9 +77,12 @@ pub trait ReadySource: Sized {
     /// # Errors
     /// `EINTR` when a signal interrupts the wait.
     fn wait(&mut self, timeout: Option<Micros>, ready: &mut Vec<Ready>) -> Result<(), SystemError>;
-    /// Whether this descriptor can be watched. Only `select` refuses some: those with a number above 1023.
-    fn has_room_for(_fd: BorrowedFd<'_>) -> bool {
-        true
+    /// Checks that `fd` can be watched.
+    ///
+    /// # Errors
+    /// Only `select` refuses descriptors: those with a number above 1023.
+    fn admit(&self, _fd: BorrowedFd<'_>) -> Result<(), SystemError> {
+        Ok(())
     }
 }
 
@@ -95,8 +104,7 @@ pub struct Readiness<S> {
     accepts_left: Option<u32>,
     /// Connections to close gracefully, after the replies of this turn were sent.
     closing: Vec<ConnId>,
-    /// The time at which listeners that were paused after a failed accept resume.
-    accept_paused_until: Option<Micros>,
+    accept_pause: AcceptPause,
     receive_buffer: Box<[u8]>,
     /// Holds a connection's buffered input while the engine reads it through the last event.
     kept: Vec<u8>,
@@ -112,24 +120,6 @@ enum Processed {
 }
 
 impl<S: ReadySource> Readiness<S> {
-    fn with_source(sockets: Sockets, source: S) -> Self {
-        Self {
-            source,
-            sockets,
-            is_waker_armed: false,
-            is_waker_unread: false,
-            ready: Vec::new(),
-            at: 0,
-            full_receives: 0,
-            accepts_left: None,
-            closing: Vec::new(),
-            accept_paused_until: None,
-            receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
-            kept: Vec::new(),
-            calls: CallCounts::default(),
-        }
-    }
-
     /// Changes the events that the socket is watched for (read, write), if the connection's state now needs others.
     fn update_interest(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
@@ -163,24 +153,17 @@ impl<S: ReadySource> Readiness<S> {
         let was_connecting = conn.end();
         // Unregister explicitly: closing alone would leave the socket registered while a child process
         // holds it too.
-        if conn.registered != Interest::NONE {
+        let was = std::mem::replace(&mut conn.registered, Interest::NONE);
+        if was != Interest::NONE {
             self.calls.syscalls += 1;
             // An error means that the socket was not registered.
-            let _ = self.source.change(
-                conn.fd.as_fd(),
-                id.to_bits(),
-                conn.registered,
-                Interest::NONE,
-            );
-            conn.registered = Interest::NONE;
+            let _ = (self.source).change(conn.fd.as_fd(), id.to_bits(), was, Interest::NONE);
         }
-        // Shut down explicitly: closing alone would not end the connection while a child process holds the
-        // socket too.
         self.calls.syscalls += 1;
-        let _ = socket::shutdown(conn.fd.as_fd(), socket::Directions::Both);
+        socket::shut_down(&conn.fd);
         let event = conn.last_event(was_connecting);
-        self.sockets.pending.push_back(event);
-        self.accept_paused_until = self.accept_paused_until.map(|_| Micros(0));
+        self.sockets.report(event);
+        self.accept_pause.cut_short();
     }
 
     fn fail(&mut self, id: ConnId, fault: SystemError) {
@@ -197,17 +180,13 @@ impl<S: ReadySource> Readiness<S> {
         };
         let waited = conn.output.unsent > 0;
         if let Err(fault) = send_output(conn, &mut self.calls) {
-            self.fail(id, fault);
-            return;
+            return self.fail(id, fault);
         }
         if conn.output.unsent == 0 && waited {
             if conn.phase == Phase::Closing {
-                self.end_connection(id);
-                return;
+                return self.end_connection(id);
             }
-            self.sockets
-                .pending
-                .push_back(PendingEvent::Drained { conn: id });
+            self.sockets.report(Event::Drained { conn: id });
         }
         self.update_interest(id);
     }
@@ -234,7 +213,11 @@ impl<S: ReadySource> Readiness<S> {
             None => socket::recv(fd, &mut self.receive_buffer),
         };
         match got {
-            Ok(0) => self.report_end_of_input(id),
+            Ok(0) => {
+                self.sockets.report_end_of_input(id);
+                // A socket at the end of its stream stays readable, so stop watching it.
+                self.update_interest(id);
+            }
             Ok(len) if conn.fill.is_none() => return Processed::Bytes(id, len),
             Ok(_) => {
                 if let Some(fill) = conn.fill.take_if(|fill| fill.missing() == 0) {
@@ -245,32 +228,6 @@ impl<S: ReadySource> Readiness<S> {
             Err(fault) => self.fail(id, fault),
         }
         Processed::Nothing
-    }
-
-    /// Reports that the peer has ended its stream.
-    fn report_end_of_input(&mut self, id: ConnId) {
-        if self.sockets.report_end_of_input(id) {
-            // A socket at the end of its stream stays readable, so stop watching it.
-            self.update_interest(id);
-        }
-    }
-
-    /// Reports whether an outbound connection was established.
-    fn finish_connect(&mut self, id: ConnId) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            return;
-        };
-        self.calls.syscalls += 1;
-        if let Some(fault) = socket::pending_error(conn.fd.as_fd(), "connect") {
-            self.fail(id, fault);
-            return;
-        }
-        conn.phase = Phase::Open;
-        self.sockets.pending.push_back(PendingEvent::Connected {
-            conn: id,
-            result: Ok(()),
-        });
-        self.flush(id);
     }
 
     /// Moves on to the next ready connection, unless this one has filled the receive buffer and probably has more
@@ -295,7 +252,11 @@ impl<S: ReadySource> Readiness<S> {
         };
         if conn.phase == Phase::Connecting {
             if ready.can.write {
-                self.finish_connect(id);
+                self.calls.syscalls += 1;
+                match self.sockets.finish_connect(id) {
+                    Ok(()) => self.flush(id),
+                    Err(fault) => self.fail(id, fault),
+                }
             }
             return Processed::Nothing;
         }
@@ -312,10 +273,8 @@ impl<S: ReadySource> Readiness<S> {
     /// Ends the gracefully closing connections that have no unsent replies.
     fn finish_closing(&mut self) {
         for id in std::mem::take(&mut self.closing) {
-            let Some(conn) = self.sockets.table.get(id) else {
-                continue;
-            };
-            if conn.phase == Phase::Closing && conn.output.unsent == 0 {
+            let conn = self.sockets.table.get(id);
+            if conn.is_some_and(Conn::can_finish_closing) {
                 self.end_connection(id);
             } else {
                 self.update_interest(id);
@@ -338,11 +297,7 @@ impl<S: ReadySource> Readiness<S> {
         if !self.sockets.pending.is_empty() || is_woken {
             return Some(Micros(0));
         }
-        let Some(until) = self.accept_paused_until else {
-            return options.timeout;
-        };
-        let rest = until.minus(clock::monotonic());
-        Some(options.timeout.map_or(rest, |sleep| sleep.min(rest)))
+        self.accept_pause.limit(options.timeout)
     }
 
     fn wait_for_ready(&mut self, timeout: Option<Micros>) -> Result<(), SystemError> {
@@ -353,82 +308,35 @@ impl<S: ReadySource> Readiness<S> {
         }
     }
 
-    /// Takes the next part of the connection's buffered input, and resumes receiving.
-    fn take_kept(&mut self, id: ConnId) -> Option<Kept> {
-        let kept = self.sockets.table.get_mut(id)?.take_kept()?;
-        self.resume_receiving(id);
-        Some(kept)
-    }
-
     /// Replaces a descriptor whose number is too high for select(2) by a duplicate with a lower number.
-    fn lower_descriptor(fd: &mut Fd) -> Result<(), SystemError> {
-        if S::has_room_for(fd.as_fd()) {
-            return Ok(());
+    fn lower_descriptor(source: &S, fd: &mut Fd) -> Result<(), SystemError> {
+        if source.admit(fd.as_fd()).is_err() {
+            let lower = socket::duplicate(fd.as_fd(), 0)?;
+            source.admit(lower.as_fd())?;
+            *fd = lower;
         }
-        let lower = socket::duplicate(fd.as_fd(), 0)?;
-        if !S::has_room_for(lower.as_fd()) {
-            return Err(SystemError {
-                op: S::NAME,
-                errno: libc::EMFILE,
-            });
-        }
-        *fd = lower;
         Ok(())
-    }
-
-    fn resume_connection(&mut self, id: ConnId) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            return;
-        };
-        if conn.phase == Phase::Ended {
-            return;
-        }
-        if let Err(fault) = Self::lower_descriptor(&mut conn.fd) {
-            self.fail(id, fault);
-            return;
-        }
-        if conn.phase == Phase::Closing {
-            self.closing.push(id);
-        }
-        self.resume_receiving(id);
     }
 
     /// Reports the connection's buffered input, or else the end of its stream, or else receives again.
     fn resume_receiving(&mut self, id: ConnId) {
-        let Some(conn) = self.sockets.table.get(id) else {
-            return;
-        };
-        if conn.has_kept() {
-            self.sockets.pending.push_back(PendingEvent::Kept(id));
-        } else if conn.is_at_end {
-            self.report_end_of_input(id);
-        }
+        self.sockets.report_kept_or_end(id);
         self.update_interest(id);
     }
 }
 
 /// The events (read, write) that a connection must be watched for in its current state.
 fn wanted(conn: &Conn) -> Interest {
-    let unsent = conn.output.unsent > 0;
-    match conn.phase {
-        Phase::Connecting => Interest {
-            read: false,
-            write: true,
-        },
-        Phase::Open => {
-            let is_read = conn.reading == Reading::On && !conn.is_at_end;
-            let read = is_read && !conn.has_kept();
-            Interest {
-                read,
-                write: unsent,
-            }
-        }
-        Phase::EndOfInput | Phase::Closing => Interest {
-            read: false,
-            write: unsent,
-        },
-        Phase::Ended => Interest::NONE,
-    }
+    let read = conn.phase == Phase::Open
+        && conn.reading == Reading::On
+        && !conn.is_at_end
+        && !conn.has_kept();
+    let write = match conn.phase {
+        Phase::Connecting => true,
+        Phase::Open | Phase::EndOfInput | Phase::Closing => conn.output.unsent > 0,
+        Phase::Ended => false,
+    };
+    Interest { read, write }
 }
 
 /// Sends waiting replies until the kernel takes no more.
@@ -481,34 +389,40 @@ impl<S: ReadySource> Poller for Readiness<S> {
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
+        Self::open_as(S::NAME, expected)
+    }
+
+    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
         // Make short sleeps precise: the default timer slack is 50 us.
         process::set_timer_slack(1);
-        Ok(Self::with_source(Sockets::new()?, S::open(expected)?))
+        Ok(Self {
+            sockets: Sockets::new()?,
+            source: S::open_as(name, expected)?,
+            is_waker_armed: false,
+            is_waker_unread: false,
+            ready: Vec::new(),
+            at: 0,
+            full_receives: 0,
+            accepts_left: None,
+            closing: Vec::new(),
+            accept_pause: AcceptPause::default(),
+            receive_buffer: vec![0; RECEIVE_BUFFER_BYTES].into_boxed_slice(),
+            kept: Vec::new(),
+            calls: CallCounts::default(),
+        })
     }
 
     fn adopt(&mut self, sockets: Sockets) -> Result<(), SystemError> {
-        assert!(
-            self.sockets.is_empty(),
-            "sockets are adopted before anything else"
-        );
-        assert!(
-            !self.is_waker_armed,
-            "sockets are adopted before the first wait"
-        );
-        self.sockets = sockets;
+        self.sockets.adopt(sockets, self.is_waker_armed);
         for at in 0..self.sockets.listeners.len() {
             if let Err(fault) = self.arm_listener(at) {
-                let listen_socket = &mut self.sockets.listeners[at];
-                listen_socket.is_paused = true;
-                let listener = listen_socket.id;
-                self.accept_paused_until = Some(clock::monotonic().plus(ACCEPT_PAUSE));
-                self.sockets
-                    .pending
-                    .push_back(PendingEvent::AcceptFailed { listener, fault });
+                let failed = &mut self.sockets.listeners[at];
+                let event = self.accept_pause.begin(failed, fault);
+                self.sockets.report(event);
             }
         }
         for id in self.sockets.table.ids() {
-            self.resume_connection(id);
+            self.resume(id);
         }
         Ok(())
     }
@@ -520,12 +434,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
         self.sockets
     }
 
-    fn listen(
-        &mut self,
-        listener: ListenerId,
-        listen_socket: ListenSocket,
-    ) -> Result<(), SystemError> {
-        let at = self.sockets.add_listener(listener, listen_socket);
+    fn listen(&mut self, listener: ListenerId, socket: ListenSocket) -> Result<(), SystemError> {
+        let at = self.sockets.add_listener(listener, socket);
         let done = self.arm_listener(at);
         if done.is_err() {
             self.sockets.listeners.pop();
@@ -538,17 +448,9 @@ impl<S: ReadySource> Poller for Readiness<S> {
             return;
         };
         if !listen_socket.is_paused {
-            self.calls.syscalls += 1;
-            let token = listener_token(listener);
-            let _ = self.source.change(
-                listen_socket.fd.as_fd(),
-                token,
-                Interest::READ,
-                Interest::NONE,
-            );
+            listeners::unregister(&mut self.source, &listen_socket, &mut self.calls);
         }
-        // Shut down explicitly: a child process may hold the listener too.
-        let _ = socket::shutdown(listen_socket.fd.as_fd(), socket::Directions::Both);
+        socket::shut_down(&listen_socket.fd);
     }
 
     fn set_options(&mut self, options: SocketOptions) {
@@ -557,12 +459,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
 
     fn connect(&mut self, peer: &Endpoint) -> Result<ConnId, SystemError> {
         let fd = socket::connect(peer, self.sockets.options.source)?;
-        if !S::has_room_for(fd.as_fd()) {
-            return Err(SystemError {
-                op: S::NAME,
-                errno: libc::EMFILE,
-            });
-        }
+        self.source.admit(fd.as_fd())?;
         self.calls.syscalls += 2;
         let id = self.sockets.add_connecting(fd);
         self.update_interest(id);
@@ -583,7 +480,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
             if self.ready.len() >= options.min_events as usize {
                 return Ok(());
             }
-            // The kernel reports a signal on the waker's eventfd only once, and it must end this wait.
+            // The kernel reports a signal on the waker's eventfd only once, so a second look would miss it. Remember
+            // that the first look has found something: such a signal must end this wait.
             let had_events = !self.ready.is_empty();
             clock::sleep_for(
                 timeout.map_or(options.max_delay, |timeout| timeout.min(options.max_delay)),
@@ -600,14 +498,13 @@ impl<S: ReadySource> Poller for Readiness<S> {
 
     fn next(&mut self) -> Option<Event<'_>> {
         let (conn, len) = loop {
-            if let Some(pending) = self.sockets.pending.pop_front() {
-                let PendingEvent::Kept(conn) = pending else {
-                    return Some(self.sockets.deliver(pending));
-                };
-                match self.take_kept(conn) {
-                    Some(kept) => return Some(kept.into_event(conn, &mut self.kept)),
-                    None => continue,
+            match self.sockets.next_pending() {
+                Some(Next::Event(event)) => return Some(event),
+                Some(Next::Input(conn, kept)) => {
+                    self.resume_receiving(conn);
+                    return Some(kept.into_event(conn, &mut self.kept));
                 }
+                None => {}
             }
             let Some(&ready) = self.ready.get(self.at) else {
                 let is_woken = self.is_waker_unread && self.sockets.waker.take();
@@ -649,8 +546,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
-            reply.clear(REPLY_KEPT_BYTES);
-            return;
+            return reply.clear(REPLY_KEPT_BYTES);
         };
         match conn.phase {
             Phase::Ended => reply.clear(REPLY_KEPT_BYTES),
@@ -668,10 +564,8 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn unsent(&self, id: ConnId) -> usize {
-        self.sockets
-            .table
-            .get(id)
-            .map_or(0, |conn| conn.output.unsent)
+        let conn = self.sockets.table.get(id);
+        conn.map_or(0, |conn| conn.output.unsent)
     }
 
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
@@ -683,11 +577,10 @@ impl<S: ReadySource> Poller for Readiness<S> {
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
-        let Some(conn) = self.sockets.table.get_mut(id) else {
-            return;
-        };
-        conn.reading = reading;
-        self.resume_receiving(id);
+        if let Some(conn) = self.sockets.table.get_mut(id) {
+            conn.reading = reading;
+            self.resume_receiving(id);
+        }
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
@@ -724,6 +617,16 @@ impl<S: ReadySource> SystemPoller for Readiness<S> {
     }
 
     fn resume(&mut self, id: ConnId) {
-        self.resume_connection(id);
+        let conn = self.sockets.table.get_mut(id);
+        let Some(conn) = conn.filter(|conn| conn.phase != Phase::Ended) else {
+            return;
+        };
+        if let Err(fault) = Self::lower_descriptor(&self.source, &mut conn.fd) {
+            return self.fail(id, fault);
+        }
+        if conn.phase == Phase::Closing {
+            self.closing.push(id);
+        }
+        self.resume_receiving(id);
     }
 }

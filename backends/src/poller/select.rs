@@ -3,7 +3,7 @@
 
 use super::readiness::{Readiness, ReadySource};
 use crate::sys::epoll::{Interest, Ready};
-use crate::sys::select::{LIMIT, Member, Set};
+use crate::sys::select::{LIMIT, Set};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -27,12 +27,11 @@ impl ReadySource for Source {
     const NAME: &'static str = "select";
 
     fn open(_expected: usize) -> Result<Self, SystemError> {
-        let tokens = vec![0; LIMIT].into_boxed_slice();
         Ok(Self {
             read: Set::EMPTY,
             write: Set::EMPTY,
             below: 0,
-            tokens,
+            tokens: vec![0; LIMIT].into(),
         })
     }
 
@@ -43,16 +42,10 @@ impl ReadySource for Source {
         _was: Interest,
         wanted: Interest,
     ) -> Result<(), SystemError> {
-        if !Self::has_room_for(fd) {
-            return Err(SystemError {
-                op: Self::NAME,
-                errno: libc::EMFILE,
-            });
-        }
+        self.admit(fd)?;
         let at = usize::try_from(fd.as_raw_fd()).expect("descriptors are not negative");
-        let member = |wanted| if wanted { Member::In } else { Member::Out };
-        self.read.set(fd.as_raw_fd(), member(wanted.read));
-        self.write.set(fd.as_raw_fd(), member(wanted.write));
+        self.read.set(at, wanted.read);
+        self.write.set(at, wanted.write);
         self.tokens[at] = token;
         if wanted != Interest::NONE {
             self.below = self.below.max(at + 1);
@@ -85,7 +78,10 @@ impl ReadySource for Source {
         Ok(())
     }
 
-    fn has_room_for(fd: BorrowedFd<'_>) -> bool {
-        usize::try_from(fd.as_raw_fd()).is_ok_and(|fd| fd < LIMIT)
+    fn admit(&self, fd: BorrowedFd<'_>) -> Result<(), SystemError> {
+        match usize::try_from(fd.as_raw_fd()) {
+            Ok(0..LIMIT) => Ok(()),
+            _ => Err(SystemError::new(Self::NAME, libc::EMFILE)),
+        }
     }
 }

@@ -6,23 +6,20 @@
 //! number of unsent bytes in `output`.
 
 use super::tls::TlsState;
-use crate::sys::Fd;
 use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
-use crate::sys::socket;
+use crate::sys::{Fd, clock, socket};
 use crate::tls::TlsHost;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{
-    CertificateUsers, Endpoint, Event, Reading, SocketInfo, SocketOptions, SystemError,
-};
+use dovetail_seam::poller::{Endpoint, Event, Reading, SocketInfo, SocketOptions, SystemError};
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::os::fd::{AsFd, AsRawFd};
 use std::sync::Arc;
 
 /// How long a listener accepts no clients after a failure, unless a connection closes earlier.
-pub(super) const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
+const ACCEPT_PAUSE: Micros = Micros::from_millis(100);
 /// The slot number in the tokens of listeners and of the waker. No connection has this slot.
 pub(super) const NO_CONN_SLOT: u32 = u32::MAX;
 /// Reply buffers larger than this are freed instead of reused.
@@ -37,7 +34,7 @@ const PIECES: usize = 64;
 pub struct Sockets {
     pub(super) table: Table,
     pub(super) listeners: Vec<OpenListener>,
-    pub(super) pending: VecDeque<PendingEvent>,
+    pub(super) pending: VecDeque<Pending>,
     pub(super) options: SocketOptions,
     pub(super) waker: Arc<Waker>,
     /// The state of the encrypted connections. It is stored here while no TLS layer owns it.
@@ -54,20 +51,23 @@ impl Sockets {
     /// # Errors
     /// When descriptors have run out.
     pub fn new() -> Result<Self, SystemError> {
-        Ok(Self::with_waker(Arc::new(Waker::new()?)))
-    }
-
-    pub(super) fn with_waker(waker: Arc<Waker>) -> Self {
-        Self {
+        Ok(Self {
             table: Table::default(),
             listeners: Vec::new(),
             pending: VecDeque::new(),
             options: SocketOptions::default(),
-            waker,
+            waker: Arc::new(Waker::new()?),
             tls: None,
             gives_clients_away: false,
             failure: None,
-        }
+        })
+    }
+
+    /// Replaces the empty sockets of a poller that was just opened by those of the previous poller.
+    pub(super) fn adopt(&mut self, sockets: Self, has_waited: bool) {
+        assert!(self.len() == 0, "sockets are adopted before anything else");
+        assert!(!has_waited, "sockets are adopted before the first wait");
+        *self = sockets;
     }
 
     /// Lets pollers that encrypt take certificates from `host`.
@@ -97,19 +97,22 @@ impl Sockets {
     }
 
     /// The number of connections.
-    #[must_use]
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.table.used
     }
 
-    /// Whether there is no connection.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.table.used == 0
+    /// Queues an event for the engine.
+    pub(super) fn report(&mut self, event: Event<'static>) {
+        self.pending.push_back(Pending::Event(event));
     }
 
-    /// Adds an accepted client, and returns its id and addresses.
-    pub(super) fn add_accepted(&mut self, fd: Fd, peer: Endpoint) -> (ConnId, Box<SocketInfo>) {
+    /// Adds an accepted client. Returns its id, and the `Accepted` event for the engine.
+    pub(super) fn add_accepted(
+        &mut self,
+        listener: ListenerId,
+        fd: Fd,
+        peer: Endpoint,
+    ) -> (ConnId, Event<'static>) {
         // The local address is only for display, so an error does not matter.
         let local = socket::local(fd.as_fd()).unwrap_or_else(|_| Endpoint::Unix(String::new()));
         // A client of a unix socket has no address of its own: show the path of the listener.
@@ -122,13 +125,21 @@ impl Sockets {
             local,
             descriptor: fd.as_raw_fd(),
         });
-        let id = self.table.insert(fd, Phase::Open);
-        if self.gives_clients_away
-            && let Some(conn) = self.table.get_mut(id)
-        {
-            conn.reading = Reading::Off;
-        }
-        (id, socket_info)
+        let reading = if self.gives_clients_away {
+            Reading::Off
+        } else {
+            Reading::On
+        };
+        let conn = self.table.insert(Conn::new(fd, Phase::Open, reading));
+        (
+            conn,
+            Event::Accepted {
+                conn,
+                listener,
+                socket_info,
+                certificate_users: None,
+            },
+        )
     }
 
     /// Sets whether accepted clients go to other threads or stay here. Also applies to clients whose `Accepted`
@@ -137,7 +148,7 @@ impl Sockets {
         self.gives_clients_away = gives;
         let reading = if gives { Reading::Off } else { Reading::On };
         for event in &self.pending {
-            if let PendingEvent::Accepted { conn, .. } = event
+            if let Pending::Event(Event::Accepted { conn, .. }) = event
                 && let Some(conn) = self.table.get_mut(*conn)
             {
                 conn.reading = reading;
@@ -156,7 +167,21 @@ impl Sockets {
     /// Adds an outbound connection that is not established yet.
     pub(super) fn add_connecting(&mut self, fd: Fd) -> ConnId {
         self.configure(&fd);
-        self.table.insert(fd, Phase::Connecting)
+        self.table
+            .insert(Conn::new(fd, Phase::Connecting, Reading::On))
+    }
+
+    /// Checks an outbound connection whose socket has become writable. Reports `Connected` if it is established.
+    pub(super) fn finish_connect(&mut self, id: ConnId) -> Result<(), SystemError> {
+        if let Some(conn) = self.table.get_mut(id) {
+            socket::connect_result(conn.fd.as_fd())?;
+            conn.phase = Phase::Open;
+            self.report(Event::Connected {
+                conn: id,
+                result: Ok(()),
+            });
+        }
+        Ok(())
     }
 
     /// Sets the options of a socket. Accepted connections inherit those of their listener.
@@ -166,16 +191,34 @@ impl Sockets {
         let _ = socket::set_keepalive(fd.as_fd(), self.options.keepalive_secs);
     }
 
-    /// Reports that the peer of an open connection has ended its stream. Returns false for other connections.
-    pub(super) fn report_end_of_input(&mut self, id: ConnId) -> bool {
-        let Some(conn) = self.table.get_open(id) else {
-            return false;
-        };
-        conn.phase = Phase::EndOfInput;
-        conn.fill = None;
-        self.pending
-            .push_back(PendingEvent::EndOfInput { conn: id });
-        true
+    /// Reports that the peer has ended its stream, if the connection is open in both directions.
+    pub(super) fn report_end_of_input(&mut self, id: ConnId) {
+        if let Some(conn) = self.table.get_open(id) {
+            conn.phase = Phase::EndOfInput;
+            conn.fill = None;
+            self.report(Event::EndOfInput { conn: id });
+        }
+    }
+
+    /// Schedules the delivery of the connection's buffered input. Returns false if it has none.
+    pub(super) fn report_kept(&mut self, id: ConnId) -> bool {
+        let has_kept = self.table.get(id).is_some_and(Conn::has_kept);
+        if has_kept {
+            self.pending.push_back(Pending::Resume(id));
+        }
+        has_kept
+    }
+
+    /// Reports the connection's buffered input, or else the end of its stream. Returns false if it has neither.
+    pub(super) fn report_kept_or_end(&mut self, id: ConnId) -> bool {
+        if self.report_kept(id) {
+            return true;
+        }
+        let is_at_end = self.table.get(id).is_some_and(|conn| conn.is_at_end);
+        if is_at_end {
+            self.report_end_of_input(id);
+        }
+        is_at_end
     }
 
     /// Sets new options on all listeners.
@@ -194,47 +237,36 @@ impl Sockets {
 
     /// Removes the listener with this id.
     pub(super) fn remove_listener(&mut self, listener: ListenerId) -> Option<OpenListener> {
-        let at = self
-            .listeners
-            .iter()
-            .position(|listen_socket| listen_socket.id == listener)?;
+        let at = self.listeners.iter().position(|it| it.id == listener)?;
         Some(self.listeners.remove(at))
     }
 
-    /// Turns a pending event into an [`Event`]. Frees the slot of a closed connection.
-    pub(super) fn deliver(&mut self, pending: PendingEvent) -> Event<'static> {
-        match pending {
-            PendingEvent::Accepted {
-                conn,
-                listener,
-                socket_info,
-                certificate_users,
-            } => Event::Accepted {
-                conn,
-                listener,
-                socket_info,
-                certificate_users,
-            },
-            PendingEvent::AcceptFailed { listener, fault } => Event::AcceptFailed {
-                listener,
-                error: fault,
-            },
-            PendingEvent::Connected { conn, result } => {
-                if result.is_err() {
-                    self.table.remove(conn);
+    /// Takes the next pending event, or the next buffered input that the engine wants now.
+    #[inline]
+    pub(super) fn next_pending(&mut self) -> Option<Next> {
+        loop {
+            match self.pending.pop_front()? {
+                Pending::Event(event) => return Some(Next::Event(self.deliver(event))),
+                Pending::Resume(id) => {
+                    if let Some(kept) = self.table.get_mut(id).and_then(Conn::take_kept) {
+                        return Some(Next::Input(id, kept));
+                    }
                 }
-                Event::Connected { conn, result }
             }
-            PendingEvent::Filled { conn, buffer } => Event::Filled { conn, buffer },
-            PendingEvent::EndOfInput { conn } => Event::EndOfInput { conn },
-            PendingEvent::Stalled { conn, unsent } => Event::Stalled { conn, unsent },
-            PendingEvent::Drained { conn } => Event::Drained { conn },
-            PendingEvent::Closed { conn, result } => {
-                self.table.remove(conn);
-                Event::Closed { conn, result }
-            }
-            PendingEvent::Kept(_) => unreachable!("the poller itself delivers kept input"),
         }
+    }
+
+    /// Passes an event on to the engine. If it is the last event of its connection, this frees the slot.
+    pub(super) fn deliver(&mut self, event: Event<'static>) -> Event<'static> {
+        if let Event::Closed { conn, .. }
+        | Event::Connected {
+            conn,
+            result: Err(_),
+        } = event
+        {
+            self.table.remove(conn);
+        }
+        event
     }
 }
 
@@ -247,60 +279,107 @@ pub(super) struct OpenListener {
     pub(super) is_paused: bool,
 }
 
-/// An event that has happened and was not delivered yet.
-#[derive(Debug)]
-pub(super) enum PendingEvent {
-    Accepted {
-        conn: ConnId,
-        listener: ListenerId,
-        socket_info: Box<SocketInfo>,
-        certificate_users: Option<Box<CertificateUsers>>,
-    },
-    AcceptFailed {
-        listener: ListenerId,
-        fault: SystemError,
-    },
-    Connected {
-        conn: ConnId,
-        result: Result<(), SystemError>,
-    },
-    Filled {
-        conn: ConnId,
-        buffer: Vec<u8>,
-    },
-    EndOfInput {
-        conn: ConnId,
-    },
-    Stalled {
-        conn: ConnId,
-        unsent: usize,
-    },
-    Drained {
-        conn: ConnId,
-    },
-    Closed {
-        conn: ConnId,
-        result: Result<(), SystemError>,
-    },
-    /// The connection has buffered input for the engine: see [`Conn::take_kept`].
-    Kept(ConnId),
+/// The time at which the paused listeners of a poller accept clients again. `None` if no listener is paused.
+#[derive(Debug, Default)]
+pub(super) struct AcceptPause(Option<Micros>);
+
+impl AcceptPause {
+    /// Pauses a listener after `error`, and returns the event for the engine.
+    pub(super) fn begin(
+        &mut self,
+        listener: &mut OpenListener,
+        error: SystemError,
+    ) -> Event<'static> {
+        listener.is_paused = true;
+        self.0 = Some(clock::monotonic().plus(ACCEPT_PAUSE));
+        let listener = listener.id;
+        Event::AcceptFailed { listener, error }
+    }
+
+    /// Lets the pause end before the next wait, because a closed connection frees a descriptor.
+    pub(super) fn cut_short(&mut self) {
+        self.0 = self.0.map(|_| Micros(0));
+    }
+
+    /// Returns true, once, when the pause is over.
+    pub(super) fn end_if_over(&mut self) -> bool {
+        let ended = self.0.take_if(|until| *until <= clock::monotonic());
+        ended.is_some()
+    }
+
+    /// Shortens the timeout of a wait, so that the wait does not last longer than the pause.
+    pub(super) fn limit(&self, timeout: Option<Micros>) -> Option<Micros> {
+        let rest = self.0.map(|until| until.minus(clock::monotonic()));
+        timeout.into_iter().chain(rest).min()
+    }
 }
 
-impl PendingEvent {
-    /// The connection that the event concerns. `None` for a failed accept.
-    pub(super) const fn conn(&self) -> Option<ConnId> {
+/// Something that the engine has not been told yet.
+#[derive(Debug)]
+pub(super) enum Pending {
+    Event(Event<'static>),
+    /// The connection may have buffered input for the engine. The poller checks that when it takes this entry.
+    Resume(ConnId),
+}
+
+/// The result of [`Sockets::next_pending`].
+pub(super) enum Next {
+    Event(Event<'static>),
+    /// Buffered input of a connection. The poller must resume receiving on that connection.
+    Input(ConnId, Kept),
+}
+
+impl Pending {
+    /// The connection, if this entry is an event that concerns one.
+    pub(super) const fn event_conn(&self) -> Option<ConnId> {
         match self {
-            Self::Accepted { conn, .. }
-            | Self::Connected { conn, .. }
-            | Self::Filled { conn, .. }
-            | Self::EndOfInput { conn }
-            | Self::Stalled { conn, .. }
-            | Self::Drained { conn }
-            | Self::Closed { conn, .. }
-            | Self::Kept(conn) => Some(*conn),
-            Self::AcceptFailed { .. } => None,
+            Self::Event(event) => conn_of(event),
+            Self::Resume(_) => None,
         }
     }
+}
+
+/// The connection that an event concerns.
+pub(super) const fn conn_of(event: &Event<'_>) -> Option<ConnId> {
+    match event {
+        Event::Accepted { conn, .. }
+        | Event::Connected { conn, .. }
+        | Event::Received { conn, .. }
+        | Event::Filled { conn, .. }
+        | Event::EndOfInput { conn }
+        | Event::Stalled { conn, .. }
+        | Event::Drained { conn }
+        | Event::Closed { conn, .. } => Some(*conn),
+        Event::AcceptFailed { .. } | Event::Woken => None,
+    }
+}
+
+/// Ends the borrow that `event` has of its poller. Only `Received` needs that borrow: its connection and its bytes
+/// are returned as the error.
+#[inline]
+pub(super) fn detach(event: Event<'_>) -> Result<Event<'static>, (ConnId, &mut [u8])> {
+    Ok(match event {
+        Event::Received { conn, bytes } => return Err((conn, bytes)),
+        Event::Accepted {
+            conn,
+            listener,
+            socket_info,
+            certificate_users,
+        } => Event::Accepted {
+            conn,
+            listener,
+            socket_info,
+            certificate_users,
+        },
+        Event::AcceptFailed { listener, error } => Event::AcceptFailed { listener, error },
+        Event::Connected { conn, result } => Event::Connected { conn, result },
+        Event::Filled { conn, buffer } => Event::Filled { conn, buffer },
+        Event::EndOfInput { conn } => Event::EndOfInput { conn },
+        Event::Stalled { conn, unsent } => Event::Stalled { conn, unsent },
+        Event::Drained { conn } => Event::Drained { conn },
+        Event::Closed { conn, result } => Event::Closed { conn, result },
+        Event::Woken => Event::Woken,
+    })
 }
 
 /// The state of a connection.
@@ -366,8 +445,8 @@ pub(super) struct Conn {
     /// Input that was received but not yet delivered to the engine, for example just before a switch of pollers.
     pub(super) undelivered: Vec<u8>,
     pub(super) fill: Option<Box<Fill>>,
-    /// How many more receives use a small buffer. Set after a large value, because another may follow, and its bytes
-    /// must be copied if they arrive before the engine provides a buffer for it.
+    /// How many more receives use a small buffer. It is set after a large value, because another one may follow.
+    /// All bytes of a value that are received before the engine provides its buffer must be copied.
     pub(super) small_receives: u8,
     /// The peer has ended its stream. The engine is told so after it has got `undelivered`.
     pub(super) is_at_end: bool,
@@ -417,6 +496,34 @@ impl Kept {
 }
 
 impl Conn {
+    /// A connection without input or output. It gets its id from [`Table::insert`].
+    fn new(fd: Fd, phase: Phase, reading: Reading) -> Self {
+        Self {
+            id: ConnId::from_bits(0),
+            fd,
+            phase,
+            reading,
+            registered: Interest::NONE,
+            output: Output::default(),
+            undelivered: Vec::new(),
+            fill: None,
+            small_receives: 0,
+            is_at_end: false,
+            fault: None,
+            requests: RingRequests::default(),
+        }
+    }
+
+    /// The number of reply bytes that the kernel has not accepted yet.
+    pub(super) const fn unsent(&self) -> usize {
+        self.output.unsent + self.requests.sending
+    }
+
+    /// Whether the engine closes the connection gracefully, and all replies are sent.
+    pub(super) fn can_finish_closing(&self) -> bool {
+        self.phase == Phase::Closing && self.unsent() == 0
+    }
+
     /// Whether there is buffered input that the engine must get before the connection receives more.
     pub(super) fn has_kept(&self) -> bool {
         !self.undelivered.is_empty() || self.fill.as_ref().is_some_and(|fill| fill.missing() == 0)
@@ -425,7 +532,7 @@ impl Conn {
     /// Takes the next part of the buffered input, if the engine wants it now: first a complete large value, then the
     /// bytes after it. All buffered input goes through this function, so its order does not depend on the order of
     /// pending events.
-    pub(super) fn take_kept(&mut self) -> Option<Kept> {
+    fn take_kept(&mut self) -> Option<Kept> {
         if self.phase != Phase::Open || self.reading == Reading::Off || !self.has_kept() {
             return None;
         }
@@ -461,10 +568,8 @@ impl Conn {
     pub(super) fn end(&mut self) -> bool {
         let was_connecting = self.phase == Phase::Connecting;
         if was_connecting {
-            self.fault.get_or_insert(SystemError {
-                op: "connect",
-                errno: libc::ECANCELED,
-            });
+            self.fault
+                .get_or_insert(SystemError::new("connect", libc::ECANCELED));
         }
         self.begin_closing();
         self.phase = Phase::Ended;
@@ -473,11 +578,11 @@ impl Conn {
     }
 
     /// Builds the last event of an ended connection: `Connected` if it was never established, else `Closed`.
-    pub(super) fn last_event(&self, was_connecting: bool) -> PendingEvent {
+    pub(super) fn last_event(&self, was_connecting: bool) -> Event<'static> {
         let (conn, result) = (self.id, self.fault.map_or(Ok(()), Err));
         match was_connecting {
-            true => PendingEvent::Connected { conn, result },
-            false => PendingEvent::Closed { conn, result },
+            true => Event::Connected { conn, result },
+            false => Event::Closed { conn, result },
         }
     }
 }
@@ -584,7 +689,7 @@ pub(super) struct Table {
     used: usize,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Slot {
     generation: u32,
     /// The connection is lent to an I/O thread, which has it in its own table under another id.
@@ -593,36 +698,10 @@ struct Slot {
 }
 
 impl Table {
-    /// Adds a connection and returns its id.
-    pub(super) fn insert(&mut self, fd: Fd, phase: Phase) -> ConnId {
-        let conn = Conn {
-            id: ConnId {
-                slot: 0,
-                generation: 0,
-            },
-            fd,
-            phase,
-            reading: Reading::On,
-            registered: Interest::NONE,
-            output: Output::default(),
-            undelivered: Vec::new(),
-            fill: None,
-            small_receives: 0,
-            is_at_end: false,
-            fault: None,
-            requests: RingRequests::default(),
-        };
-        self.insert_conn(conn)
-    }
-
     /// Adds a connection under a new id, which it returns.
-    pub(super) fn insert_conn(&mut self, mut conn: Conn) -> ConnId {
+    pub(super) fn insert(&mut self, mut conn: Conn) -> ConnId {
         let slot = self.free.pop().unwrap_or_else(|| {
-            self.slots.push(Slot {
-                generation: 0,
-                is_lent: false,
-                conn: None,
-            });
+            self.slots.push(Slot::default());
             u32::try_from(self.slots.len() - 1).expect("descriptors are counted with 31 bits")
         });
         let place = &mut self.slots[slot as usize];
@@ -637,13 +716,17 @@ impl Table {
         id
     }
 
+    /// The slot of `id`, unless a later connection has it now.
+    #[inline]
+    fn slot(&mut self, id: ConnId) -> Option<&mut Slot> {
+        let slot = self.slots.get_mut(id.index());
+        slot.filter(|slot| slot.generation == id.generation)
+    }
+
     /// Takes a connection out of the table, to lend it to an I/O thread. Its id stays reserved until
     /// [`Self::remove`].
     pub(super) fn lend(&mut self, id: ConnId) -> Option<Conn> {
-        let slot = self.slots.get_mut(id.index())?;
-        if slot.generation != id.generation {
-            return None;
-        }
+        let slot = self.slot(id)?;
         let conn = slot.conn.take()?;
         slot.is_lent = true;
         Some(conn)
@@ -663,23 +746,16 @@ impl Table {
     /// The connection with this id, if it still exists.
     #[inline]
     pub(super) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
-        let slot = self.slots.get_mut(id.index())?;
-        if slot.generation == id.generation {
-            slot.conn.as_mut()
-        } else {
-            None
-        }
+        self.slot(id)?.conn.as_mut()
     }
 
     /// The connection with this id, if it still exists.
     #[inline]
     pub(super) fn get(&self, id: ConnId) -> Option<&Conn> {
         let slot = self.slots.get(id.index())?;
-        if slot.generation == id.generation {
-            slot.conn.as_ref()
-        } else {
-            None
-        }
+        slot.conn
+            .as_ref()
+            .filter(|_| slot.generation == id.generation)
     }
 
     /// The connection with this id, if it is open in both directions.
@@ -689,10 +765,7 @@ impl Table {
 
     /// Removes a connection, even one lent to an I/O thread. Dropping the result closes it. Its id becomes invalid.
     pub(super) fn remove(&mut self, id: ConnId) -> Option<Conn> {
-        let slot = self.slots.get_mut(id.index())?;
-        if slot.generation != id.generation {
-            return None;
-        }
+        let slot = self.slot(id)?;
         let conn = slot.conn.take();
         if conn.is_none() && !std::mem::take(&mut slot.is_lent) {
             return None;
@@ -719,4 +792,4 @@ impl Table {
 
 /// Generations have 28 bits, so that a connection id and request flags fit into the 64-bit user data that
 /// the kernel keeps for a request.
-pub(super) const GENERATION_MASK: u32 = (1 << 28) - 1;
+const GENERATION_MASK: u32 = (1 << 28) - 1;

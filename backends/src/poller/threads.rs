@@ -10,6 +10,7 @@
 
 mod balance;
 mod batches;
+mod crew;
 mod exchange;
 mod ids;
 mod io_thread;
@@ -18,12 +19,13 @@ mod shutdown;
 mod worker;
 
 use super::ListenSocket;
-use super::sockets::{Conn, Fill, PendingEvent, Phase, Sockets};
+use super::sockets::{Fill, Sockets, detach};
 use super::tls::{Session, TlsState};
 use crate::sys::eventfd::Waker;
 use crate::sys::{clock, process};
 use balance::{Balance, Load, Server};
 use batches::Order;
+use crew::Crew;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
@@ -32,12 +34,10 @@ use dovetail_seam::poller::{
     WaitOptions, Wake,
 };
 use exchange::Sleeper;
-use io_thread::{DIRECT_BYTES, IoThread, Noted, Place, served};
+use io_thread::{DIRECT_BYTES, IoThread, Noted, served};
 use meter::Meter;
-use shutdown::Shutdown;
-use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
-use worker::{AT_ONCE, FAILED, HANGS};
+use worker::{HANGS, Setup};
 
 /// The locks and atomics that the threads communicate with. The model checker in `tests/model` replaces them.
 mod sync {
@@ -71,18 +71,13 @@ pub struct Threads<P> {
     own: P,
     /// When the event loop next polls its own sockets. It skips them for a while when I/O threads keep it busy.
     own_due: Micros,
+    /// The name under which `own` and the pollers of the I/O threads are opened.
+    name: &'static str,
     expected: usize,
     options: SocketOptions,
-    /// The threads that serve connections now.
-    io_threads: Vec<IoThread>,
-    /// For each connection slot: the thread that serves the connection, and the state of the connection.
-    places: Vec<Place>,
+    crew: Crew,
     /// The event loop's sleep flag and waker, with which the I/O threads wake it.
     event_loop: Arc<(Sleeper, Arc<Waker>)>,
-    /// Events that are delivered before all others.
-    pending: VecDeque<PendingEvent>,
-    /// The index of the I/O thread whose reports are being delivered.
-    at: usize,
     /// Holds input from the event loop's own poller while I/O threads run. The last event borrows these bytes.
     received: Vec<u8>,
     balance: Balance,
@@ -110,122 +105,32 @@ enum Step {
 }
 
 impl<P: SystemPoller> Threads<P> {
-    /// Hands the connection to the I/O thread that has the fewest connections.
-    fn give_away(&mut self, conn: Conn, session: Option<Box<Session>>) {
-        let io_threads = self.io_threads.iter_mut().enumerate();
-        let (io_thread, fewest) = io_threads
-            .min_by_key(|(_, io_thread)| io_thread.connections)
-            .expect("there are threads");
-        if self.places.len() <= conn.id.index() {
-            self.places.resize_with(conn.id.index() + 1, Place::default);
-        }
-        let (is_unknown, has_input_ended, not_encrypted) = match &session {
-            Some(it) => (!it.is_known(), it.has_input_ended(), it.unsent()),
-            None => (false, conn.phase != Phase::Open, 0),
-        };
-        self.places[conn.id.index()] = Place {
-            served: Some(conn.id.generation),
-            is_unknown,
-            io_thread,
-            has_input_ended,
-            unsent: conn.output.unsent + not_encrypted,
-            ..Place::default()
-        };
-        fewest.connections += 1;
-        let order = Order::Serve(Box::new(conn), session);
-        fewest.orders.list.push(order);
-    }
-
-    /// Whether the event loop, which serves `own` connections, may keep one more. With a single I/O thread it keeps
-    /// a third of all connections, because that thread alone would be a bottleneck. With several I/O threads it
-    /// keeps none.
-    fn may_keep(&self, own: usize) -> bool {
-        matches!(self.io_threads.as_slice(), [only] if 2 * own <= only.connections)
-    }
-
     /// How many connections the event loop serves itself.
     fn own_connections(&self) -> usize {
-        let given: usize = self.io_threads.iter().map(|it| it.connections).sum();
-        self.own.connections().saturating_sub(given)
+        let all = self.own.connections();
+        all.saturating_sub(self.crew.connections())
     }
 
-    /// Assigns a client that `own` has just accepted to an I/O thread, or keeps it on the event loop.
-    fn place(&mut self, id: ConnId) {
-        let table = &mut self.own.sockets().table;
-        let conn = table.get(id);
-        if conn.is_none_or(|conn| conn.reading == Reading::On) {
-            // The event loop has done this client's TLS handshake itself, so it keeps the connection.
-        } else if self.may_keep(self.own_connections()) {
+    /// Assigns a client that `own` has just accepted to an I/O thread, or keeps it on the event loop. `session` is
+    /// given if the TLS handshake of the client is still to come.
+    fn place(&mut self, id: ConnId, session: Option<Box<Session>>) {
+        if self.crew.may_keep(self.own_connections()) {
+            if let (Some(session), Some(tls)) = (session, self.own.encryption()) {
+                tls.put(id, session);
+            }
             self.own.pause(id, Reading::On);
         } else if let Some(mut conn) = self.own.sockets().table.lend(id) {
             conn.reading = Reading::On;
-            self.give_away(conn, None);
+            self.crew.give_away(conn, session);
         }
     }
 
     /// Assigns new TLS clients to threads before their handshakes begin.
     fn give_handshakes_away(&mut self) {
-        while let Some(tls) = self.own.encryption()
-            && let Some((id, session)) = tls.next_for_others()
-        {
-            if self.may_keep(self.own_connections()) {
-                if let Some(tls) = self.own.encryption() {
-                    tls.put(id, session);
-                }
-                self.own.pause(id, Reading::On);
-            } else if let Some(mut conn) = self.own.sockets().table.lend(id) {
-                conn.reading = Reading::On;
-                self.give_away(conn, Some(session));
-            }
+        while let Some((id, session)) = self.own.encryption().and_then(TlsState::next_for_others) {
+            self.place(id, Some(session));
             if self.own.connections() > self.options.connections_max {
-                self.make_room();
-            }
-        }
-    }
-
-    /// Disconnects a client that has not finished its TLS handshake, to make room for new clients.
-    fn make_room(&mut self) {
-        let most = self.io_threads.iter_mut().max_by_key(|it| it.connections);
-        if let Some(most) = most {
-            most.orders.list.push(Order::MakeRoom);
-        }
-    }
-
-    /// Hands the connections of `sockets` to I/O threads, except those with pending work for this thread.
-    fn give_all_away(&mut self, sockets: &mut Sockets) {
-        let events = sockets.pending.iter();
-        let events = events.filter(|event| !matches!(event, PendingEvent::Kept(_)));
-        let with_events: BTreeSet<ConnId> = match &sockets.tls {
-            Some(tls) if P::ENCRYPTS => {
-                let of_sockets = events.filter_map(PendingEvent::conn);
-                of_sockets.chain(tls.with_events()).collect()
-            }
-            _ => BTreeSet::new(),
-        };
-        let mut kept = 0;
-        for id in sockets.table.ids() {
-            let phase = sockets.table.get(id).map(|conn| conn.phase);
-            if !matches!(
-                phase,
-                Some(Phase::Open | Phase::EndOfInput | Phase::Closing)
-            ) {
-                continue;
-            }
-            if self.may_keep(kept + 1) {
-                kept += 1;
-                continue;
-            }
-            let mut session = None;
-            if P::ENCRYPTS
-                && let Some(tls) = &mut sockets.tls
-            {
-                if with_events.contains(&id) || !tls.may_move(id) {
-                    continue;
-                }
-                session = tls.take(id);
-            }
-            if let Some(conn) = sockets.table.lend(id) {
-                self.give_away(conn, session);
+                self.crew.make_room();
             }
         }
     }
@@ -239,40 +144,27 @@ impl<P: SystemPoller> Threads<P> {
     /// started.
     fn engage(&mut self) -> Result<bool, SystemError> {
         let count = self.io_threads_max();
-        let expected = self.own.connections().max(self.expected) / count + 1;
-        let tls = self.own.encryption();
-        let tls = tls.map(|tls| tls as &TlsState);
-        let start = |number| {
-            let tls = tls.map(|tls| Box::new(tls.for_thread()));
-            IoThread::start::<P>(number, expected, tls, &self.event_loop)
+        let setup = Setup {
+            poller: self.name,
+            expected: self.own.connections().max(self.expected) / count + 1,
+            serve: worker::serve::<P>,
         };
-        let io_threads: Result<Vec<IoThread>, _> = (1..=count).map(start).collect();
-        let (Ok(io_threads), Ok(own)) = (io_threads, P::open(self.expected)) else {
+        let tls = self.own.encryption();
+        let crew = Crew::start(count, setup, tls.as_deref(), &self.event_loop);
+        let (Ok(crew), Ok(own)) = (crew, P::open_as(self.name, self.expected)) else {
             return Ok(false);
         };
-        self.io_threads = io_threads;
+        self.crew = crew;
         process::set_patient(true);
         let mut sockets = self.replace_own(own);
-        self.give_all_away(&mut sockets);
-        for event in std::mem::take(&mut sockets.pending) {
-            let conn = event.conn();
-            match event {
-                _ if conn.is_none_or(|id| served(&mut self.places, id).is_none()) => {
-                    sockets.pending.push_back(event);
-                }
-                // Drop this event: the buffered input moves with the connection, and the I/O thread delivers it.
-                PendingEvent::Kept(_) => {}
-                _ => self.pending.push_back(event),
-            }
-        }
-        sockets.give_clients_away(true);
+        self.crew.take_over(&mut sockets, P::ENCRYPTS);
         self.own.adopt(sockets)?;
         Ok(true)
     }
 
     /// Ends the I/O threads, and takes their connections back. Returns false if that is impossible now.
     fn disengage(&mut self) -> Result<bool, SystemError> {
-        let Ok(own) = P::open(self.expected) else {
+        let Ok(own) = P::open_as(self.name, self.expected) else {
             return Ok(false);
         };
         process::set_patient(false);
@@ -290,15 +182,9 @@ impl<P: SystemPoller> Threads<P> {
     }
 
     /// Removes the I/O threads and the state of their connections from `self`, so that the caller can end them.
-    fn take_threads(&mut self) -> Shutdown {
-        for io_thread in &self.io_threads {
-            self.past_calls = io_thread.calls.after(self.past_calls);
-        }
-        Shutdown {
-            io_threads: std::mem::take(&mut self.io_threads),
-            places: std::mem::take(&mut self.places),
-            pending: std::mem::take(&mut self.pending),
-        }
+    fn take_threads(&mut self) -> Crew {
+        self.past_calls = self.crew.calls_after(self.past_calls);
+        std::mem::take(&mut self.crew)
     }
 
     /// Starts or ends the I/O threads if the measured load calls for it.
@@ -312,18 +198,18 @@ impl<P: SystemPoller> Threads<P> {
         if self.own_meter.is_due(now) {
             self.measure_threads(now, load.busy);
         }
-        if self.io_threads.iter_mut().any(IoThread::hangs) {
+        if self.crew.io_threads.iter_mut().any(IoThread::hangs) {
             return Err(HANGS);
         }
         let wants_threads =
             self.options.io_threads_always || self.balance.server() == Server::Threads;
-        let count = self.io_threads.len();
+        let count = self.crew.io_threads.len();
         let is_done = if count > 0 && (!wants_threads || count != self.io_threads_max()) {
             self.disengage()?
         } else {
             true
         };
-        if wants_threads && self.io_threads.is_empty() && !self.engage()? || !is_done {
+        if wants_threads && self.crew.io_threads.is_empty() && !self.engage()? || !is_done {
             // Starting or ending the I/O threads has failed, for lack of threads or descriptors: try again later.
             self.balance.postpone(now);
         }
@@ -336,37 +222,16 @@ impl<P: SystemPoller> Threads<P> {
         self.own_load.busy_percent = self.own_meter.read(now, busy);
         self.loads.clear();
         self.loads.push(self.own_load);
-        let io_threads = self.io_threads.iter_mut();
+        let io_threads = self.crew.io_threads.iter_mut();
         self.loads.extend(io_threads.map(|it| it.load(now)));
     }
 
-    /// Collects the next batch of reports from each I/O thread. Returns whether there are events to deliver.
-    fn take_notes(&mut self, surely: bool) -> Result<bool, SystemError> {
-        self.at = 0;
-        let mut has_some = !self.pending.is_empty();
-        for io_thread in &mut self.io_threads {
-            has_some |= io_thread.take_notes(surely);
-            if io_thread.notes.is_last {
-                return Err(io_thread.wait_for_end().err().unwrap_or(FAILED));
-            }
-        }
-        Ok(has_some)
-    }
-
     fn step(&mut self) -> Step {
-        if let Some(event) = self.pending.pop_front() {
-            return Step::Event(self.own.sockets().deliver(event));
-        }
-        while let Some(io_thread) = self.io_threads.get_mut(self.at) {
-            match io_thread.next_note(&mut self.places) {
-                Some(Noted::Bytes(conn, len)) => return Step::Bytes(conn, len),
-                Some(Noted::Event(event)) => {
-                    return Step::Event(self.own.sockets().deliver(event));
-                }
-                Some(Noted::UnknownEnd(conn)) => {
-                    self.own.sockets().table.remove(conn);
-                }
-                None => self.at += 1,
+        while let Some(noted) = self.crew.next_note() {
+            match noted {
+                Noted::Bytes(conn, len) => return Step::Bytes(conn, len),
+                Noted::Event(event) => return Step::Event(self.own.sockets().deliver(event)),
+                Noted::UnknownEnd(conn) => drop(self.own.sockets().table.remove(conn)),
             }
         }
         let Some(event) = self.own.next() else {
@@ -374,38 +239,25 @@ impl<P: SystemPoller> Threads<P> {
             return Step::End;
         };
         self.own_due = Micros(0);
-        let event = match event {
-            Event::Received { conn, bytes } => {
+        let event = match detach(event) {
+            Ok(event) => event,
+            Err((conn, bytes)) => {
                 self.received.clear();
                 self.received.extend_from_slice(bytes);
                 return Step::OwnBytes(conn);
             }
-            Event::Accepted {
-                conn,
-                listener,
-                socket_info,
-                certificate_users,
-            } => {
-                self.place(conn);
-                Event::Accepted {
-                    conn,
-                    listener,
-                    socket_info,
-                    certificate_users,
+        };
+        match event {
+            Event::Accepted { conn: id, .. } => {
+                // If the event loop reads from the client already, it has done the TLS handshake, and keeps the client.
+                let conn = self.own.sockets().table.get(id);
+                if conn.is_some_and(|conn| conn.reading == Reading::Off) {
+                    self.place(id, None);
                 }
             }
-            Event::AcceptFailed { listener, error } => {
-                self.make_room();
-                Event::AcceptFailed { listener, error }
-            }
-            Event::Connected { conn, result } => Event::Connected { conn, result },
-            Event::Filled { conn, buffer } => Event::Filled { conn, buffer },
-            Event::EndOfInput { conn } => Event::EndOfInput { conn },
-            Event::Stalled { conn, unsent } => Event::Stalled { conn, unsent },
-            Event::Drained { conn } => Event::Drained { conn },
-            Event::Closed { conn, result } => Event::Closed { conn, result },
-            Event::Woken => Event::Woken,
-        };
+            Event::AcceptFailed { .. } => self.crew.make_room(),
+            _ => {}
+        }
         Step::Event(event)
     }
 }
@@ -418,18 +270,20 @@ impl<P: SystemPoller> Poller for Threads<P> {
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
-        let mut own = P::open(expected)?;
+        Self::open_as(P::NAME, expected)
+    }
+
+    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
+        let mut own = P::open_as(name, expected)?;
         let waker = own.sockets().waker();
         Ok(Self {
             own,
             own_due: Micros(0),
+            name,
             expected,
             options: SocketOptions::default(),
-            io_threads: Vec::new(),
-            places: Vec::new(),
+            crew: Crew::default(),
             event_loop: Arc::new((Sleeper::default(), waker)),
-            pending: VecDeque::new(),
-            at: 0,
             received: Vec::new(),
             balance: Balance::default(),
             waited: Micros(0),
@@ -481,40 +335,35 @@ impl<P: SystemPoller> Poller for Threads<P> {
         if self.balance.is_due(now) {
             self.rebalance(now)?;
         }
-        if self.io_threads.is_empty() {
+        if self.crew.io_threads.is_empty() {
             self.own.wait(options)?;
             self.waited = self.waited.plus(clock::monotonic().minus(now));
             return Ok(());
         }
-        for io_thread in &mut self.io_threads {
+        for io_thread in &mut self.crew.io_threads {
             io_thread.hand_over();
         }
-        if !self.take_notes(false)? {
+        if !self.crew.take_notes(false)? {
             self.event_loop.0.begin_sleep();
-            let has_notes = self.take_notes(true)?;
+            let has_notes = self.crew.take_notes(true)?;
             if !has_notes {
-                let timeout = options
-                    .timeout
-                    .map_or(LONGEST_WAIT, |it| it.min(LONGEST_WAIT));
-                self.own.wait(WaitOptions {
-                    timeout: Some(timeout),
-                    ..AT_ONCE
-                })?;
+                let timeout = Some(options.timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+                self.own.wait(WaitOptions::until_first_event(timeout))?;
             }
             self.event_loop.0.end_sleep();
             if !has_notes {
-                return self.take_notes(false).map(drop);
+                return self.crew.take_notes(false).map(drop);
             }
         }
         if now < self.own_due {
             return Ok(());
         }
         self.own_due = now.plus(OWN_PAUSE);
-        self.own.wait(AT_ONCE)
+        self.own.wait(WaitOptions::AT_ONCE)
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
-        if self.io_threads.is_empty() {
+        if self.crew.io_threads.is_empty() {
             let event = self.own.next();
             if let Some(Event::Received { bytes, .. }) = &event {
                 self.received_bytes += bytes.len() as u64;
@@ -527,10 +376,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             Step::Bytes(conn, len) => {
                 self.past_calls.threaded_events += 1;
                 self.received_bytes += len as u64;
-                let io_thread = &mut self.io_threads[self.at];
-                let from = io_thread.from;
-                io_thread.from += len;
-                let bytes = &mut io_thread.notes.received[from..from + len];
+                let bytes = self.crew.io_threads[self.crew.at].take_bytes(len);
                 Some(Event::Received { conn, bytes })
             }
             Step::OwnBytes(conn) => {
@@ -545,15 +391,15 @@ impl<P: SystemPoller> Poller for Threads<P> {
 
     #[inline]
     fn coming(&mut self) -> Option<ConnId> {
-        let conn = self.io_threads.get_mut(self.at)?.coming()?;
-        if let Some(place) = self.places.get(conn.index()) {
+        let conn = self.crew.io_threads.get_mut(self.crew.at)?.coming()?;
+        if let Some(place) = self.crew.places.get(conn.index()) {
             prefetch(place);
         }
         Some(conn)
     }
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
-        let Some(place) = served(&mut self.places, id) else {
+        let Some(place) = served(&mut self.crew.places, id) else {
             self.own_load.writes += u64::from(!reply.is_empty());
             self.own_due = Micros(0);
             return self.own.send(id, reply);
@@ -563,17 +409,16 @@ impl<P: SystemPoller> Poller for Threads<P> {
         }
         self.past_calls.threaded_replies += 1;
         place.given += reply.len() as u64;
-        let io_thread = &mut self.io_threads[place.io_thread];
-        io_thread.writes += 1;
-        let orders = &mut io_thread.orders;
         if place.unsent > 0 {
             place.unsent += reply.len();
         }
-        orders.send(id, reply);
+        let io_thread = &mut self.crew.io_threads[place.io_thread];
+        io_thread.writes += 1;
+        io_thread.orders.send(id, reply);
     }
 
     fn unsent(&self, id: ConnId) -> usize {
-        match self.places.get(id.index()) {
+        match self.crew.places.get(id.index()) {
             Some(place) if place.served == Some(id.generation) => place.unsent,
             _ => self.own.unsent(id),
         }
@@ -582,7 +427,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
         // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
-        let Some(place) = served(&mut self.places, id) else {
+        let Some(place) = served(&mut self.crew.places, id) else {
             return self.own.fill(id, buffer, wanted);
         };
         if place.has_input_ended {
@@ -592,34 +437,28 @@ impl<P: SystemPoller> Poller for Threads<P> {
         let fill = Fill::new(buffer, wanted, &mut Vec::new());
         if fill.missing() > 0 {
             if fill.missing() >= DIRECT_BYTES {
-                let orders = &mut self.io_threads[place.io_thread].orders;
-                orders.list.push(Order::Hold(id));
+                self.crew.io_threads[place.io_thread].order(Order::Hold(id));
             }
             place.fill = Some(Box::new(fill));
         } else {
-            let buffer = fill.buffer;
-            self.pending
-                .push_back(PendingEvent::Filled { conn: id, buffer });
+            let (conn, buffer) = (id, fill.buffer);
+            self.crew.pending.push_back(Event::Filled { conn, buffer });
         }
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
-        match served(&mut self.places, id) {
-            Some(place) => {
-                let orders = &mut self.io_threads[place.io_thread].orders;
-                orders.list.push(Order::Pause(id, reading));
-            }
+        match served(&mut self.crew.places, id) {
+            Some(place) => self.crew.io_threads[place.io_thread].order(Order::Pause(id, reading)),
             None => self.own.pause(id, reading),
         }
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
-        match served(&mut self.places, id) {
+        match served(&mut self.crew.places, id) {
             Some(place) => {
                 place.has_input_ended = true;
                 place.fill = None;
-                let orders = &mut self.io_threads[place.io_thread].orders;
-                orders.list.push(Order::Close(id, how));
+                self.crew.io_threads[place.io_thread].order(Order::Close(id, how));
             }
             None => self.own.close(id, how),
         }
@@ -634,11 +473,9 @@ impl<P: SystemPoller> Poller for Threads<P> {
     }
 
     fn calls(&self) -> CallCounts {
-        let mut calls = self.own.calls().after(self.past_calls);
-        for io_thread in &self.io_threads {
-            calls = io_thread.calls.after(calls);
-        }
-        calls.io_threads = u32::try_from(self.io_threads.len()).unwrap_or(u32::MAX);
+        let own = self.own.calls().after(self.past_calls);
+        let mut calls = self.crew.calls_after(own);
+        calls.io_threads = u32::try_from(self.crew.io_threads.len()).unwrap_or(u32::MAX);
         calls
     }
 

@@ -12,7 +12,7 @@ mod session;
 mod state;
 
 use super::ListenSocket;
-use super::sockets::{Fill, Output, REPLY_KEPT_BYTES, Sockets};
+use super::sockets::{Fill, Output, Pending, REPLY_KEPT_BYTES, Sockets};
 use super::threads::SystemPoller;
 use crate::tls::reason::reason;
 use crate::tls::{Credentials, TlsHost};
@@ -24,9 +24,8 @@ use dovetail_seam::poller::{
 };
 use session::Phase;
 pub use session::Session;
+use state::Step;
 pub use state::TlsState;
-use state::{Pending, Step};
-use std::fmt;
 use std::sync::Arc;
 
 /// The maximum number of plain bytes that are encrypted at a time.
@@ -44,11 +43,10 @@ pub struct Tls<P> {
     records: ReplyBuf,
 }
 
-impl<P> fmt::Debug for Tls<P> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Tls")
-            .field("state", &self.state)
-            .finish_non_exhaustive()
+/// Leaves out the buffers, which hold the data of clients.
+impl<P> std::fmt::Debug for Tls<P> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Tls").finish_non_exhaustive()
     }
 }
 
@@ -188,8 +186,12 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
     type Sockets = Sockets;
 
     fn open(expected: usize) -> Result<Self, SystemError> {
+        Self::open_as(P::NAME, expected)
+    }
+
+    fn open_as(name: &'static str, expected: usize) -> Result<Self, SystemError> {
         Ok(Self {
-            below: P::open(expected)?,
+            below: P::open_as(name, expected)?,
             state: Box::new(TlsState::new(Arc::new(TlsOff))),
             plain: Vec::new(),
             gathered: Vec::new(),
@@ -242,7 +244,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             if self.unsent(conn) == 0
                 && let Step::Event(event) = self.finish_output(conn)
             {
-                self.state.pending.push_back(Pending::Event(event));
+                self.state.report(event);
             }
         }
         let timeout = self.state.begin_turn(options.timeout, &mut self.plain);
@@ -254,11 +256,7 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         }
         let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
         self.below.wait(match has_work {
-            true => WaitOptions {
-                timeout: Some(Micros(0)),
-                min_events: 0,
-                max_delay: Micros(0),
-            },
+            true => WaitOptions::AT_ONCE,
             false => WaitOptions { timeout, ..options },
         })
     }
@@ -320,13 +318,13 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
         assert!(session.fill.is_none(), "one value at a time is filled");
         let fill = Fill::new(buffer, wanted, &mut session.undelivered);
         session.fill = Some(Box::new(fill));
-        self.state.pending.push_back(Pending::Resume(id));
+        self.state.resume_later(id);
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
         if let Some(session) = self.state.sessions.get_mut(id) {
             session.reading = reading;
-            self.state.pending.push_back(Pending::Resume(id));
+            self.state.resume_later(id);
         }
         self.below.pause(id, reading);
     }

@@ -22,6 +22,7 @@ const SMALL_MAX: usize = 14 * 1024;
 const PAGE: usize = 4096;
 
 /// The counter of one thread, on its own cache line.
+#[derive(Debug)]
 #[repr(align(64))]
 struct Slot {
     net: AtomicIsize,
@@ -76,7 +77,7 @@ fn release_slot(counter: Counter) {
 }
 
 /// The counter in which a thread's allocations are counted.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Counter {
     /// The thread has not allocated yet.
     Unassigned,
@@ -227,16 +228,11 @@ impl Account {
 }
 
 /// While this guard lives, the thread's allocations are charged to an account; see [`Account::enter`].
+#[derive(Debug)]
 pub struct AccountGuard {
     before: Counter,
     /// Keeps the value on its thread: it is not `Send`.
     of_this_thread: PhantomData<*const ()>,
-}
-
-impl std::fmt::Debug for AccountGuard {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Entered").finish_non_exhaustive()
-    }
 }
 
 impl Drop for AccountGuard {

@@ -8,23 +8,20 @@ use std::os::unix::thread::JoinHandleExt as _;
 use std::sync::OnceLock;
 use std::thread::JoinHandle;
 
-fn read(clock: libc::clockid_t) -> libc::timespec {
+/// Reads a clock that every kernel has, in nanoseconds.
+fn read(clock: libc::clockid_t) -> u64 {
     try_read(clock).expect("the kernel has the clocks that POSIX asks for")
 }
 
-fn try_read(clock: libc::clockid_t) -> Option<libc::timespec> {
+fn try_read(clock: libc::clockid_t) -> Option<u64> {
     let mut time = libc::timespec {
         tv_sec: 0,
         tv_nsec: 0,
     };
     // SAFETY: the pointer refers to a writable structure that outlives the call.
     let done = unsafe { libc::clock_gettime(clock, &raw mut time) };
-    (done == 0).then_some(time)
-}
-
-fn nanos(time: libc::timespec) -> u64 {
     let secs = u64::try_from(time.tv_sec).unwrap_or(0);
-    secs * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0)
+    (done == 0).then(|| secs * 1_000_000_000 + u64::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 /// Reads both clocks.
@@ -32,14 +29,14 @@ fn nanos(time: libc::timespec) -> u64 {
 pub fn now() -> Now {
     Now {
         monotonic: monotonic(),
-        unix_us: nanos(read(libc::CLOCK_REALTIME)) / 1_000,
+        unix_us: read(libc::CLOCK_REALTIME) / 1_000,
     }
 }
 
 /// Time since a fixed point in the past. It never goes back.
 #[must_use]
 pub fn monotonic() -> Micros {
-    Micros(nanos(read(libc::CLOCK_MONOTONIC)) / 1_000)
+    Micros(read(libc::CLOCK_MONOTONIC) / 1_000)
 }
 
 /// The total time that this thread has waited for a processor core while ready to run. 0 if the kernel does not say.
@@ -47,18 +44,14 @@ pub fn monotonic() -> Micros {
 pub fn time_without_core() -> Micros {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     let nanos = text.split_whitespace().nth(1);
-    Micros(
-        nanos
-            .and_then(|nanos| nanos.parse::<u64>().ok())
-            .unwrap_or(0)
-            / 1000,
-    )
+    let nanos: Option<u64> = nanos.and_then(|nanos| nanos.parse().ok());
+    Micros(nanos.unwrap_or(0) / 1000)
 }
 
 /// The processor time that the calling thread has used.
 #[must_use]
 pub fn thread_time() -> Micros {
-    Micros(nanos(read(libc::CLOCK_THREAD_CPUTIME_ID)) / 1_000)
+    Micros(read(libc::CLOCK_THREAD_CPUTIME_ID) / 1_000)
 }
 
 /// A clock that measures the processor time of another thread.
@@ -79,8 +72,7 @@ impl ThreadClock {
     /// The processor time that the thread has used. `None` if it has ended.
     #[must_use]
     pub fn read(self) -> Option<Micros> {
-        let time = try_read(self.0)?;
-        Some(Micros(nanos(time) / 1_000))
+        Some(Micros(try_read(self.0)? / 1_000))
     }
 }
 
@@ -101,6 +93,28 @@ pub struct LocalTime {
     pub second: u8,
     /// How far the zone is ahead of UTC, in seconds.
     pub offset_secs: i32,
+}
+
+impl LocalTime {
+    /// The date, such as `2026-11-02`.
+    #[must_use]
+    pub fn date(&self) -> String {
+        format!("{:04}-{:02}-{:02}", self.year, self.month, self.day)
+    }
+
+    /// The time of day, such as `15:04:05`.
+    #[must_use]
+    pub fn time_of_day(&self) -> String {
+        format!("{:02}:{:02}:{:02}", self.hour, self.minute, self.second)
+    }
+
+    /// The offset from UTC, such as `-03:30`.
+    #[must_use]
+    pub fn zone(&self) -> String {
+        let sign = if self.offset_secs < 0 { '-' } else { '+' };
+        let minutes = self.offset_secs.unsigned_abs() / 60;
+        format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
+    }
 }
 
 /// The local date and time at `unix_secs`, in the time zone of the process.
@@ -140,7 +154,7 @@ pub fn sleep_for(span: Micros) {
 pub fn stopwatch() -> u64 {
     let scale = *SCALE.get_or_init(calibrate);
     if scale == 0 {
-        nanos(read(libc::CLOCK_MONOTONIC))
+        read(libc::CLOCK_MONOTONIC)
     } else {
         scaled(ticks(), scale)
     }
@@ -160,10 +174,10 @@ fn calibrate() -> u64 {
     if !is_counter_constant() {
         return 0;
     }
-    let (clock, counter) = (nanos(read(libc::CLOCK_MONOTONIC)), ticks());
+    let (clock, counter) = (read(libc::CLOCK_MONOTONIC), ticks());
     let mut passed = 0;
     while passed < CALIBRATION {
-        passed = nanos(read(libc::CLOCK_MONOTONIC)) - clock;
+        passed = read(libc::CLOCK_MONOTONIC) - clock;
     }
     let counted = ticks().wrapping_sub(counter);
     u64::try_from((u128::from(passed) << 32) / u128::from(counted.max(1))).unwrap_or(0)

@@ -1,11 +1,13 @@
 //! The processors that each part of the server may use: sched_setaffinity(2).
 //!
-//! Shape: threads and child processes inherit the processors of the thread that starts them. So the thread of the event
-//! loop passes its own on to the I/O threads, and background threads choose theirs when they start.
+//! Shape: threads and child processes inherit the processors of the thread that starts them. So the I/O threads
+//! run on the processors of the event loop. A background thread switches to its own processors when it starts.
 
+use super::alloc::Account;
 use super::{checked, process};
 use dovetail_seam::poller::SystemError;
 use std::sync::OnceLock;
+use std::thread::{Builder, JoinHandle};
 
 /// A group of threads or child processes that can be pinned to its own processors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +117,23 @@ pub fn enter(part: Part) {
     };
     // `assign` has checked this set. If the system has withdrawn it since, the thread just runs on other processors.
     let _ignored = set.enter();
+}
+
+/// Starts a thread that runs on the processors of [`Part::Background`]. Its memory is charged to the [`Account`] of
+/// the calling thread.
+///
+/// # Errors
+/// When threads have run out.
+pub fn spawn_background(
+    name: &str,
+    work: Box<dyn FnOnce() + Send>,
+) -> std::io::Result<JoinHandle<()>> {
+    let account = Account::current();
+    Builder::new().name(name.to_owned()).spawn(move || {
+        let _entered = account.enter();
+        enter(Part::Background);
+        work();
+    })
 }
 
 #[cfg(test)]

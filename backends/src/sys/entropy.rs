@@ -1,6 +1,6 @@
 //! Random bytes from the kernel, for seeds and run ids.
 
-use super::checked_len;
+use super::{checked_len, retry_interrupted};
 use dovetail_seam::poller::SystemError;
 
 /// Fills `bytes` with random bytes.
@@ -13,11 +13,8 @@ pub fn fill(bytes: &mut [u8]) -> Result<(), SystemError> {
         let rest = &mut bytes[done..];
         let (at, len) = (rest.as_mut_ptr().cast(), rest.len());
         // SAFETY: pointer and length describe `rest`, which outlives the call.
-        match checked_len("getrandom", unsafe { libc::getrandom(at, len, 0) }) {
-            Ok(got) => done += got,
-            Err(fault) if super::is_interrupted(fault) => {}
-            Err(fault) => return Err(fault),
-        }
+        done +=
+            retry_interrupted(|| checked_len("getrandom", unsafe { libc::getrandom(at, len, 0) }))?;
     }
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::{Fd, checked, checked_count};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
+use std::ops::BitOr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
 
 /// A set of socket events (readable, writable): those to watch for, or those that have occurred.
@@ -26,15 +27,10 @@ impl Interest {
         write: false,
     };
 
-    fn to_events(self) -> u32 {
-        let mut events = 0;
-        if self.read {
-            events |= libc::EPOLLIN;
-        }
-        if self.write {
-            events |= libc::EPOLLOUT;
-        }
-        events.cast_unsigned()
+    /// Combines the C flags for reading and for writing, as far as this set has these events.
+    pub(super) fn flags<F: Default + BitOr<Output = F>>(self, read: F, write: F) -> F {
+        let flag = |is_set, flag| if is_set { flag } else { F::default() };
+        flag(self.read, read) | flag(self.write, write)
     }
 }
 
@@ -48,17 +44,10 @@ pub struct Ready {
 }
 
 /// An epoll instance, with a buffer for its events.
-pub struct Epoll {
+#[derive(Debug)]
+pub(crate) struct Epoll {
     fd: Fd,
     events: Vec<libc::epoll_event>,
-}
-
-impl std::fmt::Debug for Epoll {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Epoll")
-            .field("fd", &self.fd)
-            .finish_non_exhaustive()
-    }
 }
 
 /// Converts microseconds to the kernel's seconds and nanoseconds.
@@ -73,10 +62,7 @@ pub(super) fn timespec(micros: Micros) -> libc::timespec {
 
 impl Epoll {
     /// Creates an epoll instance. Each wait returns at most `batch` descriptors.
-    ///
-    /// # Errors
-    /// When descriptors have run out.
-    pub fn new(batch: usize) -> Result<Self, SystemError> {
+    pub(crate) fn new(batch: usize) -> Result<Self, SystemError> {
         // SAFETY: takes no pointers.
         let fd = checked("epoll_create1", unsafe {
             libc::epoll_create1(libc::EPOLL_CLOEXEC)
@@ -103,55 +89,44 @@ impl Epoll {
         checked("epoll_ctl", done).map(drop)
     }
 
-    /// Registers `fd`, level-triggered.
+    /// Changes the events that `fd` is watched for, level-triggered. `Interest::NONE` means that it is not registered:
+    /// epoll would keep reporting errors of a descriptor that is registered for no events.
+    ///
+    /// Remove a descriptor before closing it: while another process holds the same open file, closing alone does not
+    /// remove the registration.
     ///
     /// # Errors
-    /// When it is registered already or the system's limit is reached.
-    pub fn add(
+    /// When `was` is wrong, or the system's limit is reached.
+    pub(crate) fn change(
         &self,
         fd: BorrowedFd<'_>,
         token: u64,
-        interest: Interest,
+        was: Interest,
+        wanted: Interest,
     ) -> Result<(), SystemError> {
-        self.control(libc::EPOLL_CTL_ADD, fd, token, interest.to_events())
+        let op = match (was, wanted) {
+            (Interest::NONE, _) => libc::EPOLL_CTL_ADD,
+            (_, Interest::NONE) => libc::EPOLL_CTL_DEL,
+            _ => libc::EPOLL_CTL_MOD,
+        };
+        let events = wanted.flags(libc::EPOLLIN, libc::EPOLLOUT);
+        self.control(op, fd, token, events.cast_unsigned())
     }
 
-    /// Registers `fd` for reading. It is reported once each time that something is written to it, whether it is read or not.
+    /// Registers `fd` for reading, edge-triggered: each write to it is reported once, even if it is never read.
     ///
     /// # Errors
-    /// As for [`Self::add`].
-    pub fn add_writes(&self, fd: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
+    /// When it is registered already, or the system's limit is reached.
+    pub(crate) fn add_writes(&self, fd: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
         let events = libc::EPOLLIN | libc::EPOLLET;
         self.control(libc::EPOLL_CTL_ADD, fd, token, events.cast_unsigned())
-    }
-
-    /// Changes the interests of `fd`.
-    ///
-    /// # Errors
-    /// When it is not registered.
-    pub fn modify(
-        &self,
-        fd: BorrowedFd<'_>,
-        token: u64,
-        interest: Interest,
-    ) -> Result<(), SystemError> {
-        self.control(libc::EPOLL_CTL_MOD, fd, token, interest.to_events())
-    }
-
-    /// Removes `fd`. Call this before closing it: while another process holds the same open file,
-    /// closing alone does not remove the registration.
-    ///
-    /// # Errors
-    /// When it is not registered.
-    pub fn remove(&self, fd: BorrowedFd<'_>) -> Result<(), SystemError> {
-        self.control(libc::EPOLL_CTL_DEL, fd, 0, 0)
     }
 
     /// Waits at most `timeout` (forever if `None`), and appends the ready descriptors to `ready`.
     ///
     /// # Errors
     /// `EINTR` when a signal interrupts the wait.
-    pub fn wait(
+    pub(crate) fn wait(
         &mut self,
         timeout: Option<Micros>,
         ready: &mut Vec<Ready>,
@@ -165,7 +140,15 @@ impl Epoll {
         // SAFETY: `at` has room for `batch` events; `until` is null or outlives the call.
         let count = unsafe { libc::epoll_pwait2(epoll, at, batch, until, mask) };
         let count = match checked_count("epoll_wait", count) {
-            Err(fault) if fault.errno == libc::ENOSYS => self.wait_millis(timeout)?,
+            // Kernels before 5.11 take the timeout only in milliseconds.
+            Err(fault) if fault.errno == libc::ENOSYS => {
+                let millis = timeout.map_or(-1, |timeout| {
+                    libc::c_int::try_from(timeout.0.div_ceil(1_000)).unwrap_or(libc::c_int::MAX)
+                });
+                // SAFETY: `at` has room for `batch` events.
+                let count = unsafe { libc::epoll_wait(epoll, at, batch, millis) };
+                checked_count("epoll_wait", count)?
+            }
             other => other?,
         };
         let count = count.min(self.events.capacity());
@@ -184,17 +167,5 @@ impl Epoll {
             }
         }));
         Ok(())
-    }
-
-    /// The wait for kernels before 5.11, with a timeout in milliseconds.
-    fn wait_millis(&mut self, timeout: Option<Micros>) -> Result<usize, SystemError> {
-        let millis = timeout.map_or(-1, |timeout| {
-            libc::c_int::try_from(timeout.0.div_ceil(1_000)).unwrap_or(libc::c_int::MAX)
-        });
-        let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
-        let at = self.events.as_mut_ptr();
-        // SAFETY: `at` has room for `batch` events.
-        let count = unsafe { libc::epoll_wait(self.fd.as_raw_fd(), at, batch, millis) };
-        checked_count("epoll_wait", count)
     }
 }

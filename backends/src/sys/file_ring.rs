@@ -1,9 +1,10 @@
 //! An io_uring(7) for reads and writes of files, which owns each job until the kernel has finished with its memory.
 
+use super::system_error;
 use dovetail_seam::poller::SystemError;
 use io_uring::{IoUring, opcode, squeue, types};
+use std::fmt;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
-use std::{fmt, io};
 
 /// The direction and the memory of a transfer.
 #[derive(Debug)]
@@ -35,11 +36,6 @@ impl<J> fmt::Debug for FileRing<J> {
     }
 }
 
-fn system_error(op: &'static str, error: &io::Error) -> SystemError {
-    let errno = error.raw_os_error().unwrap_or(libc::EIO);
-    SystemError { op, errno }
-}
-
 impl<J: Transferable> FileRing<J> {
     /// Opens a ring for `entries` jobs at a time.
     ///
@@ -55,8 +51,7 @@ impl<J: Transferable> FileRing<J> {
         .map_err(|error| system_error("io_uring_setup", &error))?;
         // This feature came together with the operations `Read` and `Write`.
         if !ring.params().is_feature_rw_cur_pos() {
-            let (op, errno) = ("io_uring_setup", libc::ENOSYS);
-            return Err(SystemError { op, errno });
+            return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
         }
         Ok(Self {
             ring,
@@ -132,14 +127,12 @@ impl<J> FileRing<J> {
     /// Submits the queued jobs, and waits until a job has ended or a signal arrives. Returns false if the ring is
     /// broken.
     pub fn wait(&mut self) -> bool {
-        let errno = self
-            .ring
-            .submit_and_wait(1)
-            .err()
-            .map(|it| it.raw_os_error());
+        let Err(error) = self.ring.submit_and_wait(1) else {
+            return true;
+        };
         matches!(
-            errno,
-            None | Some(Some(libc::EINTR | libc::EAGAIN | libc::EBUSY))
+            error.raw_os_error(),
+            Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)
         )
     }
 

@@ -2,13 +2,13 @@
 //!
 //! A child that has a file open can read it even if the parent, or the next server, removes or replaces the file.
 
-use super::Fd;
 use dovetail_seam::poller::SystemError;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::fs::File;
+use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
 /// Only descriptors below this number can be inherited.
-pub const DESCRIPTORS_MAX: usize = 1 << 20;
+pub(crate) const DESCRIPTORS_MAX: usize = 1 << 20;
 
 /// A bit for each descriptor. There is no lock, because a child could not take one that another thread held.
 static MARKS: [AtomicU32; DESCRIPTORS_MAX / 32] = [const { AtomicU32::new(0) }; _];
@@ -17,31 +17,31 @@ static WORDS_USED: AtomicUsize = AtomicUsize::new(0);
 
 /// A descriptor that [`super::process::close_all_except`] leaves open.
 #[derive(Debug)]
-pub struct Inherited(Fd);
+pub(crate) struct Inherited(File);
 
-/// The word and the bit of `fd` in `MARKS`.
-fn mark_of(fd: &Fd) -> (usize, u32) {
-    let number = fd.as_raw_fd().unsigned_abs();
+/// The word and the bit of `file` in `MARKS`.
+fn mark_of(file: &File) -> (usize, u32) {
+    let number = file.as_raw_fd().unsigned_abs();
     (number as usize / 32, 1 << (number % 32))
 }
 
 impl Inherited {
-    /// Marks `fd` until the result is dropped.
+    /// Marks `file` until the result is dropped.
     ///
     /// # Errors
     /// `EMFILE` if the descriptor is not below [`DESCRIPTORS_MAX`].
-    pub fn new(fd: Fd) -> Result<Self, SystemError> {
-        let (word, bit) = mark_of(&fd);
-        let (op, errno) = ("open", libc::EMFILE);
-        (MARKS.get(word).ok_or(SystemError { op, errno })?).fetch_or(bit, Ordering::SeqCst);
+    pub(crate) fn new(file: File) -> Result<Self, SystemError> {
+        let (word, bit) = mark_of(&file);
+        let marks = MARKS
+            .get(word)
+            .ok_or(SystemError::new("open", libc::EMFILE))?;
+        marks.fetch_or(bit, Ordering::SeqCst);
         WORDS_USED.fetch_max(word + 1, Ordering::SeqCst);
-        Ok(Self(fd))
+        Ok(Self(file))
     }
-}
 
-impl AsFd for Inherited {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+    pub(super) const fn file(&self) -> &File {
+        &self.0
     }
 }
 

@@ -50,10 +50,7 @@ pub fn ask(name: &str, request: AllocatorRequest) -> Result<AllocatorValue, Syst
 }
 
 const fn failed(errno: c_int) -> SystemError {
-    SystemError {
-        op: "mallctl",
-        errno,
-    }
+    SystemError::new("mallctl", errno)
 }
 
 fn check(errno: c_int) -> Result<(), SystemError> {

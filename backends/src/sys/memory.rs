@@ -2,8 +2,8 @@
 //!
 //! Chunks of 2 MiB for the key table use huge pages: the table is read in random order, and huge pages cause
 //! fewer misses of the address translation cache (TLB). Chunks for records use normal pages: clients change them
-//! while a forked child runs. Before version 5.8, the kernel then copies 2 MiB for each small write to a huge page. Newer
-//! ones split the page, so that only the first fork would be shorter.
+//! while a forked child runs. A kernel before version 5.8 then copies 2 MiB for each small write to a huge page. A newer
+//! kernel splits the huge page, so huge pages would only make the first fork faster.
 //!
 //! The first access to a huge page is slow, because the kernel clears it: 0.1 ms, or 10 ms under some
 //! hypervisors. So a thread prepares one huge page ahead. It starts when the table has
@@ -13,8 +13,7 @@
 //! Unmapping a full chunk takes half a millisecond or more. So released chunks are unmapped in small parts, or
 //! reused before that happens.
 
-use super::alloc::Account;
-use super::cpus::{self, Part};
+use super::cpus::spawn_background;
 use dovetail_memory::{ChunkKind, PageSource};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ptr::NonNull;
@@ -36,20 +35,15 @@ pub struct MappedPages {
     huge_chunks: Cell<usize>,
     /// Released chunks that are still mapped.
     released: RefCell<Vec<Mapping>>,
-    /// The thread that prepares huge pages. Unset until it is needed; holds `None` if it could not start.
+    /// Unset until huge pages are needed; holds `None` if the thread that prepares them could not start.
     supply: OnceCell<Option<HugeChunkSupply>>,
 }
 
 impl MappedPages {
     /// Starts without any chunk.
     #[must_use]
-    pub const fn new() -> Self {
-        Self {
-            bytes: Cell::new(0),
-            huge_chunks: Cell::new(0),
-            released: RefCell::new(Vec::new()),
-            supply: OnceCell::new(),
-        }
+    pub fn new() -> Self {
+        Self::default()
     }
 
     /// Bytes of all chunks in use.
@@ -64,11 +58,10 @@ impl MappedPages {
         let supply = (in_use >= CHUNKS_BEFORE_SUPPLY)
             .then(|| self.supply.get_or_init(HugeChunkSupply::start).as_ref())
             .flatten();
-        let chunk = match supply.and_then(HugeChunkSupply::take) {
-            Some(ready) => ready.into_inner(),
-            None => map_aligned(HUGE)?,
-        };
-        Some(chunk)
+        match supply.and_then(HugeChunkSupply::take) {
+            Some(ready) => Some(ready.into_inner()),
+            None => map_aligned(HUGE),
+        }
     }
 
     /// Reuses the most recently released chunk of this size and kind. It searches all released chunks: if sizes
@@ -146,14 +139,10 @@ impl HugeChunkSupply {
     fn start() -> Option<Self> {
         let (wanted, orders) = sync_channel(1);
         let (prepared, ready) = sync_channel(1);
-        let account = Account::current();
         let work = move || {
-            let _entered = account.enter();
-            cpus::enter(Part::Background);
             while orders.recv().is_ok() && prepared.send(PreparedChunk::make()).is_ok() {}
         };
-        let thread = std::thread::Builder::new().name("huge-pages".to_owned());
-        thread.spawn(work).ok()?;
+        spawn_background("huge-pages", Box::new(work)).ok()?;
         let supply = Self { ready, wanted };
         supply.request_next();
         Some(supply)
@@ -172,16 +161,13 @@ impl HugeChunkSupply {
     }
 }
 
-fn map(bytes: usize) -> Option<NonNull<u8>> {
+/// Maps `bytes` of zeros that can be read and written. After a failure, `errno` has the reason.
+pub(super) fn map(bytes: usize) -> Option<NonNull<u8>> {
     let protection = libc::PROT_READ | libc::PROT_WRITE;
     let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
     // SAFETY: a new mapping at an address of the kernel's choice touches no memory in use.
     let at = unsafe { libc::mmap(std::ptr::null_mut(), bytes, protection, flags, -1, 0) };
-    if at == libc::MAP_FAILED {
-        None
-    } else {
-        NonNull::new(at.cast())
-    }
+    NonNull::new(at.cast()).filter(|_| at != libc::MAP_FAILED)
 }
 
 /// Unmaps a part of a mapping.

@@ -1,25 +1,25 @@
 //! Thin, safe wrappers over system calls: the only `unsafe` code of this package.
 //!
-//! A wrapper makes one call, has a safe signature and makes no decisions. Errors have the name of the call
-//! and the error number. An [`Fd`] owns each descriptor, and all descriptors are close-on-exec.
+//! An error has the name of the system call and the error number. An [`Fd`] or a `File` owns each descriptor, and all
+//! descriptors are close-on-exec.
 
-pub mod aligned;
+pub(crate) mod aligned;
 pub mod alloc;
 pub mod clock;
 pub mod cpus;
-pub mod direct;
+pub(crate) mod direct;
 pub mod entropy;
 pub mod epoll;
 pub mod eventfd;
 pub mod file;
 pub mod file_ring;
-pub mod inherited;
+pub(crate) mod inherited;
 pub mod lua;
 pub mod mallctl;
 pub mod memory;
 pub mod poll;
 pub mod process;
-pub mod ring;
+pub(crate) mod ring;
 pub mod select;
 pub mod signal;
 pub mod socket;
@@ -33,11 +33,23 @@ pub type Fd = std::os::fd::OwnedFd;
 /// The error of the system call that has just failed on this thread.
 #[cold]
 fn last_error(op: &'static str) -> SystemError {
-    SystemError {
-        op,
-        errno: std::io::Error::last_os_error()
-            .raw_os_error()
-            .unwrap_or(libc::EIO),
+    system_error(op, &std::io::Error::last_os_error())
+}
+
+/// Converts an error of the standard library or of another crate.
+pub(crate) fn system_error(op: &'static str, error: &std::io::Error) -> SystemError {
+    SystemError::new(op, error.raw_os_error().unwrap_or(libc::EIO))
+}
+
+/// Repeats the call while signals interrupt it.
+pub(crate) fn retry_interrupted<T>(
+    mut call: impl FnMut() -> Result<T, SystemError>,
+) -> Result<T, SystemError> {
+    loop {
+        match call() {
+            Err(fault) if is_interrupted(fault) => {}
+            other => return other,
+        }
     }
 }
 
@@ -66,14 +78,12 @@ fn socklen<T>() -> libc::socklen_t {
 }
 
 /// Whether the call would have had to wait (`EAGAIN`).
-#[must_use]
-pub fn would_block(fault: SystemError) -> bool {
+pub(crate) fn would_block(fault: SystemError) -> bool {
     fault.errno == libc::EAGAIN || fault.errno == libc::EWOULDBLOCK
 }
 
 /// Whether a signal interrupted the call (`EINTR`).
-#[must_use]
-pub fn is_interrupted(fault: SystemError) -> bool {
+pub(crate) fn is_interrupted(fault: SystemError) -> bool {
     fault.errno == libc::EINTR
 }
 
@@ -103,8 +113,7 @@ pub fn is_unsupported_family(fault: SystemError) -> bool {
 }
 
 /// Whether the error says that descriptors or kernel memory have run out.
-#[must_use]
-pub fn is_out_of_resources(fault: SystemError) -> bool {
+pub(crate) fn is_out_of_resources(fault: SystemError) -> bool {
     matches!(
         fault.errno,
         libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM

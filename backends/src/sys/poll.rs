@@ -15,24 +15,17 @@ impl Entry {
     /// Watches `fd` for reading, writing or both.
     #[must_use]
     pub fn new(fd: RawFd, interest: Interest) -> Self {
-        let mut entry = Self(libc::pollfd {
+        let events = interest.flags(libc::POLLIN, libc::POLLOUT);
+        Self(libc::pollfd {
             fd,
-            events: 0,
+            events,
             revents: 0,
-        });
-        entry.set(interest);
-        entry
+        })
     }
 
     /// Changes the interests.
     pub fn set(&mut self, interest: Interest) {
-        self.0.events = 0;
-        if interest.read {
-            self.0.events |= libc::POLLIN;
-        }
-        if interest.write {
-            self.0.events |= libc::POLLOUT;
-        }
+        self.0.events = interest.flags(libc::POLLIN, libc::POLLOUT);
     }
 
     /// Whether the last wait found the descriptor ready.

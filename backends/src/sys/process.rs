@@ -1,6 +1,6 @@
 //! This process and its children: resource usage, limits, fork, pipes, and daemon mode.
 
-use super::{Fd, checked, last_error};
+use super::{Fd, checked, last_error, retry_interrupted};
 use dovetail_seam::poller::SystemError;
 use std::ffi::CStr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
@@ -134,10 +134,8 @@ pub fn set_descriptor_limit(now: u64, most: u64) -> Result<(), SystemError> {
         rlim_max: most,
     };
     // SAFETY: the pointer refers to a structure that outlives the call.
-    checked("setrlimit", unsafe {
-        libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit)
-    })
-    .map(drop)
+    let done = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) };
+    checked("setrlimit", done).map(drop)
 }
 
 /// Sets how late the kernel may fire timers of this thread, in nanoseconds.
@@ -149,7 +147,7 @@ pub fn set_timer_slack(nanos: u32) {
 /// Sets whether this thread is "patient": on waking up, it does not preempt another thread, but waits for a free
 /// processor or the end of that thread's time slice. With few processors, threads then work in larger batches. Does
 /// nothing if the operator has chosen a scheduling policy, or if a system call filter would kill the process.
-pub fn set_patient(is_patient: bool) {
+pub(crate) fn set_patient(is_patient: bool) {
     if may_change_priority() {
         change_patience(is_patient);
     }
@@ -223,7 +221,7 @@ pub fn exit_now(code: i32) -> ! {
 }
 
 /// Sets the nice value of the calling thread. A higher value lowers its priority.
-pub fn set_nice(value: i32) {
+pub(crate) fn set_nice(value: i32) {
     // SAFETY: takes no pointers. The system may refuse, which leaves things as they are.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, value) };
 }
@@ -231,8 +229,7 @@ pub fn set_nice(value: i32) {
 /// Whether this process may call [`set_nice`] and [`set_patient`]. The system call filters of many services
 /// (seccomp, systemd's `SystemCallFilter=~@resources`) kill a process that does. If there is a filter, the first
 /// call forks a child to try them, so call this before the process has much memory.
-#[must_use]
-pub fn may_change_priority() -> bool {
+pub(crate) fn may_change_priority() -> bool {
     static ANSWER: OnceLock<bool> = OnceLock::new();
     *ANSWER.get_or_init(survives_change_of_priority)
 }
@@ -258,12 +255,12 @@ fn survives_change_of_priority() -> bool {
 }
 
 /// Asks the kernel to kill this process when the thread that forked it ends.
-pub fn die_with_parent() {
+pub(crate) fn die_with_parent() {
     set_signal_at_end_of_parent(libc::SIGKILL);
 }
 
 /// Undoes [`die_with_parent`]: this process keeps running when its parent ends.
-pub fn outlive_parent() {
+pub(crate) fn outlive_parent() {
     set_signal_at_end_of_parent(0);
 }
 
@@ -273,8 +270,8 @@ fn set_signal_at_end_of_parent(signal: libc::c_int) {
     unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, signal) };
 }
 
-/// Closes all descriptors except `kept`, the standard ones and the [`super::inherited`] ones, for a forked child: it
-/// must not keep the parent's listeners and connections open. Kernels before 5.9 cannot do this, so nothing is closed.
+/// Closes all descriptors except `kept`, the standard ones and the files of cold values. A forked child calls this: it
+/// must not keep the parent's listeners and connections open. On a kernel before 5.9, nothing is closed.
 pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     let mut kept: Vec<u32> = kept
         .iter()
@@ -323,25 +320,21 @@ pub fn pipe(mode: PipeMode) -> Result<(Fd, Fd), SystemError> {
 }
 
 /// Makes reads from this end of a [`PipeMode::NonBlocking`] pipe block. Writes to the other end stay non-blocking.
-///
-/// # Errors
-/// See fcntl(2).
-pub fn let_reads_wait(end: BorrowedFd<'_>) -> Result<(), SystemError> {
+pub(crate) fn let_reads_wait(end: BorrowedFd<'_>) -> Result<(), SystemError> {
     // SAFETY: takes no pointers.
     let done = unsafe { libc::fcntl(end.as_raw_fd(), libc::F_SETFL, 0) };
     checked("fcntl", done).map(drop)
 }
 
 /// Sets the capacity of a pipe. If the system refuses, the pipe keeps its capacity.
-pub fn set_pipe_capacity(pipe: BorrowedFd<'_>, bytes: i32) {
+pub(crate) fn set_pipe_capacity(pipe: BorrowedFd<'_>, bytes: i32) {
     // SAFETY: takes no pointers.
     unsafe { libc::fcntl(pipe.as_raw_fd(), libc::F_SETPIPE_SZ, bytes) };
 }
 
 /// Bytes of memory that only this process has and that it has changed; 0 without /proc. For a forked child
 /// this is the memory that was copied since the fork.
-#[must_use]
-pub fn private_dirty_bytes() -> u64 {
+pub(crate) fn private_dirty_bytes() -> u64 {
     let text = std::fs::read_to_string("/proc/self/smaps_rollup").unwrap_or_default();
     let line = text
         .lines()
@@ -356,15 +349,13 @@ pub fn private_dirty_bytes() -> u64 {
 /// # Errors
 /// When this process has no such child.
 pub fn wait_for(pid: u32) -> Result<Exit, SystemError> {
-    loop {
-        let mut status = 0;
+    let mut status = 0;
+    retry_interrupted(|| {
         // SAFETY: the pointer refers to a writable integer that outlives the call.
         let done = unsafe { libc::waitpid(to_pid_t(pid), &raw mut status, 0) };
-        match checked("waitpid", done) {
-            Err(fault) if super::is_interrupted(fault) => {}
-            done => return done.map(|_| exit_of(status)),
-        }
-    }
+        checked("waitpid", done)
+    })?;
+    Ok(exit_of(status))
 }
 
 /// The exit status of a child process.
@@ -384,10 +375,7 @@ pub fn reap(pid: u32) -> Result<Option<Exit>, SystemError> {
     let mut status = 0;
     // SAFETY: the pointer refers to a writable integer that outlives the call.
     let done = unsafe { libc::waitpid(to_pid_t(pid), &raw mut status, libc::WNOHANG) };
-    if checked("waitpid", done)? == 0 {
-        return Ok(None);
-    }
-    Ok(Some(exit_of(status)))
+    Ok((checked("waitpid", done)? != 0).then(|| exit_of(status)))
 }
 
 /// Reaps the ended children that this program has not started. The first process of a container inherits all

@@ -4,7 +4,6 @@ use super::checked_count;
 use super::epoll::timespec;
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
-use std::os::fd::RawFd;
 
 /// Sets hold descriptors below this number.
 pub const LIMIT: usize = libc::FD_SETSIZE;
@@ -25,21 +24,17 @@ impl Set {
     /// The empty set.
     pub const EMPTY: Self = Self([0; LIMIT / WORD]);
 
-    /// Adds or removes `fd`.
+    /// Adds the descriptor `fd` to the set, or removes it.
     ///
     /// # Panics
     /// When `fd` is too high for the set. In C this would corrupt memory.
-    pub fn set(&mut self, fd: RawFd, member: Member) {
-        let at = usize::try_from(fd).expect("descriptors are not negative");
+    pub fn set(&mut self, fd: usize, is_member: bool) {
         assert!(
-            at < LIMIT,
+            fd < LIMIT,
             "descriptors too high for the set are refused earlier"
         );
-        let bit = 1 << (at % WORD);
-        match member {
-            Member::In => self.0[at / WORD] |= bit,
-            Member::Out => self.0[at / WORD] &= !bit,
-        }
+        let (word, bit) = (&mut self.0[fd / WORD], 1 << (fd % WORD));
+        *word = if is_member { *word | bit } else { *word & !bit };
     }
 
     /// The words of the set, lowest descriptors first.
@@ -49,21 +44,12 @@ impl Set {
     }
 }
 
-/// Selects whether a descriptor is added to a set or removed from it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Member {
-    /// The descriptor is in the set.
-    In,
-    /// The descriptor is not in the set.
-    Out,
-}
-
 /// Waits at most `timeout` until a descriptor in a set is ready, and removes all others from the sets.
 /// Checks only descriptors below `below`.
 ///
 /// # Errors
 /// `EINTR` when a signal interrupts the wait; the sets are then unspecified.
-pub fn wait(
+pub(crate) fn wait(
     below: usize,
     readable: &mut Set,
     writable: &mut Set,

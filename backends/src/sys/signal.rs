@@ -4,8 +4,8 @@
 //!
 //! The handler uses only atomics, write(2) and _exit(2), which are safe in signal handlers.
 
+use super::checked;
 use super::eventfd::Waker;
-use super::{checked, last_error};
 use dovetail_seam::poller::SystemError;
 use std::sync::Arc;
 use std::sync::OnceLock;
@@ -58,15 +58,11 @@ fn set_handler(signal: libc::c_int, handler: libc::sighandler_t) -> Result<(), S
     action.sa_sigaction = handler;
     action.sa_flags = libc::SA_RESTART;
     // SAFETY: the pointer refers to the mask of the structure above.
-    checked("sigemptyset", unsafe {
-        libc::sigemptyset(&raw mut action.sa_mask)
-    })?;
-    let none = std::ptr::null_mut();
+    let done = unsafe { libc::sigemptyset(&raw mut action.sa_mask) };
+    checked("sigemptyset", done)?;
     // SAFETY: the handler is one that may interrupt anything; the pointers are valid or null.
-    checked("sigaction", unsafe {
-        libc::sigaction(signal, &raw const action, none)
-    })
-    .map(drop)
+    let done = unsafe { libc::sigaction(signal, &raw const action, std::ptr::null_mut()) };
+    checked("sigaction", done).map(drop)
 }
 
 /// Installs handlers that count SIGTERM, SIGINT and SIGHUP and wake `waker`, and ignores SIGPIPE.
@@ -85,18 +81,12 @@ pub fn install(waker: &Arc<Waker>) -> Result<(), SystemError> {
 }
 
 /// Ignores SIGPIPE: writing to a pipe without a reader then returns an error instead of ending the process.
-///
-/// # Errors
-/// Never on Linux, short of a broken kernel.
-pub fn ignore_broken_pipes() -> Result<(), SystemError> {
+pub(crate) fn ignore_broken_pipes() -> Result<(), SystemError> {
     set_handler(libc::SIGPIPE, libc::SIG_IGN)
 }
 
 /// Restores the default effect of SIGTERM and SIGINT, for a forked child.
-///
-/// # Errors
-/// Never on Linux, short of a broken kernel.
-pub fn restore() -> Result<(), SystemError> {
+pub(crate) fn restore() -> Result<(), SystemError> {
     set_handler(libc::SIGTERM, libc::SIG_DFL)?;
     set_handler(libc::SIGINT, libc::SIG_DFL)
 }
@@ -123,11 +113,7 @@ pub fn has_interrupt() -> bool {
 /// When there is no such signal.
 pub fn raise(signal: libc::c_int) -> Result<(), SystemError> {
     // SAFETY: takes no pointers.
-    if unsafe { libc::raise(signal) } == 0 {
-        Ok(())
-    } else {
-        Err(last_error("raise"))
-    }
+    checked("raise", unsafe { libc::raise(signal) }).map(drop)
 }
 
 #[cfg(test)]

@@ -1,11 +1,11 @@
 //! Stream sockets, TCP and unix: listen, accept, connect, receive, send, options.
 
-use super::{Fd, checked, checked_len, last_error, socklen};
+use super::{Fd, checked, checked_len, file, socklen};
 use dovetail_seam::poller::{Endpoint, SystemError};
-use std::ffi::CString;
 use std::io::IoSlice;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, RawFd};
+use std::path::Path;
 
 /// Bytes of the largest socket address.
 const ADDRESS_BYTES: usize = 128;
@@ -28,21 +28,22 @@ pub enum Directions {
 /// A socket address in the kernel's form.
 #[repr(C, align(8))]
 #[derive(Clone, Copy)]
-pub(super) struct Address {
+struct Address {
     bytes: [u8; ADDRESS_BYTES],
     len: libc::socklen_t,
 }
 
 impl Address {
+    /// Room for an address that the kernel fills in.
     fn empty() -> Self {
         Self {
             bytes: [0; ADDRESS_BYTES],
-            len: 0,
+            len: socklen::<[u8; ADDRESS_BYTES]>(),
         }
     }
 
     /// Encodes `endpoint`. Fails for a unix path that is too long or contains a zero byte.
-    pub(super) fn new(endpoint: &Endpoint) -> Result<Self, SystemError> {
+    fn new(endpoint: &Endpoint) -> Result<Self, SystemError> {
         let mut address = Self::empty();
         match endpoint {
             Endpoint::Ip(SocketAddr::V4(v4)) => {
@@ -62,10 +63,7 @@ impl Address {
             Endpoint::Unix(path) => {
                 let path = path.as_bytes();
                 if path.len() >= PATH_BYTES || path.contains(&0) {
-                    return Err(SystemError {
-                        op: "bind",
-                        errno: libc::ENAMETOOLONG,
-                    });
+                    return Err(SystemError::new("bind", libc::ENAMETOOLONG));
                 }
                 address.put_family(libc::AF_UNIX);
                 address.bytes[PATH_OFFSET..PATH_OFFSET + path.len()].copy_from_slice(path);
@@ -111,23 +109,27 @@ impl Address {
     fn path(&self) -> String {
         let end = usize::try_from(self.len).unwrap_or(0).min(ADDRESS_BYTES);
         let path = self.bytes.get(PATH_OFFSET..end).unwrap_or(&[]);
-        let end = path
-            .iter()
-            .position(|byte| *byte == 0)
-            .unwrap_or(path.len());
-        String::from_utf8_lossy(&path[..end]).into_owned()
+        let name = path.split(|byte| *byte == 0).next().unwrap_or_default();
+        String::from_utf8_lossy(name).into_owned()
     }
 
-    pub(super) fn as_ptr(&self) -> *const libc::sockaddr {
+    fn as_ptr(&self) -> *const libc::sockaddr {
         self.bytes.as_ptr().cast()
     }
 
-    pub(super) fn len(&self) -> libc::socklen_t {
-        self.len
+    /// The pointers through which the kernel writes an address and its length.
+    fn for_writing(&mut self) -> (*mut libc::sockaddr, *mut libc::socklen_t) {
+        (self.bytes.as_mut_ptr().cast(), &raw mut self.len)
     }
 }
 
-fn open_stream(family: libc::c_int) -> Result<Fd, SystemError> {
+/// An unconnected non-blocking socket of the family of `endpoint`.
+fn open_for(endpoint: &Endpoint) -> Result<Fd, SystemError> {
+    let family = match endpoint {
+        Endpoint::Ip(SocketAddr::V4(_)) => libc::AF_INET,
+        Endpoint::Ip(SocketAddr::V6(_)) => libc::AF_INET6,
+        Endpoint::Unix(_) => libc::AF_UNIX,
+    };
     let kind = libc::SOCK_STREAM | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
     // SAFETY: takes no pointers.
     let fd = checked("socket", unsafe { libc::socket(family, kind, 0) })?;
@@ -170,12 +172,7 @@ pub fn listen_tcp_with(
     backlog: u32,
     sharing: Sharing,
 ) -> Result<Fd, SystemError> {
-    let family = if addr.is_ipv6() {
-        libc::AF_INET6
-    } else {
-        libc::AF_INET
-    };
-    let fd = open_stream(family)?;
+    let fd = open_for(&Endpoint::Ip(addr))?;
     set_option(fd.as_fd(), libc::SOL_SOCKET, libc::SO_REUSEADDR, 1)?;
     set_sharing(fd.as_fd(), sharing)?;
     if addr.is_ipv6() {
@@ -192,49 +189,27 @@ pub fn listen_tcp_with(
 /// # Errors
 /// When the socket cannot be bound to the path, or its permissions cannot be set.
 pub fn listen_unix(path: &str, perm: u32, backlog: u32) -> Result<Fd, SystemError> {
-    let fd = open_stream(libc::AF_UNIX)?;
-    let endpoint = Endpoint::Unix(path.to_owned());
+    let (endpoint, path) = (Endpoint::Unix(path.to_owned()), Path::new(path));
+    let fd = open_for(&endpoint)?;
     Address::new(&endpoint)?;
-    unlink(path)?;
+    file::unlink_if_present(path)?;
     bind(fd.as_fd(), &endpoint)?;
     let is_open = match perm {
         0 => Ok(()),
-        _ => chmod(path, perm),
+        _ => file::chmod(path, perm),
     };
     if let Err(fault) = is_open.and_then(|()| listen(fd.as_fd(), backlog)) {
         // Remove the socket file. Ignore a failure to do so, and report the original error.
-        let _ignored = unlink(path);
+        let _ignored = file::unlink(path);
         return Err(fault);
     }
     Ok(fd)
 }
 
-fn c_path(path: &str) -> Result<CString, SystemError> {
-    CString::new(path).map_err(|_| SystemError {
-        op: "open",
-        errno: libc::EINVAL,
-    })
-}
-
-fn unlink(path: &str) -> Result<(), SystemError> {
-    let path = c_path(path)?;
-    // SAFETY: the pointer refers to a terminated string that outlives the call.
-    match checked("unlink", unsafe { libc::unlink(path.as_ptr()) }) {
-        Err(fault) if fault.errno != libc::ENOENT => Err(fault),
-        _ => Ok(()),
-    }
-}
-
-fn chmod(path: &str, perm: u32) -> Result<(), SystemError> {
-    let path = c_path(path)?;
-    // SAFETY: the pointer refers to a terminated string that outlives the call.
-    checked("chmod", unsafe { libc::chmod(path.as_ptr(), perm) }).map(drop)
-}
-
 fn bind(fd: BorrowedFd<'_>, endpoint: &Endpoint) -> Result<(), SystemError> {
     let address = Address::new(endpoint)?;
     // SAFETY: pointer and length describe `address`, which outlives the call.
-    let done = unsafe { libc::bind(fd.as_raw_fd(), address.as_ptr(), address.len()) };
+    let done = unsafe { libc::bind(fd.as_raw_fd(), address.as_ptr(), address.len) };
     checked("bind", done).map(drop)
 }
 
@@ -259,23 +234,11 @@ pub fn connect(peer: &Endpoint, source: Option<IpAddr>) -> Result<Fd, SystemErro
     }
     let address = Address::new(peer)?;
     // SAFETY: pointer and length describe `address`, which outlives the call.
-    let done = unsafe { libc::connect(fd.as_raw_fd(), address.as_ptr(), address.len()) };
+    let done = unsafe { libc::connect(fd.as_raw_fd(), address.as_ptr(), address.len) };
     match checked("connect", done) {
         Err(fault) if fault.errno != libc::EINPROGRESS && fault.errno != libc::EINTR => Err(fault),
         _ => Ok(fd),
     }
-}
-
-/// An unconnected non-blocking socket of the family of `peer`.
-///
-/// # Errors
-/// When descriptors have run out or the kernel does not support the address family.
-pub fn open_for(peer: &Endpoint) -> Result<Fd, SystemError> {
-    open_stream(match peer {
-        Endpoint::Ip(SocketAddr::V4(_)) => libc::AF_INET,
-        Endpoint::Ip(SocketAddr::V6(_)) => libc::AF_INET6,
-        Endpoint::Unix(_) => libc::AF_UNIX,
-    })
 }
 
 /// Accepts one waiting client. Its socket is non-blocking and close-on-exec.
@@ -284,13 +247,11 @@ pub fn open_for(peer: &Endpoint) -> Result<Fd, SystemError> {
 /// `EAGAIN` when no client waits; see accept(2) for others.
 pub fn accept(listener: BorrowedFd<'_>) -> Result<(Fd, Endpoint), SystemError> {
     let mut address = Address::empty();
-    let mut len = socklen::<[u8; ADDRESS_BYTES]>();
+    let (bytes, len) = address.for_writing();
     let flags = libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC;
-    let bytes = address.bytes.as_mut_ptr().cast();
-    // SAFETY: the pointers refer to a buffer of `len` bytes and to `len`; both outlive the call.
-    let done = unsafe { libc::accept4(listener.as_raw_fd(), bytes, &raw mut len, flags) };
+    // SAFETY: the pointers refer to a buffer and to its length; both outlive the call.
+    let done = unsafe { libc::accept4(listener.as_raw_fd(), bytes, len, flags) };
     let fd = checked("accept", done)?;
-    address.len = len;
     // SAFETY: the descriptor has just been created, and no other value owns it.
     Ok((unsafe { Fd::from_raw_fd(fd) }, address.endpoint()))
 }
@@ -307,12 +268,10 @@ pub(super) fn adopt_accepted(fd: RawFd) -> Fd {
 /// Only when the descriptor is not a socket.
 pub fn local(fd: BorrowedFd<'_>) -> Result<Endpoint, SystemError> {
     let mut address = Address::empty();
-    let mut len = socklen::<[u8; ADDRESS_BYTES]>();
-    let bytes = address.bytes.as_mut_ptr().cast();
-    // SAFETY: the pointers refer to a buffer of `len` bytes and to `len`; both outlive the call.
-    let done = unsafe { libc::getsockname(fd.as_raw_fd(), bytes, &raw mut len) };
+    let (bytes, len) = address.for_writing();
+    // SAFETY: the pointers refer to a buffer and to its length; both outlive the call.
+    let done = unsafe { libc::getsockname(fd.as_raw_fd(), bytes, len) };
     checked("getsockname", done)?;
-    address.len = len;
     Ok(address.endpoint())
 }
 
@@ -322,12 +281,10 @@ pub fn local(fd: BorrowedFd<'_>) -> Result<Endpoint, SystemError> {
 /// When the socket is not connected (any more).
 pub fn peer(fd: BorrowedFd<'_>) -> Result<Endpoint, SystemError> {
     let mut address = Address::empty();
-    let mut len = socklen::<[u8; ADDRESS_BYTES]>();
-    let bytes = address.bytes.as_mut_ptr().cast();
-    // SAFETY: the pointers refer to a buffer of `len` bytes and to `len`; both outlive the call.
-    let done = unsafe { libc::getpeername(fd.as_raw_fd(), bytes, &raw mut len) };
+    let (bytes, len) = address.for_writing();
+    // SAFETY: the pointers refer to a buffer and to its length; both outlive the call.
+    let done = unsafe { libc::getpeername(fd.as_raw_fd(), bytes, len) };
     checked("getpeername", done)?;
-    address.len = len;
     Ok(address.endpoint())
 }
 
@@ -345,12 +302,9 @@ pub fn recv(fd: BorrowedFd<'_>, into: &mut [u8]) -> Result<usize, SystemError> {
 /// Receives at most `most` bytes and appends them to `into`, without growing its allocation; 0 means that the
 /// peer has ended its stream.
 ///
-/// # Errors
-/// Those of [`recv`].
-///
 /// # Panics
 /// When `into` has no spare capacity or `most` is 0: the result 0 would be ambiguous.
-pub fn recv_behind(
+pub(crate) fn recv_behind(
     fd: BorrowedFd<'_>,
     into: &mut Vec<u8>,
     most: usize,
@@ -381,10 +335,10 @@ pub fn send(fd: BorrowedFd<'_>, bytes: &[u8]) -> Result<usize, SystemError> {
 }
 
 /// Like [`send`], for several buffers in one call.
-///
-/// # Errors
-/// Those of [`send`].
-pub fn send_vectored(fd: BorrowedFd<'_>, pieces: &[IoSlice<'_>]) -> Result<usize, SystemError> {
+pub(crate) fn send_vectored(
+    fd: BorrowedFd<'_>,
+    pieces: &[IoSlice<'_>],
+) -> Result<usize, SystemError> {
     // SAFETY: an all-zero message header is a valid one without address, data or control.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     // `IoSlice` has the layout of `iovec` by its documentation; the call does not write there.
@@ -410,13 +364,18 @@ pub fn shutdown(fd: BorrowedFd<'_>, directions: Directions) -> Result<(), System
     checked("shutdown", unsafe { libc::shutdown(fd.as_raw_fd(), how) }).map(drop)
 }
 
-/// Returns and clears the socket's pending error (`SO_ERROR`).
-#[must_use]
-pub fn pending_error(fd: BorrowedFd<'_>, op: &'static str) -> Option<SystemError> {
-    match get_option(fd, libc::SOL_SOCKET, libc::SO_ERROR) {
-        Ok(0) => None,
-        Ok(errno) => Some(SystemError { op, errno }),
-        Err(fault) => Some(fault),
+/// Ends a connection, or stops a listener. Closing the descriptor would not do that while a child process or a request
+/// of `io_uring` holds the same socket.
+pub(crate) fn shut_down(fd: &Fd) {
+    // This fails only if the socket is not connected any more.
+    let _ = shutdown(fd.as_fd(), Directions::Both);
+}
+
+/// The result of the attempt to connect, once the socket is writable. Clears the socket's error (`SO_ERROR`).
+pub(crate) fn connect_result(fd: BorrowedFd<'_>) -> Result<(), SystemError> {
+    match get_option(fd, libc::SOL_SOCKET, libc::SO_ERROR)? {
+        0 => Ok(()),
+        errno => Err(SystemError::new("connect", errno)),
     }
 }
 
@@ -433,21 +392,16 @@ pub fn set_nodelay(fd: BorrowedFd<'_>) -> Result<(), SystemError> {
 ///
 /// # Errors
 /// When this is not a TCP socket.
-pub fn set_keepalive(fd: BorrowedFd<'_>, idle_secs: u32) -> Result<(), SystemError> {
+pub(crate) fn set_keepalive(fd: BorrowedFd<'_>, idle_secs: u32) -> Result<(), SystemError> {
     if idle_secs == 0 {
         return set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 0);
     }
-
     let idle =
         libc::c_int::try_from(idle_secs).map_or(KEEPALIVE_MAX, |idle| idle.min(KEEPALIVE_MAX));
     set_option(fd, libc::SOL_SOCKET, libc::SO_KEEPALIVE, 1)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPIDLE, idle)?;
-    set_option(
-        fd,
-        libc::IPPROTO_TCP,
-        libc::TCP_KEEPINTVL,
-        (idle / 3).max(1),
-    )?;
+    let interval = (idle / 3).max(1);
+    set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPINTVL, interval)?;
     set_option(fd, libc::IPPROTO_TCP, libc::TCP_KEEPCNT, 3)
 }
 
@@ -460,20 +414,14 @@ pub fn set_abort_on_close(fd: BorrowedFd<'_>) -> Result<(), SystemError> {
         l_onoff: 1,
         l_linger: 0,
     };
-    let (at, len) = ((&raw const linger).cast(), socklen::<libc::linger>());
-    let (level, name) = (libc::SOL_SOCKET, libc::SO_LINGER);
-    // SAFETY: pointer and length describe `linger`, which outlives the call.
-    checked("setsockopt", unsafe {
-        libc::setsockopt(fd.as_raw_fd(), level, name, at, len)
-    })
-    .map(drop)
+    set_option(fd, libc::SOL_SOCKET, libc::SO_LINGER, linger)
 }
 
 /// Reads one integer option.
 ///
 /// # Errors
 /// When the socket has no such option.
-pub fn get_option(
+pub(crate) fn get_option(
     fd: BorrowedFd<'_>,
     level: libc::c_int,
     name: libc::c_int,
@@ -487,18 +435,17 @@ pub fn get_option(
     Ok(value)
 }
 
-fn set_option(
+/// Sets an option. `value` must have the C type that the option takes.
+fn set_option<T: Copy>(
     fd: BorrowedFd<'_>,
     level: libc::c_int,
     name: libc::c_int,
-    value: libc::c_int,
+    value: T,
 ) -> Result<(), SystemError> {
-    let (at, len) = ((&raw const value).cast(), socklen::<libc::c_int>());
+    let (at, len) = ((&raw const value).cast(), socklen::<T>());
     // SAFETY: pointer and length describe `value`, which outlives the call.
-    checked("setsockopt", unsafe {
-        libc::setsockopt(fd.as_raw_fd(), level, name, at, len)
-    })
-    .map(drop)
+    let done = unsafe { libc::setsockopt(fd.as_raw_fd(), level, name, at, len) };
+    checked("setsockopt", done).map(drop)
 }
 
 /// Duplicates a descriptor. The new one has the lowest free number from `least` on.
@@ -508,9 +455,7 @@ fn set_option(
 pub fn duplicate(fd: BorrowedFd<'_>, least: RawFd) -> Result<Fd, SystemError> {
     // SAFETY: takes no pointers.
     let fd = unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_DUPFD_CLOEXEC, least) };
-    if fd < 0 {
-        return Err(last_error("fcntl"));
-    }
+    let fd = checked("fcntl", fd)?;
     // SAFETY: the descriptor has just been created, and no other value owns it.
     Ok(unsafe { Fd::from_raw_fd(fd) })
 }

@@ -47,8 +47,8 @@ impl ProcessTitle {
     pub fn set(&mut self, title: &str) {
         // The last byte stays 0: the old arguments still end there.
         let len = title.len().min(self.len - 1);
-        // SAFETY: the range is writable and belongs to this value. What pointed to it reads up to the next 0 only, and the last
-        // byte of the range is one.
+        // SAFETY: the range is writable and belongs to this value. Code that still has a pointer into the range
+        // reads only up to the next zero byte, and the last byte of the range is zero.
         unsafe { self.at.as_ptr().copy_from(title.as_ptr(), len) };
         // SAFETY: `len` is less than the length of the range.
         let rest = unsafe { self.at.add(len) };

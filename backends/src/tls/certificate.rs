@@ -9,43 +9,9 @@ use pkcs8::der::asn1::{AnyRef, GeneralizedTime, UtcTime};
 use pkcs8::der::{Decode as _, Reader, Result, SliceReader, Tag, TagNumber, Tagged as _};
 use std::fmt::Write as _;
 
-/// The parsed fields of one certificate: its serial number, validity period and public key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct CertificateFacts {
-    /// The serial number in hexadecimal digits.
-    serial: String,
-    /// The start of the certificate's validity, in seconds since 1970.
-    pub(super) valid_from: u64,
-    /// The end of the certificate's validity, in seconds since 1970.
-    pub(super) valid_until: u64,
-    /// The public key, with its algorithm, in DER.
-    pub(super) public_key: Vec<u8>,
-}
-
-impl CertificateFacts {
-    /// Reads a certificate in DER. `None` if it is damaged.
-    pub(super) fn read(der: &[u8]) -> Option<Self> {
-        let fields = Fields::read(der).ok()?;
-        Some(Self {
-            serial: hexadecimal(fields.serial.value()),
-            valid_from: fields.valid_from,
-            valid_until: fields.valid_until,
-            public_key: fields.public_key.to_vec(),
-        })
-    }
-
-    /// The serial number and the expiry time, as INFO shows them.
-    pub(super) fn for_info(&self) -> Certificate {
-        Certificate {
-            serial: self.serial.clone(),
-            expires_unix_secs: self.valid_until,
-        }
-    }
-}
-
 /// The users that a client's certificate names in this field. Empty if it has no such field.
 pub(super) fn user_names(der: &[u8], field: TlsClientUser) -> Vec<Box<[u8]>> {
-    let names = Fields::read(der).and_then(|fields| match field {
+    let names = Fields::parse(der).and_then(|fields| match field {
         TlsClientUser::Off => Ok(Vec::new()),
         TlsClientUser::CommonName => fields.common_name().map(Vec::from_iter),
         TlsClientUser::Uri => fields.uris(),
@@ -56,18 +22,34 @@ pub(super) fn user_names(der: &[u8], field: TlsClientUser) -> Vec<Box<[u8]>> {
 }
 
 /// The fields of a certificate that this server reads.
-struct Fields<'a> {
+pub(super) struct Fields<'a> {
     serial: AnyRef<'a>,
-    valid_from: u64,
-    valid_until: u64,
+    /// The start of the certificate's validity, in seconds since 1970.
+    pub(super) valid_from: u64,
+    /// The end of the certificate's validity, in seconds since 1970.
+    pub(super) valid_until: u64,
     subject: AnyRef<'a>,
-    public_key: &'a [u8],
+    /// The public key, with its algorithm, in DER.
+    pub(super) public_key: &'a [u8],
     /// The fields after the public key: the extensions, and obsolete identifiers.
     rest: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
-    fn read(der: &'a [u8]) -> Result<Self> {
+    /// Reads a certificate in DER. `None` if it is damaged.
+    pub(super) fn read(der: &'a [u8]) -> Option<Self> {
+        Self::parse(der).ok()
+    }
+
+    /// The serial number and the expiry time, as INFO shows them.
+    pub(super) fn for_info(&self) -> Certificate {
+        Certificate {
+            serial: hexadecimal(self.serial.value()),
+            expires_unix_secs: self.valid_until,
+        }
+    }
+
+    fn parse(der: &'a [u8]) -> Result<Self> {
         let signed_part = AnyRef::from_der(der)?.sequence(|fields| {
             let signed_part: AnyRef<'_> = fields.decode()?;
             take_rest(fields)?;

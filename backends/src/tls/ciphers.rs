@@ -149,10 +149,9 @@ fn choose(
             ));
         }
     }
-    chosen.retain(|suite| !excluded.contains(suite));
     let mut unique = Vec::new();
     for suite in chosen {
-        if !unique.contains(&suite) {
+        if !excluded.contains(&suite) && !unique.contains(&suite) {
             unique.push(suite);
         }
     }

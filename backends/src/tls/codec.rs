@@ -7,7 +7,7 @@ use rustls::client::UnbufferedClientConnection;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::UnbufferedServerConnection;
 use rustls::unbuffered::{
-    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus, WriteTraffic,
+    ConnectionState, EncodeError, EncodeTlsData, EncryptError, UnbufferedStatus,
 };
 use rustls::{ClientConfig, Error, PeerIncompatible, ServerConfig};
 use std::sync::Arc;
@@ -109,9 +109,8 @@ impl Codec {
         config: Arc<ClientConfig>,
         host: ServerName<'static>,
     ) -> Result<Self, Error> {
-        Ok(Self::new(Side::Client(UnbufferedClientConnection::new(
-            config, host,
-        )?)))
+        let client = UnbufferedClientConnection::new(config, host)?;
+        Ok(Self::new(Side::Client(client)))
     }
 
     /// The certificate that the client has presented. `None` if this codec is the client side.
@@ -299,8 +298,15 @@ fn step<Data>(
         ConnectionState::WriteTraffic(mut traffic) => {
             match std::mem::replace(task, Task::Nothing) {
                 Task::Nothing => {}
-                Task::Encrypt(bytes) => encrypt(&mut traffic, bytes, outgoing)?,
-                Task::Finish => finish(&mut traffic, outgoing),
+                Task::Encrypt(bytes) => {
+                    let room = bytes.len() + (bytes.len() / RECORD_BYTES + 1) * RECORD_OVERHEAD;
+                    append_records(outgoing, room, |to| traffic.encrypt(bytes, to))?;
+                }
+                Task::Finish => {
+                    let close_notify = |to: &mut [u8]| traffic.queue_close_notify(to);
+                    // If the keys cannot encrypt another record, the connection ends without `close_notify`.
+                    let _ignored = append_records(outgoing, 2 * RECORD_OVERHEAD, close_notify);
+                }
             }
             Ok(Step::Blocked { is_open: true })
         }
@@ -321,18 +327,16 @@ fn encode<Data>(mut data: EncodeTlsData<'_, Data>, outgoing: &mut Vec<u8>) {
     }
 }
 
-/// Appends the records of `bytes`.
-fn encrypt<Data>(
-    traffic: &mut WriteTraffic<'_, Data>,
-    bytes: &[u8],
+/// Appends the records that `encrypt` writes. `room` is an estimate of their size.
+fn append_records(
     outgoing: &mut Vec<u8>,
+    mut room: usize,
+    mut encrypt: impl FnMut(&mut [u8]) -> Result<usize, EncryptError>,
 ) -> Result<(), Error> {
     let start = outgoing.len();
-    let records = bytes.len() / RECORD_BYTES + 1;
-    let mut room = bytes.len() + records * RECORD_OVERHEAD;
     loop {
         outgoing.resize(start + room, 0);
-        match traffic.encrypt(bytes, &mut outgoing[start..]) {
+        match encrypt(&mut outgoing[start..]) {
             Ok(written) => {
                 outgoing.truncate(start + written);
                 return Ok(());
@@ -343,21 +347,6 @@ fn encrypt<Data>(
                 outgoing.truncate(start);
                 return Err(Error::EncryptError);
             }
-        }
-    }
-}
-
-/// Appends a `close_notify` alert, which tells the peer that nothing more follows.
-fn finish<Data>(traffic: &mut WriteTraffic<'_, Data>, outgoing: &mut Vec<u8>) {
-    let start = outgoing.len();
-    let mut room = 2 * RECORD_OVERHEAD;
-    loop {
-        outgoing.resize(start + room, 0);
-        match traffic.queue_close_notify(&mut outgoing[start..]) {
-            Ok(written) => return outgoing.truncate(start + written),
-            Err(EncryptError::InsufficientSize(missing)) => room = missing.required_size,
-            // The keys cannot encrypt another record, so the connection ends without `close_notify`.
-            Err(EncryptError::EncryptExhausted) => return outgoing.truncate(start),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! Invariant: a set of credentials is complete and consistent. A connection keeps the set that it began with, so
 //! replacing the set disturbs no client.
 
-use super::certificate::{CertificateFacts, user_names};
+use super::certificate::{Fields, user_names};
 use super::codec::{Codec, ServerRules};
 use super::keys::read_key;
 use super::verify::{ClientVerifier, ServerVerifier, Trust};
@@ -164,7 +164,7 @@ fn cryptography() -> CryptoProvider {
 }
 
 fn for_info(identity: &Identity) -> Option<Certificate> {
-    let facts = CertificateFacts::read(identity.cert.first()?)?;
+    let facts = Fields::read(identity.cert.first()?)?;
     Some(facts.for_info())
 }
 
@@ -193,12 +193,8 @@ pub(super) fn client_of_itself(tls: &Tls) -> Result<Arc<ClientConfig>, String> {
 fn own_identity(tls: &Tls, files: &mut Files) -> Result<Option<Identity>, String> {
     let (certificate, key) = (&tls.tls_cert_file, &tls.tls_key_file);
     let names = ["tls-cert-file", "tls-key-file"];
-    read_identity(
-        names,
-        [certificate, key],
-        tls.tls_key_file_pass.expose(),
-        files,
-    )
+    let password = tls.tls_key_file_pass.expose();
+    read_identity(names, [certificate, key], password, files)
 }
 
 /// The certificate that this server presents to other servers, if it is not its usual one.
@@ -227,7 +223,7 @@ fn read_identity(
         .read(certificate)
         .map_err(|why| refuse(0, certificate, &why))?;
     let chain = read_certificates(&pem).map_err(|why| refuse(0, certificate, why))?;
-    let facts = chain.first().and_then(|own| CertificateFacts::read(own));
+    let facts = chain.first().and_then(|own| Fields::read(own));
     let facts = facts.ok_or_else(|| refuse(0, certificate, "the certificate is damaged"))?;
     let pem = files.read(key).map_err(|why| refuse(1, key, &why))?;
     let der = read_key(&pem, password).map_err(|why| refuse(1, key, &why))?;
@@ -270,11 +266,8 @@ fn read_trust(
         let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
         let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
         // Skip files without certificates: the folder may also contain keys and revocation lists.
-        certificates.extend(
-            all.iter()
-                .filter_map(|pem| read_certificates(pem).ok())
-                .flatten(),
-        );
+        let lists = all.iter().filter_map(|pem| read_certificates(pem).ok());
+        certificates.extend(lists.flatten());
         if certificates.is_empty() {
             return Err(refuse("no file there has a certificate in the format PEM"));
         }
@@ -298,7 +291,7 @@ impl Trust {
     /// The certificate that expires first.
     fn first_to_expire(&self) -> Option<Certificate> {
         let facts = self.certificates.iter();
-        let facts = facts.filter_map(|certificate| CertificateFacts::read(certificate));
+        let facts = facts.filter_map(|certificate| Fields::read(certificate));
         let first = facts.min_by_key(|facts| facts.valid_until)?;
         Some(first.for_info())
     }

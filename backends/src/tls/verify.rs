@@ -3,7 +3,7 @@
 //! Besides certificates that a trusted authority has issued, this accepts one that is itself in `tls-ca-cert-file`.
 //! OpenSSL does the same, and small installations use one self-signed certificate for everything.
 
-use super::certificate::CertificateFacts;
+use super::certificate::Fields;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -27,14 +27,9 @@ pub(super) struct Trust {
 impl Trust {
     /// Whether `certificate` is itself one of the trusted certificates, and is valid at `now`.
     fn contains(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> bool {
-        let is_trusted = self
-            .certificates
-            .iter()
-            .any(|trusted| trusted == certificate);
-        is_trusted
-            && CertificateFacts::read(certificate).is_some_and(|facts| {
-                (facts.valid_from..=facts.valid_until).contains(&now.as_secs())
-            })
+        let is_valid = |it: Fields<'_>| (it.valid_from..=it.valid_until).contains(&now.as_secs());
+        self.certificates.iter().any(|it| it == certificate)
+            && Fields::read(certificate).is_some_and(is_valid)
     }
 }
 

@@ -11,14 +11,12 @@ use anyhow::{Context as _, Result, ensure};
 
 use self::plan::Question;
 use crate::args::CompareArgs;
-use crate::measure::machine::Machine;
+use crate::measure::{Machine, Process};
 use crate::record::{Record, Section};
-use crate::report::{export, overview, print_text, write_text};
-use crate::round::{Findings, Round};
-use crate::server::programs::Pinning;
-use crate::server::stage::Stage;
-use crate::server::systems::{Kind, System};
+use crate::report::{export, overview, print_text, read_json, write_text};
+use crate::round::Round;
 use crate::server::variants;
+use crate::server::{Kind, Pinning, Stage, System};
 use crate::words::{Load, parse_words, shell_line, texts_of, values_of};
 
 /// The time limit in minutes for the plan `report` and for a plan from a file, unless the user gives a time or a
@@ -45,18 +43,17 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     let texts = args.words.iter().map(String::as_str);
     let (files, texts): (Vec<&str>, Vec<&str>) =
         texts.partition(|text| text.ends_with(".json") && !text.contains('='));
-    let recorded = files
-        .iter()
-        .map(|file| Ok((*file, Record::read_from(Path::new(file))?)));
-    let mut recorded = recorded.collect::<Result<Vec<_>>>()?;
+    let mut recorded = Vec::new();
+    for file in files {
+        recorded.push((file, Record::read_from(Path::new(file))?));
+    }
     let mut record = if texts.is_empty() && args.plan.is_none() && !recorded.is_empty() {
         recorded.remove(0).1
     } else {
         let machine = Machine::describe();
-        for (file, earlier) in &recorded {
-            machine
-                .ensure_same(&earlier.machine)
-                .context((*file).to_owned())?;
+        for &(file, ref earlier) in &recorded {
+            let compared = machine.ensure_same(&earlier.machine);
+            compared.context(file.to_owned())?;
         }
         measure(args, &texts, machine)?
     };
@@ -68,16 +65,11 @@ pub(crate) fn run(args: &CompareArgs) -> Result<()> {
     print_text(&format!("\nwritten: {}", args.html.display()));
     if let Some(folder) = &args.export {
         export::write(folder, &record)?;
-        print_text(&format!(
-            "written: charts and tables in {}",
-            folder.display()
-        ));
+        let folder = folder.display();
+        print_text(&format!("written: charts and tables in {folder}"));
     }
-    let remarks: Vec<String> = record
-        .sections
-        .iter()
-        .flat_map(|one| one.remarks.clone())
-        .collect();
+    let remarks = record.sections.iter().flat_map(|one| one.remarks.clone());
+    let remarks: Vec<String> = remarks.collect();
     ensure!(
         record.sections.iter().any(|one| !one.rows.is_empty()),
         "nothing was measured: {}",
@@ -97,7 +89,7 @@ fn save(args: &CompareArgs, record: &Record) -> Result<()> {
 fn questions(args: &CompareArgs, texts: &[&str]) -> Result<Vec<Question>> {
     let (words, names): (Vec<&str>, Vec<&str>) = texts.iter().partition(|text| text.contains('='));
     let words = parse_words(words)?;
-    let mut entries = args.plan.as_deref().map_or(Ok(Vec::new()), plan::in_file)?;
+    let mut entries = args.plan.as_deref().map_or(Ok(Vec::new()), read_json)?;
     for name in names {
         entries.extend(plan::named(name)?);
     }
@@ -123,18 +115,15 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         sections,
     };
     let has_times = questions.iter().all(|one| one.entry.seconds.is_some());
-    let minutes = args
-        .minutes
-        .or((has_times && args.rounds.is_none()).then_some(PLAN_MINUTES));
-    let time = minutes
-        .map(|minutes| Duration::try_from_secs_f64(60.0 * minutes))
-        .transpose();
-    let end = time.context("--minutes")?.map(|time| Instant::now() + time);
+    let usual = (has_times && args.rounds.is_none()).then_some(PLAN_MINUTES);
+    let time_of = |minutes| Duration::try_from_secs_f64(60.0 * minutes).context("--minutes");
+    let time = args.minutes.or(usual).map(time_of).transpose()?;
+    let end = time.map(|time| Instant::now() + time);
     let servers = args.programs.find_systems()?;
-    let jobs = questions
-        .into_iter()
-        .map(|question| Job::new(args, question, &servers));
-    let mut jobs = jobs.collect::<Result<Vec<_>>>()?;
+    let mut jobs = Vec::new();
+    for question in questions {
+        jobs.push(Job::new(args, question, &servers)?);
+    }
     print_text(&overview::about(&record.machine).join("\n"));
     let is_single = jobs.len() == 1;
     // The highest ratio so far of the actual time of a round to its expected time.
@@ -143,25 +132,19 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
         let mut has_run = false;
         for (index, job) in jobs.iter_mut().enumerate() {
             let section = &record.sections[index];
-            let expected = job
-                .question
-                .entry
-                .seconds
-                .map(|each| each * job.systems.len().max(1) as f64);
+            let systems = job.systems.len().max(1) as f64;
+            let expected = job.question.entry.seconds.map(|each| each * systems);
             let rounds = args.rounds.unwrap_or(job.question.subject.rounds);
             let left = end.map(|end| end.saturating_duration_since(Instant::now()).as_secs_f64());
             let (fits, rest) = match left {
                 None => (number < rounds, format!("round {} of {rounds}", number + 1)),
                 Some(left) => {
-                    let needed = if number == 0 {
-                        slowness * expected.unwrap_or(0.0)
-                    } else {
-                        section.seconds
+                    let needed = match number {
+                        0 => slowness * expected.unwrap_or(0.0),
+                        _ => section.seconds,
                     };
-                    (
-                        needed < left && section.runs == number,
-                        format!("{left:.0} s left"),
-                    )
+                    let fits = needed < left && section.runs == number;
+                    (fits, format!("{left:.0} s left"))
                 }
             };
             if job.has_ended || !fits {
@@ -172,8 +155,8 @@ fn measure(args: &CompareArgs, texts: &[&str], machine: Machine) -> Result<Recor
             // Without a time estimate, the first round gets a deadline, because it may not fit into the time limit.
             let deadline = end.filter(|_| number == 0 && expected.is_none());
             let ended = job.run_round(args, number, deadline, &mut record, index)?;
-            slowness = slowness
-                .max(expected.map_or(0.0, |expected| record.sections[index].seconds / expected));
+            let took = record.sections[index].seconds;
+            slowness = slowness.max(expected.map_or(0.0, |expected| took / expected));
             save(args, &record)?;
             if is_single {
                 ended?;
@@ -194,11 +177,8 @@ fn section(args: &CompareArgs, question: &Question) -> Section {
     let mut line = vec!["dovetail-bench".to_owned(), subject.name.to_owned()];
     line.extend(texts_of(&question.given));
     line.extend(args.rounds.map(|rounds| format!("--rounds={rounds}")));
-    line.extend(
-        args.minutes
-            .filter(|_| entry.seconds.is_none())
-            .map(|minutes| format!("--minutes={minutes}")),
-    );
+    let minutes = args.minutes.filter(|_| entry.seconds.is_none());
+    line.extend(minutes.map(|minutes| format!("--minutes={minutes}")));
     line.extend((args.seed != 1).then(|| format!("--seed={}", args.seed)));
     line.extend_from_slice(&options);
     Section {
@@ -215,27 +195,21 @@ fn section(args: &CompareArgs, question: &Question) -> Section {
 
 impl Job {
     fn new(args: &CompareArgs, question: Question, servers: &[System]) -> Result<Self> {
-        let setting = |word| {
-            values_of(&question.words, word)
-                .first()
-                .map_or("", String::as_str)
-        };
+        let setting = |word| values_of(&question.words, word).concat();
         let mut systems = Vec::new();
         if question.subject.has_servers {
             systems = servers.to_vec();
-            systems
-                .retain(|system| !matches!(system.kind, Kind::Null(_)) || setting("null") == "yes");
+            systems.retain(|system| !system.kind.is_null() || setting("null") == "yes");
             systems = variants::combine(systems, &question.server_words())?;
         }
-        let pinning = Pinning {
+        let given = Pinning {
             server: args.cpu_server,
             client: args.cpu_client,
-        }
-        .completed(setting("cores"))?;
+        };
         Ok(Self {
+            pinning: given.completed(&setting("cores"))?,
             question,
             systems,
-            pinning,
             failed: Vec::new(),
             has_ended: false,
         })
@@ -252,46 +226,34 @@ impl Job {
         section: usize,
     ) -> Result<Result<()>> {
         let subject = self.question.subject;
+        let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
+        let (stage, mut systems) = (Stage::new(self.pinning, parent), self.systems.clone());
+        if !subject.has_servers {
+            let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
+            stage.note_version("dovetail-bench", version, Some(Process::own()));
+            systems.push(System::new("dovetail", Kind::Dovetail(String::new()), []));
+        }
         let mut round = Round {
             subject,
             words: self.question.words.clone(),
-            systems: self.systems.clone(),
-            stage: Stage::new(
-                self.pinning,
-                args.dir.clone().unwrap_or_else(std::env::temp_dir),
-            ),
+            systems,
+            stage,
             number,
             seed: args.seed,
             deadline,
             failed: std::mem::take(&mut self.failed),
-            found: Findings::default(),
+            found: Section::default(),
         };
-        if !subject.has_servers {
-            let lab = crate::measure::process::Process(std::process::id());
-            let version = concat!("dovetail ", env!("CARGO_PKG_VERSION"));
-            round
-                .stage
-                .note_version("dovetail-bench", version, Some(lab));
-            round
-                .systems
-                .push(System::new("dovetail", Kind::Dovetail(String::new()), []));
-        }
-        let begin = Instant::now();
-        let ended = self
-            .pinning
-            .on_client_core(|| (subject.measure)(&mut round))?;
-        let Findings {
-            rows,
-            mut remarks,
-            traces,
-        } = round.found;
-        remarks.extend(ended.as_ref().err().map(|error| format!("{error:#}")));
-        self.has_ended = ended.is_err() || rows.is_empty();
+        let (begin, measure) = (Instant::now(), || (subject.measure)(&mut round));
+        let ended = self.pinning.on_client_core(measure)?;
+        let error = ended.as_ref().err().map(|error| format!("{error:#}"));
+        round.found.remarks.extend(error);
+        self.has_ended = ended.is_err() || round.found.rows.is_empty();
         self.failed = round.failed;
         let section = &mut record.sections[section];
         section.seconds = begin.elapsed().as_secs_f64();
         section.runs += 1;
-        section.add_results(rows, traces, remarks);
+        section.add_results(round.found);
         for system in round.stage.into_versions() {
             record.add_system(system)?;
         }

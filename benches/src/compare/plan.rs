@@ -3,8 +3,6 @@
 //!
 //! A plan is a list of subjects with words. The user's words override those of the plan.
 
-use std::path::Path;
-
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::Deserialize;
 
@@ -61,11 +59,8 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Entry {
-    /// A short name that identifies the section.
     pub(crate) name: Option<String>,
-    /// The title on the page.
     pub(crate) title: Option<String>,
-    /// A description of the measurement, for the reader of the results.
     pub(crate) text: Option<String>,
     /// The name of the benchmark and its parameters, as on the command line.
     command: String,
@@ -76,9 +71,7 @@ pub(crate) struct Entry {
 /// One benchmark to run, with all its parameters.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
-    /// The section of the plan that asks for this benchmark.
     pub(crate) entry: Entry,
-    /// The kind of benchmark to run.
     pub(crate) subject: &'static Subject,
     /// The parameters that the plan or the user has given.
     pub(crate) given: Words,
@@ -89,24 +82,13 @@ pub(crate) struct Question {
 /// Returns the sections of the built-in plan `name`. Any other name gives one section, for that benchmark.
 pub(crate) fn named(name: &str) -> Result<Vec<Entry>> {
     if name == REPORT {
-        return Ok(serde_json::from_str(include_str!(
-            "../../plans/report.json"
-        ))?);
+        let text = include_str!("../../plans/report.json");
+        return Ok(serde_json::from_str(text)?);
     }
-    let plan = PLANS.iter().find(|(known, _)| *known == name);
-    Ok(plan
-        .map_or(&[name][..], |(_, commands)| commands)
-        .iter()
-        .copied()
-        .map(entry)
-        .collect())
-}
-
-/// Reads the sections of a plan from a JSON file.
-pub(crate) fn in_file(path: &Path) -> Result<Vec<Entry>> {
-    let text =
-        std::fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
+    Ok(match PLANS.iter().find(|(known, _)| *known == name) {
+        Some((_, commands)) => commands.iter().copied().map(entry).collect(),
+        None => vec![entry(name)],
+    })
 }
 
 /// Chooses the benchmark from the parameters, for a command line that names no subject or plan.
@@ -115,9 +97,8 @@ pub(crate) fn selected_by(words: &Words) -> Entry {
     let row = SELECTED_BY.iter().find(|(group, _)| group.iter().all(has));
     let command = row.map_or("requests", |(_, command)| command);
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
-    let compares_parts = words
-        .iter()
-        .any(|(word, _)| word == "ack" || variants::is_known(word));
+    let is_part = |word: &str| word == "ack" || variants::is_known(word);
+    let compares_parts = words.iter().any(|(word, _)| is_part(word));
     match compares_parts && !["eviction", "cache"].contains(&command) {
         true => entry(&format!("{command} {SERVER}=dovetail")),
         false => entry(command),
@@ -137,12 +118,8 @@ pub(crate) fn questions(entries: Vec<Entry>, words: &Words) -> Result<Vec<Questi
     let questions = questions.collect::<Result<Vec<_>>>()?;
     let first = questions.first().context("the plan is empty")?;
     for (word, _) in words {
-        if !questions
-            .iter()
-            .any(|question| understands(question.subject, word))
-        {
-            bail!(unknown_word(first.subject, word));
-        }
+        let is_understood = questions.iter().any(|one| understands(one.subject, word));
+        ensure!(is_understood, unknown_word(first.subject, word));
     }
     Ok(questions)
 }
@@ -161,17 +138,11 @@ impl Question {
             })
         };
         given.retain(|(word, _)| !is_replaced(word, of_user));
-        given.extend(
-            of_user
-                .iter()
-                .filter(|(word, _)| understands(subject, word))
-                .cloned(),
-        );
+        let understood = |(word, _): &&(String, _)| understands(subject, word);
+        given.extend(of_user.iter().filter(understood).cloned());
         let mut words = given.clone();
-        let missing = subject
-            .words
-            .iter()
-            .filter(|word| !is_replaced(word.name, &given));
+        let own = subject.words.iter();
+        let missing = own.filter(|word| !is_replaced(word.name, &given));
         words.extend(missing.map(|word| (word.name.to_owned(), word.usual_values())));
         for (word, values) in &mut words {
             if let Some(own) = own_word(subject, word) {
@@ -186,37 +157,26 @@ impl Question {
         })
     }
 
-    /// The name of this benchmark's section in the report.
     pub(crate) fn section_name(&self) -> String {
-        self.entry
-            .name
-            .as_deref()
-            .unwrap_or(self.subject.name)
-            .to_owned()
+        let name = self.entry.name.as_deref();
+        name.unwrap_or(self.subject.name).to_owned()
     }
 
-    /// Returns the given parameters that choose or configure servers: those that the benchmark itself does not
-    /// define.
+    /// The given parameters that choose or configure servers: those that the benchmark itself does not define.
     pub(crate) fn server_words(&self) -> Words {
-        let given = self.given.iter().cloned();
-        given
-            .filter(|(word, _)| own_word(self.subject, word).is_none())
-            .collect()
+        let mut words = self.given.clone();
+        words.retain(|(word, _)| own_word(self.subject, word).is_none());
+        words
     }
 
-    /// Returns the given parameters that list what is compared, such as `poller=epoll,io_uring`.
+    /// The given parameters that list what is compared, such as `poller=epoll,io_uring`.
     pub(crate) fn rival_words(&self) -> Words {
-        let is_rival =
-            |word: &str| own_word(self.subject, word).is_none_or(|own| own.role == Role::List);
-        self.given
-            .iter()
-            .filter(|(word, _)| is_rival(word))
-            .cloned()
-            .collect()
+        let (mut words, is_list) = (self.given.clone(), |own: &Word| own.role == Role::List);
+        words.retain(|(word, _)| own_word(self.subject, word).is_none_or(is_list));
+        words
     }
 }
 
-/// The subject with this name.
 pub(crate) fn subject(name: &str) -> Result<&'static Subject> {
     SUBJECTS.iter().copied().find(|one| one.name == name).with_context(|| {
         format!("'{name}' is not of the form WORD=VALUE,VALUE, and no subject or plan: see `dovetail-bench list`")
@@ -226,12 +186,8 @@ pub(crate) fn subject(name: &str) -> Result<&'static Subject> {
 /// Keeps only the sections with these names. Keeps all sections if `names` is empty.
 pub(crate) fn keep_named(questions: &mut Vec<Question>, names: &[String]) -> Result<()> {
     let known: Vec<String> = questions.iter().map(Question::section_name).collect();
-    for name in names {
-        ensure!(
-            known.contains(name),
-            "unknown section '{name}'; known are {}",
-            known.join(", ")
-        );
+    if let Some(name) = names.iter().find(|name| !known.contains(name)) {
+        bail!("unknown section '{name}'; known are {}", known.join(", "));
     }
     questions.retain(|question| names.is_empty() || names.contains(&question.section_name()));
     Ok(())
@@ -248,16 +204,10 @@ fn understands(subject: &Subject, word: &str) -> bool {
 /// The error message for a parameter that the subject does not accept. It lists the valid ones.
 fn unknown_word(subject: &Subject, word: &str) -> String {
     let own: Vec<&str> = subject.words.iter().map(|word| word.name).collect();
-    let mut text = format!(
-        "'{word}' does not belong to '{}'. Its words are {}.",
-        subject.title,
-        own.join(", ")
-    );
+    let (title, own) = (subject.title, own.join(", "));
+    let mut text = format!("'{word}' does not belong to '{title}'. Its words are {own}.");
     if subject.has_servers {
-        text += &format!(
-            " It can compare {}, or any directive of Dovetail.",
-            variants::WORDS.join(", ")
-        );
+        text += &format!(" {}", variants::help());
         text.extend(variants::similar(word).map(|other| format!(" Did you mean {other}?")));
     }
     text

@@ -19,16 +19,12 @@ const CHUNK_BYTES: usize = 32 * 1024;
 /// The command that writes one key of a dataset of strings.
 pub(crate) const SET: &str = "SET key:__key__ __data__";
 
-/// One reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
     /// A simple or bulk string; `None` for nil.
     Text(Option<Vec<u8>>),
-    /// An integer.
     Number(i64),
-    /// An error.
     Error(String),
-    /// An array.
     Many(Vec<Self>),
 }
 
@@ -41,10 +37,13 @@ impl Reply {
         }
     }
 
-    /// The text of a string reply.
-    ///
-    /// # Errors
-    /// If the reply is not a string.
+    /// The strings among the elements of an array reply.
+    pub(crate) fn texts(&self) -> Vec<String> {
+        let elements = self.elements().iter().cloned();
+        elements.flat_map(Self::into_text).collect()
+    }
+
+    /// The text of a string reply. Fails for any other reply.
     pub(crate) fn into_text(self) -> Result<String> {
         match self {
             Self::Text(Some(bytes)) => Ok(String::from_utf8_lossy(&bytes).into_owned()),
@@ -54,28 +53,23 @@ impl Reply {
 }
 
 /// Lines of the form `name:value`, as `INFO` and the files of `/proc` have them.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Fields(pub(crate) String);
 
 impl Fields {
-    /// The value of a field.
-    pub(crate) fn field(&self, name: &str) -> Option<&str> {
-        let mut lines = self.0.lines();
-        lines
-            .find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-            .map(str::trim)
+    pub(crate) fn field<'a>(&'a self, name: &str) -> Option<&'a str> {
+        let value = |line: &'a str| line.strip_prefix(name)?.strip_prefix(':');
+        self.0.lines().find_map(value).map(str::trim)
     }
 
     /// The number at the start of the value of field `name`. Fails if there is none.
     pub(crate) fn integer(&self, name: &str) -> Result<u64> {
-        let number = self
-            .field(name)
-            .and_then(|value| value.split(' ').next()?.parse().ok());
+        let value = self.field(name);
+        let number = value.and_then(|value| value.split(' ').next()?.parse().ok());
         number.with_context(|| format!("the field {name} is not reported"))
     }
 }
 
-/// One connection.
 #[derive(Debug)]
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
@@ -83,18 +77,13 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// Connects.
-    ///
-    /// # Errors
-    /// The error of the operating system.
     pub(crate) fn connect(addr: SocketAddr) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&addr, TIMEOUT)?;
         stream.set_nodelay(true)?;
         stream.set_read_timeout(Some(TIMEOUT))?;
         stream.set_write_timeout(Some(TIMEOUT))?;
-        let stream = BufReader::with_capacity(64 * 1024, stream);
         Ok(Self {
-            stream,
+            stream: BufReader::with_capacity(64 * 1024, stream),
             scanner: Scanner::default(),
         })
     }
@@ -140,17 +129,13 @@ impl Client {
 
     /// The server's own version from `INFO`, in preference to the Redis version that compatible servers also report.
     pub(crate) fn product_version(&mut self) -> String {
-        let info = self.info("server").unwrap_or(Fields(String::new()));
-        let version = |product| {
-            Some(format!(
-                "{product} {}",
-                info.field(&format!("{product}_version"))?
-            ))
-        };
-        let found = ["dovetail", "valkey", "redis"]
-            .into_iter()
-            .find_map(version);
-        found.unwrap_or_else(|| "none".to_owned())
+        let info = self.info("server").unwrap_or_default();
+        for product in ["dovetail", "valkey", "redis"] {
+            if let Some(version) = info.field(&format!("{product}_version")) {
+                return format!("{product} {version}");
+            }
+        }
+        "none".to_owned()
     }
 
     /// Fails unless the server has exactly this many keys.
@@ -163,12 +148,22 @@ impl Client {
         Ok(())
     }
 
+    /// Makes the server a replica of the server at `primary`. Does not wait for the resync.
+    pub(crate) fn follow(&mut self, primary: SocketAddr) -> Result<()> {
+        let (host, port) = (primary.ip().to_string(), primary.port().to_string());
+        self.call(&["REPLICAOF", &host, &port]).map(drop)
+    }
+
+    /// Whether the server is a replica whose link to its primary is up.
+    pub(crate) fn has_primary(&mut self) -> Result<bool> {
+        Ok(self.info("replication")?.field("master_link_status") == Some("up"))
+    }
+
     /// Sends encoded requests, and does not wait for their replies.
     pub(crate) fn send_requests(&mut self, requests: &[u8]) -> io::Result<()> {
         self.stream.get_mut().write_all(requests)
     }
 
-    /// Reads the next reply.
     pub(crate) fn answer(&mut self) -> Result<Reply> {
         self.read_reply(0)
     }
@@ -188,13 +183,8 @@ impl Client {
     }
 
     /// Sends a command with placeholders `times` times, with `__key__` counting up from 0.
-    pub(crate) fn repeat_command(
-        &mut self,
-        times: u32,
-        command: &str,
-        value_bytes: usize,
-    ) -> Result<()> {
-        let request = Request::parse(command, value_bytes)?;
+    pub(crate) fn repeat_command(&mut self, times: u32, command: &str, bytes: usize) -> Result<()> {
+        let request = Request::parse(command, bytes)?;
         self.send_each(times, |number, out| request.write_numbered(number, out))
     }
 
@@ -246,32 +236,25 @@ impl Client {
 
     fn read_reply(&mut self, depth: usize) -> Result<Reply> {
         let mut line = String::new();
-        self.stream
-            .read_line(&mut line)
-            .context("reading a reply")?;
-        let Some(line) = line.strip_suffix("\r\n") else {
-            bail!("the server closed the connection");
-        };
+        let read = self.stream.read_line(&mut line);
+        read.context("reading a reply")?;
+        let line = line.strip_suffix("\r\n");
+        let line = line.context("the server closed the connection")?;
         let (kind, body) = line.split_at_checked(1).context("an empty reply line")?;
         match kind {
             "+" => Ok(Reply::Text(Some(body.as_bytes().to_vec()))),
             "-" => Ok(Reply::Error(body.to_owned())),
             ":" => Ok(Reply::Number(body.parse()?)),
-            "$" if body == "-1" => Ok(Reply::Text(None)),
+            "$" | "*" if body == "-1" => Ok(Reply::Text(None)),
             "$" => {
                 let mut bytes = vec![0; body.parse::<usize>()? + 2];
                 self.stream.read_exact(&mut bytes)?;
                 bytes.truncate(bytes.len() - 2);
                 Ok(Reply::Text(Some(bytes)))
             }
-            "*" if body == "-1" => Ok(Reply::Text(None)),
             "*" if depth < 8 => {
-                let count = body.parse::<usize>()?;
-                let mut many = Vec::new();
-                for _ in 0..count {
-                    many.push(self.read_reply(depth + 1)?);
-                }
-                Ok(Reply::Many(many))
+                let elements = (0..body.parse::<usize>()?).map(|_| self.read_reply(depth + 1));
+                Ok(Reply::Many(elements.collect::<Result<_>>()?))
             }
             _ => bail!("not a RESP reply: {line:?}"),
         }
@@ -279,10 +262,12 @@ impl Client {
 }
 
 /// Appends `args` to `out` as a RESP request.
-pub(crate) fn encode(args: &[&str], out: &mut Vec<u8>) {
+pub(crate) fn encode(args: &[impl AsRef<[u8]>], out: &mut Vec<u8>) {
     out.extend_from_slice(format!("*{}\r\n", args.len()).as_bytes());
-    for arg in args {
-        out.extend_from_slice(format!("${}\r\n{arg}\r\n", arg.len()).as_bytes());
+    for arg in args.iter().map(AsRef::as_ref) {
+        out.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
+        out.extend_from_slice(arg);
+        out.extend_from_slice(b"\r\n");
     }
 }
 

@@ -15,8 +15,7 @@ use super::client::encode;
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::replies::ReplyCounts;
 use super::request::Requests;
-use crate::measure::latency::Latencies;
-use crate::measure::process::thread_cpu_ns;
+use crate::measure::{Latencies, thread_cpu_ns};
 
 /// How long a load runs before the measurement starts.
 pub(crate) const WARM_UP: Duration = Duration::from_millis(150);
@@ -30,8 +29,7 @@ pub(crate) enum Limit {
     Requests(u64),
 }
 
-/// The result of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Outcome {
     /// Requests answered, or messages delivered.
     pub(crate) requests: u64,
@@ -46,23 +44,11 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    fn empty() -> Self {
-        Self {
-            requests: 0,
-            elapsed: Duration::ZERO,
-            counts: ReplyCounts::default(),
-            latencies: Latencies::new(),
-            generator_cpu_ns: 0,
-        }
-    }
-
-    /// Requests per second.
     pub(crate) fn per_second(&self) -> f64 {
         self.requests as f64 / self.elapsed.as_secs_f64()
     }
 }
 
-/// A running load and its connections.
 #[derive(Debug)]
 pub(crate) struct Generator {
     connections: Connections,
@@ -77,7 +63,6 @@ pub(crate) struct Generator {
 }
 
 impl Generator {
-    /// Opens all connections.
     pub(crate) fn connect(
         addr: SocketAddr,
         connections: usize,
@@ -101,7 +86,7 @@ impl Generator {
             self.connections.send_output(index);
             self.pending[index].0 = 1;
         }
-        let mut outcome = Outcome::empty();
+        let mut outcome = Outcome::default();
         while self.ready.len() + 1 < self.pending.len() {
             self.receive_replies(&mut outcome)?;
         }
@@ -111,7 +96,7 @@ impl Generator {
 
     /// Runs the load until `limit`. Fails if the server closes a connection or stops answering.
     pub(crate) fn run_until(&mut self, limit: Limit) -> Result<Outcome> {
-        let mut outcome = Outcome::empty();
+        let mut outcome = Outcome::default();
         let own_before = thread_cpu_ns();
         let begin = Instant::now();
         self.last_reply = begin;
@@ -177,9 +162,8 @@ impl Generator {
             self.last_reply = Instant::now();
             if !self.has_subscribers || index > 0 {
                 outcome.requests += came;
-                outcome
-                    .latencies
-                    .record(self.last_reply.duration_since(*sent), came);
+                let latency = self.last_reply.duration_since(*sent);
+                outcome.latencies.record(latency, came);
             }
         }
         if was_silent {

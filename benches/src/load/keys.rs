@@ -3,12 +3,14 @@
 //! Uniform keys are drawn when they are needed. Zipf keys come from a pool that is drawn at the
 //! start, because a power function per request would make the generator the bottleneck.
 
-use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use anyhow::{Result, bail};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+
+use crate::words::rounded_down;
 
 /// Bytes of a key: a four-byte prefix and [`DIGITS`] digits.
 pub(crate) const KEY_BYTES: usize = 4 + DIGITS;
@@ -20,7 +22,6 @@ pub(crate) const DIGITS: usize = 12;
 /// caches.
 const POOL_DRAWS: usize = 1 << 21;
 
-/// The distribution of keys.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Distribution {
     /// Every key has the same probability.
@@ -32,34 +33,25 @@ pub(crate) enum Distribution {
     },
 }
 
-impl fmt::Display for Distribution {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Uniform => f.write_str("uniform"),
-            Self::Zipf { theta } => write!(f, "zipf:{theta}"),
+impl FromStr for Distribution {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<Self> {
+        match text.split_once(':').unwrap_or((text, "")) {
+            ("uniform", "") => Ok(Self::Uniform),
+            ("zipf", "") => Ok(Self::Zipf { theta: 0.99 }),
+            ("zipf", skew) => match skew.parse() {
+                Ok(theta) if theta > 0.0 && theta < 1.0 => Ok(Self::Zipf { theta }),
+                _ => bail!("'{skew}': the skew of zipf must be between 0 and 1"),
+            },
+            _ => bail!("'{text}' is not uniform, zipf or zipf:THETA"),
         }
     }
 }
 
-impl FromStr for Distribution {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let (name, theta) = text.split_once(':').unwrap_or((text, ""));
-        match name {
-            "uniform" if theta.is_empty() => Ok(Self::Uniform),
-            "zipf" => {
-                let theta = if theta.is_empty() { "0.99" } else { theta };
-                match theta.parse::<f64>() {
-                    Ok(theta) if theta > 0.0 && theta < 1.0 => Ok(Self::Zipf { theta }),
-                    _ => Err(format!(
-                        "'{theta}': the skew of zipf must be between 0 and 1"
-                    )),
-                }
-            }
-            _ => Err(format!("'{text}' is not uniform, zipf or zipf:THETA")),
-        }
-    }
+/// The name of the key with this number, as the requests with `key:__key__` have it.
+pub(crate) fn key_name(number: u32) -> String {
+    format!("key:{number:012}")
 }
 
 /// An endless source of random key numbers, from 0 to `keys - 1`.
@@ -87,9 +79,8 @@ impl KeyStream {
             Distribution::Zipf { theta } => {
                 let zipf = Zipf::new(keys, theta);
                 let stride = coprime_stride(keys);
-                let draws = (0..POOL_DRAWS)
-                    .map(|_| scatter(zipf.rank(rng.random::<f64>()), stride, keys))
-                    .collect();
+                let draw = |_| scatter(zipf.rank(rng.random::<f64>()), stride, keys);
+                let draws = (0..POOL_DRAWS).map(draw).collect();
                 Source::Pool { draws, at: 0 }
             }
         };
@@ -101,21 +92,11 @@ impl KeyStream {
         }
     }
 
-    /// The next key's number.
     #[inline]
     pub(crate) fn draw_key(&mut self) -> u32 {
-        self.last = match &mut self.source {
-            Source::Uniform(rng) => scale(rng.random(), self.keys),
-            Source::Pool { draws, at } => {
-                let draw = draws[*at];
-                *at = if *at + 1 == draws.len() { 0 } else { *at + 1 };
-                draw
-            }
-        };
-        self.last
+        self.below(self.keys)
     }
 
-    /// The number that was drawn last.
     #[inline]
     pub(crate) fn last_number(&self) -> u32 {
         self.last
@@ -128,7 +109,7 @@ impl KeyStream {
         self.counter
     }
 
-    /// A random number below `count`, for fields, members and scores. It does not depend on the number of keys.
+    /// A random number below `count`: the number of a key, or a field, a member or a score.
     #[inline]
     pub(crate) fn below(&mut self, count: u32) -> u32 {
         self.last = match &mut self.source {
@@ -136,7 +117,12 @@ impl KeyStream {
             Source::Pool { draws, at } => {
                 let draw = draws[*at];
                 *at = if *at + 1 == draws.len() { 0 } else { *at + 1 };
-                draw % count.max(1)
+                // The number of a key is below `count` already, which saves the division.
+                if draw < count {
+                    draw
+                } else {
+                    draw % count.max(1)
+                }
             }
         };
         self.last
@@ -184,17 +170,8 @@ impl Zipf {
             return 1;
         }
         let rank = f64::from(self.keys) * (self.eta * draw - self.eta + 1.0).powf(self.alpha);
-        float_to_index(rank).min(self.keys - 1)
+        rounded_down(rank).min(self.keys - 1)
     }
-}
-
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "a float-to-integer cast saturates, which is what the caller's bound expects"
-)]
-fn float_to_index(value: f64) -> u32 {
-    value as u32
 }
 
 /// Maps a popularity rank to a key number, so that hot keys are not neighbours. No two ranks get the same number.
@@ -205,21 +182,18 @@ fn scatter(rank: u32, stride: u32, keys: u32) -> u32 {
 
 /// Returns a number near 0.618 * `keys` that has no common factor with `keys`.
 fn coprime_stride(keys: u32) -> u32 {
-    let mut stride = float_to_index(f64::from(keys) * 0.618).max(1);
-    while gcd(stride, keys) != 1 {
+    let mut stride = rounded_down(f64::from(keys) * 0.618).max(1);
+    while gcd(stride as usize, keys as usize) != 1 {
         stride += 1;
     }
     stride
 }
 
-fn gcd(a: u32, b: u32) -> u32 {
+pub(super) fn gcd(a: usize, b: usize) -> usize {
     if b == 0 { a } else { gcd(b, a % b) }
 }
 
-/// Writes `number` as [`DIGITS`] decimal digits with leading zeros.
-///
-/// # Panics
-/// If `out` is shorter than [`DIGITS`] bytes.
+/// Writes `number` to the start of `out`, as [`DIGITS`] decimal digits with leading zeros.
 #[inline]
 pub(crate) fn write_digits(out: &mut [u8], number: u32) {
     let out = &mut out[..DIGITS];
@@ -329,12 +303,10 @@ mod tests {
     }
 
     #[test]
-    fn distribution_names_parse_and_print() {
-        assert_eq!("zipf".parse(), Ok(Distribution::Zipf { theta: 0.99 }));
-        assert_eq!(
-            "uniform".parse::<Distribution>().unwrap().to_string(),
-            "uniform"
-        );
+    fn distribution_names_parse() {
+        let parse = |text: &str| text.parse::<Distribution>().unwrap();
+        assert_eq!(parse("zipf"), Distribution::Zipf { theta: 0.99 });
+        assert_eq!(parse("uniform"), Distribution::Uniform);
         assert!("zipf:1".parse::<Distribution>().is_err());
         assert!("normal".parse::<Distribution>().is_err());
     }

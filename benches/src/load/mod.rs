@@ -1,16 +1,28 @@
 //! The clients: requests, key selection, connections and counting of replies.
 
-pub(crate) mod client;
+mod client;
 mod connections;
 pub(crate) mod documents;
-pub(crate) mod generator;
-pub(crate) mod keys;
-pub(crate) mod open_loop;
-pub(crate) mod paced;
+mod generator;
+mod keys;
+mod open_loop;
+mod paced;
 mod recorded;
-pub(crate) mod relay;
-pub(crate) mod replies;
-pub(crate) mod request;
-pub(crate) mod worker;
+mod relay;
+mod replies;
+mod request;
+mod worker;
 pub(crate) mod workload;
-pub(crate) mod writers;
+mod writers;
+
+pub(crate) use self::client::{Client, Fields, Reply, SET, encode};
+pub(crate) use self::generator::{Generator, Limit, Outcome, WARM_UP};
+pub(crate) use self::keys::{Distribution, KEY_BYTES, KeyStream, key_name};
+pub(crate) use self::open_loop::OpenLoop;
+pub(crate) use self::paced::{Pace, Waits};
+pub(crate) use self::relay::Relay;
+pub(crate) use self::replies::ReplyCounts;
+pub(crate) use self::request::{MixOrder, Request, Requests, value};
+pub(crate) use self::worker::{Worker, wait_until};
+pub(crate) use self::workload::{CHANNEL, SUBSCRIBERS, Times, Workload};
+pub(crate) use self::writers::{Acknowledged, Writers, writer_key};

@@ -24,7 +24,6 @@ const LONGEST_WAIT: Micros = Micros(1_000);
 pub(crate) struct OpenLoop {
     /// Batches per second.
     pub(crate) rate: u32,
-    /// The number of connections.
     pub(crate) connections: usize,
     /// How long the thread sleeps in each iteration. The requests that become due meanwhile are sent together.
     pub(crate) pause: Duration,
@@ -59,9 +58,9 @@ impl OpenLoop {
                     for index in indices.clone() {
                         sent += requests.write_batch(connections.output_of(index));
                     }
-                    indices
-                        .take(self.connections)
-                        .for_each(|index| connections.send_output(index));
+                    for index in indices.take(self.connections) {
+                        connections.send_output(index);
+                    }
                     batches = due;
                 } else if counts.replies >= sent {
                     return Ok(counts);

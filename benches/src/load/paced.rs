@@ -16,70 +16,77 @@ use super::client::Client;
 use super::replies::ReplyCounts;
 use super::request::Requests;
 use super::worker::Worker;
-use crate::measure::latency::Latencies;
-use crate::measure::process::ThreadClock;
+use crate::measure::{Latencies, ThreadClock};
 
 /// The longest sleep, so that a client soon notices that it must stop.
 const NAP: Duration = Duration::from_millis(100);
 
 /// The waiting times that one or several clients have measured.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Waits {
     /// How long each request waited for its reply.
     pub(crate) latencies: Latencies,
-    /// Counts of all replies.
     pub(crate) counts: ReplyCounts,
 }
 
 impl Waits {
-    fn none() -> Self {
-        Self {
-            latencies: Latencies::new(),
-            counts: ReplyCounts::default(),
-        }
-    }
-
     /// Stops the clients and merges their measurements.
     pub(crate) fn of(clients: Vec<Worker<Self>>) -> Result<Self> {
-        let mut all = Self::none();
+        let mut all = Self::default();
         for client in clients {
             let waits = client.finish()?;
-            all.latencies.add(&waits.latencies)?;
+            all.latencies.add(&waits.latencies);
             all.counts.add(waits.counts);
         }
         Ok(all)
     }
 }
 
-/// The times at which a client sends its requests.
+/// The times at which a client sends its requests, counted from its start. They are the times that the client would
+/// have if it added no delay itself.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
     /// The time from one request to the next.
-    pub(crate) interval: Duration,
-    /// When the first request is due, counted from the start.
-    pub(crate) first: Duration,
-    /// Selects whether the client sends or drops requests that become due while it still waits for a reply.
-    pub(crate) overdue: Overdue,
-}
-
-/// The ways to treat a request that becomes due while the client still waits for the previous reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Overdue {
-    /// Overdue requests are sent late, one after the other. Many independent users would see these latencies.
-    Queued,
-    /// Overdue requests are dropped, so each latency is only the time that the server needed for one request.
-    Skipped,
+    interval: Duration,
+    /// When the next request is due.
+    due: Duration,
+    /// The time of the previous reply. The client cannot send its next request earlier.
+    free: Duration,
+    /// Whether the client drops the requests that become due while it waits for a reply.
+    skips_overdue: bool,
 }
 
 impl Pace {
+    /// A client that sends overdue requests late, one after the other. Many independent users would see its latencies.
+    pub(crate) fn queuing(interval: Duration, first: Duration) -> Self {
+        Self {
+            interval,
+            due: first,
+            free: Duration::ZERO,
+            skips_overdue: false,
+        }
+    }
+
+    /// A client that drops overdue requests, so each latency is only the time that the server needed for one request.
+    pub(crate) fn skipping(interval: Duration) -> Self {
+        Self {
+            skips_overdue: true,
+            ..Self::queuing(interval, Duration::ZERO)
+        }
+    }
+
     /// Connects and starts a worker that sends one request at a time. When asked to stop, it first sends the overdue
     /// requests, so that their latencies count.
-    pub(crate) fn send_to(self, addr: SocketAddr, mut requests: Requests) -> Result<Worker<Waits>> {
+    pub(crate) fn send_to(
+        mut self,
+        addr: SocketAddr,
+        mut requests: Requests,
+    ) -> Result<Worker<Waits>> {
         let mut client = Client::connect(addr)?;
         Ok(Worker::start(move |stop| {
             let clock = ThreadClock::of_this_thread()?;
-            let mut waits = Waits::none();
-            let mut schedule = Schedule::of(self);
+            let mut waits = Waits::default();
+
             let mut request = Vec::new();
             let begin = Instant::now();
             let mut end = Duration::MAX;
@@ -87,10 +94,10 @@ impl Pace {
                 if end == Duration::MAX && stop.load(Ordering::Relaxed) {
                     end = begin.elapsed();
                 }
-                if schedule.due >= end {
+                if self.due >= end {
                     return Ok(waits);
                 }
-                let early = schedule.due.saturating_sub(begin.elapsed());
+                let early = self.due.saturating_sub(begin.elapsed());
                 if !early.is_zero() {
                     thread::sleep(early.min(NAP));
                     continue;
@@ -104,36 +111,15 @@ impl Pace {
                 let took = sent.elapsed();
                 let without_core = Duration::from_nanos(clock.times()?.since(before).wait_ns);
                 let took = took.saturating_sub(without_core);
-                let wait = match self.overdue {
-                    Overdue::Queued => schedule.answered(took),
-                    Overdue::Skipped => {
-                        schedule.skip_until(begin.elapsed());
-                        took
-                    }
+                let wait = if self.skips_overdue {
+                    self.skip_until(begin.elapsed());
+                    took
+                } else {
+                    self.answered(took)
                 };
                 waits.latencies.record(wait, 1);
             }
         }))
-    }
-}
-
-/// The send and reply times that a client would have if it added no delay itself. All are counted from the start.
-#[derive(Clone, Copy, Debug)]
-struct Schedule {
-    interval: Duration,
-    /// When the next request is due.
-    due: Duration,
-    /// The time of the previous reply. The client cannot send its next request earlier.
-    free: Duration,
-}
-
-impl Schedule {
-    fn of(pace: Pace) -> Self {
-        Self {
-            interval: pace.interval,
-            due: pace.first,
-            free: Duration::ZERO,
-        }
     }
 
     /// Drops the current request and all overdue ones: the next request is due at `now` or later.
@@ -162,12 +148,7 @@ mod tests {
 
     #[test]
     fn late_reply_delays_the_requests_that_are_due_meanwhile() {
-        let mut schedule = Schedule::of(Pace {
-            interval: MS(10),
-            first: MS(3),
-
-            overdue: Overdue::Queued,
-        });
+        let mut schedule = Pace::queuing(MS(10), MS(3));
         let took = [1, 25, 1, 1, 1, 1];
         let waits = took.map(|took| schedule.answered(MS(took)));
         assert_eq!(waits, [1, 25, 16, 7, 1, 1].map(MS));
@@ -182,12 +163,7 @@ mod tests {
     fn stopped_client_sends_all_requests_that_are_due() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let pings = Requests::of_command("PING", 0, 1, 1, 1).unwrap();
-        let pace = Pace {
-            interval: Duration::from_micros(100),
-            first: Duration::ZERO,
-
-            overdue: Overdue::Queued,
-        };
+        let pace = Pace::queuing(Duration::from_micros(100), Duration::ZERO);
         let client = pace.send_to(listener.local_addr().unwrap(), pings).unwrap();
         let (mut server, _) = listener.accept().unwrap();
         let mut request = [0; b"*1\r\n$4\r\nPING\r\n".len()];
@@ -213,7 +189,7 @@ mod tests {
     fn waits_of_several_clients_are_added() {
         let client = |wait| {
             Worker::start(move |_| {
-                let mut one = Waits::none();
+                let mut one = Waits::default();
                 one.latencies.record(MS(wait), 1);
                 one.counts.replies = 1;
                 Ok(one)

@@ -6,13 +6,16 @@
 use std::fs;
 use std::path::Path;
 
+use anyhow::{Context as _, Result, bail};
 use dovetail_engine::commands::FAMILIES;
 use dovetail_engine::context::{Flags, Group};
 use dovetail_resp::words;
 
+use super::keys::key_name;
 use super::request::Request;
+use crate::record::add_new;
 use crate::report::print_text;
-use crate::trace::{Format, TraceSelection};
+use crate::trace::{Format, Trace};
 
 /// The most requests that are used from a recording. They must all fit into the memory of the generator.
 const MAX_REQUESTS: usize = 100_000;
@@ -34,10 +37,8 @@ const GROUPS: &[Group] = &[
     Group::String,
 ];
 
-/// The requests of a recording.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Recording {
-    /// The requests, in the recorded order.
     pub(crate) requests: Vec<Request>,
     /// How many keys must exist before the load starts. Their names are `key:` and a number below this count.
     pub(crate) keys: u32,
@@ -49,39 +50,23 @@ pub(crate) fn is_path(text: &str) -> bool {
 }
 
 /// Reads the output of MONITOR, or a trace, whose requests become GETs.
-///
-/// # Errors
-/// With a message for the user.
-pub(crate) fn read(path: &str) -> Result<Recording, String> {
-    let recording = if Format::of(Path::new(path)).is_some() {
-        trace(path)?
-    } else {
-        let bytes = fs::read(path).map_err(|error| format!("{path}: {error}"))?;
-        monitor(path, &bytes)?
+pub(crate) fn read(path: &str) -> Result<Recording> {
+    if Format::of(Path::new(path)).is_none() {
+        let bytes = fs::read(path).context(path.to_owned())?;
+        return Ok(monitor(path, &bytes)?.of_usable_length());
+    }
+    let mut keys = Trace::named(path)?.keys;
+    keys.truncate(MAX_REQUESTS);
+    let get = |&key: &u32| Request::literal(&["GET", &key_name(key)]);
+    let recording = Recording {
+        requests: keys.iter().map(get).collect(),
+        keys: keys.iter().max().map_or(0, |most| most + 1),
     };
     Ok(recording.of_usable_length())
 }
 
-fn trace(path: &str) -> Result<Recording, String> {
-    let selection = TraceSelection {
-        names: vec![path.to_owned()],
-        ..TraceSelection::default()
-    };
-    let traces = selection.load().map_err(|error| format!("{error:#}"))?;
-    let keys = traces.iter().flat_map(|trace| &trace.keys);
-    let keys: Vec<u32> = keys.copied().take(MAX_REQUESTS).collect();
-    let get = |key: &u32| {
-        let key = format!("key:{key:012}");
-        Request::of(2).arg(b"GET").arg(key.as_bytes())
-    };
-    Ok(Recording {
-        requests: keys.iter().map(get).collect(),
-        keys: keys.iter().max().map_or(0, |most| most + 1),
-    })
-}
-
 /// Parses lines such as `1339518083.107412 [0 127.0.0.1:60866] "SET" "name" "value"`.
-fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
+fn monitor(path: &str, bytes: &[u8]) -> Result<Recording> {
     let (mut requests, mut left_out) = (Vec::new(), Vec::new());
     for (line, number) in bytes.split(|&byte| byte == b'\n').zip(1..) {
         // The output of redis-cli has an OK before the first request.
@@ -89,10 +74,10 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
             continue;
         }
         let Some((client, words)) = request(line) else {
-            return Err(format!(
+            bail!(
                 "{path}, line {number}: this is not a line of MONITOR, such as \
                  1339518083.107412 [0 127.0.0.1:60866] \"GET\" \"name\""
-            ));
+            );
         };
         // Skip commands that a script has called: replaying the script calls them again.
         if client.ends_with(b" lua") {
@@ -100,17 +85,10 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
         }
         let name = String::from_utf8_lossy(&words[0]).to_ascii_lowercase();
         if !is_usable(&name) {
-            if !left_out.contains(&name) {
-                left_out.push(name);
-            }
+            add_new(&mut left_out, [name]);
             continue;
         }
-        let request = Request::of(words.len());
-        requests.push(
-            words
-                .iter()
-                .fold(request, |request, word| request.arg(word)),
-        );
+        requests.push(Request::literal(&words));
         if requests.len() == MAX_REQUESTS {
             break;
         }
@@ -122,7 +100,7 @@ fn monitor(path: &str, bytes: &[u8]) -> Result<Recording, String> {
         ));
     }
     if requests.is_empty() {
-        return Err(format!("{path} has no request that can be repeated"));
+        bail!("{path} has no request that can be repeated");
     }
     Ok(Recording { requests, keys: 0 })
 }
@@ -159,7 +137,8 @@ mod tests {
     use super::*;
 
     fn parse(text: &str) -> Result<Vec<Request>, String> {
-        monitor("m.txt", text.as_bytes()).map(|recording| recording.requests)
+        let recording = monitor("m.txt", text.as_bytes()).map_err(|error| error.to_string())?;
+        Ok(recording.requests)
     }
 
     #[test]
@@ -169,8 +148,8 @@ mod tests {
             1339518083.3 [0 lua] \"incr\" \"n\"\n\
             1339518083.4 [0 127.0.0.1:1] \"blpop\" \"q\" \"0\"\n\
             1339518083.5 [0 127.0.0.1:1] \"CONFIG\" \"SET\" \"save\" \"\"\n";
-        let set = Request::of(3).arg(b"SET").arg(b"a b").arg(b"\x00\"\r\n");
-        let get = Request::of(2).arg(b"get").arg(b"] x");
+        let set = Request::literal(&["SET", "a b", "\x00\"\r\n"]);
+        let get = Request::literal(&["get", "] x"]);
         assert_eq!(parse(text).unwrap(), [set, get]);
     }
 
@@ -178,18 +157,16 @@ mod tests {
     fn file_without_requests_is_refused_with_its_line() {
         let error = parse("1.0 [0 x:1] \"get\" \"a\"\nhello\n").unwrap_err();
         assert!(error.starts_with("m.txt, line 2: "), "{error}");
-        assert!(
-            parse("1.0 [0 x:1] \"multi\"\n")
-                .unwrap_err()
-                .contains("no request")
-        );
-        assert!(read("no/such/file").unwrap_err().contains("no/such/file"));
+        let error = parse("1.0 [0 x:1] \"multi\"\n").unwrap_err();
+        assert!(error.contains("no request"), "{error}");
+        let error = read("no/such/file").unwrap_err().to_string();
+        assert!(error.contains("no/such/file"), "{error}");
     }
 
     #[test]
     fn length_suits_pipelines() {
         let recording = |length| Recording {
-            requests: vec![Request::of(1).arg(b"PING"); length],
+            requests: vec![Request::literal(&["PING"]); length],
             keys: 0,
         };
         assert_eq!(recording(130).of_usable_length(), recording(128));

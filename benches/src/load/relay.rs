@@ -19,12 +19,12 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// A TCP proxy in front of one server.
 #[derive(Debug)]
 pub(crate) struct Relay {
-    addr: SocketAddr,
+    /// The address that clients must use instead of the server's.
+    pub(crate) addr: SocketAddr,
     state: LinkState,
     thread: Option<JoinHandle<()>>,
 }
 
-/// State that all threads of the proxy share.
 #[derive(Clone, Debug, Default)]
 struct LinkState {
     is_cut: Arc<AtomicBool>,
@@ -34,11 +34,7 @@ struct LinkState {
 }
 
 impl Relay {
-    /// Opens a proxy to `target` that delays all data by `delay`, and by up to twice that under
-    /// load.
-    ///
-    /// # Errors
-    /// If no port is free.
+    /// Opens a proxy to `target` that delays all data by `delay`, and by up to twice that under load.
     pub(crate) fn open(target: SocketAddr, delay: Duration) -> Result<Self> {
         let listener =
             TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("opening the port of a proxy")?;
@@ -54,17 +50,11 @@ impl Relay {
                 shared.add_connection(&incoming, target, delay).ok();
             }
         });
-        let thread = Some(thread);
         Ok(Self {
             addr,
             state,
-            thread,
+            thread: Some(thread),
         })
-    }
-
-    /// The address that clients must use instead of the server's.
-    pub(crate) fn addr(&self) -> SocketAddr {
-        self.addr
     }
 
     /// A flag that is set while the link is cut.
@@ -107,8 +97,7 @@ impl LinkState {
         target: SocketAddr,
         delay: Duration,
     ) -> io::Result<()> {
-        // Hold the lock until both sockets are in the list: a cut that starts now must close them,
-        // too.
+        // Hold the lock until both sockets are in the list: a cut that starts now must close them, too.
         let mut sockets = self.sockets();
         if self.is_cut.load(Ordering::SeqCst) {
             return Ok(());
@@ -140,8 +129,7 @@ impl LinkState {
         }
     }
 
-    /// A thread that panicked cannot leave the list of sockets in an invalid state, so a poisoned
-    /// lock is usable.
+    /// A thread that panicked cannot leave the list of sockets in an invalid state, so a poisoned lock is usable.
     fn sockets(&self) -> MutexGuard<'_, Vec<TcpStream>> {
         self.sockets.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -167,7 +155,7 @@ mod tests {
     }
 
     fn connect(relay: &Relay) -> TcpStream {
-        let stream = TcpStream::connect(relay.addr()).unwrap();
+        let stream = TcpStream::connect(relay.addr).unwrap();
         let timeout = Some(Duration::from_secs(30));
         stream.set_read_timeout(timeout).unwrap();
         stream

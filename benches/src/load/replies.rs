@@ -4,15 +4,13 @@
 //! a bulk string, and the start of a header line that continues in the next chunk. An array header
 //! of n replaces one missing element by n, so nested arrays need no stack.
 
-use std::fmt;
+use anyhow::{Error, Result, anyhow, bail, ensure};
 
 /// The longest accepted header or simple line, in bytes.
 const LINE_MAX: usize = 64 * 1024;
 
-/// Counts of the replies so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ReplyCounts {
-    /// Complete replies.
     pub(crate) replies: u64,
     /// Error replies, alone or inside an array.
     pub(crate) errors: u64,
@@ -26,11 +24,19 @@ pub(crate) struct ReplyCounts {
 
 impl ReplyCounts {
     /// Fails if there was an error reply.
-    pub(crate) fn ensure_accepted(&self) -> anyhow::Result<()> {
+    pub(crate) fn ensure_accepted(&self) -> Result<()> {
         match &self.first_error {
-            Some(error) => anyhow::bail!("the server refused a request: {error}"),
+            Some(error) => bail!("the server refused a request: {error}"),
             None => Ok(()),
         }
+    }
+
+    /// Fails if a GET got an error, or found no value.
+    pub(crate) fn ensure_found(&self) -> Result<()> {
+        self.ensure_accepted()?;
+        let nils = self.nils;
+        ensure!(nils == 0, "{nils} GETs of existing keys found nothing");
+        Ok(())
     }
 
     /// Adds the counts of another connection.
@@ -43,24 +49,6 @@ impl ReplyCounts {
     }
 }
 
-/// The server sent bytes that are not RESP.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Malformed {
-    line: String,
-}
-
-impl fmt::Display for Malformed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "the server sent something that is not a RESP reply: {:?}",
-            self.line
-        )
-    }
-}
-
-impl std::error::Error for Malformed {}
-
 /// Parses the replies of one connection.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Scanner {
@@ -70,19 +58,13 @@ pub(crate) struct Scanner {
 }
 
 impl Scanner {
-    /// Reads the next bytes. Returns how many replies they complete.
-    ///
-    /// # Errors
-    /// If the bytes are not RESP. The scanner must not be used afterwards.
-    pub(crate) fn feed(
-        &mut self,
-        bytes: &[u8],
-        counts: &mut ReplyCounts,
-    ) -> Result<u64, Malformed> {
+    /// Reads the next bytes. Returns how many replies they complete. Fails if they are not RESP, and the scanner must
+    /// not be used afterwards.
+    pub(crate) fn feed(&mut self, bytes: &[u8], counts: &mut ReplyCounts) -> Result<u64> {
         let before = counts.replies;
         let mut rest = self.skip_bulk(bytes, counts);
         if !self.partial.is_empty() && !rest.is_empty() {
-            rest = self.finish_partial(rest, counts)?;
+            rest = self.resume(rest, counts)?;
         }
         while !rest.is_empty() {
             if self.open == 0 && rest.starts_with(b"+OK\r\n") {
@@ -100,7 +82,7 @@ impl Scanner {
         Ok(counts.replies - before)
     }
 
-    fn keep(&mut self, piece: &[u8]) -> Result<(), Malformed> {
+    fn keep(&mut self, piece: &[u8]) -> Result<()> {
         if self.partial.len() + piece.len() > LINE_MAX {
             return Err(malformed(piece));
         }
@@ -108,11 +90,8 @@ impl Scanner {
         Ok(())
     }
 
-    fn finish_partial<'a>(
-        &mut self,
-        bytes: &'a [u8],
-        counts: &mut ReplyCounts,
-    ) -> Result<&'a [u8], Malformed> {
+    /// Reads the rest of a line whose start came with earlier bytes. Returns the bytes that are left.
+    fn resume<'a>(&mut self, bytes: &'a [u8], counts: &mut ReplyCounts) -> Result<&'a [u8]> {
         let Some(end) = bytes.iter().position(|&byte| byte == b'\n') else {
             self.keep(bytes)?;
             return Ok(&[]);
@@ -147,48 +126,32 @@ impl Scanner {
 
     /// Processes one line, given without its line feed.
     #[inline]
-    fn line(&mut self, line: &[u8], counts: &mut ReplyCounts) -> Result<(), Malformed> {
+    fn line(&mut self, line: &[u8], counts: &mut ReplyCounts) -> Result<()> {
         let [kind, body @ .., b'\r'] = line else {
             return Err(malformed(line));
         };
         if self.open == 0 {
             self.open = 1;
         }
+        let length = || length(body).ok_or_else(|| malformed(line));
         match kind {
-            b':' => {
-                counts.zeros += u64::from(body == b"0");
-                self.element_done(counts);
+            b':' => counts.zeros += u64::from(body == b"0"),
+            b'+' | b'_' | b'#' | b',' | b'(' => {}
+            b'-' => count_error(body, counts),
+            b'$' | b'=' | b'!' | b'*' | b'~' | b'>' | b'%' if body == b"-1" => counts.nils += 1,
+            b'$' | b'=' | b'!' => {
+                self.skip = length()? + 2;
+                if *kind == b'!' {
+                    count_error(b"(bulk error)", counts);
+                }
+                // `skip_bulk` completes the element.
+                return Ok(());
             }
-            b'+' | b'_' | b'#' | b',' | b'(' => self.element_done(counts),
-            b'-' => {
-                count_error(body, counts);
-                self.element_done(counts);
-            }
-            b'$' | b'=' | b'!' => match length(body).ok_or_else(|| malformed(line))? {
-                None => {
-                    counts.nils += 1;
-                    self.element_done(counts);
-                }
-                Some(bytes) => {
-                    if *kind == b'!' {
-                        count_error(b"(bulk error)", counts);
-                    }
-                    self.skip = bytes + 2;
-                }
-            },
-            b'*' | b'~' | b'>' | b'%' => match length(body).ok_or_else(|| malformed(line))? {
-                None => {
-                    counts.nils += 1;
-                    self.element_done(counts);
-                }
-                Some(elements) => {
-                    let each = if *kind == b'%' { 2 } else { 1 };
-                    self.open += elements as u64 * each;
-                    self.element_done(counts);
-                }
-            },
+            b'*' | b'~' | b'>' => self.open += length()? as u64,
+            b'%' => self.open += 2 * length()? as u64,
             _ => return Err(malformed(line)),
         }
+        self.element_done(counts);
         Ok(())
     }
 }
@@ -202,30 +165,21 @@ fn count_error(body: &[u8], counts: &mut ReplyCounts) {
 }
 
 #[cold]
-fn malformed(line: &[u8]) -> Malformed {
-    let shown = &line[..line.len().min(80)];
-    Malformed {
-        line: String::from_utf8_lossy(shown).into_owned(),
-    }
+fn malformed(line: &[u8]) -> Error {
+    let shown = String::from_utf8_lossy(&line[..line.len().min(80)]);
+    anyhow!("the server sent something that is not a RESP reply: {shown:?}")
 }
 
-/// The number in a header: `None` if it is not a number, `Some(None)` if it is -1.
+/// The number in a header; `None` unless it has 1 to 10 digits.
 #[inline]
-fn length(digits: &[u8]) -> Option<Option<usize>> {
-    if digits == b"-1" {
-        return Some(None);
-    }
+fn length(digits: &[u8]) -> Option<usize> {
     if digits.is_empty() || digits.len() > 10 {
         return None;
     }
-    let mut number = 0;
-    for &digit in digits {
-        if !digit.is_ascii_digit() {
-            return None;
-        }
-        number = number * 10 + usize::from(digit - b'0');
-    }
-    Some(Some(number))
+    digits.iter().try_fold(0, |number, digit| {
+        let digit = digit.is_ascii_digit().then(|| digit - b'0')?;
+        Some(number * 10 + usize::from(digit))
+    })
 }
 
 #[cfg(test)]
@@ -268,10 +222,11 @@ mod tests {
     fn feed_returns_the_number_of_completed_replies() {
         let mut scanner = Scanner::default();
         let mut counts = ReplyCounts::default();
-        assert_eq!(scanner.feed(b"$5\r\nhel", &mut counts), Ok(0));
-        assert_eq!(scanner.feed(b"lo\r", &mut counts), Ok(0));
-        assert_eq!(scanner.feed(b"\n+OK\r\n+O", &mut counts), Ok(2));
-        assert_eq!(scanner.feed(b"K\r\n", &mut counts), Ok(1));
+        let mut feed = |bytes: &[u8]| scanner.feed(bytes, &mut counts).unwrap();
+        assert_eq!(feed(b"$5\r\nhel"), 0);
+        assert_eq!(feed(b"lo\r"), 0);
+        assert_eq!(feed(b"\n+OK\r\n+O"), 2);
+        assert_eq!(feed(b"K\r\n"), 1);
     }
 
     #[test]

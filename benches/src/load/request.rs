@@ -6,7 +6,8 @@ use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng as _};
 
-use super::keys::{DIGITS, Distribution, KeyStream, write_digits};
+use super::client::encode;
+use super::keys::{DIGITS, Distribution, KeyStream, gcd, write_digits};
 
 /// A number in a request that is filled in anew each time the request is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,24 +22,20 @@ pub(crate) enum Placeholder {
     Below(u32),
 }
 
-/// Byte offsets of the numbers to fill in, and their meaning.
-type PlaceholderOffsets = Vec<(usize, Placeholder)>;
-
-/// One encoded request, and the numbers to fill in when it is sent.
+/// One or several encoded requests, and the numbers to fill in when they are sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Request {
     bytes: Vec<u8>,
-    digits: PlaceholderOffsets,
+    /// The offset in `bytes` of each number to fill in, and its meaning.
+    digits: Vec<(usize, Placeholder)>,
 }
 
 impl Request {
-    /// Starts a request of `args` arguments, the command's name included. [`Self::arg`] appends them.
-    pub(crate) fn of(args: usize) -> Self {
-        let bytes = format!("*{args}\r\n").into_bytes();
-        Self {
-            bytes,
-            digits: Vec::new(),
-        }
+    /// A request without placeholders.
+    pub(crate) fn literal(args: &[impl AsRef<[u8]>]) -> Self {
+        let mut request = Self::default();
+        encode(args, &mut request.bytes);
+        request
     }
 
     /// Parses a command with placeholders. Arguments with spaces need quotes.
@@ -46,62 +43,100 @@ impl Request {
     /// `__key__` becomes the number of a key, `__rand:N__` a number below N, `__last__` the
     /// number before it, and `__next__` a number that counts up (all with [`DIGITS`] digits). `__data__` becomes a
     /// value of `value_bytes` bytes. `__rand__` means `__key__`, as in redis-benchmark.
-    ///
-    /// # Errors
-    /// With a message for the user.
     pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
         let words = words(text)?;
         ensure!(!words.is_empty(), "an empty command");
-        let data = value(value_bytes);
-        let mut request = Self::of(words.len());
+        let (data, mut request) = (value(value_bytes), Self::default());
+        request.add_text(&format!("*{}\r\n", words.len()));
         for word in words {
-            let word = word.replace("__rand__", "__key__");
-            let (arg, digits) = fill_in(&word, &data)?;
-            request = request.arg(&arg);
-            let base = request.bytes.len() - 2 - arg.len();
-            let offsets = digits
-                .into_iter()
-                .map(|(at, placeholder)| (base + at, placeholder));
-            request.digits.extend(offsets);
+            let arg = Self::of_word(&word.replace("__rand__", "__key__"), &data)?;
+            request.add_text(&format!("${}\r\n", arg.bytes.len()));
+            request.append(&arg);
+            request.add_text("\r\n");
         }
         Ok(request)
+    }
+
+    /// The bytes of one argument: `word` with zeros for its placeholders, and `data` for `__data__`.
+    fn of_word(word: &str, data: &str) -> Result<Self> {
+        let (mut arg, mut rest) = (Self::default(), word);
+        while let Some((before, after)) = rest.split_once("__") {
+            arg.add_text(before);
+            let Some((name, tail)) = after.split_once("__") else {
+                bail!("'{word}' has a placeholder that is not closed");
+            };
+            rest = tail;
+            let placeholder = match (name, name.strip_prefix("rand:")) {
+                ("data", _) => {
+                    arg.add_text(data);
+                    continue;
+                }
+                ("key", _) => Placeholder::Key,
+                ("last", _) => Placeholder::Last,
+                ("next", _) => Placeholder::Next,
+                (_, Some(count)) => match count.parse() {
+                    Ok(count @ 1..) => Placeholder::Below(count),
+                    _ => bail!("'{count}' is not a positive number"),
+                },
+                _ => bail!("'__{name}__' is not a known placeholder"),
+            };
+            arg.digits.push((arg.bytes.len(), placeholder));
+            arg.bytes.extend_from_slice(&[b'0'; DIGITS]);
+        }
+        arg.add_text(rest);
+        Ok(arg)
+    }
+
+    fn add_text(&mut self, text: &str) {
+        self.bytes.extend_from_slice(text.as_bytes());
+    }
+
+    fn append(&mut self, other: &Self) {
+        for &(at, placeholder) in &other.digits {
+            self.digits.push((self.bytes.len() + at, placeholder));
+        }
+        self.bytes.extend_from_slice(&other.bytes);
+    }
+
+    /// Appends the bytes to `out`, with the result of `number_for` in the place of each placeholder.
+    #[inline]
+    fn write(&self, out: &mut Vec<u8>, mut number_for: impl FnMut(Placeholder) -> u32) {
+        let base = out.len();
+        out.extend_from_slice(&self.bytes);
+        let copy = &mut out[base..];
+        for &(at, placeholder) in &self.digits {
+            write_digits(&mut copy[at..at + DIGITS], number_for(placeholder));
+        }
+    }
+
+    /// Appends the request for a load, with numbers drawn from `keys`.
+    #[inline]
+    fn write_with(&self, keys: &mut KeyStream, out: &mut Vec<u8>) {
+        self.write(out, |placeholder| match placeholder {
+            Placeholder::Key => keys.draw_key(),
+            Placeholder::Last => keys.last_number(),
+            Placeholder::Next => keys.count_up(),
+            Placeholder::Below(count) => keys.below(count),
+        });
     }
 
     /// Appends the request for filling a server before a load. `number` is the number of the key; the other
     /// placeholders are derived from it.
     pub(crate) fn write_numbered(&self, number: u32, out: &mut Vec<u8>) {
-        let base = out.len();
-        out.extend_from_slice(&self.bytes);
-        let copy = &mut out[base..];
         let mut state = u64::from(number);
-        for &(at, placeholder) in &self.digits {
-            let drawn = match placeholder {
-                Placeholder::Key | Placeholder::Last | Placeholder::Next => number,
-                Placeholder::Below(count) => {
-                    state = state
-                        .wrapping_add(1)
-                        .wrapping_mul(0x9e37_79b9_7f4a_7c15)
-                        .rotate_left(29);
-                    u32::try_from((state >> 33) % u64::from(count)).unwrap_or(0)
-                }
+        self.write(out, |placeholder| {
+            let Placeholder::Below(count) = placeholder else {
+                return number;
             };
-            write_digits(&mut copy[at..at + DIGITS], drawn);
-        }
+            let mixed = state.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            state = mixed.rotate_left(29);
+            u32::try_from((state >> 33) % u64::from(count)).unwrap_or(0)
+        });
     }
 
-    /// The command's name.
     pub(crate) fn command_name(&self) -> &[u8] {
         let lines = self.bytes.split(|&byte| byte == b'\n');
         lines.map(<[u8]>::trim_ascii_end).nth(2).unwrap_or_default()
-    }
-
-    /// Appends a literal argument.
-    pub(crate) fn arg(mut self, arg: &[u8]) -> Self {
-        self.bytes
-            .extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-        self.bytes.extend_from_slice(arg);
-        self.bytes.extend_from_slice(b"\r\n");
-        self
     }
 }
 
@@ -122,88 +157,14 @@ fn words(text: &str) -> Result<Vec<String>> {
     Ok(words)
 }
 
-/// Replaces the placeholders of a word by zeros, and `__data__` by `data`. Returns the bytes and the offsets of the
-/// numbers.
-fn fill_in(word: &str, data: &[u8]) -> Result<(Vec<u8>, PlaceholderOffsets)> {
-    let mut arg = Vec::new();
-    let mut digits = PlaceholderOffsets::new();
-    let mut rest = word;
-    while let Some((before, after)) = rest.split_once("__") {
-        arg.extend_from_slice(before.as_bytes());
-        let (name, tail) = after
-            .split_once("__")
-            .with_context(|| format!("'{word}' has a placeholder that is not closed"))?;
-        rest = tail;
-        if name == "data" {
-            arg.extend_from_slice(data);
-            continue;
-        }
-        let placeholder = match name.split_once(':') {
-            None if name == "key" => Placeholder::Key,
-            None if name == "last" => Placeholder::Last,
-            None if name == "next" => Placeholder::Next,
-            Some(("rand", count)) => match count.parse() {
-                Ok(count @ 1..) => Placeholder::Below(count),
-                _ => bail!("'{count}' is not a positive number"),
-            },
-            _ => bail!("'__{name}__' is not a known placeholder"),
-        };
-        digits.push((arg.len(), placeholder));
-        arg.extend_from_slice(&[b'0'; DIGITS]);
-    }
-    arg.extend_from_slice(rest.as_bytes());
-    Ok((arg, digits))
-}
-
-/// Several encoded requests that are sent together.
-#[derive(Clone, Debug, Default)]
-struct Batch {
-    bytes: Vec<u8>,
-    digits: PlaceholderOffsets,
-    requests: u64,
-}
-
-impl Batch {
-    fn add_request(&mut self, request: &Request) {
-        let base = self.bytes.len();
-        self.bytes.extend_from_slice(&request.bytes);
-        self.digits.extend(
-            request
-                .digits
-                .iter()
-                .map(|&(at, placeholder)| (base + at, placeholder)),
-        );
-        self.requests += 1;
-    }
-
-    /// Appends the batch to `out` with keys drawn from `keys`.
-    #[inline]
-    fn write_with(&self, keys: &mut KeyStream, out: &mut Vec<u8>) {
-        let base = out.len();
-        out.extend_from_slice(&self.bytes);
-        let copy = &mut out[base..];
-        for &(at, placeholder) in &self.digits {
-            let number = match placeholder {
-                Placeholder::Key => keys.draw_key(),
-                Placeholder::Last => keys.last_number(),
-                Placeholder::Next => keys.count_up(),
-                Placeholder::Below(count) => keys.below(count),
-            };
-            write_digits(&mut copy[at..at + DIGITS], number);
-        }
-    }
-}
-
 /// Limits the bytes of requests that are encoded in advance. More would evict other data from the CPU caches.
 const RING_BYTES: usize = 256 * 1024;
 
 /// The fewest requests that are encoded for a mixed workload, so that each command gets its exact share.
 const RING_REQUESTS: usize = 1000;
 
-/// The order of the requests in a mix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MixOrder {
-    /// Shuffled.
     Shuffled,
     /// In the order of the mix, repeated.
     AsGiven,
@@ -213,7 +174,9 @@ pub(crate) enum MixOrder {
 /// mix, and fills in new keys each time.
 #[derive(Clone, Debug)]
 pub(crate) struct Requests {
-    batches: Vec<Batch>,
+    batches: Vec<Request>,
+    /// The number of requests in each batch.
+    depth: u64,
     next: usize,
     keys: KeyStream,
 }
@@ -233,13 +196,14 @@ impl Requests {
             indices = weighted_indices(mix);
             indices.shuffle(&mut rng);
         }
-        let mut batches = vec![Batch::default(); indices.len() / gcd(indices.len(), depth)];
+        let mut batches = vec![Request::default(); indices.len() / gcd(indices.len(), depth)];
         for (at, &index) in (0..batches.len() * depth).zip(indices.iter().cycle()) {
-            batches[at / depth].add_request(&mix[index].0);
+            batches[at / depth].append(&mix[index].0);
         }
         let next = rng.random_range(0..batches.len());
         Self {
             batches,
+            depth: depth as u64,
             next,
             keys,
         }
@@ -265,48 +229,36 @@ impl Requests {
         if self.next >= self.batches.len() {
             self.next = 0;
         }
-        let batch = &self.batches[self.next];
-        batch.write_with(&mut self.keys, out);
-        batch.requests
+        self.batches[self.next].write_with(&mut self.keys, out);
+        self.depth
     }
 }
 
 /// A value of `bytes` bytes that does not compress well.
-pub(crate) fn value(bytes: usize) -> Vec<u8> {
+pub(crate) fn value(bytes: usize) -> String {
+    let letters = b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_";
     let mut state: u32 = 0x9e37_79b9;
     let letter = |_| {
         state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
-        b"abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_"[(state >> 26) as usize]
+        char::from(letters[(state >> 26) as usize])
     };
     (0..bytes).map(letter).collect()
 }
 
 /// The indices of the requests in the mix, each repeated according to its weight.
 fn weighted_indices(mix: &[(Request, u32)]) -> Vec<usize> {
-    let weights = mix
-        .iter()
-        .map(|(_, weight)| *weight as usize)
-        .sum::<usize>()
-        .max(1);
-    let bytes = mix
-        .iter()
-        .map(|(request, weight)| request.bytes.len() * *weight as usize);
-    let bytes = bytes.sum::<usize>().max(1);
-    let wanted = if mix.len() == 1 {
-        1
-    } else {
-        RING_REQUESTS.div_ceil(weights)
-    };
-    let repeats = wanted.min(RING_BYTES / bytes).max(1);
-    let mut weighted_indices = Vec::with_capacity(weights * repeats);
-    for (index, (_, weight)) in mix.iter().enumerate() {
-        weighted_indices.extend(std::iter::repeat_n(index, *weight as usize * repeats));
+    let (mut weights, mut bytes) = (0, 0);
+    for (request, weight) in mix {
+        weights += *weight as usize;
+        bytes += *weight as usize * request.bytes.len();
     }
-    weighted_indices
-}
-
-fn gcd(a: usize, b: usize) -> usize {
-    if b == 0 { a } else { gcd(b, a % b) }
+    let wanted = match mix.len() {
+        1 => 1,
+        _ => RING_REQUESTS.div_ceil(weights.max(1)),
+    };
+    let repeats = wanted.min(RING_BYTES / bytes.max(1)).max(1);
+    let repeated = |index: usize| std::iter::repeat_n(index, mix[index].1 as usize * repeats);
+    (0..mix.len()).flat_map(repeated).collect()
 }
 
 #[cfg(test)]
@@ -318,17 +270,12 @@ mod tests {
     }
 
     fn ring(mix: &[(Request, u32)], depth: usize, order: MixOrder) -> Requests {
-        Requests::new(
-            mix,
-            order,
-            depth,
-            KeyStream::new(Distribution::Uniform, 1, 5),
-            5,
-        )
+        let keys = KeyStream::new(Distribution::Uniform, 1, 5);
+        Requests::new(mix, order, depth, keys, 5)
     }
 
     fn ping() -> Request {
-        Request::of(1).arg(b"PING")
+        Request::literal(&["PING"])
     }
 
     #[test]
@@ -342,10 +289,9 @@ mod tests {
 
     #[test]
     fn batch_fills_in_key_numbers() {
-        let mut batch = Batch::default();
-        batch.add_request(&get());
-        batch.add_request(&ping());
-        batch.add_request(&get());
+        let mut batch = get();
+        batch.append(&ping());
+        batch.append(&get());
         let mut keys = KeyStream::new(Distribution::Uniform, 1, 1);
         let mut out = b"before".to_vec();
         batch.write_with(&mut keys, &mut out);
@@ -364,7 +310,7 @@ mod tests {
         let text = "EVAL \"return 1\" 1 key:__rand__ __data__ a__rand:5__b__last__";
         let request = Request::parse(text, 3).unwrap();
         let shown = String::from_utf8(request.bytes.clone()).unwrap();
-        let data = String::from_utf8(value(3)).unwrap();
+        let data = value(3);
         let zeros = "0".repeat(DIGITS);
         assert_eq!(
             shown,
@@ -373,15 +319,9 @@ mod tests {
                  $3\r\n{data}\r\n$26\r\na{zeros}b{zeros}\r\n"
             )
         );
-        let draws: Vec<Placeholder> = request
-            .digits
-            .iter()
-            .map(|(_, placeholder)| *placeholder)
-            .collect();
-        assert_eq!(
-            draws,
-            [Placeholder::Key, Placeholder::Below(5), Placeholder::Last]
-        );
+        let draws = Vec::from_iter(request.digits.iter().map(|digit| digit.1));
+        let expected = [Placeholder::Key, Placeholder::Below(5), Placeholder::Last];
+        assert_eq!(draws, expected);
         let mut out = Vec::new();
         request.write_numbered(7, &mut out);
         assert!(String::from_utf8(out).unwrap().contains("key:000000000007"));
@@ -409,9 +349,9 @@ mod tests {
     #[test]
     fn underscores_in_a_large_value_are_no_placeholders() {
         let data = value(256 << 10);
-        assert!(data.windows(2).any(|pair| pair == b"__"));
+        assert!(data.contains("__"));
         let request = Request::parse("ECHO __data__", data.len()).unwrap();
-        assert_eq!(request, Request::of(2).arg(b"ECHO").arg(&data));
+        assert_eq!(request, Request::literal(&["ECHO", &data]));
     }
 
     #[test]
@@ -440,7 +380,8 @@ mod tests {
             let ring = ring(&[(get(), 80), (ping(), 20)], depth, MixOrder::Shuffled);
             let (mut gets, mut all) = (0, 0);
             for batch in &ring.batches {
-                assert_eq!(batch.requests, depth as u64);
+                let requests = batch.bytes.split(|&byte| byte == b'*').count() - 1;
+                assert_eq!((requests, ring.depth), (depth, depth as u64));
                 gets += batch.digits.len();
                 all += depth;
             }
@@ -459,7 +400,6 @@ mod tests {
     #[test]
     fn ring_of_large_values_stays_within_its_size() {
         let large = Request::parse("SET key:__key__ __data__", 65536).unwrap();
-
         let ring = ring(&[(large, 1), (get(), 1)], 4, MixOrder::Shuffled);
         let bytes: usize = ring.batches.iter().map(|batch| batch.bytes.len()).sum();
         assert!(bytes < 2 * RING_BYTES, "{bytes}");

@@ -37,9 +37,6 @@ impl<T: Send + 'static> Worker<T> {
     }
 
     /// Stops the thread and returns the result of its work.
-    ///
-    /// # Errors
-    /// The errors of its work, or a panic of the thread.
     pub(crate) fn finish(self) -> Result<T> {
         self.ask_to_stop();
         let ended = self.thread.join();
@@ -55,11 +52,8 @@ pub(crate) fn wait_until(
 ) -> Result<()> {
     let deadline = Instant::now() + timeout;
     while !holds().with_context(|| otherwise.to_owned())? {
-        ensure!(
-            Instant::now() < deadline,
-            "{otherwise} after {} s",
-            timeout.as_secs()
-        );
+        let seconds = timeout.as_secs();
+        ensure!(Instant::now() < deadline, "{otherwise} after {seconds} s");
         thread::sleep(PAUSE);
     }
     Ok(())

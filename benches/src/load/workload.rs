@@ -1,6 +1,6 @@
 //! The workloads: which commands a load sends, in which mix and order, and the data that must exist before.
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 
 use super::client::SET;
 use super::documents::{flat, nested};
@@ -8,6 +8,7 @@ use super::generator::{Limit, WARM_UP};
 use super::keys::Distribution;
 use super::recorded;
 use super::request::{MixOrder, Request};
+use crate::record::add_new;
 
 /// The channel of the workload `pubsub`, and the number of its subscribers.
 pub(crate) const CHANNEL: &str = "news";
@@ -212,12 +213,10 @@ const MIXES: &[(&str, &str, MixOrder)] = &[
     ("lock", "lock-take+lock-release", MixOrder::AsGiven),
 ];
 
-/// A workload chosen for a measurement.
 #[derive(Clone, Debug)]
 pub(crate) struct Workload {
     /// The requests and their weights.
     pub(crate) mix: Vec<(Request, u32)>,
-    /// The order of the requests.
     pub(crate) order: MixOrder,
     /// The commands that write the workload's data before the load, without duplicates.
     pub(crate) preloads: Vec<(String, Times)>,
@@ -233,9 +232,8 @@ impl Workload {
     /// The workload for a name, a mix such as `get:80+set:20`, the path of a recording, or a command with arguments.
     pub(crate) fn parse(text: &str, value_bytes: usize) -> Result<Self> {
         let named = MIXES.iter().find(|(name, ..)| *name == text);
-        let (shares, order) = named.map_or((text, MixOrder::Shuffled), |&(_, shares, order)| {
-            (shares, order)
-        });
+        let unnamed = ("", text, MixOrder::Shuffled);
+        let &(_, shares, order) = named.unwrap_or(&unnamed);
         let mut workload = Self {
             mix: Vec::new(),
             order,
@@ -249,16 +247,12 @@ impl Workload {
         {
             workload.mix.push((Request::parse(text, value_bytes)?, 1));
         } else if named.is_none() && recorded::is_path(text) {
-            let recording = recorded::read(text).map_err(anyhow::Error::msg)?;
+            let recording = recorded::read(text)?;
             // A recording runs once before it is measured, so that its keys exist.
             workload.warm_up = Limit::Requests(recording.requests.len() as u64);
             workload.order = MixOrder::AsGiven;
-            workload
-                .preloads
-                .push((SET.to_owned(), Times::Fixed(recording.keys)));
-            workload
-                .mix
-                .extend(recording.requests.into_iter().map(|request| (request, 1)));
+            workload.preloads = vec![(SET.to_owned(), Times::Fixed(recording.keys))];
+            workload.mix = recording.requests.into_iter().map(|one| (one, 1)).collect();
         } else {
             for share in shares.split('+') {
                 workload.add_share(share, value_bytes)?;
@@ -269,24 +263,19 @@ impl Workload {
 
     fn add_share(&mut self, share: &str, value_bytes: usize) -> Result<()> {
         let (name, weight) = share.split_once(':').unwrap_or((share, "1"));
-        let row = COMMANDS.iter().find(|(known, ..)| *known == name);
-        let (_, command, preloads) = row.with_context(|| {
-            format!(
-                "'{name}' is neither a workload ({}), nor a command in capitals, nor the path of a recording",
-                names().join(", ")
-            )
-        })?;
+        let Some((_, command, preloads)) = COMMANDS.iter().find(|row| row.0 == name) else {
+            let known = names().join(", ");
+            bail!(
+                "'{name}' is neither a workload ({known}), nor a command in capitals, nor the path of a recording"
+            );
+        };
         let Ok(weight @ 1..=1000) = weight.parse() else {
             bail!("'{weight}': the weight of {name} must be between 1 and 1000");
         };
-        self.mix
-            .push((Request::parse(command, value_bytes)?, weight));
-        for &(command, times) in *preloads {
-            let preload = (command.to_owned(), times);
-            if !self.preloads.contains(&preload) {
-                self.preloads.push(preload);
-            }
-        }
+        let request = Request::parse(command, value_bytes)?;
+        self.mix.push((request, weight));
+        let preloads = preloads.iter().map(|row| (row.0.to_owned(), row.1));
+        add_new(&mut self.preloads, preloads);
         Ok(())
     }
 }
@@ -301,7 +290,6 @@ impl Times {
     }
 }
 
-/// The names of all workloads.
 pub(crate) fn names() -> Vec<&'static str> {
     let mut names: Vec<&str> = COMMANDS.iter().map(|row| row.0).collect();
     names.retain(|name| MIXES.iter().all(|mix| mix.0 != *name));

@@ -8,13 +8,13 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail};
 
 use super::client::encode;
 use super::connections::{Arrival, Connections, LONG_WAIT, ensure_answers};
 use super::keys::{DIGITS, write_digits};
 use super::replies::ReplyCounts;
-use crate::measure::latency::Latencies;
+use crate::measure::Latencies;
 
 /// The timeout of WAIT, in milliseconds.
 const WAIT_MS: &str = "1000";
@@ -28,8 +28,7 @@ pub(crate) enum Acknowledged {
     ByWait,
 }
 
-/// The result of a run.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Written {
     /// The last acknowledged number of each writer; 0 if none was acknowledged.
     pub(crate) last: Vec<u32>,
@@ -43,11 +42,9 @@ pub(crate) struct Written {
     pub(crate) refused: u64,
     /// The error message of the first refused write.
     pub(crate) first_refusal: Option<String>,
-    /// Connections that the server closed.
     pub(crate) closed_connections: usize,
 }
 
-/// All writers of a run and their connections.
 #[derive(Debug)]
 pub(crate) struct Writers {
     connections: Connections,
@@ -68,12 +65,11 @@ struct Writer {
 }
 
 /// The key that a writer overwrites.
-pub(crate) fn key(writer: usize) -> String {
+pub(crate) fn writer_key(writer: usize) -> String {
     format!("writer:{writer:09}")
 }
 
 impl Writers {
-    /// Opens all connections.
     pub(crate) fn connect(
         addr: SocketAddr,
         connections: usize,
@@ -82,7 +78,10 @@ impl Writers {
         let waits = acknowledged == Acknowledged::ByWait;
         let writer = |index| {
             let mut request = Vec::new();
-            encode(&["SET", &key(index), &"0".repeat(DIGITS)], &mut request);
+            encode(
+                &["SET", &writer_key(index), &"0".repeat(DIGITS)],
+                &mut request,
+            );
             let number_at = request.len() - DIGITS - 2;
             if waits {
                 encode(&["WAIT", "1", WAIT_MS], &mut request);
@@ -109,12 +108,7 @@ impl Writers {
         let begin = Instant::now();
         let mut written = Written {
             last: vec![0; self.writers.len()],
-            count: 0,
-            latencies: Latencies::new(),
-            elapsed: Duration::ZERO,
-            refused: 0,
-            first_refusal: None,
-            closed_connections: 0,
+            ..Written::default()
         };
         let (mut last_event, mut waiting) = (begin, 0);
         let mut ready: Vec<usize> = (0..self.writers.len()).collect();
@@ -140,12 +134,10 @@ impl Writers {
                     continue;
                 }
                 let mut replies = std::mem::take(&mut came);
-                let earlier = writer.replies.take();
-                ensure!(
-                    earlier.is_some(),
-                    "the server sent more replies than there were requests"
-                );
-                replies.add(earlier.unwrap_or_default());
+                let Some(earlier) = writer.replies.take() else {
+                    bail!("the server sent more replies than there were requests");
+                };
+                replies.add(earlier);
                 if replies.replies < self.replies_per_write {
                     writer.replies = Some(replies);
                     continue;
@@ -165,9 +157,8 @@ impl Writers {
         writer.number += 1;
         writer.replies = Some(ReplyCounts::default());
         write_digits(&mut writer.request[writer.number_at..], writer.number);
-        self.connections
-            .output_of(index)
-            .extend_from_slice(&writer.request);
+        let output = self.connections.output_of(index);
+        output.extend_from_slice(&writer.request);
         writer.sent = Instant::now();
         self.connections.send_output(index);
     }

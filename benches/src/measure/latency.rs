@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
 use hdrhistogram::Histogram;
 
 /// The longest latency that can be recorded. Longer latencies are recorded as this value.
@@ -11,21 +10,20 @@ const LONGEST: Duration = Duration::from_secs(120);
 /// Significant decimal digits of a recorded latency.
 const DIGITS: u8 = 3;
 
-/// Latencies of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Latencies {
     histogram: Histogram<u64>,
 }
 
-impl Latencies {
-    /// An empty histogram.
-    pub(crate) fn new() -> Self {
+impl Default for Latencies {
+    fn default() -> Self {
         let histogram = Histogram::new_with_bounds(1, nanos(LONGEST), DIGITS);
-        Self {
-            histogram: histogram.expect("the constants are valid bounds"),
-        }
+        let histogram = histogram.expect("the constants are valid bounds");
+        Self { histogram }
     }
+}
 
+impl Latencies {
     /// Counts the requests that took `latency` or longer.
     pub(crate) fn at_least(&self, latency: Duration) -> u64 {
         self.histogram.count_between(nanos(latency), u64::MAX)
@@ -37,15 +35,10 @@ impl Latencies {
         self.histogram.saturating_record_n(nanos(latency), count);
     }
 
-    /// Adds the latencies of another run.
-    ///
-    /// # Errors
-    /// Never, because all histograms have the same bounds.
-    pub(crate) fn add(&mut self, other: &Self) -> Result<()> {
-        Ok(self.histogram.add(&other.histogram)?)
+    pub(crate) fn add(&mut self, other: &Self) {
+        self.histogram += &other.histogram;
     }
 
-    /// The usual percentiles, and the maximum.
     pub(crate) fn percentiles(&self) -> Percentiles {
         let micros = |nanos: u64| nanos as f64 / 1_000.0;
         let at = |quantile| micros(self.histogram.value_at_quantile(quantile));
@@ -58,16 +51,12 @@ impl Latencies {
     }
 }
 
-/// Percentiles in microseconds.
+/// The 50th, 99th and 99.9th percentile and the maximum of latencies, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Percentiles {
-    /// Half of the latencies are at most this long.
     pub(crate) p50: f64,
-    /// 99 % of the latencies are at most this long.
     pub(crate) p99: f64,
-    /// 99.9 % of the latencies are at most this long.
     pub(crate) p999: f64,
-    /// The longest.
     pub(crate) max: f64,
 }
 
@@ -81,7 +70,7 @@ mod tests {
 
     #[test]
     fn percentiles_have_three_correct_digits() {
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         for us in 1..=1000 {
             latencies.record(Duration::from_micros(us), 2);
         }
@@ -97,7 +86,7 @@ mod tests {
 
     #[test]
     fn latencies_above_the_limit_count_as_the_limit() {
-        let mut latencies = Latencies::new();
+        let mut latencies = Latencies::default();
         latencies.record(Duration::from_secs(1 << 40), 1);
         assert!(latencies.percentiles().max >= 1e8);
     }

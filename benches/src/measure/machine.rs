@@ -1,23 +1,21 @@
 //! A description of the machine, for the JSON record of a measurement.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
 use serde::{Deserialize, Serialize};
 
+use crate::load::Fields;
+
 /// The hardware, the kernel, the commit and the time.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Machine {
-    /// The processor's name.
     pub(crate) cpu: String,
-    /// How many cores are online.
     pub(crate) cores: usize,
     /// Bytes of memory.
     pub(crate) memory: u64,
-    /// The kernel's release.
     pub(crate) kernel: String,
     /// The default congestion control of TCP. Loopback uses it, too.
     pub(crate) congestion_control: String,
@@ -35,44 +33,36 @@ impl Machine {
     /// Describes this machine. Values that cannot be read stay empty.
     pub(crate) fn describe() -> Self {
         let cpuinfo = read("/proc/cpuinfo");
-        let meminfo = read("/proc/meminfo");
+        let cpu = cpuinfo.lines().find(|line| line.starts_with("model name"));
+        let (_, cpu) = cpu.and_then(|it| it.split_once(':')).unwrap_or_default();
+        let kibibytes = Fields(read("/proc/meminfo")).integer("MemTotal");
+        let load_average = read("/proc/loadavg").split(' ').next().map(str::parse);
+        let age = SystemTime::now().duration_since(UNIX_EPOCH);
         Self {
-            cpu: field(&cpuinfo, "model name").unwrap_or_default(),
+            cpu: cpu.trim().to_owned(),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            memory: field(&meminfo, "MemTotal")
-                .and_then(|text| kibibytes(&text))
-                .unwrap_or(0),
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-            congestion_control: read("/proc/sys/net/ipv4/tcp_congestion_control")
-                .trim()
-                .to_owned(),
+            memory: 1024 * kibibytes.unwrap_or(0),
+            kernel: read("/proc/sys/kernel/osrelease"),
+            congestion_control: read("/proc/sys/net/ipv4/tcp_congestion_control"),
             huge_pages: bracketed(&read("/sys/kernel/mm/transparent_hugepage/enabled")),
-            load_average: load_average(),
-            commit: commit(Path::new(".")),
-            unix_secs: SystemTime::now()
-                .duration_since(UNIX_EPOCH)
-                .map_or(0, |age| age.as_secs()),
+            load_average: load_average.and_then(Result::ok).unwrap_or(0.0),
+            commit: commit(),
+            unix_secs: age.map_or(0, |age| age.as_secs()),
         }
     }
 
     /// Fails if measurements on this machine and on `other` cannot be compared.
-    ///
-    /// # Errors
-    /// The message says how the machines differ.
     pub(crate) fn ensure_same(&self, other: &Self) -> Result<()> {
-        let size = |machine: &Self| format!("{:.1} GB of memory", machine.memory as f64 / 1e9);
-        let cores = |machine: &Self| format!("{} cores", machine.cores);
-        let kernel = |machine: &Self| format!("Linux {}", machine.kernel);
-        let pages = |machine: &Self| format!("transparent huge pages '{}'", machine.huge_pages);
-        let values: [&dyn Fn(&Self) -> String; 5] = [
-            &|machine| machine.cpu.clone(),
-            &cores,
-            &size,
-            &kernel,
-            &pages,
-        ];
-        for value in values {
-            let (here, there) = (value(self), value(other));
+        let facts = |machine: &Self| {
+            [
+                machine.cpu.clone(),
+                format!("{} cores", machine.cores),
+                format!("{:.1} GB of memory", machine.memory as f64 / 1e9),
+                format!("Linux {}", machine.kernel),
+                format!("transparent huge pages '{}'", machine.huge_pages),
+            ]
+        };
+        for (here, there) in facts(self).into_iter().zip(facts(other)) {
             ensure!(
                 here == there,
                 "the machine differs: {there} there, and {here} here"
@@ -81,7 +71,6 @@ impl Machine {
         Ok(())
     }
 
-    /// The first digits of the commit.
     pub(crate) fn short_commit(&self) -> &str {
         let commit = self.commit.as_deref().unwrap_or("unknown");
         commit.get(..12).unwrap_or(commit)
@@ -110,61 +99,26 @@ impl Machine {
     }
 }
 
-fn load_average() -> f64 {
-    let text = read("/proc/loadavg");
-    text.split_whitespace()
-        .next()
-        .and_then(|text| text.parse().ok())
-        .unwrap_or(0.0)
-}
-
 fn read(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default()
-}
-
-fn field(text: &str, name: &str) -> Option<String> {
-    let line = text.lines().find(|line| line.starts_with(name))?;
-    line.split_once(':')
-        .map(|(_, value)| value.trim().to_owned())
-}
-
-fn kibibytes(text: &str) -> Option<u64> {
-    text.split_whitespace()
-        .next()?
-        .parse::<u64>()
-        .ok()
-        .map(|kib| kib * 1024)
+    let text = fs::read_to_string(path).unwrap_or_default();
+    text.trim().to_owned()
 }
 
 /// The word in brackets: `madvise` in `always [madvise] never`.
 fn bracketed(text: &str) -> String {
-    let inside = text
-        .split_once('[')
-        .and_then(|(_, rest)| rest.split_once(']'));
-    inside.map(|(word, _)| word.to_owned()).unwrap_or_default()
+    text.split(['[', ']']).nth(1).unwrap_or_default().to_owned()
 }
 
-fn commit(directory: &Path) -> Option<String> {
+fn commit() -> Option<String> {
     let git = |args: &[&str]| {
-        let output = Command::new("git")
-            .arg("--no-optional-locks")
-            .arg("-C")
-            .arg(directory)
-            .args(args)
-            .output()
-            .ok()?;
-        output
-            .status
-            .success()
-            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        let mut git = Command::new("git");
+        let output = git.arg("--no-optional-locks").args(args).output().ok()?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        output.status.success().then(|| text.trim().to_owned())
     };
     let commit = git(&["rev-parse", "--verify", "-q", "HEAD"])?;
     let changes = git(&["status", "--porcelain", "--untracked-files=no"])?;
-    Some(if changes.is_empty() {
-        commit
-    } else {
-        format!("{commit}-dirty")
-    })
+    Some(commit + if changes.is_empty() { "" } else { "-dirty" })
 }
 
 #[cfg(test)]

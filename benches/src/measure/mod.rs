@@ -1,8 +1,14 @@
 //! Measurements: CPU time, memory, written bytes, system calls and latencies, and a description of
 //! the machine.
 
-pub(crate) mod latency;
-pub(crate) mod machine;
-pub(crate) mod process;
-pub(crate) mod stats;
-pub(crate) mod syscalls;
+mod latency;
+mod machine;
+mod process;
+mod stats;
+mod syscalls;
+
+pub(crate) use self::latency::{Latencies, Percentiles};
+pub(crate) use self::machine::Machine;
+pub(crate) use self::process::{Process, ThreadClock, ThreadTimes, Usage, thread_cpu_ns, timed};
+pub(crate) use self::stats::{MIN_ROUNDS, Stats, is_noise, ratio};
+pub(crate) use self::syscalls::COUNTER;

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 
-use crate::load::client::Fields;
+use crate::load::Fields;
 
 /// The length of a clock tick in `/proc`, which has 100 ticks per second on every Linux.
 const TICK_S: f64 = 0.01;
@@ -52,12 +52,15 @@ impl Usage {
 }
 
 impl Process {
+    pub(crate) fn own() -> Self {
+        Self(std::process::id())
+    }
+
     /// Reads the `name:value` lines of one of the process's files in `/proc`, such as `status` or `io`.
     pub(crate) fn fields_of(self, file: &str) -> Result<Fields> {
         let path = format!("/proc/{}/{file}", self.0);
-        Ok(Fields(
-            fs::read_to_string(&path).with_context(|| format!("reading {path}"))?,
-        ))
+        let text = fs::read_to_string(&path).with_context(|| format!("reading {path}"))?;
+        Ok(Fields(text))
     }
 
     /// The resources that the process has used since its start.
@@ -102,21 +105,16 @@ impl Process {
 
     /// Opens the `schedstat` file of the thread that has used the most CPU time so far.
     pub(crate) fn busiest_thread(self) -> Result<ThreadClock> {
-        let busiest = self
-            .threads()?
-            .into_iter()
-            .max_by_key(|(_, times)| times.run_ns);
+        let threads = self.threads()?.into_iter();
+        let busiest = threads.max_by_key(|(_, times)| times.run_ns);
         self.clock_of(busiest.context("the process has no threads")?.0)
     }
 
     fn clock_of(self, thread: u32) -> Result<ThreadClock> {
-        Ok(ThreadClock(File::open(format!(
-            "/proc/{}/task/{thread}/schedstat",
-            self.0
-        ))?))
+        let path = format!("/proc/{}/task/{thread}/schedstat", self.0);
+        Ok(ThreadClock(File::open(path)?))
     }
 
-    /// The resident set, in bytes.
     pub(crate) fn resident_bytes(self) -> Result<u64> {
         Ok(1024 * self.fields_of("status")?.integer("VmRSS")?)
     }
@@ -137,11 +135,9 @@ impl Process {
     /// would stall the clients.
     pub(crate) fn bytes_with_children(self) -> Result<u64> {
         // A child may end before it is read.
-        let children = self
-            .children()?
-            .into_iter()
-            .filter_map(|child| Self(child).private_bytes().ok());
-        Ok(self.resident_bytes()? + children.sum::<u64>())
+        let children = self.children()?.into_iter();
+        let private = children.filter_map(|child| Self(child).private_bytes().ok());
+        Ok(self.resident_bytes()? + private.sum::<u64>())
     }
 
     fn private_bytes(self) -> Result<u64> {
@@ -155,11 +151,7 @@ impl Process {
         let mut found = Vec::new();
         for thread in self.threads()?.into_keys() {
             match self.fields_of(&format!("task/{thread}/children")) {
-                Ok(list) => found.extend(
-                    list.0
-                        .split_whitespace()
-                        .filter_map(|id| id.parse::<u32>().ok()),
-                ),
+                Ok(list) => found.extend(list.0.split_whitespace().flat_map(str::parse::<u32>)),
                 // Some kernels do not list a thread's children in `/proc`.
                 Err(error) if thread == self.0 => return Err(error),
                 // Another thread may have ended.
@@ -213,11 +205,8 @@ impl ThreadClock {
         let length = self.0.read_at(&mut text, 0)?;
         let mut words = std::str::from_utf8(&text[..length])?.split(' ');
         let mut number = || {
-            words
-                .next()
-                .unwrap_or_default()
-                .parse()
-                .context("schedstat has no times")
+            let word = words.next().unwrap_or_default();
+            word.parse().context("schedstat has no times")
         };
         Ok(ThreadTimes {
             run_ns: number()?,
@@ -231,6 +220,13 @@ pub(crate) fn thread_cpu_ns() -> u64 {
     thread::sleep(Duration::from_micros(100));
     let times = ThreadClock::of_this_thread().and_then(|clock| clock.times());
     times.unwrap_or_default().run_ns
+}
+
+/// Runs `work`. Returns its result, and the CPU time that the calling thread has used for it, in nanoseconds.
+pub(crate) fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
+    let before = thread_cpu_ns();
+    let result = work();
+    (result, thread_cpu_ns().saturating_sub(before) as f64)
 }
 
 #[cfg(test)]
@@ -248,7 +244,7 @@ mod tests {
 
     #[test]
     fn values_of_this_process_can_be_read() {
-        let own = Process(std::process::id());
+        let own = Process::own();
         assert!(thread_cpu_ns() > 0 && own.usage().unwrap().cpu > 0.0);
         assert!(own.busiest_thread().is_ok());
         assert!(own.resident_bytes().unwrap() > 4096);
@@ -257,7 +253,7 @@ mod tests {
 
     #[test]
     fn memory_of_a_child_is_included() {
-        let own = Process(std::process::id());
+        let own = Process::own();
         let mut cat = Command::new("cat")
             .stdin(Stdio::piped())
             .stdout(Stdio::null())

@@ -3,11 +3,8 @@
 /// The median, minimum and maximum of repeated measurements.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Stats {
-    /// The middle value, or the mean of the two middle values.
     pub(crate) median: f64,
-    /// The smallest value.
     pub(crate) low: f64,
-    /// The largest value.
     pub(crate) high: f64,
 }
 
@@ -19,12 +16,8 @@ impl Stats {
         let (Some(&low), Some(&high)) = (sorted.first(), sorted.last()) else {
             return Self::default();
         };
-        let middle = sorted.len() / 2;
-        let median = if sorted.len() % 2 == 1 {
-            sorted[middle]
-        } else {
-            f64::midpoint(sorted[middle - 1], sorted[middle])
-        };
+        // With an odd number of samples, both indices are the same.
+        let median = f64::midpoint(sorted[(sorted.len() - 1) / 2], sorted[sorted.len() / 2]);
         Self { median, low, high }
     }
 
@@ -50,10 +43,8 @@ const MAX_ROUNDS: usize = 30;
 /// Whether the difference between two sets of measurements may be mere noise. Uses the exact two-sided Mann-Whitney
 /// test, which assumes nothing about how the values are distributed.
 pub(crate) fn is_noise(one: &[f64], other: &[f64]) -> bool {
-    let (one, other) = (
-        &one[..one.len().min(MAX_ROUNDS)],
-        &other[..other.len().min(MAX_ROUNDS)],
-    );
+    let one = &one[..one.len().min(MAX_ROUNDS)];
+    let other = &other[..other.len().min(MAX_ROUNDS)];
     // Counts how often a value of one system is above a value of the other. Equal values count as half, rounded
     // towards the middle.
     let pairs = one.iter().flat_map(|a| other.iter().map(move |b| (a, b)));
@@ -105,14 +96,7 @@ mod tests {
     #[test]
     fn median_ignores_order_and_outliers() {
         let value = Stats::of([9.0, 1.0, 2.0]);
-        assert_eq!(
-            value,
-            Stats {
-                median: 2.0,
-                low: 1.0,
-                high: 9.0
-            }
-        );
+        assert_eq!([value.median, value.low, value.high], [2.0, 1.0, 9.0]);
         assert_eq!(value.spread(), 4.0);
         assert_eq!(Stats::of([4.0, 2.0]).median, 3.0);
         assert_eq!(Stats::of([]).spread(), 0.0);

@@ -7,7 +7,6 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 use std::thread;
 use std::time::Duration;
@@ -15,8 +14,8 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail};
 
 use super::process::Process;
-use crate::load::worker::wait_until;
-use crate::server::programs::{Running, succeeds};
+use crate::load::wait_until;
+use crate::server::{Running, silent, succeeds};
 
 /// How long attaching or stopping a counter may take.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -32,7 +31,6 @@ pub(crate) static COUNTER: LazyLock<Option<SyscallCounter>> = LazyLock::new(|| {
         .find(works)
 });
 
-/// The program that counts system calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SyscallCounter {
     /// `perf`: the kernel counts calls at a tracepoint.
@@ -55,31 +53,18 @@ impl SyscallCounter {
         let report = scratch.join("syscalls");
         let command = format!("{} -p {} -o", self.command_for(calls), process.0);
         let words: Vec<&str> = command.split(' ').collect();
-        let mut command = Command::new(words[0]);
-        command
-            .args(&words[1..])
-            .arg(&report)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let mut counter = Running(
-            command
-                .spawn()
-                .context("starting the counter of system calls")?,
-        );
-        wait_until(
-            TIMEOUT,
-            "the counter of system calls does not attach",
-            || {
-                if let Some(status) = counter.0.try_wait()? {
-                    bail!("the counter has ended: {status}");
-                }
-                Ok(match self {
-                    Self::Perf => has_perf_event(counter.0.id()),
-                    Self::Strace => process.fields_of("status")?.integer("TracerPid")? != 0,
-                })
-            },
-        )?;
+        let started = silent(&words).arg(&report).spawn();
+        let mut counter = Running(started.context("starting the counter of system calls")?);
+        let otherwise = "the counter of system calls does not attach";
+        wait_until(TIMEOUT, otherwise, || {
+            if let Some(status) = counter.0.try_wait()? {
+                bail!("the counter has ended: {status}");
+            }
+            Ok(match self {
+                Self::Perf => has_perf_event(counter.0.id()),
+                Self::Strace => process.fields_of("status")?.integer("TracerPid")? != 0,
+            })
+        })?;
         // `perf` enables the event shortly after it has opened it.
         thread::sleep(Duration::from_millis(20));
         let result = work()?;
@@ -88,9 +73,8 @@ impl SyscallCounter {
             Ok(counter.0.try_wait()?.is_some())
         })?;
         let report = fs::read_to_string(&report).context("the counter left no report")?;
-        let total = self
-            .total_in(&report)
-            .with_context(|| format!("the counter reported {report:?}"))?;
+        let total = self.total_in(&report);
+        let total = total.with_context(|| format!("the counter reported {report:?}"))?;
         Ok((result, total))
     }
 
@@ -125,12 +109,10 @@ impl SyscallCounter {
 }
 
 fn has_perf_event(perf: u32) -> bool {
-    let Ok(descriptors) = fs::read_dir(format!("/proc/{perf}/fd")) else {
-        return false;
-    };
-    descriptors
-        .filter_map(|entry| fs::read_link(entry.ok()?.path()).ok())
-        .any(|target| target.to_string_lossy().contains("perf_event"))
+    let descriptors = fs::read_dir(format!("/proc/{perf}/fd"));
+    let entries = descriptors.into_iter().flatten().flatten();
+    let mut targets = entries.flat_map(|entry| fs::read_link(entry.path()));
+    targets.any(|target| target.to_string_lossy().contains("perf_event"))
 }
 
 #[cfg(test)]

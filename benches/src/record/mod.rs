@@ -2,24 +2,21 @@
 
 pub(crate) mod row;
 
-use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use self::row::Row;
-use crate::measure::machine::Machine;
-use crate::server::stage::SystemVersion;
-use crate::trace::facts::Facts;
+pub(crate) use self::row::{Curve, Plot, Row, Shown};
+use crate::measure::Machine;
+use crate::report::read_text;
+use crate::server::SystemVersion;
+use crate::trace::Facts;
 use crate::words::{Load, Words, shell_line, texts_of};
 
-/// All results of a run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// The machine and the time.
     pub(crate) machine: Machine,
-    /// The measured servers.
     pub(crate) systems: Vec<SystemVersion>,
     /// The sections of the report, including those that were skipped for lack of time.
     pub(crate) sections: Vec<Section>,
@@ -31,7 +28,6 @@ pub(crate) struct Record {
 pub(crate) struct Section {
     /// The short name of the section: that of the benchmark, or the one that a plan gives it.
     pub(crate) name: String,
-    /// The title on the page.
     pub(crate) title: String,
     /// A description of the measurement, for the reader of the results.
     pub(crate) text: String,
@@ -47,7 +43,6 @@ pub(crate) struct Section {
     pub(crate) seconds: f64,
     /// The number of rounds: how often the measurement was made.
     pub(crate) runs: u32,
-    /// The results.
     pub(crate) rows: Vec<Row>,
     /// The traces that were replayed.
     pub(crate) traces: Vec<Facts>,
@@ -56,12 +51,9 @@ pub(crate) struct Section {
 }
 
 impl Record {
-    /// Reads a recorded run.
     pub(crate) fn read_from(path: &Path) -> Result<Self> {
-        let text =
-            fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-        serde_json::from_str(&text)
-            .with_context(|| format!("{} is not the record of a comparison", path.display()))
+        let what = || format!("{} is not the record of a comparison", path.display());
+        serde_json::from_str(&read_text(path)?).with_context(what)
     }
 
     /// Adds the version of a server. Fails if a different program was recorded under the same name.
@@ -92,36 +84,34 @@ impl Record {
             self.add_system(system)?;
         }
         for section in other.sections {
-            let known = self
-                .sections
-                .iter_mut()
-                .find(|known| known.name == section.name);
-            known
-                .with_context(|| format!("it measures something else: {}", section.title))?
-                .join_section(section)?;
+            let mut sections = self.sections.iter_mut();
+            let Some(known) = sections.find(|known| known.name == section.name) else {
+                bail!("it measures something else: {}", section.title);
+            };
+            known.join_section(section)?;
         }
         Ok(())
     }
 }
 
 impl Section {
-    /// Adds results. If a row for the same system and load exists, they become further rounds of that row.
-    pub(crate) fn add_results(&mut self, rows: Vec<Row>, traces: Vec<Facts>, remarks: Vec<String>) {
-        for row in rows {
-            match self
-                .rows
-                .iter_mut()
-                .find(|known| known.load == row.load && known.system == row.system)
-            {
-                Some(known) => known.add_rounds(row),
-                None => self.rows.push(row),
-            }
+    /// Adds a row. If a row for the same system and load exists, the results become further rounds of that row.
+    pub(crate) fn add_row(&mut self, row: Row) {
+        let is_same = |known: &&mut Row| known.load == row.load && known.system == row.system;
+        match self.rows.iter_mut().find(is_same) {
+            Some(known) => known.add_rounds(row),
+            None => self.rows.push(row),
         }
-        add_new(&mut self.traces, traces);
-        add_new(&mut self.remarks, remarks);
     }
 
-    fn join_section(&mut self, other: Self) -> Result<()> {
+    /// Adds the rows, traces and remarks of `other`.
+    pub(crate) fn add_results(&mut self, other: Self) {
+        other.rows.into_iter().for_each(|row| self.add_row(row));
+        add_new(&mut self.traces, other.traces);
+        add_new(&mut self.remarks, other.remarks);
+    }
+
+    fn join_section(&mut self, mut other: Self) -> Result<()> {
         ensure!(
             self.options == other.options,
             "the machine was used differently: with the options '{}' there, and '{}' here",
@@ -129,14 +119,14 @@ impl Section {
             self.options.join(" ")
         );
         ensure_common_load(&self.rows, &other.rows)?;
-        for (word, values) in other.rivals {
+        for (word, values) in std::mem::take(&mut other.rivals) {
             match self.rivals.iter_mut().find(|(known, _)| *known == word) {
                 Some((_, known)) => add_new(known, values),
                 None => self.rivals.push((word, values)),
             }
         }
         self.runs = self.runs.min(other.runs);
-        self.add_results(other.rows, other.traces, other.remarks);
+        self.add_results(other);
         Ok(())
     }
 
@@ -168,11 +158,10 @@ pub(crate) fn distinct<T: PartialEq>(items: impl IntoIterator<Item = T>) -> Vec<
 }
 
 /// Fails if two runs have no load in common. The error names the parameters in which the most similar loads differ.
-fn ensure_common_load(here: &[Row], there: &[Row]) -> Result<()> {
+fn ensure_common_load<'a>(here: &'a [Row], there: &'a [Row]) -> Result<()> {
     let beside = |one: &Load, other: &Load| one.only(|word| one.given(word) != other.given(word));
-    let pairs = here
-        .iter()
-        .flat_map(|one| there.iter().map(move |other| (&one.load, &other.load)));
+    let with_each = |one: &'a Row| there.iter().map(move |other| (&one.load, &other.load));
+    let pairs = here.iter().flat_map(with_each);
     let differences = pairs.map(|(one, other)| (beside(one, other), beside(other, one)));
     match differences.min_by_key(|(one, other)| one.0.len() + other.0.len()) {
         Some((one, other)) if one != other => {

@@ -2,9 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::measure::latency::Percentiles;
-use crate::measure::stats::Stats;
-use crate::server::systems::{Kind, System};
+use super::add_new;
+use crate::measure::{Percentiles, Stats};
+use crate::server::{Kind, System};
 use crate::words::Load;
 
 /// The results of one system under one load, in all rounds so far.
@@ -12,11 +12,8 @@ use crate::words::Load;
 pub(crate) struct Row {
     /// The parameters of the measurement, such as `clients=16`.
     pub(crate) load: Load,
-    /// The name of the system.
     pub(crate) system: String,
-    /// Tells Dovetail, other servers and unranked references apart.
     pub(crate) kind: Kind,
-    /// The numbers that the benchmark has measured for this row.
     pub(crate) figures: Vec<Figure>,
     /// Warnings, and results that are not numbers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -50,14 +47,20 @@ pub(crate) enum Shown {
     Median,
     /// The table of details shows the highest value of all rounds.
     Highest,
-    /// The sum.
+    /// The table of details shows the sum of all rounds.
     Sum,
+}
+
+impl Shown {
+    /// Whether the report ranks the systems by the figure.
+    pub(crate) fn is_ranked(self) -> bool {
+        matches!(self, Self::LessIsBetter | Self::MoreIsBetter)
+    }
 }
 
 /// A line in a chart.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Curve {
-    /// The chart that the line belongs to.
     pub(crate) plot: Plot,
     /// True if the points are computed instead of measured. The line is then dashed.
     pub(crate) is_computed: bool,
@@ -68,7 +71,6 @@ pub(crate) struct Curve {
 /// A chart that a subject defines.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Plot {
-    /// The title.
     pub(crate) title: String,
     /// The title of the horizontal axis. If it names a parameter, rows that differ only in that parameter share a
     /// line.
@@ -86,8 +88,19 @@ pub(crate) struct Plot {
     pub(crate) goal: Option<f64>,
 }
 
+impl Plot {
+    /// A linear chart with this title and these titles of its axes.
+    pub(crate) fn new(title: &str, x: &str, y: &str) -> Self {
+        Self {
+            title: title.to_owned(),
+            x: x.to_owned(),
+            y: y.to_owned(),
+            ..Self::default()
+        }
+    }
+}
+
 impl Row {
-    /// A row without results.
     pub(crate) fn new(load: &Load, system: &System) -> Self {
         Self {
             load: load.clone(),
@@ -100,7 +113,7 @@ impl Row {
     }
 
     /// Adds a value of the figure `what`. Ignores a value that is missing or not finite, such as a ratio to 0.
-    pub(crate) fn put(&mut self, shown: Shown, what: &str, value: impl Into<Option<f64>>) {
+    fn put(&mut self, shown: Shown, what: &str, value: impl Into<Option<f64>>) {
         let Some(value) = value.into().filter(|value| value.is_finite()) else {
             return;
         };
@@ -129,33 +142,33 @@ impl Row {
         self.put(Shown::Median, what, value);
     }
 
+    /// Adds a value to the table of details, which shows the highest of all rounds.
+    pub(crate) fn highest(&mut self, what: &str, value: impl Into<Option<f64>>) {
+        self.put(Shown::Highest, what, value);
+    }
+
+    /// Adds a value to the table of details, which shows the sum of all rounds.
+    pub(crate) fn total(&mut self, what: &str, value: impl Into<Option<f64>>) {
+        self.put(Shown::Sum, what, value);
+    }
+
     /// Adds latencies as details. Their names begin with `prefix`.
     pub(crate) fn latency_details(&mut self, prefix: &str, us: Percentiles) {
-        for (name, value) in [
-            ("p50 us", us.p50),
-            ("p99 us", us.p99),
-            ("p99.9 us", us.p999),
-        ] {
-            self.detail(&format!("{prefix}{name}"), value);
-        }
-        self.put(Shown::Highest, &format!("{prefix}max ms"), us.max / 1e3);
+        self.detail(&format!("{prefix}p50 us"), us.p50);
+        self.detail(&format!("{prefix}p99 us"), us.p99);
+        self.detail(&format!("{prefix}p99.9 us"), us.p999);
+        self.highest(&format!("{prefix}max ms"), us.max / 1e3);
     }
 
     /// Adds a note, unless the row has it already.
     pub(crate) fn note(&mut self, text: impl Into<String>) {
-        let text = text.into();
-        if !self.notes.contains(&text) {
-            self.notes.push(text);
-        }
+        add_new(&mut self.notes, [text.into()]);
     }
 
     /// Adds a line to a chart.
     pub(crate) fn draw_curve(&mut self, plot: &Plot, is_computed: bool, points: Vec<(f64, f64)>) {
-        match self
-            .curves
-            .iter_mut()
-            .find(|known| known.plot == *plot && known.is_computed == is_computed)
-        {
+        let is_same = |known: &&mut Curve| known.plot == *plot && known.is_computed == is_computed;
+        match self.curves.iter_mut().find(is_same) {
             Some(known) => known.rounds.push(points),
             None => self.curves.push(Curve {
                 plot: plot.clone(),
@@ -188,7 +201,7 @@ impl Row {
                 self.draw_curve(&curve.plot, curve.is_computed, points);
             }
         }
-        again.notes.into_iter().for_each(|text| self.note(text));
+        add_new(&mut self.notes, again.notes);
     }
 }
 
@@ -215,8 +228,8 @@ mod tests {
         let mut all = row("a=1", "x", "", &[]);
         for value in [1.0, 2.0, 9.0, f64::NAN] {
             let mut one = row("a=1", "x", "median", &[value]);
-            one.put(Shown::Highest, "highest", value);
-            one.put(Shown::Sum, "sum", value);
+            one.highest("highest", value);
+            one.total("sum", value);
             one.note("once");
             all.add_rounds(one);
         }

@@ -3,12 +3,10 @@
 //! Positions are percentages of the width and the text has a fixed size, so a chart is readable at any
 //! width. On a page the style sheet gives the colours; a file of its own contains them.
 
-use std::fmt::Write as _;
-
 use super::comparison::{Comparison, Line, Score};
 use super::page::escape;
 use super::{number, thousands};
-use crate::server::systems::Kind;
+use crate::server::Kind;
 
 /// The heights in pixels of a group's title, and of one bar with the space below it.
 const TITLE: usize = 24;
@@ -24,20 +22,16 @@ const LONGEST: f64 = 50.0;
 /// The bars of one load.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Group {
-    /// The name of the load.
     pub(crate) title: String,
     /// A remark that is shown at the right end of the title line.
     pub(crate) note: String,
-    /// The bars, from top to bottom.
     pub(crate) bars: Vec<Bar>,
 }
 
 /// One bar of a chart: the result of one server.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Bar {
-    /// Its name.
     pub(crate) name: String,
-    /// Its value.
     pub(crate) value: f64,
     /// The lowest and the highest measurement, if the value is a median.
     pub(crate) range: Option<(f64, f64)>,
@@ -45,24 +39,10 @@ pub(crate) struct Bar {
     pub(crate) is_own: bool,
 }
 
-/// Light or dark.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Theme {
-    /// For a light background.
-    Light,
-    /// For a dark background.
-    Dark,
-}
-
-impl Theme {
-    /// The colours for text, remarks, Dovetail's bars and the bars of other servers.
-    fn colours(self) -> [&'static str; 4] {
-        match self {
-            Self::Light => ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"],
-            Self::Dark => ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"],
-        }
-    }
-}
+/// The colours of an SVG file: for text, remarks, Dovetail's bars and the bars of other servers.
+pub(super) type Theme = [&'static str; 4];
+pub(super) const LIGHT: Theme = ["#1f2328", "#59636e", "#0072b2", "#aeb8c2"];
+const DARK: Theme = ["#f0f6fc", "#9198a1", "#4db2ee", "#59636e"];
 
 /// One group of bars for each load. Its remark says how many times better Dovetail is than the best other server.
 pub(super) fn groups(comparison: &Comparison) -> Vec<Group> {
@@ -89,12 +69,10 @@ impl Group {
 
     /// An SVG element for a page.
     pub(super) fn svg(&self) -> String {
-        let height = self.height();
-        let label = escape(&self.title);
+        let (height, label, bars) = (self.height(), escape(&self.title), self.draw());
         format!(
             "<svg class=\"bars\" width=\"100%\" height=\"{height}\" role=\"img\" \
-             aria-label=\"{label}\">\n{}</svg>\n",
-            self.draw()
+             aria-label=\"{label}\">\n{bars}</svg>\n"
         )
     }
 
@@ -104,62 +82,56 @@ impl Group {
             "<text class=\"title\" y=\"15\">{title}</text>\
              <text class=\"note\" x=\"100%\" y=\"15\" text-anchor=\"end\">{note}</text>\n"
         );
-        let ends = self
-            .bars
-            .iter()
-            .map(|bar| bar.range.map_or(bar.value, |(_, high)| high));
+        let range_of = |bar: &Bar| bar.range.unwrap_or((bar.value, bar.value));
+        let ends = self.bars.iter().map(|bar| range_of(bar).1);
         let most = ends.fold(0.0, f64::max);
         let letters = self.bars.iter().map(|bar| bar.name.len());
         let names = NAMES.max(letters.max().unwrap_or(0) * LETTER);
-        let percent = |value: f64| {
-            if most > 0.0 {
-                LONGEST * value / most
-            } else {
-                0.0
-            }
+        let percent = |value: f64| match most > 0.0 {
+            true => LONGEST * value / most,
+            false => 0.0,
         };
         for (bar, index) in self.bars.iter().zip(0..) {
-            let top = TITLE + BAR * index;
-            let share = percent(bar.value);
-            // The number is drawn to the right of the range.
-            let (low, high) = bar.range.unwrap_or((bar.value, bar.value));
+            let (top, (low, high)) = (TITLE + BAR * index, range_of(bar));
+            let [share, low, high] = [bar.value, low, high].map(percent);
             let range = bar.range.map_or_else(String::new, |_| {
-                format!(
-                    "<line class=\"range\" stroke=\"#000\" x1=\"{:.1}%\" x2=\"{:.1}%\" y1=\"7\" y2=\"7\"/>",
-                    percent(low),
-                    percent(high)
-                )
+                format!("<line class=\"range\" stroke=\"#000\" x1=\"{low:.1}%\" x2=\"{high:.1}%\" y1=\"7\" y2=\"7\"/>")
             });
             let class = if bar.is_own { "own" } else { "other" };
-            // Writing to a string cannot fail.
-            writeln!(
-                out,
-                "<text y=\"{}\">{}</text><g transform=\"translate({names} {top})\">\
+            let (y, name, value) = (top + 11, escape(&bar.name), thousands(&number(bar.value)));
+            // The value is written to the right of the range.
+            out += &format!(
+                "<text y=\"{y}\">{name}</text><g transform=\"translate({names} {top})\">\
                  <rect class=\"{class}\" width=\"{share:.1}%\" height=\"14\" rx=\"2\"/>{range}\
-                 <text x=\"{:.1}%\" dx=\"6\" y=\"11\">{}</text></g>",
-                top + 11,
-                escape(&bar.name),
-                percent(high),
-                thousands(&number(bar.value))
-            )
-            .ok();
+                 <text x=\"{high:.1}%\" dx=\"6\" y=\"11\">{value}</text></g>\n"
+            );
         }
         out
     }
 }
 
+/// The paths and texts of the two files that show a chart in the documentation, on a light and on a dark background.
+pub(super) fn files(
+    name: &str,
+    title: &str,
+    about: &str,
+    groups: &[Group],
+) -> [(String, String); 2] {
+    [(LIGHT, "light"), (DARK, "dark")].map(|(theme, suffix)| {
+        let path = format!("docs/figures/{name}-{suffix}.svg");
+        (path, file(title, about, groups, theme))
+    })
+}
+
 /// A complete SVG file with a title, a line about the values, and all groups below each other.
-pub(crate) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
+pub(super) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> String {
     const WIDTH: usize = 400;
     /// The width of the plot. It leaves a gap between two pictures that are shown side by side.
     const PLOT: usize = 380;
     const HEAD: usize = 52;
-    let height = HEAD
-        + groups
-            .iter()
-            .map(|group| group.height() + GAP)
-            .sum::<usize>();
-    let [ink, soft, own, other] = theme.colours();
+    let heights = groups.iter().map(|group| group.height() + GAP);
+    let height = HEAD + heights.sum::<usize>();
+    let [ink, soft, own, other] = theme;
     let (title, about) = (escape(title), escape(about));
     let mut out = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" \
@@ -171,17 +143,11 @@ pub(crate) fn file(title: &str, about: &str, groups: &[Group], theme: Theme) -> 
     );
     let mut top = HEAD;
     for group in groups {
-        writeln!(
-            out,
-            "<svg y=\"{top}\" width=\"{PLOT}\" height=\"{}\">\n{}</svg>",
-            group.height(),
-            group.draw()
-        )
-        .ok();
-        top += group.height() + GAP;
+        let (height, bars) = (group.height(), group.draw());
+        out += &format!("<svg y=\"{top}\" width=\"{PLOT}\" height=\"{height}\">\n{bars}</svg>\n");
+        top += height + GAP;
     }
-    out.push_str("</svg>\n");
-    out
+    out + "</svg>\n"
 }
 
 #[cfg(test)]
@@ -212,8 +178,7 @@ mod tests {
 
     #[test]
     fn file_contains_its_colours_and_refers_to_no_other() {
-        let [light, dark] =
-            [Theme::Light, Theme::Dark].map(|theme| file("t", "a", &[group()], theme));
+        let [light, dark] = [LIGHT, DARK].map(|theme| file("t", "a", &[group()], theme));
         assert_ne!(light, dark);
         assert_eq!(
             light.matches("<svg").count(),

@@ -5,22 +5,18 @@ use super::bars::{self, Group};
 use super::chart::Chart;
 use super::comparison::{Comparison, comparisons};
 use super::{Table, capital, curves, number, traces};
-use crate::measure::stats::Stats;
-use crate::record::row::{Row, Shown};
-use crate::record::{Section, distinct};
-use crate::server::systems::Kind;
+use crate::measure::Stats;
+use crate::record::{Row, Section, distinct};
+use crate::server::Kind;
 use crate::words::Load;
 
 /// One titled piece of a report section: its charts and its table.
 #[derive(Debug, Default)]
 pub(super) struct Block {
-    /// The title of the block.
     pub(super) title: String,
     /// The title as the HTML page shows it, with hints for the reader.
     pub(super) caption: String,
-    /// Groups of bars.
     pub(super) bars: Vec<Group>,
-    /// Line charts.
     pub(super) charts: Vec<Chart>,
     /// The table that people see in the report.
     pub(super) table: Option<Table>,
@@ -38,13 +34,14 @@ impl Block {
         }
     }
 
-    /// Adds a picture to the block: line charts if the loads differ in a numeric parameter, and otherwise bars.
-    fn with_picture(mut self, comparison: &Comparison) -> Self {
+    /// A block with a picture: line charts if the loads differ in a numeric parameter, and otherwise bars.
+    fn of_comparison(comparison: &Comparison, table: Table) -> Self {
+        let mut block = Self::new(&comparison.what, Some(table));
         match curves::of_comparison(comparison) {
-            Some(charts) => self.charts = charts,
-            None => self.bars = bars::groups(comparison),
+            Some(charts) => block.charts = charts,
+            None => block.bars = bars::groups(comparison),
         }
-        self
+        block
     }
 }
 
@@ -53,10 +50,11 @@ impl Block {
 pub(super) fn shortened(section: &Section) -> (Vec<Row>, Load) {
     let mut rows = section.rows.clone();
     let first = rows.first().map(|row| row.load.clone()).unwrap_or_default();
-    let mut common = first.only(|word| {
+    let is_common = |word: &str| {
         rows.iter()
             .all(|row| row.load.given(word) == first.given(word))
-    });
+    };
+    let mut common = first.only(is_common);
     if common == first && !common.0.is_empty() {
         // There is only one load. Its rows keep the first parameter, so that the load has a name.
         common.0.remove(0);
@@ -77,34 +75,27 @@ fn common_prefix(rows: &[Row]) -> usize {
         return 0;
     }
     let ends = names[0].match_indices(['-', ' ']).map(|(at, _)| at + 1);
-    ends.filter(|&end| names.iter().all(|name| name.starts_with(&names[0][..end])))
-        .max()
-        .unwrap_or(0)
+    let is_common = |&end: &usize| names.iter().all(|name| name.starts_with(&names[0][..end]));
+    ends.filter(is_common).max().unwrap_or(0)
 }
 
-/// All blocks of a section.
 pub(super) fn blocks(section: &Section) -> Vec<Block> {
     let (rows, common) = shortened(section);
     let mut blocks = Vec::new();
     if !section.traces.is_empty() {
-        blocks.push(Block::new(
-            "traces",
-            Some(traces::facts_table(&section.traces)),
-        ));
+        let table = traces::facts_table(&section.traces);
+        blocks.push(Block::new("traces", Some(table)));
     }
     if let Some(all) = traces::over_traces(&rows, &common) {
-        let mut block =
-            Block::new(&all.what, Some(traces::distribution_table(&all))).with_picture(&all);
+        let mut block = Block::of_comparison(&all, traces::distribution_table(&all));
         block.caption += "; each trace counts once, and lines go from the best to the worst trace";
         blocks.push(block);
     }
     for comparison in comparisons(&rows) {
-        let block =
-            Block::new(&comparison.what, Some(comparison.to_table())).with_picture(&comparison);
         blocks.push(Block {
             caption: caption(&comparison),
             exact: Some(exact_values(&comparison, &common)),
-            ..block
+            ..Block::of_comparison(&comparison, comparison.to_table())
         });
     }
     for (title, charts) in curves::of_subject(&rows) {
@@ -113,71 +104,46 @@ pub(super) fn blocks(section: &Section) -> Vec<Block> {
             ..Block::new(&title, None)
         });
     }
-    let last = [
-        ("details", details(&rows)),
-        ("all traces and sizes", traces::summary_table(&rows)),
-    ];
-    blocks.extend(
-        last.into_iter()
-            .filter_map(|(title, table)| Some(Block::new(title, Some(table?)))),
-    );
+    blocks.extend(details(&rows).map(|table| Block::new("details", Some(table))));
+    let summary = traces::summary_table(&rows);
+    blocks.extend(summary.map(|table| Block::new("all traces and sizes", Some(table))));
     blocks
 }
 
 /// The caption of a comparison: the measured quantity, the number of measurements, and their range.
 fn caption(comparison: &Comparison) -> String {
-    let runs = comparison
-        .all_scores()
-        .map(|score| score.values.len())
-        .max();
+    let runs = comparison.all_scores().map(|score| score.values.len());
     let mut text = capital(&comparison.what);
     if comparison.is_more_better {
         text.push_str(", more is better");
     }
-    if let Some(runs) = runs.filter(|runs| *runs > 1) {
+    if let Some(runs @ 2..) = runs.max() {
         let spread = Stats::of(comparison.all_scores().map(|score| score.stats.spread()));
-        text += &format!(
-            "; median of {runs}, whose range is typically {:.0} %",
-            100.0 * spread.median
-        );
+        let percent = 100.0 * spread.median;
+        text += &format!("; median of {runs}, whose range is typically {percent:.0} %");
     }
     text
 }
 
 /// A table with a line for each system under each load. It has all parameters of the load, and unrounded numbers.
 fn exact_values(comparison: &Comparison, common: &Load) -> Table {
-    let loads = comparison
-        .lines
-        .iter()
-        .map(|line| &line.load)
-        .chain([common]);
-    let words = distinct(
-        loads
-            .flat_map(|load| &load.0)
-            .map(|(word, _)| word.as_str()),
-    );
-    let mut table = Table::new(
-        &[
-            &["row"],
-            &words[..],
-            &["system", "median", "lowest", "highest", "rounds"],
-        ]
-        .concat(),
-    );
+    let loads = comparison.lines.iter().map(|line| &line.load);
+    let pairs = loads.chain([common]).flat_map(|load| &load.0);
+    let words = distinct(pairs.map(|(word, _)| word.as_str()));
+    let last = ["system", "median", "lowest", "highest", "rounds"];
+    let mut table = Table::new(&[&["row"], &words[..], &last].concat());
     for line in &comparison.lines {
         for score in &line.scores {
             let mut cells = vec![line.load.short_name()];
             for word in &words {
                 let text = line.load.given(word).unwrap_or(common.text_of(word));
-                cells.push(
-                    crate::words::number(text).map_or(text.to_owned(), |value| value.to_string()),
-                );
+                let value = crate::words::number(text);
+                cells.push(value.map_or(text.to_owned(), |value| value.to_string()));
             }
             cells.push(score.system.clone());
             let Stats { median, low, high } = score.stats;
-            cells.extend(
-                [median, low, high, score.values.len() as f64].map(|value| value.to_string()),
-            );
+            let values = [median, low, high, score.values.len() as f64];
+            cells.extend(values.map(|value| value.to_string()));
             table.row(cells);
         }
     }
@@ -187,27 +153,20 @@ fn exact_values(comparison: &Comparison, common: &Load) -> Table {
 /// The table of details: a line for each row, with its details and notes. `None` if no row has any.
 fn details(rows: &[Row]) -> Option<Table> {
     let figures = rows.iter().flat_map(|row| &row.figures);
-    let figures =
-        figures.filter(|one| !matches!(one.shown, Shown::LessIsBetter | Shown::MoreIsBetter));
+    let figures = figures.filter(|one| !one.shown.is_ranked());
     let columns = distinct(figures.map(|one| one.what.as_str()));
     let has_notes = rows.iter().any(|row| !row.notes.is_empty());
     let mut header = [&["", "system"], &columns[..]].concat();
     header.extend(has_notes.then_some("notes"));
     let mut table = Table::new(&header);
-    let text = |value: f64| {
-        if value.fract() == 0.0 {
-            value.to_string()
-        } else {
-            number(value)
-        }
+    let cell = |value: Option<f64>| match value {
+        None => "-".to_owned(),
+        Some(whole) if whole.fract() == 0.0 => whole.to_string(),
+        Some(value) => number(value),
     };
     for row in rows {
         let mut cells = vec![row.load.short_name(), row.system.clone()];
-        cells.extend(
-            columns
-                .iter()
-                .map(|what| row.value_of(what).map_or("-".to_owned(), text)),
-        );
+        cells.extend(columns.iter().map(|what| cell(row.value_of(what))));
         cells.extend(has_notes.then(|| row.notes.join("; ")));
         table.row(cells);
     }

@@ -2,7 +2,7 @@
 //!
 //! Values have the units of the data. Lengths are pixels in the coordinates of the picture.
 
-use std::fmt::Write as _;
+use std::iter::successors;
 
 use super::page::escape;
 
@@ -22,22 +22,12 @@ const TICKS: f64 = 6.0;
 /// The number of colours that a page defines, as `--c0` and so on.
 pub(crate) const COLOURS: usize = 8;
 
-/// The scale of an axis: linear or logarithmic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scale {
-    /// Linear.
-    Linear,
-    /// Logarithmic. Values of 0 and below are not drawn.
-    Log,
-}
-
-/// An axis of a chart.
 #[derive(Clone, Debug)]
 pub(crate) struct Axis {
     /// The title, with the unit.
     pub(crate) title: String,
-    /// Makes the axis linear or logarithmic.
-    pub(crate) scale: Scale,
+    /// Whether the axis is logarithmic. It does not show values of 0 and below.
+    pub(crate) is_log: bool,
     /// The first and last value. Charts that are compared must have the same range.
     pub(crate) range: (f64, f64),
     /// The values that get a label on the axis. If this is empty, round numbers get labels.
@@ -46,14 +36,11 @@ pub(crate) struct Axis {
     pub(crate) label: fn(f64) -> String,
 }
 
-/// One line of a chart.
 #[derive(Clone, Debug)]
 pub(crate) struct Series {
-    /// The name in the legend.
     pub(crate) name: String,
     /// The index of the line's colour. Indices beyond the last colour reuse the colours with dashed lines.
     pub(crate) colour: usize,
-    /// The points, from left to right.
     pub(crate) points: Vec<(f64, f64)>,
     /// The lowest and the highest measurement at each point, if the points are medians.
     pub(crate) ranges: Vec<(f64, f64)>,
@@ -66,16 +53,6 @@ impl Series {
     }
 }
 
-/// A horizontal line at a value of interest.
-#[derive(Clone, Debug)]
-pub(crate) struct Mark {
-    /// The value on the vertical axis.
-    pub(crate) at: f64,
-    /// The label.
-    pub(crate) text: String,
-}
-
-/// A chart.
 #[derive(Clone, Debug)]
 pub(crate) struct Chart {
     /// The text that screen readers use.
@@ -84,147 +61,112 @@ pub(crate) struct Chart {
     pub(crate) width: f64,
     /// The height of the plot without margins.
     pub(crate) height: f64,
-    /// The horizontal axis.
     pub(crate) x: Axis,
-    /// The vertical axis.
     pub(crate) y: Axis,
     /// The lines. Later ones are drawn over earlier ones.
     pub(crate) series: Vec<Series>,
-    /// Horizontal lines at values of interest.
-    pub(crate) marks: Vec<Mark>,
+    /// A target value, which is drawn as a horizontal line.
+    pub(crate) goal: Option<f64>,
 }
 
 impl Axis {
     /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
     fn place(&self, value: f64) -> Option<f64> {
         let (from, to) = self.range;
-        let place = match self.scale {
-            Scale::Linear => (value - from) / (to - from),
-            Scale::Log => (value / from).ln() / (to / from).ln(),
+        let place = match self.is_log {
+            false => (value - from) / (to - from),
+            true => (value / from).ln() / (to / from).ln(),
         };
         place.is_finite().then_some(place)
     }
 
-    /// The values of the ticks.
+    /// The place and the escaped label of each tick that can be drawn.
+    fn labels(&self) -> Vec<(f64, String)> {
+        let labelled = |tick| Some((self.place(tick)?, escape(&(self.label)(tick))));
+        self.ticks().into_iter().filter_map(labelled).collect()
+    }
+
     fn ticks(&self) -> Vec<f64> {
         if !self.marked.is_empty() {
             return self.marked.clone();
         }
         let (from, to) = self.range;
-        let mut ticks = Vec::new();
-        match self.scale {
-            Scale::Linear => {
-                let step = round_step((to - from) / TICKS);
-                let mut tick = (from / step).ceil();
-                while tick * step <= to + step * 1e-9 && ticks.len() < 100 {
-                    ticks.push(tick * step);
-                    tick += 1.0;
-                }
-            }
-            Scale::Log => {
-                let mut tick = 10_f64.powf(from.log10().ceil());
-                while tick <= to * (1.0 + 1e-9) && ticks.len() < 100 {
-                    ticks.push(tick);
-                    tick *= 10.0;
-                }
-            }
+        if self.is_log {
+            let first = 10_f64.powf(from.log10().ceil());
+            let ticks = successors(Some(first), |tick| Some(tick * 10.0)).take(100);
+            return ticks.take_while(|&it| it <= to * (1.0 + 1e-9)).collect();
         }
-        ticks
+        let step = round_step((to - from) / TICKS);
+        let ticks = (0..100).map(|index| ((from / step).ceil() + f64::from(index)) * step);
+        ticks.take_while(|&it| it <= to + step * 1e-9).collect()
     }
 }
 
 /// The smallest of 1, 2, 5, 10, 20, ... (and 0.5, 0.2, ...) that is not less than `step`.
 fn round_step(step: f64) -> f64 {
     let power = 10_f64.powf(step.log10().floor());
-    let digits = [1.0, 2.0, 5.0, 10.0];
-    let digit = digits
-        .into_iter()
-        .find(|digit| digit * power >= step * (1.0 - 1e-9));
-    digit.unwrap_or(10.0) * power
+    let mut steps = [1.0, 2.0, 5.0].into_iter().map(|digit| digit * power);
+    let round = steps.find(|&round| round >= step * (1.0 - 1e-9));
+    round.unwrap_or(10.0 * power)
 }
 
 impl Chart {
-    /// The SVG element.
     pub(crate) fn svg(&self) -> String {
         let legend = self.legend_rows();
         let top = TOP + LEGEND_ROW * legend.len() as f64;
         let height = top + self.height + BOTTOM;
+        let (width, title) = (self.width, escape(&self.title));
         let mut out = format!(
-            "<svg class=\"chart\" viewBox=\"0 0 {} {height}\" role=\"img\" \
-             aria-label=\"{}\">\n",
-            self.width,
-            escape(&self.title)
+            "<svg class=\"chart\" viewBox=\"0 0 {width} {height}\" role=\"img\" aria-label=\"{title}\">\n"
         );
         for (row, names) in legend.iter().enumerate() {
             let middle = 12.0 + LEGEND_ROW * row as f64;
             for &(series, x) in names {
-                // Writing to a string cannot fail.
-                writeln!(
-                    out,
-                    "<path class=\"{}\" d=\"M{x} {middle}h18\"/>\
-                     <text x=\"{}\" y=\"{}\">{}</text>",
-                    series.class(),
-                    x + 24.0,
-                    middle + 4.0,
-                    escape(&series.name)
-                )
-                .ok();
+                let (class, name) = (series.class(), escape(&series.name));
+                let (text_x, text_y) = (x + 24.0, middle + 4.0);
+                out += &format!(
+                    "<path class=\"{class}\" d=\"M{x} {middle}h18\"/><text x=\"{text_x}\" y=\"{text_y}\">{name}</text>\n"
+                );
             }
         }
         self.draw_grid(top, &mut out);
-        for mark in &self.marks {
-            if let Some(place) = self.y.place(mark.at).filter(|at| (0.0..=1.0).contains(at)) {
-                let y = top + self.height * (1.0 - place);
-                let (end, text) = (self.width - RIGHT, escape(&mark.text));
-                writeln!(
-                    out,
-                    "<path class=\"mark\" d=\"M{LEFT} {y:.1}H{end}\"/>\
-                     <text class=\"end note\" x=\"{end}\" y=\"{:.1}\">{text}</text>",
-                    y - 5.0
-                )
-                .ok();
-            }
+        if let Some(goal) = self.goal
+            && let Some(place @ 0.0..=1.0) = self.y.place(goal)
+        {
+            let (y, end) = (top + self.height * (1.0 - place), width - RIGHT);
+            let (text_y, label) = (y - 5.0, escape(&(self.y.label)(goal)));
+            out += &format!(
+                "<path class=\"mark\" d=\"M{LEFT} {y:.1}H{end}\"/>\
+                 <text class=\"end note\" x=\"{end}\" y=\"{text_y:.1}\">goal: {label}</text>\n"
+            );
         }
         for series in &self.series {
-            let path = self.path(series, top);
-            if !path.is_empty() {
-                writeln!(
-                    out,
-                    "<path class=\"{}\" d=\"{path}\"><title>{}</title></path>",
-                    series.class(),
-                    escape(&series.name)
-                )
-                .ok();
-            }
-            self.draw_ranges(series, top, &mut out);
+            self.draw_series(series, top, &mut out);
         }
-        out.push_str("</svg>\n");
-        out
+        out + "</svg>\n"
     }
 
-    /// Draws each point of a series with its range. The shape differs from series to series, so that they can be
-    /// told apart in print.
-    fn draw_ranges(&self, series: &Series, top: f64, out: &mut String) {
+    /// Draws the line of a series, and each point with its range. The shape of the points differs from series to
+    /// series, so that the lines can be told apart in print.
+    fn draw_series(&self, series: &Series, top: f64, out: &mut String) {
+        let (class, name, path) = (series.class(), escape(&series.name), self.path(series, top));
+        if !path.is_empty() {
+            *out += &format!("<path class=\"{class}\" d=\"{path}\"><title>{name}</title></path>\n");
+        }
+        let shape = match series.colour % 4 {
+            0 => "m-4 0a4 4 0 1 0 8 0a4 4 0 1 0 -8 0",
+            1 => "m-3.5 -3.5h7v7h-7z",
+            2 => "m0 -4.5l4.5 8h-9z",
+            _ => "m0 -5l5 5l-5 5l-5 -5z",
+        };
         for (&(x, y), &(low, high)) in series.points.iter().zip(&series.ranges) {
-            let at = |x: f64, y: f64| self.position(x, y, top);
-            let (Some((x, middle)), Some((_, low)), Some((_, high))) =
-                (at(x, y), at(x, low), at(x, high))
-            else {
-                continue;
-            };
-            let shape = match series.colour % 4 {
-                0 => "m-4 0a4 4 0 1 0 8 0a4 4 0 1 0 -8 0",
-                1 => "m-3.5 -3.5h7v7h-7z",
-                2 => "m0 -4.5l4.5 8h-9z",
-                _ => "m0 -5l5 5l-5 5l-5 -5z",
-            };
-            writeln!(
-                out,
-                "<path class=\"{0}\" d=\"M{x:.1} {low:.1}V{high:.1}\"/>\
-                 <path class=\"{0} point\" d=\"M{x:.1} {middle:.1}{shape}\"/>",
-                series.class()
-            )
-            .ok();
+            let positions = [y, low, high].map(|y| self.position(x, y, top));
+            if let [Some((x, middle)), Some((_, low)), Some((_, high))] = positions {
+                *out += &format!(
+                    "<path class=\"{class}\" d=\"M{x:.1} {low:.1}V{high:.1}\"/>\
+                     <path class=\"{class} point\" d=\"M{x:.1} {middle:.1}{shape}\"/>\n"
+                );
+            }
         }
     }
 
@@ -240,61 +182,37 @@ impl Chart {
 
     fn draw_grid(&self, top: f64, out: &mut String) {
         let (bottom, right) = (top + self.height, self.width - RIGHT);
-        for tick in self.y.ticks() {
-            let Some(place) = self.y.place(tick) else {
-                continue;
-            };
+        for (place, label) in self.y.labels() {
             let y = bottom - self.height * place;
-            let label = escape(&(self.y.label)(tick));
-            writeln!(
-                out,
+            let (text_x, text_y) = (LEFT - 8.0, y + 4.0);
+            *out += &format!(
                 "<path class=\"grid\" d=\"M{LEFT} {y:.1}H{right}\"/>\
-                 <text class=\"end\" x=\"{}\" y=\"{:.1}\">{label}</text>",
-                LEFT - 8.0,
-                y + 4.0
-            )
-            .ok();
+                 <text class=\"end\" x=\"{text_x}\" y=\"{text_y:.1}\">{label}</text>\n"
+            );
         }
-        for tick in self.x.ticks() {
-            let Some(place) = self.x.place(tick) else {
-                continue;
-            };
-            let x = LEFT + (right - LEFT) * place;
-            let label = escape(&(self.x.label)(tick));
-            writeln!(
-                out,
+        for (place, label) in self.x.labels() {
+            let (x, text_y) = (LEFT + (right - LEFT) * place, bottom + 17.0);
+            *out += &format!(
                 "<path class=\"grid\" d=\"M{x:.1} {top}V{bottom}\"/>\
-                 <text class=\"middle\" x=\"{x:.1}\" y=\"{}\">{label}</text>",
-                bottom + 17.0
-            )
-            .ok();
+                 <text class=\"middle\" x=\"{x:.1}\" y=\"{text_y}\">{label}</text>\n"
+            );
         }
-        writeln!(
-            out,
+        let (below, middle) = (bottom + 34.0, top + self.height / 2.0);
+        let (x_title, y_title) = (escape(&self.x.title), escape(&self.y.title));
+        *out += &format!(
             "<path class=\"axis\" d=\"M{LEFT} {top}V{bottom}H{right}\"/>\
-             <text class=\"end note\" x=\"{right}\" y=\"{}\">{}</text>\
-             <text class=\"middle note\" transform=\"translate(14 {}) rotate(-90)\">{}</text>",
-            bottom + 34.0,
-            escape(&self.x.title),
-            top + self.height / 2.0,
-            escape(&self.y.title)
-        )
-        .ok();
+             <text class=\"end note\" x=\"{right}\" y=\"{below}\">{x_title}</text>\
+             <text class=\"middle note\" transform=\"translate(14 {middle}) rotate(-90)\">{y_title}</text>\n"
+        );
     }
 
-    /// The path of a line. It is interrupted at points that cannot be drawn, and stays within the
-    /// plot.
+    /// The path of a line. It is interrupted at points that cannot be drawn, and stays within the plot.
     fn path(&self, series: &Series, top: f64) -> String {
-        let mut path = String::new();
-        let mut is_down = false;
+        let (mut path, mut letter) = (String::new(), 'M');
         for &(x, y) in &series.points {
-            let Some((x, y)) = self.position(x, y, top) else {
-                is_down = false;
-                continue;
-            };
-            let letter = if is_down { 'L' } else { 'M' };
-            write!(path, "{letter}{x:.1} {y:.1}").ok();
-            is_down = true;
+            let position = self.position(x, y, top);
+            path.extend(position.map(|(x, y)| format!("{letter}{x:.1} {y:.1}")));
+            letter = if position.is_some() { 'L' } else { 'M' };
         }
         path
     }
@@ -302,7 +220,6 @@ impl Chart {
     /// The rows of the legend. Each lists its series with their horizontal positions.
     fn legend_rows(&self) -> Vec<Vec<(&Series, f64)>> {
         let mut rows: Vec<Vec<(&Series, f64)>> = Vec::new();
-
         let mut x = self.width;
         for series in &self.series {
             let width = 46.0 + LETTER * series.name.len() as f64;
@@ -362,10 +279,10 @@ pub(crate) fn plain(value: f64) -> String {
 mod tests {
     use super::*;
 
-    fn axis(scale: Scale, range: (f64, f64)) -> Axis {
+    fn axis(is_log: bool, range: (f64, f64)) -> Axis {
         Axis {
             title: "t".to_owned(),
-            scale,
+            is_log,
             range,
             marked: Vec::new(),
             label: plain,
@@ -377,31 +294,23 @@ mod tests {
             title: "a <b>".to_owned(),
             width: WIDE,
             height: 100.0,
-            x: axis(Scale::Linear, (0.0, 10.0)),
-            y: axis(Scale::Log, (1.0, 100.0)),
+            x: axis(false, (0.0, 10.0)),
+            y: axis(true, (1.0, 100.0)),
             series: vec![Series {
                 name: "x & y".to_owned(),
                 colour: 9,
                 points,
                 ranges: Vec::new(),
             }],
-            marks: vec![Mark {
-                at: 10.0,
-                text: "goal".to_owned(),
-            }],
+            goal: Some(10.0),
         }
     }
 
     #[test]
     fn ticks_are_round_numbers_within_the_range() {
-        assert_eq!(
-            axis(Scale::Linear, (-1.0, 4.6)).ticks(),
-            [-1.0, 0.0, 1.0, 2.0, 3.0, 4.0]
-        );
-        assert_eq!(
-            axis(Scale::Log, (10.0, 1000.0)).ticks(),
-            [10.0, 100.0, 1000.0]
-        );
+        let ticks = [-1.0, 0.0, 1.0, 2.0, 3.0, 4.0];
+        assert_eq!(axis(false, (-1.0, 4.6)).ticks(), ticks);
+        assert_eq!(axis(true, (10.0, 1000.0)).ticks(), [10.0, 100.0, 1000.0]);
         assert_eq!(
             [0.7, 1.0, 3.0, 60.0].map(round_step),
             [1.0, 1.0, 5.0, 100.0]
@@ -429,7 +338,7 @@ mod tests {
             "aria-label=\"a &lt;b&gt;\"",
             "x &amp; y",
             "class=\"line c1 dashes\"",
-            ">goal<",
+            ">goal: 10<",
         ] {
             assert!(svg.contains(text), "{text} in {svg}");
         }

@@ -1,10 +1,9 @@
 //! Compares all systems under all loads by one measured quantity, and makes the table that names the best system.
 
 use super::{Table, number, optional};
-use crate::measure::stats::{MIN_ROUNDS, Stats, is_noise, ratio};
-use crate::record::distinct;
-use crate::record::row::{Row, Shown};
-use crate::server::systems::Kind;
+use crate::measure::{MIN_ROUNDS, Stats, is_noise, ratio};
+use crate::record::{Row, Shown, distinct};
+use crate::server::Kind;
 use crate::words::Load;
 
 /// The values of one measured quantity for all systems under all loads.
@@ -12,7 +11,6 @@ use crate::words::Load;
 pub(super) struct Comparison {
     /// The name of the measured quantity, with its unit.
     pub(super) what: String,
-    /// Whether large values are better than small ones.
     pub(super) is_more_better: bool,
     /// A line for each load.
     pub(super) lines: Vec<Line>,
@@ -23,70 +21,50 @@ pub(super) struct Comparison {
 pub(super) struct Line {
     /// The parameters in which this load differs from the other loads.
     pub(super) load: Load,
-    /// The results of each system.
     pub(super) scores: Vec<Score>,
 }
 
 /// The results of one system under one load.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Score {
-    /// The name of the system.
     pub(super) system: String,
-    /// The type of the system.
     pub(super) kind: Kind,
     /// One value for each round.
     pub(super) values: Vec<f64>,
-    /// The median and range of the values.
     pub(super) stats: Stats,
 }
 
 /// One comparison for each measured quantity by which the systems are ranked; details get none.
 pub(super) fn comparisons(rows: &[Row]) -> Vec<Comparison> {
     let figures = rows.iter().flat_map(|row| &row.figures);
-    let figures =
-        figures.filter(|one| matches!(one.shown, Shown::LessIsBetter | Shown::MoreIsBetter));
+    let figures = figures.map(|one| (&one.what, one.shown));
     let loads = distinct(rows.iter().map(|row| &row.load));
     let comparison = |(what, shown): (&String, Shown)| {
         let score = |row: &Row| {
-            let values = row
-                .figures
-                .iter()
-                .find(|one| one.what == *what)?
-                .values
-                .clone();
-            let stats = Stats::of(values.iter().copied());
+            let values = &row.figures.iter().find(|one| one.what == *what)?.values;
             Some(Score {
                 system: row.system.clone(),
                 kind: row.kind.clone(),
-                values,
-                stats,
+                values: values.clone(),
+                stats: Stats::of(values.iter().copied()),
             })
         };
-        let line = |load: &&Load| {
-            let rows = rows.iter().filter(|row| row.load == **load);
-            Line {
-                load: (*load).clone(),
-                scores: rows.filter_map(score).collect(),
-            }
+        let line = |&load: &&Load| {
+            let rows = rows.iter().filter(|row| row.load == *load);
+            let (load, scores) = (load.clone(), Vec::from_iter(rows.filter_map(score)));
+            (!scores.is_empty()).then_some(Line { load, scores })
         };
-        let lines = loads
-            .iter()
-            .map(line)
-            .filter(|line| !line.scores.is_empty());
         Comparison {
             what: what.clone(),
             is_more_better: shown == Shown::MoreIsBetter,
-            lines: lines.collect(),
+            lines: loads.iter().filter_map(line).collect(),
         }
     };
-    distinct(figures.map(|one| (&one.what, one.shown)))
-        .into_iter()
-        .map(comparison)
-        .collect()
+    let ranked = distinct(figures.filter(|(_, shown)| shown.is_ranked()));
+    ranked.into_iter().map(comparison).collect()
 }
 
 impl Comparison {
-    /// The results of all systems under all loads.
     pub(super) fn all_scores(&self) -> impl Iterator<Item = &Score> + Clone {
         self.lines.iter().flat_map(|line| &line.scores)
     }
@@ -106,29 +84,19 @@ impl Comparison {
 
     /// Sorts the results for one load, the best first. Leaves out null responders and reference policies.
     fn ranking<'a>(&self, line: &'a Line) -> Vec<&'a Score> {
-        let rivals = line
-            .scores
-            .iter()
-            .filter(|score| !matches!(score.kind, Kind::Null(_)));
-        let mut rivals: Vec<&Score> = rivals.collect();
+        let mut rivals = Vec::from_iter(line.scores.iter().filter(|it| !it.kind.is_null()));
         let sign = if self.is_more_better { -1.0 } else { 1.0 };
-        rivals.sort_by(|one, other| {
-            (sign * one.stats.median).total_cmp(&(sign * other.stats.median))
-        });
+        let cost = |score: &Score| sign * score.stats.median;
+        rivals.sort_by(|one, other| cost(one).total_cmp(&cost(other)));
         rivals
     }
 
     /// How many times better Dovetail is than the best other server. Of several Dovetail variants, the first is
     /// used.
     pub(super) fn advantage(&self, line: &Line) -> Option<f64> {
-        let own = line
-            .scores
-            .iter()
-            .find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
-        let peer = self
-            .ranking(line)
-            .into_iter()
-            .find(|score| score.kind == Kind::Peer)?;
+        let (mut scores, ranking) = (line.scores.iter(), self.ranking(line));
+        let own = scores.find(|score| matches!(score.kind, Kind::Dovetail(_)))?;
+        let peer = ranking.iter().find(|score| score.kind == Kind::Peer)?;
         self.times_better(own, peer)
     }
 
@@ -139,9 +107,8 @@ impl Comparison {
         if rivals.len() < 2 || rivals.iter().any(|score| score.values.len() < MIN_ROUNDS) {
             return String::new();
         }
-        let equal = rivals
-            .iter()
-            .take_while(|score| is_noise(&rivals[0].values, &score.values));
+        let is_equal = |score: &&&Score| is_noise(&rivals[0].values, &score.values);
+        let equal = rivals.iter().take_while(is_equal);
         let equal: Vec<&str> = equal.map(|score| score.system.as_str()).collect();
         match self.times_better(rivals[0], rivals[1]) {
             Some(times) if equal.len() < 2 => format!("{}, {times:.2} x", rivals[0].system),
@@ -164,11 +131,8 @@ impl Comparison {
         let mut table = Table::new(&header);
         for line in &self.lines {
             let mut cells = vec![line.load.short_name()];
-            cells.extend(
-                systems
-                    .iter()
-                    .map(|system| line.score_of(system).map_or("-".to_owned(), median_text)),
-            );
+            let scores = systems.iter().map(|system| line.score_of(system));
+            cells.extend(scores.map(|score| score.map_or("-".to_owned(), median_text)));
             cells.extend(has_peers.then(|| optional(self.advantage(line))));
             cells.extend(has_verdict.then(|| self.verdict(line)));
             table.row(cells);
@@ -178,7 +142,6 @@ impl Comparison {
 }
 
 impl Line {
-    /// The results of one system.
     pub(super) fn score_of(&self, system: &str) -> Option<&Score> {
         self.scores.iter().find(|score| score.system == system)
     }
@@ -199,12 +162,8 @@ mod tests {
     use crate::record::row::row;
 
     fn lines(comparison: &Comparison) -> Vec<String> {
-        comparison
-            .to_table()
-            .rows
-            .iter()
-            .map(|cells| cells.join("|"))
-            .collect()
+        let rows = comparison.to_table().rows;
+        rows.iter().map(|cells| cells.join("|")).collect()
     }
 
     #[test]

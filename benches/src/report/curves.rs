@@ -1,13 +1,10 @@
 //! Line charts: for comparisons whose loads differ in a numeric parameter, and for the curves that benchmarks
 //! record.
 
-use super::chart::{
-    Axis, COLOURS, Chart, HALF, Mark, Scale, Series, WIDE, decades, micros, plain, short,
-};
+use super::chart::{Axis, COLOURS, Chart, HALF, Series, WIDE, decades, micros, plain, short};
 use super::comparison::{Comparison, Line};
-use crate::measure::stats::Stats;
-use crate::record::distinct;
-use crate::record::row::{Curve, Plot, Row};
+use crate::measure::Stats;
+use crate::record::{Curve, Plot, Row, distinct};
 use crate::words::{Load, number};
 
 /// A parameter needs at least this many values to become the horizontal axis of a line chart.
@@ -21,34 +18,22 @@ const WIDE_RANGE: f64 = 20.0;
 pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let lines = || comparison.lines.iter();
     let values = |word: &String| {
-        let mut values: Vec<f64> = lines()
-            .map(|line| number(line.load.given(word)?))
-            .collect::<Option<_>>()?;
+        let values = lines().map(|line| number(line.load.given(word)?));
+        let mut values: Vec<f64> = values.collect::<Option<_>>()?;
         values.sort_by(f64::total_cmp);
         Some(distinct(values))
     };
-    let numbers = lines()
-        .next()?
-        .load
-        .0
-        .iter()
-        .filter_map(|(word, _)| Some((word, values(word)?)));
-    let (word, values) = numbers
-        .max_by_key(|(_, values)| values.len())
-        .filter(|(_, values)| values.len() >= POINTS)?;
+    let words = lines().next()?.load.0.iter();
+    let numbers = words.filter_map(|(word, _)| Some((word, values(word)?)));
+    let most = numbers.max_by_key(|(_, values)| values.len());
+    let (word, values) = most.filter(|(_, values)| values.len() >= POINTS)?;
     let (first, last) = (values[0], values[values.len() - 1]);
     let x = Axis {
-        title: if word == "cache" {
-            "cache, % of the size of all keys"
-        } else {
-            word
-        }
-        .to_owned(),
-        scale: if first > 0.0 && last / first >= WIDE_RANGE {
-            Scale::Log
-        } else {
-            Scale::Linear
+        title: match word.as_str() {
+            "cache" => "cache, % of the size of all keys".to_owned(),
+            _ => word.clone(),
         },
+        is_log: first > 0.0 && last / first >= WIDE_RANGE,
         range: (first, last),
         marked: values,
         label: short,
@@ -57,47 +42,34 @@ pub(super) fn of_comparison(comparison: &Comparison) -> Option<Vec<Chart>> {
     let title = |line: &Line| line.load.only(|other| other != word).short_name();
     let chart = |name: String| {
         let series = |(colour, system): (usize, &str)| {
+            let point =
+                |line: &Line| Some((line.load.number_of(word), line.score_of(system)?.stats));
             let shown = lines().filter(|line| title(line) == name);
-            let points = shown
-                .filter_map(|line| Some((line.load.number_of(word), line.score_of(system)?.stats)));
-            with_ranges(system, colour, points.collect())
+            with_ranges(system, colour, shown.filter_map(point).collect())
         };
-        let series = comparison
-            .system_names()
-            .into_iter()
-            .enumerate()
-            .map(series)
-            .collect();
+        let systems = comparison.system_names().into_iter();
         Chart {
+            series: systems.enumerate().map(series).collect(),
             title: name,
             width: HALF,
             height: 210.0,
             x: x.clone(),
             y: y.clone(),
-            series,
-            marks: Vec::new(),
+            goal: None,
         }
     };
-    Some(
-        distinct(lines().map(title))
-            .into_iter()
-            .map(chart)
-            .collect(),
-    )
+    let titles = distinct(lines().map(title));
+    Some(titles.into_iter().map(chart).collect())
 }
 
 /// Makes a chart line through the medians of `points`, with the minimum and maximum at each point.
 fn with_ranges(name: &str, colour: usize, mut points: Vec<(f64, Stats)>) -> Series {
     points.sort_by(|one, other| one.0.total_cmp(&other.0));
-    let (points, ranges) = points
-        .iter()
-        .map(|&(x, y)| ((x, y.median), (y.low, y.high)))
-        .unzip();
     Series {
         name: name.to_owned(),
         colour,
-        points,
-        ranges,
+        points: points.iter().map(|&(x, y)| (x, y.median)).collect(),
+        ranges: points.iter().map(|(_, y)| (y.low, y.high)).collect(),
     }
 }
 
@@ -106,7 +78,7 @@ fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
     let most = values.fold(0.0, f64::max);
     Axis {
         title: title.to_owned(),
-        scale: Scale::Linear,
+        is_log: false,
         range: (0.0, if most > 0.0 { 1.05 * most } else { 1.0 }),
         marked: Vec::new(),
         label: if most >= 1e4 { short } else { plain },
@@ -115,33 +87,26 @@ fn from_zero(title: &str, values: impl Iterator<Item = f64>) -> Axis {
 
 /// Draws the curves that the rows contain. Returns groups of charts, each with its title.
 pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
-    let curves = || {
-        rows.iter()
-            .flat_map(|row| row.curves.iter().map(move |curve| (row, curve)))
-    };
-    let place = |(row, curve): (&Row, &Curve)| {
-        (
-            curve.plot.clone(),
-            row.load
-                .only(|word| word != curve.plot.x && word != curve.plot.along),
-        )
-    };
+    // Each curve with its system, and with the plot and the load that select its group of charts.
+    let mut curves = Vec::new();
+    for row in rows {
+        for curve in &row.curves {
+            let plot = &curve.plot;
+            let load = row.load.only(|word| word != plot.x && word != plot.along);
+            curves.push((&row.system, curve, (plot, load)));
+        }
+    }
     let systems = distinct(rows.iter().map(|row| &row.system));
-    let group = |at: (Plot, Load)| {
+    let group = |at: &(&Plot, Load)| {
         let mut all = Vec::new();
         for (colour, &system) in systems.iter().enumerate() {
             for is_computed in [true, false] {
-                let parts = curves().filter(|&(row, curve)| {
-                    row.system == *system
-                        && curve.is_computed == is_computed
-                        && place((row, curve)) == at
+                let own = curves.iter().filter(|(name, curve, place)| {
+                    *name == system && place == at && curve.is_computed == is_computed
                 });
-                let parts: Vec<&Curve> = parts.map(|(_, curve)| curve).collect();
-                let mut line = with_ranges(
-                    system,
-                    colour % COLOURS,
-                    parts.iter().flat_map(|curve| points_of(curve)).collect(),
-                );
+                let parts: Vec<&Curve> = own.map(|(_, curve, _)| *curve).collect();
+                let points = parts.iter().flat_map(|curve| points_of(curve));
+                let mut line = with_ranges(system, colour % COLOURS, points.collect());
                 if is_computed {
                     // A computed line has the colour of the measured one, but is dashed.
                     line.colour += COLOURS;
@@ -155,12 +120,10 @@ pub(super) fn of_subject(rows: &[Row]) -> Vec<(String, Vec<Chart>)> {
         }
         let (plot, load) = at;
         let title = format!("{}, {}", plot.title, load.short_name());
-        (title.trim_end_matches(", ").to_owned(), charts(&plot, all))
+        (title.trim_end_matches(", ").to_owned(), charts(plot, all))
     };
-    distinct(curves().map(place))
-        .into_iter()
-        .map(group)
-        .collect()
+    let places = distinct(curves.iter().map(|it| &it.2));
+    places.into_iter().map(group).collect()
 }
 
 /// The points of a curve: medians and ranges if all rounds have the same x values. Otherwise the points of the round
@@ -172,18 +135,10 @@ fn points_of(curve: &Curve) -> Vec<(f64, Stats)> {
     let Some(&middle) = rounds.get(rounds.len().saturating_sub(1) / 2) else {
         return Vec::new();
     };
-    rounds.retain(|points| {
-        points
-            .iter()
-            .map(|point| point.0)
-            .eq(middle.iter().map(|point| point.0))
-    });
-    let point = |at: usize| {
-        (
-            middle[at].0,
-            Stats::of(rounds.iter().map(|points| points[at].1)),
-        )
-    };
+    let x_values = |points: &[(f64, f64)]| Vec::from_iter(points.iter().map(|point| point.0));
+    rounds.retain(|points| x_values(points) == x_values(middle));
+    let stats = |at: usize| Stats::of(rounds.iter().map(|points| points[at].1));
+    let point = |at: usize| (middle[at].0, stats(at));
     (0..middle.len()).map(point).collect()
 }
 
@@ -197,33 +152,26 @@ fn charts(plot: &Plot, lines: Vec<Series>) -> Vec<Chart> {
     };
     let mut y = from_zero(&plot.y, points().map(|point| point.1));
     if plot.is_log {
-        y.scale = Scale::Log;
+        y.is_log = true;
         y.range = decades(points().map(|point| point.1.max(1.0))).unwrap_or((1.0, 10.0));
     }
     if let Some(title) = plot.y.strip_suffix(", us") {
         (y.title, y.label) = (title.to_owned(), micros);
     }
-    let goal = plot.goal.map(|at| Mark {
-        at,
-        text: format!("goal: {}", (y.label)(at)),
-    });
-    let chart = |series: &[Series]| Chart {
-        title: if plot.is_apart {
-            series[0].name.clone()
-        } else {
-            String::new()
-        },
+    let chart = |title: &str, height, series: &[Series]| Chart {
+        title: title.to_owned(),
         width: WIDE,
-        height: if plot.is_apart { 110.0 } else { 280.0 },
+        height,
         x: x.clone(),
         y: y.clone(),
         series: series.to_vec(),
-        marks: goal.iter().cloned().collect(),
+        goal: plot.goal,
     };
-    lines
-        .chunks(if plot.is_apart { 1 } else { usize::MAX })
-        .map(chart)
-        .collect()
+    if plot.is_apart {
+        let apart = lines.chunks(1).map(|one| chart(&one[0].name, 110.0, one));
+        return apart.collect();
+    }
+    Vec::from_iter((!lines.is_empty()).then(|| chart("", 280.0, &lines)))
 }
 
 #[cfg(test)]

@@ -1,31 +1,28 @@
 //! The results as files for a paper: charts as SVG, tables as CSV and LaTeX.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
-use super::bars::{self, Theme};
+use super::bars;
 use super::blocks::blocks;
 use super::page::chart_file;
 use super::{Table, capital, write_text};
 use crate::record::{Record, Section};
 
 /// Writes the files of all sections into a folder, which is created if it is missing.
-///
-/// # Errors
-/// The error of the operating system.
 pub(crate) fn write(folder: &Path, record: &Record) -> Result<()> {
     fs::create_dir_all(folder).with_context(|| format!("creating {}", folder.display()))?;
     for section in &record.sections {
-        let mut taken = BTreeSet::new();
+        let mut taken = Vec::new();
         for (title, ending, text) in files(section) {
             let mut name = file_name(&format!("{} {title}", section.name));
             // Titles that differ only in punctuation give the same file name, so make it unique.
-            while !taken.insert((name.clone(), ending)) {
+            while taken.contains(&(name.clone(), ending)) {
                 name.push('_');
             }
+            taken.push((name.clone(), ending));
             write_text(&folder.join(format!("{name}.{ending}")), &text)?;
         }
     }
@@ -40,23 +37,14 @@ fn files(section: &Section) -> Vec<File> {
     for block in blocks(section) {
         let title = &block.title;
         if let Some(table) = &block.table {
-            files.push((
-                title.clone(),
-                "csv",
-                csv(block.exact.as_ref().unwrap_or(table)),
-            ));
-            files.push((
-                title.clone(),
-                "tex",
-                latex(table, &[title, &section.command]),
-            ));
+            let exact = block.exact.as_ref().unwrap_or(table);
+            files.push((title.clone(), "csv", csv(exact)));
+            let latex = latex(table, &[title, &section.command]);
+            files.push((title.clone(), "tex", latex));
         }
         if !block.bars.is_empty() {
-            files.push((
-                title.clone(),
-                "svg",
-                bars::file("", &capital(title), &block.bars, Theme::Light),
-            ));
+            let svg = bars::file("", &capital(title), &block.bars, bars::LIGHT);
+            files.push((title.clone(), "svg", svg));
         }
         for mut chart in block.charts {
             // A file has no caption as the page does, so put the title on the vertical axis.
@@ -64,11 +52,8 @@ fn files(section: &Section) -> Vec<File> {
                 chart.y.title.clone_from(title);
                 chart.height = 280.0;
             }
-            files.push((
-                format!("{title} {}", chart.title),
-                "svg",
-                chart_file(&chart),
-            ));
+            let title = format!("{title} {}", chart.title);
+            files.push((title, "svg", chart_file(&chart)));
         }
     }
     files

@@ -15,11 +15,11 @@ use std::path::Path;
 use anyhow::{Context as _, Result, bail};
 use serde::Deserialize;
 
-use super::bars::{Bar, Group, Theme, file};
+use super::bars::{self, Bar, Group};
 use super::blocks::shortened;
 use super::comparison::comparisons;
-use super::{Table, capital, print_text, side_by_side, write_text};
-use crate::measure::stats::ratio;
+use super::{Table, capital, print_text, read_json, read_text, side_by_side, write_text};
+use crate::measure::ratio;
 use crate::record::Record;
 
 /// The documents that have markers for generated tables.
@@ -40,7 +40,6 @@ struct Earlier {
     selections: Vec<Selection>,
 }
 
-/// A table.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Figure {
@@ -89,9 +88,6 @@ struct Recorded {
 }
 
 /// Writes the documents and charts, or fails if `only_compare` is set and one is not up to date.
-///
-/// # Errors
-/// If a recorded run cannot be read, or a document names a table that does not exist.
 pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
     let mut stale = Vec::new();
     for (name, text) in generated(root)? {
@@ -106,10 +102,8 @@ pub(crate) fn run(root: &Path, only_compare: bool) -> Result<()> {
         stale.push(name);
     }
     if only_compare && !stale.is_empty() {
-        bail!(
-            "not up to date, run `cargo run -p dovetail-bench -- figures`: {}",
-            stale.join(", ")
-        );
+        let stale = stale.join(", ");
+        bail!("not up to date, run `cargo run -p dovetail-bench -- figures`: {stale}");
     }
     Ok(())
 }
@@ -124,7 +118,7 @@ fn generated(root: &Path) -> Result<Vec<(String, String)>> {
             side_by_side.push((name, "No run is recorded.".to_owned()));
             continue;
         }
-        let record: Record = read(&path)?;
+        let record: Record = read_json(&path)?;
         let mut text = measured_on(&record);
         for section in &record.sections {
             let table = markdown(&side_by_side::table(section));
@@ -136,33 +130,18 @@ fn generated(root: &Path) -> Result<Vec<(String, String)>> {
     }
     let recorded = Recorded {
         side_by_side,
-        earlier: read(&root.join("docs/figures/earlier.json"))?,
-        run: read(&root.join("docs/figures/run.json"))?,
+        earlier: read_json(&root.join("docs/figures/earlier.json"))?,
+        run: read_json(&root.join("docs/figures/run.json"))?,
     };
     for name in DOCUMENTS {
-        let old = fs::read_to_string(root.join(name)).with_context(|| format!("reading {name}"))?;
-        let new = recorded.fill(&old).with_context(|| name.to_owned())?;
-        files.push((name.to_owned(), new));
+        let new = recorded.fill(&read_text(&root.join(name))?);
+        files.push((name.to_owned(), new.context(name)?));
     }
-    for selection in recorded
-        .earlier
-        .selections
-        .iter()
-        .filter(|one| one.is_chart)
-    {
-        let groups = recorded.groups(selection)?;
-        for (theme, suffix) in [(Theme::Light, "light"), (Theme::Dark, "dark")] {
-            let name = format!("docs/figures/{}-{suffix}.svg", selection.name);
-            let text = file(&selection.title, &selection.about, &groups, theme);
-            files.push((name, text));
-        }
+    for one in recorded.earlier.selections.iter().filter(|it| it.is_chart) {
+        let groups = recorded.groups(one)?;
+        files.extend(bars::files(&one.name, &one.title, &one.about, &groups));
     }
     Ok(files)
-}
-
-fn read<T: for<'a> Deserialize<'a>>(path: &Path) -> Result<T> {
-    let text = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
-    serde_json::from_str(&text).with_context(|| format!("in {}", path.display()))
 }
 
 impl Recorded {
@@ -172,9 +151,9 @@ impl Recorded {
         let mut rest = document;
         while let Some((before, marked)) = rest.split_once(BEGIN) {
             let (name, tail) = marked.split_once(" -->").context("a mark has no end")?;
-            let (_, after) = tail
-                .split_once(END)
-                .with_context(|| format!("the place of '{name}' has no end"))?;
+            let Some((_, after)) = tail.split_once(END) else {
+                bail!("the place of '{name}' has no end");
+            };
             let text = self.text(name)?;
             let text = text.trim_end();
             out.push_str(&format!("{before}{BEGIN}{name} -->\n{text}\n{END}"));
@@ -196,21 +175,9 @@ impl Recorded {
             return self.summary(selection);
         }
         let figure = self.figure(name)?;
-        let mut table = Table::new(
-            &figure
-                .columns
-                .iter()
-                .map(String::as_str)
-                .collect::<Vec<_>>(),
-        );
-        for row in &figure.rows {
-            table.row(row.clone());
-        }
-        let Figure { date, machine, .. } = figure;
-        Ok(format!(
-            "{}\nMeasured on {date}: {machine}.",
-            markdown(&table)
-        ))
+        let rows = [std::slice::from_ref(&figure.columns), &figure.rows].concat();
+        let (table, Figure { date, machine, .. }) = (markdown(&Table { rows }), figure);
+        Ok(format!("{table}\nMeasured on {date}: {machine}."))
     }
 
     fn figure(&self, name: &str) -> Result<&Figure> {
@@ -237,52 +204,37 @@ impl Recorded {
         let mut header = vec![""];
         header.extend(selection.systems.iter().map(String::as_str));
         header.push("times better");
-        let mut table = Table::new(&header);
+        let (mut table, mut dates) = (Table::new(&header), Vec::new());
         for pick in &selection.rows {
             let cells = self.cells(pick)?;
             let mut row = vec![pick.title.clone()];
             row.extend(cells.iter().map(|&cell| cell.to_owned()));
-            row.push(
-                advantage(&values(&cells)?).map_or_else(String::new, |times| format!("{times:.1}")),
-            );
+            let times = advantage(&values(&cells)?);
+            row.push(times.map_or_else(String::new, |times| format!("{times:.1}")));
             table.row(row);
-        }
-        Ok(format!(
-            "{}\nMeasured on {}.",
-            markdown(&table),
-            self.dates(selection)?.join(", ")
-        ))
-    }
-
-    /// Returns the dates on which the selected rows were measured, sorted and without duplicates.
-    fn dates(&self, selection: &Selection) -> Result<Vec<&str>> {
-        let figures = selection.rows.iter().map(|pick| self.figure(&pick.figure));
-        let mut dates = Vec::new();
-        for figure in figures {
-            dates.push(figure?.date.as_str());
+            dates.push(self.figure(&pick.figure)?.date.as_str());
         }
         dates.sort_unstable();
         dates.dedup();
-        Ok(dates)
+        let (table, dates) = (markdown(&table), dates.join(", "));
+        Ok(format!("{table}\nMeasured on {dates}."))
     }
 
     fn groups(&self, selection: &Selection) -> Result<Vec<Group>> {
+        let bar = |(index, (name, value)): (usize, (&String, f64))| Bar {
+            name: name.clone(),
+            value,
+            range: None,
+            is_own: index == 0 || selection.is_own,
+        };
         let group = |pick: &Pick| {
             let values = values(&self.cells(pick)?)?;
-            let bars = selection.systems.iter().zip(&values).zip(0..);
+            let times = advantage(&values).filter(|_| !selection.is_own);
+            let bars = selection.systems.iter().zip(values);
             Ok(Group {
                 title: pick.title.clone(),
-                note: advantage(&values)
-                    .filter(|_| !selection.is_own)
-                    .map_or_else(String::new, |times| format!("{times:.1} times less")),
-                bars: bars
-                    .map(|((name, &value), index)| Bar {
-                        name: name.clone(),
-                        value,
-                        range: None,
-                        is_own: index == 0 || selection.is_own,
-                    })
-                    .collect(),
+                note: times.map_or_else(String::new, |times| format!("{times:.1} times less")),
+                bars: bars.enumerate().map(bar).collect(),
             })
         };
         selection.rows.iter().map(group).collect()
@@ -325,10 +277,8 @@ fn measured_on(record: &Record) -> String {
 fn run_text(record: &Record) -> String {
     let mut text = measured_on(record);
     for section in record.sections.iter().filter(|section| section.runs > 0) {
-        text.push_str(&format!(
-            "\n### {}\n\n{}\n\n    {}\n",
-            section.title, section.text, section.command
-        ));
+        let (title, about, command) = (&section.title, &section.text, &section.command);
+        text += &format!("\n### {title}\n\n{about}\n\n    {command}\n");
         for comparison in comparisons(&shortened(section).0) {
             let table = markdown(&comparison.to_table());
             text.push_str(&format!("\n{}:\n\n{table}", capital(&comparison.what)));
@@ -337,18 +287,11 @@ fn run_text(record: &Record) -> String {
     text.trim_end().to_owned()
 }
 
-/// A table in Markdown.
 fn markdown(table: &Table) -> String {
+    let mut rows = table.rows.clone();
+    rows.insert(1, vec!["---".to_owned(); rows[0].len()]);
     let line = |row: &Vec<String>| format!("| {} |\n", row.join(" | "));
-    let mut rows = table.rows.iter();
-    let header = rows.next();
-    let rule = header.map(|header| line(&vec!["---".to_owned(); header.len()]));
-    let header = header.map(line);
-    header
-        .into_iter()
-        .chain(rule)
-        .chain(rows.map(line))
-        .collect()
+    rows.iter().map(line).collect()
 }
 
 #[cfg(test)]

@@ -18,16 +18,25 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
+use crate::words::owned;
+
 /// Prints a line or a paragraph to standard output.
 pub(crate) fn print_text(text: &str) {
     // Ignore a closed pipe (`| head`): the JSON record must still be written.
     writeln!(std::io::stdout().lock(), "{text}").ok();
 }
 
+/// Reads a text file. An error names the file.
+pub(crate) fn read_text(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))
+}
+
+/// Reads a JSON file. An error names the file.
+pub(crate) fn read_json<T: serde::de::DeserializeOwned>(path: &Path) -> Result<T> {
+    serde_json::from_str(&read_text(path)?).with_context(|| format!("in {}", path.display()))
+}
+
 /// Writes a text file. The file appears only when it is complete.
-///
-/// # Errors
-/// The error of the operating system.
 pub(crate) fn write_text(path: &Path, text: &str) -> Result<()> {
     let unfinished = path.with_extension("unfinished");
     fs::write(&unfinished, text).with_context(|| format!("writing {}", unfinished.display()))?;
@@ -76,9 +85,8 @@ struct Table {
 
 impl Table {
     fn new(header: &[&str]) -> Self {
-        Self {
-            rows: vec![header.iter().map(|&cell| cell.to_owned()).collect()],
-        }
+        let rows = vec![owned(header)];
+        Self { rows }
     }
 
     fn row(&mut self, cells: Vec<String>) {
@@ -95,20 +103,14 @@ impl Table {
         let widths: Vec<usize> = (0..columns).map(width).collect();
         let mut text = String::new();
         for row in &self.rows {
-            let cells = row
-                .iter()
-                .zip(&widths)
-                .enumerate()
-                .map(|(column, (cell, &width))| {
-                    let is_text = column == 0 || cell.contains(' ') && column + 1 == row.len();
-                    if is_text {
-                        format!("{cell:<width$}")
-                    } else {
-                        format!("{cell:>width$}")
-                    }
-                });
-            text.push('\n');
-            text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
+            let mut line = String::new();
+            for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
+                line += &match column == 0 || cell.contains(' ') && column + 1 == row.len() {
+                    true => format!("{cell:<width$}  "),
+                    false => format!("{cell:>width$}  "),
+                };
+            }
+            text += &format!("\n{}", line.trim_end());
         }
         text
     }

@@ -2,12 +2,11 @@
 
 use super::blocks::{Block, blocks, shortened};
 use super::comparison::comparisons;
-use super::page::{Columns, Page};
+use super::page::Page;
 use super::{Table, number};
-use crate::measure::machine::Machine;
-use crate::measure::stats::Stats;
+use crate::measure::{Machine, Stats};
 use crate::record::{Record, Section, distinct};
-use crate::server::systems::Kind;
+use crate::server::Kind;
 use crate::trace::attribution;
 
 /// The text that tells the reader how the values were measured, and how to read them.
@@ -20,93 +19,63 @@ const X_PEER: &str = "\"x peer\" says how many times better Dovetail is than the
 
 /// A description of the machine, and warnings about it.
 pub(crate) fn about(machine: &Machine) -> Vec<String> {
-    let Machine {
-        cpu,
-        cores,
-        kernel,
-        load_average,
-        ..
-    } = machine;
-    let (date, commit, memory) = (
-        machine.date(),
-        machine.short_commit(),
-        machine.memory as f64 / 1e9,
-    );
+    let (date, commit) = (machine.date(), machine.short_commit());
+    let (cpu, cores, kernel) = (&machine.cpu, machine.cores, &machine.kernel);
+    let (memory, load) = (machine.memory as f64 / 1e9, machine.load_average);
     let mut lines = vec![format!(
         "{date}: {cpu}, {cores} cores, {memory:.0} GB of memory, Linux {kernel}, commit {commit}."
     )];
     if cfg!(debug_assertions) {
-        lines.push(
-            "The lab was built without optimisation: these values only show that it works."
-                .to_owned(),
-        );
+        let text = "The lab was built without optimisation: these values only show that it works.";
+        lines.push(text.to_owned());
     }
-    if *load_average > 0.5 * *cores as f64 {
-        let advice = "compare ratios, not absolute values";
+    if load > 0.5 * cores as f64 {
         lines.push(format!(
-            "Other programs used the machine, too (load average {load_average:.1}): {advice}."
+            "Other programs used the machine, too (load average {load:.1}): compare ratios, not absolute values."
         ));
     }
     lines
 }
 
 fn versions(record: &Record) -> String {
-    let systems = record
-        .systems
-        .iter()
-        .map(|system| format!("{} ({})", system.name, system.version));
-    format!("Servers: {}.", systems.collect::<Vec<_>>().join(", "))
+    let systems = record.systems.iter();
+    let names = systems.map(|system| format!("{} ({})", system.name, system.version));
+    format!("Servers: {}.", names.collect::<Vec<_>>().join(", "))
 }
 
 /// The remarks that a reader needs to understand the tables of a section.
 fn remarks(section: &Section) -> Vec<String> {
-    let common = shortened(section).1;
-    let mut lines =
-        Vec::from_iter((!common.0.is_empty()).then(|| format!("The same in all rows: {common}.")));
-    lines.extend(
-        section
-            .traces
-            .iter()
-            .find_map(|facts| attribution(&facts.trace))
-            .map(str::to_owned),
-    );
-    lines.extend(
-        section
-            .remarks
-            .iter()
-            .map(|text| format!("Not measured, or not comparable: {text}")),
-    );
+    let (common, mut lines) = (shortened(section).1, Vec::new());
+    lines.extend((!common.0.is_empty()).then(|| format!("The same in all rows: {common}.")));
+    let notice = section.traces.iter().find_map(|it| attribution(&it.trace));
+    lines.extend(notice.map(str::to_owned));
+    for text in &section.remarks {
+        lines.push(format!("Not measured, or not comparable: {text}"));
+    }
     lines
 }
 
-/// The tables for the terminal.
 pub(crate) fn text(record: &Record) -> String {
     let mut text = versions(record);
     for section in record.sections.iter().filter(|one| one.runs > 0) {
         text += &format!("\n\n== {}", section.title);
-        for block in blocks(section) {
-            text.extend(
-                block
-                    .table
-                    .map(|table| format!("\n\n{}{}", block.title, table.print())),
-            );
+        for Block { title, table, .. } in blocks(section) {
+            text.extend(table.map(|table| format!("\n\n{title}{}", table.print())));
         }
         text += &format!("\n\n{}", remarks(section).join("\n"));
     }
     text
 }
 
-/// The HTML page.
 pub(crate) fn page(record: &Record) -> String {
     let is_single = record.sections.len() == 1;
-    let mut page = Page::new(if is_single {
-        &record.sections[0].title
-    } else {
-        "Dovetail beside other servers"
+    let mut page = Page::new(match &record.sections[..] {
+        [section] => &section.title,
+        _ => "Dovetail beside other servers",
     });
-    about(&record.machine)
-        .iter()
-        .for_each(|line| page.text(line));
+    for line in about(&record.machine) {
+        page.text(&line);
+    }
     page.text(&versions(record));
     let (measured, left_out): (Vec<&Section>, Vec<&Section>) =
         record.sections.iter().partition(|one| one.runs > 0);
@@ -124,17 +93,12 @@ pub(crate) fn page(record: &Record) -> String {
     if !left_out.is_empty() {
         page.heading("Not measured");
         page.text("These sections did not fit into the time. To run one of them alone:");
-        left_out
-            .iter()
-            .for_each(|section| page.code(&section.command));
+        left_out.iter().for_each(|one| page.code(&one.command));
     }
     page.caption("How to read this page");
     page.text(METHOD);
-    if measured
-        .iter()
-        .flat_map(|one| &one.rows)
-        .any(|row| row.kind == Kind::Peer)
-    {
+    let mut rows = measured.iter().flat_map(|one| &one.rows);
+    if rows.any(|row| row.kind == Kind::Peer) {
         page.text(X_PEER);
     }
     page.render()
@@ -146,16 +110,11 @@ fn overview(sections: &[&Section]) -> Table {
     let mut table = Table::new(&["", "rows", "x peer: median", "worst", "best"]);
     for section in sections {
         for comparison in comparisons(&section.rows) {
-            let ratios: Vec<f64> = comparison
-                .lines
-                .iter()
-                .filter_map(|line| comparison.advantage(line))
-                .collect();
+            let lines = comparison.lines.iter();
+            let ratios = Vec::from_iter(lines.filter_map(|line| comparison.advantage(line)));
             if !ratios.is_empty() {
-                let mut cells = vec![
-                    format!("{}: {}", section.title, comparison.what),
-                    ratios.len().to_string(),
-                ];
+                let title = format!("{}: {}", section.title, comparison.what);
+                let mut cells = vec![title, ratios.len().to_string()];
                 let Stats { median, low, high } = Stats::of(ratios);
                 cells.extend([median, low, high].map(number));
                 table.row(cells);
@@ -172,31 +131,13 @@ fn add_section(page: &mut Page, section: &Section) {
     // Comparisons that have only one small chart are shown side by side.
     let is_small = |block: &Block| block.charts.len() == 1 && block.exact.is_some();
     for group in blocks(section).chunk_by(|one, other| is_small(one) == is_small(other)) {
-        page.begin(if is_small(&group[0]) {
-            Columns::Two
-        } else {
-            Columns::One
-        });
-        for block in group {
-            page.next_part();
-            page.caption(&block.caption);
-            page.bars(&block.bars);
-            match block.table {
-                Some(_) => page.charts(&block.charts),
-                None => block.charts.iter().for_each(|chart| page.chart(chart)),
-            }
-            block.table.iter().for_each(|table| page.table(table));
-        }
-        page.end();
+        page.blocks(group, is_small(&group[0]));
     }
     let loads = distinct(section.rows.iter().map(|row| &row.load));
     if loads.len() > 1 && !section.subject.is_empty() {
         page.caption("To repeat a row");
-        let commands: Vec<String> = loads
-            .iter()
-            .map(|load| section.command_for_load(load))
-            .collect();
-        page.code(&commands.join("\n"));
+        let commands = loads.iter().map(|load| section.command_for_load(load));
+        page.code(&commands.collect::<Vec<_>>().join("\n"));
     }
 }
 

@@ -1,10 +1,8 @@
 //! An HTML page with text, tables and charts. It needs no other files, and is light or dark as the
 //! reader's system prefers.
 
-use std::fmt::Write as _;
-
 use super::Table;
-use super::bars::Group;
+use super::blocks::Block;
 use super::chart::Chart;
 
 /// The style sheet. The colours of lines can be distinguished by colour-blind readers; their number
@@ -54,15 +52,6 @@ white-space:pre-wrap;overflow-wrap:anywhere}
 .c4{stroke:var(--c4)}.c5{stroke:var(--c5)}.c6{stroke:var(--c6)}.c7{stroke:var(--c7)}
 ";
 
-/// The number of columns in a layout of the page, if the page is wide enough.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Columns {
-    /// One.
-    One,
-    /// Two.
-    Two,
-}
-
 /// A page to which elements are appended.
 #[derive(Clone, Debug)]
 pub(crate) struct Page {
@@ -71,7 +60,6 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// An empty page with a title.
     pub(crate) fn new(title: &str) -> Self {
         Self {
             title: escape(title),
@@ -79,7 +67,6 @@ impl Page {
         }
     }
 
-    /// Appends a heading.
     pub(crate) fn heading(&mut self, text: &str) {
         self.element("h2", text);
     }
@@ -89,63 +76,37 @@ impl Page {
         self.element("h3", text);
     }
 
-    /// Appends a paragraph.
     pub(crate) fn text(&mut self, text: &str) {
         self.element("p", text);
     }
 
-    /// Appends a chart.
-    pub(crate) fn chart(&mut self, chart: &Chart) {
-        self.body.push_str(&chart.svg());
-    }
-
-    /// Begins a layout in columns. [`Self::next_part`] begins each cell, and [`Self::end`] ends the layout.
-    pub(super) fn begin(&mut self, columns: Columns) {
-        let class = match columns {
-            Columns::One => "parts",
-            Columns::Two => "parts two",
-        };
-        write!(self.body, "<div class=\"{class}\"><div>").ok();
-    }
-
-    /// Ends a cell of the column layout and begins the next one. The first cell may be empty.
-    pub(super) fn next_part(&mut self) {
-        self.body.push_str("</div>\n<div>");
-    }
-
-    /// Ends a layout in columns.
-    pub(super) fn end(&mut self) {
-        self.body.push_str("</div></div>\n");
-    }
-
-    /// Appends charts, beside each other if the page is wide enough.
-    pub(super) fn charts(&mut self, charts: &[Chart]) {
-        if charts.is_empty() {
-            return;
+    /// Appends blocks: in two columns if `are_small` is set and the page is wide enough, and otherwise in one.
+    pub(super) fn blocks(&mut self, blocks: &[Block], are_small: bool) {
+        let class = if are_small { "parts two" } else { "parts" };
+        self.body += &format!("<div class=\"{class}\"><div>");
+        for block in blocks {
+            self.body += "</div>\n<div>";
+            self.caption(&block.caption);
+            self.grid("groups", block.bars.iter().map(|it| it.svg()).collect());
+            let Some(table) = &block.table else {
+                self.body.extend(block.charts.iter().map(Chart::svg));
+                continue;
+            };
+            let titled =
+                |it: &Chart| format!("<div><h4>{}</h4>\n{}</div>\n", escape(&it.title), it.svg());
+            self.grid("charts", block.charts.iter().map(titled).collect());
+            self.table(table);
         }
-        self.body.push_str("<div class=\"charts\">\n");
-        for chart in charts {
-            self.body.push_str("<div>");
-            self.element("h4", &chart.title);
-            self.chart(chart);
-            self.body.push_str("</div>\n");
-        }
-        self.body.push_str("</div>\n");
+        self.body += "</div></div>\n";
     }
 
-    /// Appends groups of bars, beside each other if the page is wide enough.
-    pub(super) fn bars(&mut self, groups: &[Group]) {
-        if groups.is_empty() {
-            return;
+    /// Appends the HTML of some pictures, which stand beside each other if the page is wide enough.
+    fn grid(&mut self, class: &str, pictures: String) {
+        if !pictures.is_empty() {
+            self.body += &format!("<div class=\"{class}\">\n{pictures}</div>\n");
         }
-        self.body.push_str("<div class=\"groups\">\n");
-        for group in groups {
-            self.body.push_str(&group.svg());
-        }
-        self.body.push_str("</div>\n");
     }
 
-    /// Appends a command line.
     pub(super) fn code(&mut self, text: &str) {
         self.element("pre", text);
     }
@@ -165,14 +126,12 @@ impl Page {
     }
 
     fn element(&mut self, kind: &str, text: &str) {
-        // Writing to a string cannot fail.
-        write!(self.body, "<{kind}>{}</{kind}>", escape(text)).ok();
+        self.body += &format!("<{kind}>{}</{kind}>", escape(text));
         if kind.starts_with(['h', 'p']) {
             self.body.push('\n');
         }
     }
 
-    /// The complete HTML document.
     pub(crate) fn render(&self) -> String {
         let (title, body) = (&self.title, &self.body);
         format!(
@@ -187,36 +146,20 @@ impl Page {
 /// than browsers support them.
 pub(super) fn chart_file(chart: &Chart) -> String {
     let starts = [".chart", ".grid", ".mark", ".line", ".c0"];
-    let lines = STYLE
-        .lines()
-        .filter(|line| starts.iter().any(|start| line.starts_with(start)));
-    let mut style: String = lines.collect();
-    let light = STYLE
-        .lines()
-        .take(1)
-        .flat_map(|line| line.split([';', '}']));
+    let is_for_charts = |line: &&str| starts.iter().any(|start| line.starts_with(start));
+    let mut style: String = STYLE.lines().filter(is_for_charts).collect();
+    let light = STYLE.lines().next().unwrap_or_default().split([';', '}']);
     for (name, colour) in light.filter_map(|rule| rule.split_once(':')) {
         style = style.replace(&format!("var({name})"), colour);
     }
-    let svg = chart
-        .svg()
-        .replacen("<svg", "<svg xmlns=\"http://www.w3.org/2000/svg\"", 1);
+    let start = "<svg xmlns=\"http://www.w3.org/2000/svg\"";
+    let svg = chart.svg().replacen("<svg", start, 1);
     svg.replacen('\n', &format!("\n<style>{style}</style>\n"), 1)
 }
 
-/// Escapes text for HTML.
 pub(super) fn escape(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    for letter in text.chars() {
-        match letter {
-            '&' => out.push_str("&amp;"),
-            '<' => out.push_str("&lt;"),
-            '>' => out.push_str("&gt;"),
-            '"' => out.push_str("&quot;"),
-            _ => out.push(letter),
-        }
-    }
-    out
+    let text = text.replace('&', "&amp;").replace('"', "&quot;");
+    text.replace('<', "&lt;").replace('>', "&gt;")
 }
 
 #[cfg(test)]

@@ -1,13 +1,12 @@
 //! A recorded run for the documentation, if it has many figures under one load: one table, and its charts as files.
 
-use super::bars::{self, Theme};
+use super::bars;
 use super::blocks::shortened;
 use super::comparison::comparisons;
 use super::export::file_name;
 use super::page::chart_file;
 use super::{Table, capital, curves, number, thousands};
-use crate::record::row::{Row, Shown};
-use crate::record::{Section, distinct};
+use crate::record::{Row, Section, Shown, distinct};
 
 /// A table with a line for each figure, and a column for each system. The figures by which systems are ranked are bold.
 pub(super) fn table(section: &Section) -> Table {
@@ -27,10 +26,8 @@ pub(super) fn table(section: &Section) -> Table {
                     _ => thousands(&number(value)),
                 })
             };
-            let name = match shown {
-                Shown::LessIsBetter | Shown::MoreIsBetter => format!("**{what}**"),
-                _ => what.clone(),
-            };
+            let stars = if shown.is_ranked() { "**" } else { "" };
+            let name = format!("{stars}{what}{stars}");
             let names = [std::mem::take(&mut title), name];
             table.row(names.into_iter().chain(systems.iter().map(cell)).collect());
         }
@@ -53,10 +50,7 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
         }
     }
     if !groups.is_empty() {
-        for (theme, suffix) in [(Theme::Light, "light"), (Theme::Dark, "dark")] {
-            let text = bars::file(&section.title, "", &groups, theme);
-            files.push((format!("docs/figures/{name}-{suffix}.svg"), text));
-        }
+        files.extend(bars::files(name, &section.title, "", &groups));
         html += &format!(
             "<picture><source media=\"(prefers-color-scheme: dark)\" srcset=\"figures/{name}-dark.svg\"><img\n  \
              src=\"figures/{name}-light.svg\" width=\"400\" alt=\"The bold rows of the table as bars\"></picture>\n"
@@ -64,16 +58,11 @@ pub(super) fn charts(name: &str, section: &Section, files: &mut Vec<(String, Str
     }
     for (title, charts) in curves::of_subject(&rows) {
         for mut chart in charts {
-            let path = format!(
-                "figures/{}.svg",
-                file_name(&format!("{name} {title} {}", chart.title))
-            );
-            chart.title = capital(&title);
-            html += &format!(
-                "<img src=\"{path}\" width=\"800\" alt=\"{}\">\n",
-                chart.title
-            );
-            files.push((format!("docs/{path}"), chart_file(&chart)));
+            let file = file_name(&format!("{name} {title} {}", chart.title));
+            let text = capital(&title);
+            html += &format!("<img src=\"figures/{file}.svg\" width=\"800\" alt=\"{text}\">\n");
+            chart.title = text;
+            files.push((format!("docs/figures/{file}.svg"), chart_file(&chart)));
         }
     }
     html

@@ -2,12 +2,11 @@
 
 use super::comparison::{Comparison, comparisons};
 use super::{Table, optional};
-use crate::record::distinct;
-use crate::record::row::Row;
+use crate::record::{Row, Section, distinct};
 use crate::subjects::eviction::{
     ABOVE_FIFO, AGAINST_FIFO, BELOW_BELADY, CPU, GAP, MEMORY, MOST_STEPS,
 };
-use crate::trace::facts::Facts;
+use crate::trace::Facts;
 use crate::words::Load;
 
 /// A table with the statistics of each trace.
@@ -23,6 +22,7 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
     ]);
     let percent = |part: usize, whole: usize| format!("{:.1}", 100.0 * part as f64 / whole as f64);
     for facts in all {
+        let bytes = facts.bytes.map(|bytes| bytes.to_string());
         table.row(vec![
             facts.trace.clone(),
             facts.requests.to_string(),
@@ -30,9 +30,7 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
             percent(facts.keys, facts.requests),
             percent(facts.keys_once, facts.keys),
             percent(facts.hot_requests, facts.requests),
-            facts
-                .bytes
-                .map_or("-".to_owned(), |bytes| bytes.to_string()),
+            bytes.unwrap_or("-".to_owned()),
         ]);
     }
     table
@@ -42,7 +40,7 @@ pub(super) fn facts_table(all: &[Facts]) -> Table {
 /// median of its rounds. `None` unless several traces were measured.
 pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
     let what = format!("{AGAINST_FIFO}, over all traces");
-    let mut merged = crate::record::Section::default();
+    let mut merged = Section::default();
     for row in rows {
         let mut one = Row {
             figures: Vec::new(),
@@ -51,14 +49,11 @@ pub(super) fn over_traces(rows: &[Row], common: &Load) -> Option<Comparison> {
         one.load = row.load.only(|word| word != "trace");
         one.load.0.extend(common.only(|word| word == "cache").0);
         one.less(&what, row.value_of(AGAINST_FIFO));
-        merged.add_results(vec![one], Vec::new(), Vec::new());
+        merged.add_row(one);
     }
     // Sort by cache size: the first trace may lack the small sizes, which would then come last.
-    merged.rows.sort_by(|one, other| {
-        one.load
-            .number_of("cache")
-            .total_cmp(&other.load.number_of("cache"))
-    });
+    let size = |row: &Row| row.load.number_of("cache");
+    merged.rows.sort_by(|a, b| size(a).total_cmp(&size(b)));
     let all = comparisons(&merged.rows).pop()?;
     let has_several = all.all_scores().any(|score| score.values.len() > 1);
     has_several.then_some(all)
@@ -85,27 +80,13 @@ pub(super) fn distribution_table(all: &Comparison) -> Table {
             let count = values.len();
             let rank = |percent: usize| values[(count * percent).div_ceil(100).max(1) - 1];
             let mean = values.iter().sum::<f64>() / count as f64;
-            let figures = [
-                mean,
-                rank(0),
-                rank(10),
-                score.stats.median,
-                rank(90),
-                rank(100),
-            ];
-            let mut cells = vec![
-                line.load.short_name(),
-                score.system.clone(),
-                count.to_string(),
-            ];
+            let median = score.stats.median;
+            let figures = [mean, rank(0), rank(10), median, rank(90), rank(100)];
+            let mut cells = vec![line.load.short_name(), score.system.clone()];
+            cells.push(count.to_string());
             cells.extend(figures.map(|value| optional(Some(value))));
-            cells.push(
-                values
-                    .iter()
-                    .filter(|&&value| value > 100.0)
-                    .count()
-                    .to_string(),
-            );
+            let worse = values.iter().filter(|&&value| value > 100.0);
+            cells.push(worse.count().to_string());
             table.row(cells);
         }
     }
@@ -147,11 +128,8 @@ pub(super) fn summary_table(rows: &[Row]) -> Option<Table> {
         ];
         let mut cells = vec![policy.clone()];
         cells.extend(figures.map(optional));
-        cells.push(if below(worst) > 0.0 {
-            worst.load.short_name()
-        } else {
-            "-".to_owned()
-        });
+        let worst_at = (below(worst) > 0.0).then(|| worst.load.short_name());
+        cells.push(worst_at.unwrap_or("-".to_owned()));
         table.row(cells);
     }
     Some(table)

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use rcgen::{CertificateParams, KeyPair, PKCS_ECDSA_P256_SHA256};
 use rustls::client::Resumption;
-use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::{self, kx_group};
 use rustls::{ClientConfig, RootCertStore};
 
@@ -17,7 +16,8 @@ const CIPHER_SUITE: &str = "TLS_AES_128_GCM_SHA256";
 /// A certificate for 127.0.0.1, and its key, in files.
 #[derive(Debug)]
 pub(crate) struct Certificate {
-    file: PathBuf,
+    /// The file with the certificate.
+    pub(crate) file: PathBuf,
     key_file: PathBuf,
     roots: RootCertStore,
 }
@@ -42,18 +42,13 @@ pub(crate) enum KeyExchange {
 
 impl Certificate {
     /// Makes a certificate and writes its files to `directory`.
-    ///
-    /// # Errors
-    /// If the files cannot be written.
     pub(crate) fn create(directory: &Path) -> Result<Self> {
         let names = ["127.0.0.1", "localhost"].map(str::to_owned);
         let signing_key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let cert = CertificateParams::new(names)?.self_signed(&signing_key)?;
         let (file, key_file) = (directory.join("tls.crt"), directory.join("tls.key"));
-        for (path, text) in [
-            (&file, cert.pem()),
-            (&key_file, signing_key.serialize_pem()),
-        ] {
+        let (text, key_text) = (cert.pem(), signing_key.serialize_pem());
+        for (path, text) in [(&file, text), (&key_file, key_text)] {
             fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
         }
         let mut roots = RootCertStore::empty();
@@ -63,11 +58,6 @@ impl Certificate {
             key_file,
             roots,
         })
-    }
-
-    /// The file with the certificate.
-    pub(crate) fn file(&self) -> &Path {
-        &self.file
     }
 
     /// The options with which a server encrypts the connections of `port`.
@@ -85,15 +75,16 @@ impl Certificate {
     }
 
     /// The settings of a client.
-    ///
-    /// # Errors
-    /// If the cipher suite is unknown.
     pub(crate) fn client_config(
         &self,
         handshake: Handshake,
         key_exchange: KeyExchange,
     ) -> Result<Arc<ClientConfig>> {
-        let mut provider = cryptography();
+        #[expect(
+            deprecated,
+            reason = "the server uses the same implementation: see decision 0013"
+        )]
+        let mut provider = ring::default_provider();
         provider.kx_groups = vec![match key_exchange {
             KeyExchange::X25519 => kx_group::X25519,
             KeyExchange::P384 => kx_group::SECP384R1,
@@ -110,12 +101,4 @@ impl Certificate {
         }
         Ok(Arc::new(client))
     }
-}
-
-#[expect(
-    deprecated,
-    reason = "the server uses the same implementation: see decision 0013"
-)]
-fn cryptography() -> CryptoProvider {
-    ring::default_provider()
 }

@@ -1,11 +1,18 @@
 //! The server processes that are measured: how they are found, started, pinned to cores, and
 //! stopped.
 
-pub(crate) mod certificate;
+mod certificate;
 mod peers;
-pub(crate) mod process;
-pub(crate) mod programs;
-pub(crate) mod saves;
-pub(crate) mod stage;
-pub(crate) mod systems;
+mod process;
+mod programs;
+mod saves;
+mod stage;
+mod systems;
 pub(crate) mod variants;
+
+pub(crate) use self::certificate::{Certificate, Handshake, KeyExchange};
+pub(crate) use self::process::{ScratchDir, Server, free_port};
+pub(crate) use self::programs::{Pinning, Running, silent, succeeds};
+pub(crate) use self::saves::{await_idle, save, saves_in, saves_since};
+pub(crate) use self::stage::{Stage, SystemVersion};
+pub(crate) use self::systems::{Kind, Programs, System};

@@ -7,9 +7,10 @@ use std::process::Command;
 use anyhow::{Result, bail};
 
 use super::systems::{Kind, System};
+use crate::words::is_plain_name;
 
 /// The environment variable that names a directory with one subdirectory per server.
-pub(crate) const DIRECTORY: &str = "DOVETAIL_PEERS";
+const DIRECTORY: &str = "DOVETAIL_PEERS";
 
 /// Programs to look for, in `PATH` and in the subdirectories of [`DIRECTORY`].
 const PROGRAMS: &[&str] = &["redis-server", "valkey-server"];
@@ -18,49 +19,31 @@ const PROGRAMS: &[&str] = &["redis-server", "valkey-server"];
 pub(crate) fn installed() -> Vec<System> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut directories: Vec<PathBuf> = std::env::split_paths(&path).collect();
-    directories.extend(
-        std::env::var_os(DIRECTORY)
-            .into_iter()
-            .flat_map(subdirectories),
-    );
+    if let Some(peers) = std::env::var_os(DIRECTORY) {
+        let entries = Path::new(&peers).read_dir().into_iter().flatten().flatten();
+        let mut below: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+        below.sort();
+        directories.extend(below);
+    }
     let mut found = BTreeMap::new();
     for directory in directories {
-        for program in PROGRAMS {
-            let program = directory.join(program);
+        for program in PROGRAMS.iter().map(|program| directory.join(program)) {
             if let Some(name) = versioned_name(&program) {
-                found.entry(name).or_insert(program);
+                let system = System::new(&name, Kind::Peer, [&*program.to_string_lossy()]);
+                found.entry(name).or_insert(system);
             }
         }
     }
-    found
-        .into_iter()
-        .map(|(name, program)| System::new(&name, Kind::Peer, [&*program.to_string_lossy()]))
-        .collect()
+    found.into_values().collect()
 }
 
 /// A peer given as `name=COMMAND`.
-///
-/// # Errors
-/// If the text does not have this form.
 pub(crate) fn parse(text: &str) -> Result<System> {
     let (name, command) = text.split_once('=').unwrap_or_default();
-
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    if command.trim().is_empty() || name.is_empty() || !name.chars().all(is_plain) {
+    if command.trim().is_empty() || !is_plain_name(name) {
         bail!("'{text}' is not of the form name=COMMAND");
     }
     Ok(System::new(name, Kind::Peer, command.split_whitespace()))
-}
-
-fn subdirectories(directory: std::ffi::OsString) -> Vec<PathBuf> {
-    let Ok(entries) = Path::new(&directory).read_dir() else {
-        return Vec::new();
-    };
-    let mut found: Vec<_> = entries
-        .filter_map(|entry| Some(entry.ok()?.path()))
-        .collect();
-    found.sort();
-    found
 }
 
 fn versioned_name(program: &Path) -> Option<String> {

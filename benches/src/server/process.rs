@@ -4,17 +4,15 @@ use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::programs::{Running, server_prefix};
+use super::programs::{Running, server_prefix, silent};
 use super::systems::System;
-use crate::load::client::{Client, Reply};
-use crate::load::worker::wait_until;
-use crate::measure::process::Process;
+use crate::load::{Client, Reply, wait_until};
+use crate::measure::Process;
 
 /// The time limits for a server's first PONG: if it starts empty, and if it has data to load.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,7 +32,6 @@ const ATTEMPTS: usize = 3;
 /// A temporary directory that is removed on drop.
 #[derive(Debug)]
 pub(crate) struct ScratchDir {
-    /// The absolute path.
     pub(crate) path: PathBuf,
 }
 
@@ -60,10 +57,11 @@ impl Drop for ScratchDir {
 /// A running server. On drop it is killed, and its directory is removed.
 #[derive(Debug)]
 pub(crate) struct Server {
-    /// The address on which it listens.
     pub(crate) addr: SocketAddr,
     /// The time from the start of the process to the first PONG.
     pub(crate) ready_after: Duration,
+    /// The process, whose CPU time and memory can be read.
+    pub(crate) process: Process,
     child: Running,
     directory: ScratchDir,
 }
@@ -75,11 +73,9 @@ impl Server {
         mut directory: ScratchDir,
         core: Option<usize>,
     ) -> Result<Self> {
-        let has_data = size_of_path(&directory.path) > 0;
-        let timeout = if has_data {
-            LOAD_TIMEOUT
-        } else {
-            START_TIMEOUT
+        let timeout = match size_of_path(&directory.path) {
+            0 => START_TIMEOUT,
+            _ => LOAD_TIMEOUT,
         };
         let mut attempt = 1;
         loop {
@@ -87,19 +83,15 @@ impl Server {
             let mut words = server_prefix(core);
             words.extend(system.command_on(addr.port()));
             let log = File::create(directory.path.join(LOG))?;
-            let mut command = Command::new(&words[0]);
-            command.args(&words[1..]).current_dir(&directory.path);
-            command
-                .stdin(Stdio::null())
-                .stdout(log.try_clone()?)
-                .stderr(log);
-            let begin = Instant::now();
-            let child = command
-                .spawn()
-                .with_context(|| format!("starting {}", words.join(" ")))?;
+            let mut command = silent(&words);
+            command.current_dir(&directory.path);
+            command.stdout(log.try_clone()?).stderr(log);
+            let (begin, child) = (Instant::now(), command.spawn());
+            let child = child.with_context(|| format!("starting {}", words.join(" ")))?;
             let mut server = Self {
                 addr,
                 ready_after: Duration::ZERO,
+                process: Process(child.id()),
                 child: Running(child),
                 directory,
             };
@@ -112,7 +104,7 @@ impl Server {
                 Err(_) if attempt < ATTEMPTS && server.log_tail().contains("in use") => {
                     attempt += 1
                 }
-                Err(error) => bail!("{error:#}; the end of its log:\n{}", server.log_tail()),
+                Err(error) => bail!("{error:#}; {}", server.log_tail()),
             }
             directory = server.directory;
         }
@@ -126,12 +118,6 @@ impl Server {
         Ok(matches!(reply, Ok(Reply::Text(Some(text))) if text == b"PONG"))
     }
 
-    /// The process, whose CPU time and memory can be read.
-    pub(crate) fn process(&self) -> Process {
-        Process(self.child.0.id())
-    }
-
-    /// Opens a connection to the server.
     pub(crate) fn client(&self) -> Result<Client> {
         Client::connect(self.addr).context("connecting to the server")
     }
@@ -144,9 +130,8 @@ impl Server {
 
     /// The bytes that a folder in the server's directory takes on the disk. Holes in its files take none.
     pub(crate) fn space_of(&self, folder: &str) -> u64 {
-        sum_over_files(&self.directory.path.join(folder), |file| {
-            512 * file.blocks()
-        })
+        let path = self.directory.path.join(folder);
+        sum_over_files(&path, |file| 512 * file.blocks())
     }
 
     /// Writes the changed pages of the files in a folder of the server's directory to the disk.
@@ -154,9 +139,7 @@ impl Server {
         let entries = fs::read_dir(self.directory.path.join(folder));
         for entry in entries.into_iter().flatten().flatten() {
             // The server may have removed the file meanwhile.
-            File::open(entry.path())
-                .and_then(|file| file.sync_data())
-                .ok();
+            File::open(entry.path()).and_then(|it| it.sync_data()).ok();
         }
     }
 
@@ -178,7 +161,7 @@ impl Server {
         let status = self.child.0.wait()?;
         ensure!(
             status.success(),
-            "the server exited with {status}; the end of its log:\n{}",
+            "the server exited with {status}; {}",
             self.log_tail()
         );
         Ok(self.directory)
@@ -201,17 +184,15 @@ impl Server {
     fn ensure_alive(&mut self) -> Result<()> {
         match self.child.0.try_wait()? {
             None => Ok(()),
-            Some(status) => bail!(
-                "the server has exited with {status}; the end of its log:\n{}",
-                self.log_tail()
-            ),
+            Some(status) => bail!("the server has exited with {status}; {}", self.log_tail()),
         }
     }
 
+    /// The end of the server's log, with an introduction for an error message.
     fn log_tail(&self) -> String {
         let log = fs::read_to_string(self.directory.path.join(LOG)).unwrap_or_default();
-        let from = log.len().saturating_sub(LOG_SHOWN);
-        log.get(from..).unwrap_or(&log).trim().to_owned()
+        let tail = log.get(log.len().saturating_sub(LOG_SHOWN)..);
+        format!("the end of its log:\n{}", tail.unwrap_or(&log).trim())
     }
 }
 
@@ -234,9 +215,6 @@ fn sum_over_files(path: &Path, bytes_of: fn(&fs::Metadata) -> u64) -> u64 {
 }
 
 /// A port on which nothing listens now.
-///
-/// # Errors
-/// The error of the operating system.
 pub(crate) fn free_port() -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("finding a free port")?;
     Ok(listener.local_addr()?.port())
@@ -245,7 +223,7 @@ pub(crate) fn free_port() -> Result<u16> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::systems::Kind;
+    use crate::server::Kind;
 
     fn scratch() -> ScratchDir {
         ScratchDir::create_in(&std::env::temp_dir()).unwrap()

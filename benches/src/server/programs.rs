@@ -4,6 +4,8 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Result, ensure};
 
+use crate::measure::Process;
+
 /// A process that is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Running(pub(crate) Child);
@@ -16,19 +18,21 @@ impl Drop for Running {
     }
 }
 
+/// A program with its arguments, without any input or output.
+pub(crate) fn silent(words: &[impl AsRef<std::ffi::OsStr>]) -> Command {
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]).stdin(Stdio::null());
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    command
+}
+
 /// Runs a program with its arguments, without any output. Returns whether it has succeeded.
 pub(crate) fn succeeds(words: &[&str]) -> bool {
-    let mut command = Command::new(words[0]);
-    command
-        .args(&words[1..])
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+    silent(words).status().is_ok_and(|status| status.success())
 }
 
 /// Whether a program is found in `PATH`.
-pub(crate) fn is_installed(program: &str) -> bool {
+fn is_installed(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(program).is_file())
 }
@@ -36,9 +40,7 @@ pub(crate) fn is_installed(program: &str) -> bool {
 /// The CPU cores to which the servers and the load generator are pinned; `None` leaves the choice to the kernel.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pinning {
-    /// The core of every server.
     pub(crate) server: Option<usize>,
-    /// The core of the generator.
     pub(crate) client: Option<usize>,
 }
 
@@ -72,12 +74,10 @@ impl Pinning {
         let Some(core) = self.client else {
             return Ok(work());
         };
-        let own = crate::measure::process::Process(std::process::id());
+        let own = Process::own();
         let run_on = |cores: &str| {
-            ensure!(
-                succeeds(&["taskset", "-c", "-p", cores, &own.0.to_string()]),
-                "cannot run on core {cores}"
-            );
+            let is_pinned = succeeds(&["taskset", "-c", "-p", cores, &own.0.to_string()]);
+            ensure!(is_pinned, "cannot run on core {cores}");
             Ok(())
         };
         let before = own.fields_of("status")?;

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 
-use crate::load::client::{Client, Fields};
-use crate::load::worker::wait_until;
+use crate::load::{Client, Fields, wait_until};
 
 /// How long a snapshot or a rewrite may take.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -19,39 +18,35 @@ pub(crate) fn saves_in(info: &Fields) -> Option<u64> {
     Some(info.integer("rdb_saves").ok()? + info.integer("aof_rewrites").ok()?)
 }
 
-/// A snapshot or rewrite that was started. Holds the count of successful saves that the server will report after it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct PendingSave(Option<u64>);
-
-impl PendingSave {
-    /// Sends `BGSAVE` or `BGREWRITEAOF`. Returns as soon as the server has replied.
-    pub(crate) fn begin(client: &mut Client, command: &str) -> Result<Self> {
-        let saves = saves_in(&client.info("persistence")?);
-        client.call(&[command])?;
-        Ok(Self(saves.map(|saves| saves + 1)))
-    }
-
-    /// Waits until the save ends, and returns `INFO persistence` at that time. Fails if the save has failed.
-    pub(crate) fn await_end(self, client: &mut Client) -> Result<Fields> {
-        let mut info = Fields(String::new());
-        wait_until(
-            SAVE_TIMEOUT,
-            "the snapshot or rewrite has not ended",
-            || {
-                thread::sleep(PAUSE);
-                info = client.info("persistence")?;
-                // The server may reply before it starts the child, so also compare the number of saves.
-                Ok(is_idle(&info)? && self.0 <= saves_in(&info))
-            },
-        )?;
-        Ok(info)
-    }
+/// Sends `BGSAVE` or `BGREWRITEAOF`, waits until the save ends, and returns `INFO persistence` at that time. Fails if
+/// the save has failed.
+pub(crate) fn save(client: &mut Client, command: &str) -> Result<Fields> {
+    let saves = saves_in(&client.info("persistence")?);
+    client.call(&[command])?;
+    // The server may reply before it starts the child, so it must also have counted one more save.
+    await_saves(client, saves.map(|saves| saves + 1))
 }
 
 /// Waits until no snapshot or rewrite is running, and returns `INFO persistence` at that time. The kernel reports
 /// the CPU time of a child only after it has ended.
 pub(crate) fn await_idle(client: &mut Client) -> Result<Fields> {
-    PendingSave(None).await_end(client)
+    await_saves(client, None)
+}
+
+/// Like [`await_idle`]. Returns how many saves the server has made since [`saves_in`] returned `earlier`.
+pub(crate) fn saves_since(client: &mut Client, earlier: Option<u64>) -> Result<Option<f64>> {
+    let both = saves_in(&await_idle(client)?).zip(earlier);
+    Ok(both.map(|(now, then)| (now - then) as f64))
+}
+
+fn await_saves(client: &mut Client, least: Option<u64>) -> Result<Fields> {
+    let (mut info, otherwise) = (Fields::default(), "the snapshot or rewrite has not ended");
+    wait_until(SAVE_TIMEOUT, otherwise, || {
+        thread::sleep(PAUSE);
+        info = client.info("persistence")?;
+        Ok(is_idle(&info)? && least <= saves_in(&info))
+    })?;
+    Ok(info)
 }
 
 /// Whether no snapshot or rewrite is running or scheduled. Fails if the last one has failed.
@@ -61,10 +56,8 @@ fn is_idle(info: &Fields) -> Result<bool> {
         "aof_rewrite_in_progress",
         "aof_rewrite_scheduled",
     ];
-    if busy
-        .iter()
-        .any(|name| info.integer(name).is_ok_and(|flag| flag > 0))
-    {
+    let is_set = |name| info.integer(name).is_ok_and(|flag| flag > 0);
+    if busy.into_iter().any(is_set) {
         return Ok(false);
     }
     for name in ["rdb_last_bgsave_status", "aof_last_bgrewrite_status"] {

@@ -11,12 +11,11 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::process::{ScratchDir, Server};
 use super::programs::{Pinning, succeeds};
 use super::systems::System;
-use crate::measure::process::Process;
+use crate::measure::Process;
 
 /// A server and its version, for the JSON record.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct SystemVersion {
-    /// The name in tables.
     pub(crate) name: String,
     /// The product and version according to INFO.
     pub(crate) version: String,
@@ -28,7 +27,6 @@ pub(crate) struct SystemVersion {
 /// Starts servers, and remembers their versions.
 #[derive(Debug, Default)]
 pub(crate) struct Stage {
-    /// The CPU cores to which the servers and the load generator are pinned.
     pub(crate) pinning: Pinning,
     /// The directory below which the servers have their data.
     parent: PathBuf,
@@ -36,7 +34,6 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Creates the environment for servers. None has run in it yet.
     pub(crate) fn new(pinning: Pinning, parent: PathBuf) -> Self {
         Self {
             pinning,
@@ -63,11 +60,8 @@ impl Stage {
         core: Option<usize>,
     ) -> Result<Server> {
         let server = Server::start(system, directory, core)?;
-        self.note_version(
-            &system.name,
-            &server.client()?.product_version(),
-            Some(server.process()),
-        );
+        let version = server.client()?.product_version();
+        self.note_version(&system.name, &version, Some(server.process));
         Ok(server)
     }
 
@@ -75,14 +69,11 @@ impl Stage {
     pub(crate) fn note_version(&self, name: &str, version: &str, process: Option<Process>) {
         let mut versions = self.versions.borrow_mut();
         if versions.iter().all(|known| known.name != name) {
-            let program =
-                process.and_then(|process| fs::read(format!("/proc/{}/exe", process.0)).ok());
-            let build =
-                program.map_or_else(String::new, |bytes| format!("{:016x}", xxh3_64(&bytes)));
+            let program = process.and_then(|it| fs::read(format!("/proc/{}/exe", it.0)).ok());
             versions.push(SystemVersion {
                 name: name.to_owned(),
                 version: version.to_owned(),
-                build,
+                build: program.map_or_else(String::new, |it| format!("{:016x}", xxh3_64(&it))),
             });
         }
     }

@@ -20,12 +20,16 @@ pub(crate) enum Kind {
     Peer,
 }
 
+impl Kind {
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self, Self::Null(_))
+    }
+}
+
 /// A system to measure, and how to start it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct System {
-    /// The name in tables.
     pub(crate) name: String,
-    /// Tells Dovetail, other servers and unranked references apart.
     pub(crate) kind: Kind,
     /// The program and its arguments, without poller and port. Empty for a system that this program does not start.
     pub(crate) words: Vec<String>,
@@ -38,7 +42,6 @@ pub(crate) struct System {
 }
 
 impl System {
-    /// A system without further options.
     pub(crate) fn new<'a>(
         name: &str,
         kind: Kind,
@@ -69,11 +72,8 @@ impl System {
     /// the options of `redis-server` are appended: port, address, and no persistence.
     pub(crate) fn command_on(&self, port: u16) -> Vec<String> {
         let port = port.to_string();
-        let mut words: Vec<String> = self
-            .words
-            .iter()
-            .map(|word| word.replace("{port}", &port))
-            .collect();
+        let words = self.words.iter().map(|word| word.replace("{port}", &port));
+        let mut words: Vec<String> = words.collect();
         if words == self.words {
             let usual = ["--port", &port, "--bind", "127.0.0.1", "--save", ""];
             let more = match &self.kind {
@@ -105,13 +105,8 @@ impl Programs {
     pub(crate) fn find_systems(&self) -> Result<Vec<System>> {
         let lab = std::env::current_exe().context("finding this program")?;
         let (beside, lab) = (lab.with_file_name("dovetail-server"), lab.to_string_lossy());
-        let dovetail = |words: &[&str]| {
-            System::new(
-                "dovetail",
-                Kind::Dovetail("epoll".to_owned()),
-                words.iter().copied(),
-            )
-        };
+        let kind = || Kind::Dovetail("epoll".to_owned());
+        let dovetail = |words: &[&str]| System::new("dovetail", kind(), words.iter().copied());
         let mut systems = Vec::new();
         if own::added().needs_server() {
             // With added parts, this program also replaces `dovetail-server` for the built-in parts, because two
@@ -122,9 +117,8 @@ impl Programs {
             );
             systems.push(dovetail(&[&lab, "serve"]));
         } else if let Some(path) = self.server.as_ref().or(beside.is_file().then_some(&beside)) {
-            let path = path
-                .canonicalize()
-                .with_context(|| path.display().to_string())?;
+            let name = || path.display().to_string();
+            let path = path.canonicalize().with_context(name)?;
             systems.push(dovetail(&[&path.to_string_lossy()]));
         }
         systems.extend(peers::installed());
@@ -133,11 +127,8 @@ impl Programs {
             systems.retain(|system| system.name != peer.name);
             systems.push(peer);
         }
-        systems.push(System::new(
-            "null",
-            Kind::Null("epoll".to_owned()),
-            [&lab, "null"],
-        ));
+        let null = Kind::Null("epoll".to_owned());
+        systems.push(System::new("null", null, [&lab, "null"]));
         Ok(systems)
     }
 }

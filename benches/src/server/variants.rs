@@ -1,15 +1,16 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_config::{Config, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
 use crate::own::{self, NO_LINK};
+use crate::words::owned;
 
 /// The parameter that selects servers by a prefix of their names.
 pub(crate) const SERVER: &str = "server";
 /// The parameters that choose or configure the servers to compare. Any directive can be such a parameter, too.
-pub(crate) const WORDS: [&str; 7] = [
+const WORDS: [&str; 7] = [
     SERVER,
     "poller",
     "link",
@@ -18,6 +19,12 @@ pub(crate) const WORDS: [&str; 7] = [
     "cold",
     "threads",
 ];
+
+/// The sentence that tells the user which parameters choose or configure servers.
+pub(crate) fn help() -> String {
+    let words = WORDS.join(", ");
+    format!("It can compare {words}, or any directive of Dovetail.")
+}
 
 /// Whether the parameter `word` chooses or configures servers: it is a directive, or is listed in `WORDS`.
 pub(crate) fn is_known(word: &str) -> bool {
@@ -44,16 +51,8 @@ pub(crate) fn log_options(kind: &str) -> Vec<&str> {
         None => return Vec::new(),
     };
     let log = ["--appendonly", "yes", "--appendfsync", sync];
-    [
-        log,
-        [
-            "--aof-use-rdb-preamble",
-            preamble,
-            "--auto-aof-rewrite-percentage",
-            "0",
-        ],
-    ]
-    .concat()
+    let base = ["--aof-use-rdb-preamble", preamble];
+    [&log[..], &base, &["--auto-aof-rewrite-percentage", "0"]].concat()
 }
 
 /// Makes a variant of each system for every combination of the values in `words` that the system supports. The
@@ -62,29 +61,23 @@ pub(crate) fn combine(
     mut systems: Vec<System>,
     words: &[(String, Vec<String>)],
 ) -> Result<Vec<System>> {
-    let (chosen, varied): (Vec<_>, Vec<_>) = words.iter().partition(|(word, _)| word == SERVER);
+    let (chosen, mut varied): (Vec<_>, Vec<_>) = words.iter().partition(|it| it.0 == SERVER);
     let usual = ("poller".to_owned(), vec!["epoll".to_owned()]);
-    for (word, texts) in if varied.is_empty() {
-        vec![&usual]
-    } else {
-        varied
-    } {
+    if varied.is_empty() {
+        varied.push(&usual);
+    }
+    for (word, texts) in varied {
         let mut values = Vec::new();
         for text in texts {
             values.extend(Value::parse(word, text)?);
         }
-        let variants = |system: System| {
-            let variants: Vec<System> = values
-                .iter()
-                .filter_map(|value| value.applied_to(&system))
-                .collect();
-            if variants.is_empty() {
-                vec![system]
-            } else {
-                variants
+        for system in std::mem::take(&mut systems) {
+            let before = systems.len();
+            systems.extend(values.iter().filter_map(|value| value.applied_to(&system)));
+            if systems.len() == before {
+                systems.push(system);
             }
-        };
-        systems = systems.into_iter().flat_map(variants).collect();
+        }
     }
     for (_, beginnings) in chosen {
         let known: Vec<&str> = systems.iter().map(|one| one.name.as_str()).collect();
@@ -121,19 +114,14 @@ enum Effect {
 impl Value {
     /// Parses one value of the parameter `word`. `poller=all` gives several.
     fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
-        let known = match word {
+        let known: Vec<Self> = match word {
             "poller" => own::pollers()
-                .map(|row| Self {
-                    name: row.name.to_owned(),
-                    effect: Effect::Poller,
-                })
+                .map(|row| Self::new(row.name, Effect::Poller))
                 .collect(),
             "persistence" => kinds_of_persistence(),
             "link" => {
-                let links = own::added()
-                    .links
-                    .iter()
-                    .map(|(name, _)| Self::own(name, &[own::LINK_OPTION, name]));
+                let names = own::added().links.iter().map(|row| row.0);
+                let links = names.map(|name| Self::own(name, &[own::LINK_OPTION, name]));
                 [Self::own(NO_LINK, &[])].into_iter().chain(links).collect()
             }
             "snapshot" => return Self::of_directive("snapshot-by", text),
@@ -142,36 +130,33 @@ impl Value {
             _ => return Self::of_directive(word, text),
         };
         if (word, text) == ("poller", "all") {
-            return Ok(known
-                .into_iter()
-                .filter(|value| own::poller(&value.name).is_ok())
-                .collect());
+            let is_supported = |value: &Self| own::poller(&value.name).is_ok();
+            return Ok(known.into_iter().filter(is_supported).collect());
         }
-        let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
-        let found = known.iter().find(|value| value.name == text);
-        let found = found
-            .with_context(|| format!("unknown {word} '{text}'; known are {}", names.join(", ")))?;
+        let Some(found) = known.iter().find(|value| value.name == text) else {
+            let names: Vec<&str> = known.iter().map(|value| value.name.as_str()).collect();
+            bail!("unknown {word} '{text}'; known are {}", names.join(", "));
+        };
         if word == "poller" {
             own::poller(text)?;
         }
         Ok(vec![found.clone()])
     }
 
+    fn new(name: &str, effect: Effect) -> Self {
+        let name = name.to_owned();
+        Self { name, effect }
+    }
+
     fn own(name: &str, options: &[&str]) -> Self {
-        Self {
-            name: name.to_owned(),
-            effect: Effect::Own(options.iter().map(|&word| word.to_owned()).collect()),
-        }
+        Self::new(name, Effect::Own(owned(options)))
     }
 
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
         let (_, row) =
             find(name.as_bytes()).with_context(|| format!("Dovetail has no directive '{name}'"))?;
-        let set = row.set(
-            &mut Config::default(),
-            &[value.as_bytes()],
-            Source::FirstLine,
-        );
+        let mut config = Config::default();
+        let set = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
         set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
         let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
         Ok(vec![Self::own(&shown, &[&format!("--{name}"), value])])
@@ -195,28 +180,22 @@ impl Value {
     }
 }
 
-/// The values of the parameter `persistence`. `hybrid` is left out: without a rewrite it equals `aof-everysec`.
+/// The built-in values of the parameter `persistence`. `hybrid` is missing: without a rewrite it is `aof-everysec`.
+pub(crate) const PERSISTENCE: [&str; 5] = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
+
+/// The values of the parameter `persistence`, with those for the kinds that another crate has added.
 fn kinds_of_persistence() -> Vec<Value> {
-    let kinds = ["none", "rdb", "aof-no", "aof-everysec", "aof-always"];
-    let options = |kind| {
-        if kind == "rdb" {
-            vec!["--save", "1 1"]
-        } else {
-            log_options(kind)
-        }
+    let options = |kind| match kind {
+        "rdb" => vec!["--save", "1 1"],
+        _ => log_options(kind),
     };
-    let built_in = kinds.map(|kind| Value {
-        name: kind.to_owned(),
-        effect: Effect::All(options(kind).into_iter().map(str::to_owned).collect()),
-    });
+    let built_in = PERSISTENCE.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
     let mut known = built_in.to_vec();
     for added in &own::added().persistence {
-        for kind in &kinds[1..] {
+        for kind in &PERSISTENCE[1..] {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
-            known.push(Value::own(
-                &name,
-                &[options(kind), vec![own::PERSISTENCE_OPTION, added.name]].concat(),
-            ));
+            let options = [options(kind), vec![own::PERSISTENCE_OPTION, added.name]];
+            known.push(Value::own(&name, &options.concat()));
         }
     }
     known

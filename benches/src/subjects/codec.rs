@@ -5,10 +5,9 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::rc::Rc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_base::DbIndex;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::keyspace::{Deadline, Expired, Keyspace};
 use dovetail_dataset::rdb::{
@@ -20,8 +19,9 @@ use dovetail_dataset::value::string::{TAG_STRING, body_of};
 use dovetail_memory::HeapPages;
 
 use super::common::KEYS;
-use crate::measure::process::thread_cpu_ns;
-use crate::record::row::Row;
+use crate::load::key_name;
+use crate::measure::timed;
+use crate::record::Row;
 use crate::round::Subject;
 use crate::words::{Load, Word};
 
@@ -67,27 +67,24 @@ fn incompressible(n: u32) -> Vec<u8> {
     let mut state = u64::from(n) + 1;
     let mut bytes = Vec::new();
     while bytes.len() < 100 {
-        state = state
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1);
+        let product = state.wrapping_mul(6_364_136_223_846_793_005);
+        state = product.wrapping_add(1);
         bytes.extend_from_slice(&(state >> 20).to_le_bytes()[..4]);
     }
     bytes
 }
 
 fn measure(words: &Load, row: &mut Row) -> Result<()> {
-    let Some(&(_, compression, value)) =
-        CASES.iter().find(|case| case.0 == words.text_of("values"))
-    else {
+    let case = CASES.iter().find(|case| case.0 == words.text_of("values"));
+    let Some(&(_, compression, value)) = case else {
         let path = words.text_of("file");
-        return read_file(
-            &fs::read(path).with_context(|| format!("reading {path}"))?,
-            row,
-        );
+        let file = fs::read(path).with_context(|| format!("reading {path}"))?;
+        return read_file(&file, row);
     };
     let keys = words.whole_of("keys");
     let keyspace = filled(keys, value);
-    let (file, write_ns) = timed(|| write(&keyspace, compression))?;
+    let (file, write_ns) = timed(|| write(&keyspace, compression));
+    let file = file?;
     row.less("CPU time to encode a key, ns", write_ns / f64::from(keys));
     row.detail("encode GB/s", file.len() as f64 / write_ns);
     read_file(&file, row)?;
@@ -103,15 +100,15 @@ fn read_file(file: &[u8], row: &mut Row) -> Result<()> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     decode(file, &mut |batch| {
         for index in 0..batch.len() {
-            *counts
-                .entry(value_types::name(batch.kind(index)))
-                .or_default() += 1;
+            let kind = value_types::name(batch.kind(index));
+            *counts.entry(kind).or_default() += 1;
         }
     })?;
-    let ((), decode_ns) = timed(|| decode(file, &mut |_| {}))?;
+    let (decoded, decode_ns) = timed(|| decode(file, &mut |_| {}));
+    decoded?;
     let mut keyspace = new_keyspace(DATABASES);
-    let (keys, load_ns) = timed(|| load(file, &mut keyspace))?;
-    let decoded: u64 = counts.values().sum();
+    let (keys, load_ns) = timed(|| load(file, &mut keyspace));
+    let (keys, decoded) = (keys?, counts.values().sum::<u64>());
     ensure!(keys == decoded, "loaded {keys} of {decoded} keys");
     let (keys, bytes) = (keys as f64, file.len() as f64);
     row.less(
@@ -122,37 +119,22 @@ fn read_file(file: &[u8], row: &mut Row) -> Result<()> {
     row.detail("only decode ns", decode_ns / keys);
     row.detail("keys", keys);
     row.detail("B/key", bytes / keys);
-    counts
-        .iter()
-        .for_each(|(kind, count)| row.note(format!("{count} {kind}")));
-    Ok(())
-}
-
-/// Runs `work`. Returns its result, and the CPU time that it used, in nanoseconds.
-fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<(T, f64)> {
-    let begin = thread_cpu_ns();
-    let result = work()?;
-    Ok((result, thread_cpu_ns().saturating_sub(begin) as f64))
-}
-
-fn now() -> Now {
-    let age = SystemTime::now().duration_since(UNIX_EPOCH);
-    Now {
-        monotonic: Micros(1),
-        unix_us: u64::try_from(age.unwrap_or_default().as_micros()).unwrap_or(0),
+    for (kind, count) in counts {
+        row.note(format!("{count} {kind}"));
     }
+    Ok(())
 }
 
 fn new_keyspace(databases: u32) -> Keyspace {
     let mut keyspace = Keyspace::new(databases, 8, Rc::new(HeapPages));
-    keyspace.set_now(now());
+    keyspace.set_now(dovetail_backends::sys::clock::now());
     keyspace
 }
 
 fn filled(keys: u32, value: Value) -> Keyspace {
     let mut keyspace = new_keyspace(1);
     for n in 0..keys {
-        let (key, value) = (format!("key:{n:012}"), value(n));
+        let (key, value) = (key_name(n), value(n));
         let key = keyspace.key(key.as_bytes());
         let db = keyspace.db(DB);
         db.put(&key, TAG_STRING, body_of(&value), Deadline::Clear);

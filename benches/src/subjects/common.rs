@@ -2,19 +2,17 @@
 
 use std::net::SocketAddr;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
-use crate::load::client::{Client, SET};
-use crate::load::generator::{Generator, Outcome};
-use crate::load::keys::{Distribution, KeyStream};
-use crate::load::replies::ReplyCounts;
-use crate::load::request::Requests;
-use crate::load::workload::{CHANNEL, SUBSCRIBERS, Times, Workload};
-use crate::measure::process::Usage;
-use crate::record::row::{Row, Shown};
+use crate::load::{
+    CHANNEL, Client, Generator, KeyStream, Outcome, ReplyCounts, Requests, SET, SUBSCRIBERS, Times,
+    Workload,
+};
+use crate::measure::Usage;
+use crate::record::Row;
 use crate::round::Trial;
-use crate::server::process::Server;
-use crate::words::{Role, Word};
+use crate::server::Server;
+use crate::words::{Load, Role, Word};
 
 pub(super) const WORKLOAD: Word = Word::text(
     "workload",
@@ -47,7 +45,7 @@ pub(super) const CORES: Word = Word::text("cores", "apart", "where servers and c
     .one_of(|| vec!["apart", "shared", "free"])
     .with_role(Role::Setting);
 
-/// A process counts as saturated above the first share of a core, and as not saturated below the second.
+/// Shares of a core: a process counts as saturated above `SATURATED`, and as not saturated below `NOT_SATURATED`.
 const SATURATED: f64 = 0.95;
 const NOT_SATURATED: f64 = 0.90;
 
@@ -65,12 +63,9 @@ pub(super) fn sets(trial: Trial<'_>, keys: u32, depth: usize) -> Result<Requests
 
 /// A generator of SETs, configured by the parameters `clients`, `pipeline` and `keys`.
 pub(super) fn set_generator(trial: Trial<'_>, addr: SocketAddr) -> Result<Generator> {
-    let requests = sets(
-        trial,
-        trial.load.whole_of("keys"),
-        trial.load.size_of("pipeline"),
-    )?;
-    Generator::connect(addr, trial.load.size_of("clients"), requests)
+    let load = trial.load;
+    let requests = sets(trial, load.whole_of("keys"), load.size_of("pipeline"))?;
+    Generator::connect(addr, load.size_of("clients"), requests)
 }
 
 /// Parses the parameter `workload` of a measurement.
@@ -80,33 +75,19 @@ pub(super) fn workload(trial: Trial<'_>) -> Result<Workload> {
 
 /// The requests of a workload, configured by the parameters `pipeline`, `keys` and `distribution`.
 pub(super) fn requests_of(trial: Trial<'_>, workload: &Workload) -> Result<Requests> {
-    let given = trial
-        .load
-        .given("distribution")
-        .map_or(Ok(Distribution::Uniform), str::parse);
-    let distribution = workload
-        .distribution
-        .unwrap_or(given.map_err(anyhow::Error::msg)?);
-    let keys = KeyStream::new(distribution, trial.load.whole_of("keys"), trial.seed);
-    Ok(Requests::new(
-        &workload.mix,
-        workload.order,
-        trial.load.size_of("pipeline"),
-        keys,
-        trial.seed,
-    ))
+    let (load, seed) = (trial.load, trial.seed);
+    let given = load.given("distribution").unwrap_or("uniform").parse()?;
+    let distribution = workload.distribution.unwrap_or(given);
+    let keys = KeyStream::new(distribution, load.whole_of("keys"), seed);
+    let (mix, depth) = (&workload.mix, load.size_of("pipeline"));
+    Ok(Requests::new(mix, workload.order, depth, keys, seed))
 }
 
 /// Writes data that a workload needs before its load starts.
-pub(super) fn preload(
-    trial: Trial<'_>,
-    server: &Server,
-    (command, times): &(String, Times),
-) -> Result<()> {
-    let times = times.with_keys(trial.load.whole_of("keys"));
-    server
-        .client()?
-        .repeat_command(times, command, trial.load.size_of("bytes"))
+pub(super) fn preload(load: &Load, server: &Server, data: &(String, Times)) -> Result<()> {
+    let ((command, times), mut client) = (data, server.client()?);
+    let times = times.with_keys(load.whole_of("keys"));
+    client.repeat_command(times, command, load.size_of("bytes"))
 }
 
 /// Connects the clients of a workload, and lets them warm up.
@@ -116,10 +97,9 @@ pub(super) fn warm_generator(
     workload: &Workload,
     clients: usize,
 ) -> Result<Generator> {
-    let clients = if workload.has_subscribers {
-        1 + SUBSCRIBERS
-    } else {
-        clients
+    let clients = match workload.has_subscribers {
+        true => 1 + SUBSCRIBERS,
+        false => clients,
     };
     let mut generator = Generator::connect(addr, clients, requests_of(trial, workload)?)?;
     if workload.has_subscribers {
@@ -133,24 +113,17 @@ pub(super) fn warm_generator(
 /// server's CPU time per request in microseconds.
 pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, usage: Usage) -> f64 {
     let (requests, seconds) = (outcome.requests as f64, outcome.elapsed.as_secs_f64());
-    let (cpu_us, generator_s) = (
-        1e6 * usage.cpu / requests,
-        outcome.generator_cpu_ns as f64 / 1e9,
-    );
+    let cpu_us = 1e6 * usage.cpu / requests;
+    let generator_s = outcome.generator_cpu_ns as f64 / 1e9;
     row.latency_details("", outcome.latencies.percentiles());
-    row.detail("user us", cpu_us * usage.user / (usage.user + usage.system));
-    row.detail(
-        "system us",
-        cpu_us * usage.system / (usage.user + usage.system),
-    );
+    let ticked = usage.user + usage.system;
+    row.detail("user us", cpu_us * usage.user / ticked);
+    row.detail("system us", cpu_us * usage.system / ticked);
     row.detail("per sleep", requests / usage.sleeps);
     row.detail("client us", 1e6 * generator_s / requests);
     put_errors(row, &outcome.counts);
-    row.put(
-        Shown::Sum,
-        "nils",
-        (outcome.counts.nils > 0).then_some(outcome.counts.nils as f64),
-    );
+    let nils = outcome.counts.nils;
+    row.total("nils", (nils > 0).then_some(nils as f64));
     let is_bound = generator_s / seconds > SATURATED && usage.cpu / seconds < NOT_SATURATED;
     if is_bound && !trial.stage.pinning.is_shared() {
         row.note("generator-bound");
@@ -161,9 +134,24 @@ pub(super) fn put_outcome(trial: Trial<'_>, row: &mut Row, outcome: &Outcome, us
 /// If the server has replied with errors, adds their number to the row and marks the row as invalid.
 pub(super) fn put_errors(row: &mut Row, counts: &ReplyCounts) {
     if let Some(first) = &counts.first_error {
-        row.put(Shown::Sum, "errors", counts.errors as f64);
+        row.total("errors", counts.errors as f64);
         row.note(format!("INVALID: {first}"));
     }
+}
+
+pub(super) fn megabytes(bytes: u64) -> f64 {
+    bytes as f64 / 1e6
+}
+
+/// The row of `table` whose name is the value of the parameter `word`.
+pub(super) fn chosen<T>(
+    trial: Trial<'_>,
+    word: &str,
+    table: &'static [(&str, T)],
+) -> Result<&'static T> {
+    let name = trial.load.text_of(word);
+    let row = table.iter().find(|row| row.0 == name);
+    Ok(&row.with_context(|| format!("unknown {word} '{name}'"))?.1)
 }
 
 /// Returns the bytes per item: `after` minus `before`, divided by `count`. `None` if a reading is missing.
@@ -180,16 +168,15 @@ pub(super) fn growth_of_each(
 pub(super) fn value_with(
     row: &Row,
     all: &[Row],
-    (word, value): (&str, &str),
+    word: &str,
+    value: &str,
     what: &str,
 ) -> Option<f64> {
     let rest = |row: &Row| row.load.only(|other| other != word);
-    let mut others = all
-        .iter()
-        .filter(|other| other.system == row.system && rest(other) == rest(row));
-    others
-        .find(|other| other.load.text_of(word) == value)?
-        .value_of(what)
+    let is_alike = |other: &&Row| other.system == row.system && rest(other) == rest(row);
+    let mut others = all.iter().filter(is_alike);
+    let other = others.find(|other| other.load.text_of(word) == value);
+    other?.value_of(what)
 }
 
 /// The figure `what` of each row that has the same load as `row` and that `is_wanted` accepts.
@@ -199,8 +186,7 @@ pub(super) fn values_beside<'a>(
     what: &'a str,
     is_wanted: impl Fn(&Row) -> bool + 'a,
 ) -> impl Iterator<Item = f64> + 'a {
-    let others = all
-        .iter()
-        .filter(move |other| other.load == row.load && is_wanted(other));
+    let is_beside = move |other: &&Row| other.load == row.load && is_wanted(other);
+    let others = all.iter().filter(is_beside);
     others.filter_map(move |other| other.value_of(what))
 }

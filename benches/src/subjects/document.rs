@@ -11,12 +11,12 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{BYTES, CORES};
-use crate::load::client::{Reply, encode};
 use crate::load::documents::{array, nested, numbered};
-use crate::measure::latency::Latencies;
-use crate::record::row::{Row, Shown};
+use crate::load::{Reply, encode};
+use crate::measure::Latencies;
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -32,13 +32,7 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: true,
     rounds: 3,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| measure(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(measure),
 };
 
 /// The pause after the document is written, in which the server frees its request. That is no cost of a change.
@@ -66,17 +60,16 @@ fn object(members: u32) -> String {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let kind = PARTS
-        .iter()
-        .find(|row| row.0 == trial.load.text_of("parts"));
+    let mut kinds = PARTS.iter();
+    let kind = kinds.find(|row| row.0 == trial.load.text_of("parts"));
     let &(_, part_bytes, document, path) = kind.context("the kind of document is unknown")?;
     let parts = (trial.load.whole_of("bytes") / part_bytes).max(1);
     let (mut writer, mut prober) = (server.client()?, server.client()?);
     let text = document(parts);
     writer.send_each(1, |_, out| encode(&["JSON.SET", "large", "$", &text], out))?;
     thread::sleep(SETTLING);
-    let clock = server.process().busiest_thread()?;
-    let (mut cpu, mut wall) = (Latencies::new(), Latencies::new());
+    let clock = server.process.busiest_thread()?;
+    let (mut cpu, mut wall) = (Latencies::default(), Latencies::default());
     let mut rng = SmallRng::seed_from_u64(trial.seed);
     let mut last = clock.times()?.run_ns;
     for _ in 0..trial.load.whole_of("changes") {
@@ -97,14 +90,10 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         cpu.record(Duration::from_nanos(used), 1);
     }
     let cpu = cpu.percentiles();
-    row.less(
-        "longest server CPU time for a change and a PING, us",
-        cpu.max,
-    );
-    row.less(
-        "median server CPU time for a change and a PING, us",
-        cpu.p50,
-    );
-    row.put(Shown::Highest, "wall max us", wall.percentiles().max);
+    for (which, us) in [("longest", cpu.max), ("median", cpu.p50)] {
+        let what = format!("{which} server CPU time for a change and a PING, us");
+        row.less(&what, us);
+    }
+    row.highest("wall max us", wall.percentiles().max);
     Ok(())
 }

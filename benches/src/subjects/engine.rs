@@ -13,9 +13,9 @@ use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 
 use super::common::{self, BYTES, CLIENTS, KEYS, PIPELINE, WORKLOAD};
-use crate::load::request::Request;
-use crate::measure::stats::Stats;
-use crate::record::row::Row;
+use crate::load::Request;
+use crate::measure::Stats;
+use crate::record::Row;
 use crate::round::{Subject, Trial};
 use crate::words::{Role, Word};
 
@@ -40,12 +40,7 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: false,
     rounds: 1,
-    measure: |round| {
-        round.measure_prepared(
-            |trial, earlier| earlier.map_or_else(|| Bench::filled(trial), Ok),
-            measure,
-        )
-    },
+    measure: |round| round.measure_reusing(Bench::filled, measure),
 };
 
 /// The number of requests in one timed pass.
@@ -54,13 +49,9 @@ const REQUESTS: usize = 1 << 17;
 fn measure(trial: Trial<'_>, bench: &mut Bench, row: &mut Row) -> Result<()> {
     let mut requests = common::requests_of(trial, &common::workload(trial)?)?;
     let mut chunks = vec![Vec::new(); REQUESTS / trial.load.size_of("pipeline")];
-    let count: u64 = chunks
-        .iter_mut()
-        .map(|chunk| requests.write_batch(chunk))
-        .sum();
-    let nanos = Stats::of(
-        (0..trial.load.whole_of("passes")).map(|_| bench.timed_pass(&chunks) / count as f64),
-    );
+    let batches = chunks.iter_mut().map(|chunk| requests.write_batch(chunk));
+    let (count, passes) = (batches.sum::<u64>() as f64, trial.load.whole_of("passes"));
+    let nanos = Stats::of((0..passes).map(|_| bench.timed_pass(&chunks) / count));
     row.less("time per request in the fastest pass, ns", nanos.low);
     row.detail("median ns", nanos.median);
     row.detail("range %", 100.0 * nanos.spread());
@@ -125,14 +116,9 @@ impl Bench {
     /// Passes a chunk from each connection to the engine, and drops the replies.
     fn run_turn(&mut self, chunks: &mut [Vec<u8>]) {
         for (slot, bytes) in (0..).zip(chunks) {
-            self.engine.on_event(
-                NOW,
-                Event::Received {
-                    conn: conn(slot),
-                    bytes,
-                },
-                &mut self.out,
-            );
+            let conn = conn(slot);
+            let event = Event::Received { conn, bytes };
+            self.engine.on_event(NOW, event, &mut self.out);
         }
         self.engine.end_turn(NOW, &mut self.out);
         self.engine.drain_replies(&mut |_, reply| {

@@ -11,13 +11,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 
 use super::common::{BYTES, CORES, KEYS, fill_strings};
-use crate::load::client::SET;
-use crate::load::replies::ReplyCounts;
-use crate::load::request::Request;
-use crate::measure::latency::Latencies;
-use crate::record::row::{Row, Shown};
+use crate::load::{ReplyCounts, Request, SET};
+use crate::measure::Latencies;
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -32,13 +30,7 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: true,
     rounds: 1,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| measure(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(measure),
 };
 
 /// How many of the longest pauses are recorded.
@@ -54,8 +46,8 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     ensure!(all_keys > BEFORE, "the probes begin after {BEFORE} keys");
     let set = Request::parse(SET, trial.load.size_of("bytes"))?;
     let (mut loader, mut prober) = (fill_strings(trial, server, BEFORE)?, server.client()?);
-    let clock = server.process().busiest_thread()?;
-    let (mut cpu, mut wall) = (Latencies::new(), Latencies::new());
+    let clock = server.process.busiest_thread()?;
+    let (mut cpu, mut wall) = (Latencies::default(), Latencies::default());
     let (mut counts, mut requests) = (ReplyCounts::default(), Vec::new());
     // The longest pauses: the CPU time of each, and the number of keys at that moment.
     let mut longest: Vec<(u64, u32)> = Vec::new();
@@ -75,18 +67,11 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         let now = clock.times()?.run_ns;
         let used = now - std::mem::replace(&mut last, now);
         cpu.record(Duration::from_nanos(used), 1);
-        longest.insert(
-            longest.partition_point(|&(longer, _)| longer >= used),
-            (used, keys),
-        );
+        let place = longest.partition_point(|&(longer, _)| longer >= used);
+        longest.insert(place, (used, keys));
         longest.truncate(LONGEST);
     }
-    counts.ensure_accepted()?;
-    ensure!(
-        counts.nils == 0,
-        "{} GETs of existing keys found nothing",
-        counts.nils
-    );
+    counts.ensure_found()?;
     let cpu = cpu.percentiles();
     row.less("longest server CPU time between two replies, us", cpu.max);
     row.less(
@@ -95,16 +80,12 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     );
     row.detail("CPU p99 us", cpu.p99);
     row.detail("CPU p50 us", cpu.p50);
-    row.detail(
-        "CPU us/key",
-        (last - begin) as f64 / 1e3 / f64::from(keys - BEFORE),
-    );
-    row.put(Shown::Highest, "wall max us", wall.percentiles().max);
-    let longest = longest
-        .iter()
-        .map(|(nanos, keys)| format!("{} us at {keys} keys", nanos / 1000));
+    let cpu_us = (last - begin) as f64 / 1e3;
+    row.detail("CPU us/key", cpu_us / f64::from(keys - BEFORE));
+    row.highest("wall max us", wall.percentiles().max);
     if trial.is_first {
-        row.note(longest.collect::<Vec<_>>().join(", "));
+        let text = |(nanos, keys): (u64, u32)| format!("{} us at {keys} keys", nanos / 1000);
+        row.note(Vec::from_iter(longest.into_iter().map(text)).join(", "));
     }
     Ok(())
 }

@@ -9,13 +9,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, ensure};
 
 use super::common::{CORES, KEYS, growth_of_each};
-use crate::load::client::{Client, SET, encode};
 use crate::load::documents::{array, flat, nested, numbered};
-use crate::load::request::value;
-use crate::measure::process::Process;
-use crate::record::row::Row;
+use crate::load::{Client, SET, encode, key_name, value};
+use crate::measure::Process;
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -31,13 +30,7 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: true,
     rounds: 1,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| keys(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(keys),
 };
 
 pub(super) static TRACKING: Subject = Subject {
@@ -51,18 +44,11 @@ pub(super) static TRACKING: Subject = Subject {
     ],
     has_servers: true,
     rounds: 1,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| tracking(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(tracking),
 };
 
 /// How long the resident set must stay the same before it is read, and how long to wait for that.
 const STABLE_FOR: Duration = Duration::from_millis(500);
-
 const STABLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Changes of the resident set up to this size count as no change, in bytes.
@@ -101,9 +87,8 @@ const SHAPES: &[Shape] = &[
 ];
 
 fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let shape = SHAPES
-        .iter()
-        .find(|shape| shape.0 == trial.load.text_of("shape"));
+    let mut shapes = SHAPES.iter();
+    let shape = shapes.find(|shape| shape.0 == trial.load.text_of("shape"));
     let &(_, command, elements, element) = shape.context("the shape is unknown")?;
     let divisor = match elements {
         1 => u32::try_from(element(0).len() / 16)?.max(1),
@@ -111,54 +96,38 @@ fn keys(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         _ => elements / 2,
     };
     let keys = (trial.load.whole_of("keys") / divisor).max(1);
-    let long = String::from_utf8(value(100))?;
+    let long = value(100);
     let write = |key: u32, out: &mut Vec<u8>| {
-        let numbers = if elements == 1 {
-            key..key + 1
-        } else {
-            0..elements
+        let arguments = match elements {
+            1 => element(key),
+            _ => (0..elements).map(element).collect::<Vec<_>>().join(" "),
         };
-        let (name, arguments) = (
-            format!("key:{key:012}"),
-            numbers.map(element).collect::<Vec<_>>().join(" "),
-        );
-        let arguments = arguments.split(' ').map(|word| match word {
+        let name = key_name(key);
+        let mut words = vec![command, &name];
+        words.extend(arguments.split(' ').map(|word| match word {
             "#" => &long[..16],
             "##" => &long,
             other => other,
-        });
-        encode(
-            &[command, &name]
-                .into_iter()
-                .chain(arguments)
-                .collect::<Vec<_>>(),
-            out,
-        );
+        }));
+        encode(&words, out);
     };
-    let (mut client, process) = (server.client()?, server.process());
+    let (mut client, process) = (server.client()?, server.process);
     // Warm up: the first keys also allocate buffers and tables, which must not count as memory per key.
     client.send_each((WARM_KEYS / divisor).max(1), write)?;
     client.call(&["FLUSHALL"])?;
     let (resident, used) = (stable_resident_bytes(process)?, client.used_memory()?);
     let ((), usage) = process.usage_during(|| client.send_each(keys, write))?;
     let per_key = growth_of_each(resident, stable_resident_bytes(process)?, keys);
-    let peak = 1024 * process.fields_of("status")?.integer("VmHWM")?;
+    let peak = process.peak_resident_bytes()?;
     row.less("resident memory per key, bytes", per_key);
-    row.less(
-        "used_memory per key, bytes",
-        growth_of_each(used, client.used_memory()?, keys),
-    );
+    let used = growth_of_each(used, client.used_memory()?, keys);
+    row.less("used_memory per key, bytes", used);
     row.detail("keys", f64::from(keys));
     row.detail("peak B/key", growth_of_each(resident, peak, keys));
-    row.detail(
-        "B/element",
-        per_key.map(|bytes| bytes / f64::from(elements)),
-    );
+    row.detail("B/element", per_key.map(|it| it / f64::from(elements)));
     row.detail("CPU us/key", 1e6 * usage.cpu / f64::from(keys));
-    if let Ok(encoding) = client
-        .ask(&["OBJECT", "ENCODING", "key:000000000000"])?
-        .into_text()
-    {
+    let reply = client.ask(&["OBJECT", "ENCODING", &key_name(0)])?;
+    if let Ok(encoding) = reply.into_text() {
         row.note(encoding);
     }
     client.ensure_keys(keys)
@@ -175,32 +144,25 @@ fn tracking(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let redirect = receiver.call_for_number(&["CLIENT", "ID"])?.to_string();
     receiver.call(&["SUBSCRIBE", "__redis__:invalidate"])?;
     let read_all = |client: &mut Client| client.repeat_command(keys, "GET key:__key__", 0);
-    let mut clients = (0..count)
-        .map(|_| server.client())
-        .collect::<Result<Vec<_>>>()?;
+    let clients = (0..count).map(|_| server.client());
+    let mut clients = clients.collect::<Result<Vec<_>>>()?;
     clients.iter_mut().try_for_each(read_all)?;
-    let (resident, used) = (
-        stable_resident_bytes(server.process())?,
-        control.used_memory()?,
-    );
+    let resident = stable_resident_bytes(server.process)?;
+    let used = control.used_memory()?;
     for client in &mut clients {
         client.call(&["CLIENT", "TRACKING", "ON", "REDIRECT", &redirect])?;
         read_all(client)?;
     }
-    let (items, expected) = (
-        control.info("stats")?.integer("tracking_total_items")?,
-        u64::from(keys) * u64::from(count),
-    );
+    let items = control.info("stats")?.integer("tracking_total_items")?;
+    let expected = u64::from(keys) * u64::from(count);
     ensure!(
         items == expected,
         "the server tracks {items} reads instead of {expected}"
     );
-    let resident = growth_of_each(resident, stable_resident_bytes(server.process())?, keys);
+    let resident = growth_of_each(resident, stable_resident_bytes(server.process)?, keys);
     row.less("resident memory per tracked key, bytes", resident);
-    row.less(
-        "used_memory per tracked key, bytes",
-        growth_of_each(used, control.used_memory()?, keys),
-    );
+    let used = growth_of_each(used, control.used_memory()?, keys);
+    row.less("used_memory per tracked key, bytes", used);
     Ok(())
 }
 

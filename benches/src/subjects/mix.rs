@@ -10,17 +10,13 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 
 use super::common::{CLIENTS, CORES, SECONDS, put_errors};
-use crate::load::client::{Client, Reply};
-use crate::load::keys::{Distribution, KeyStream};
-use crate::load::open_loop::OpenLoop;
-use crate::load::paced::{Overdue, Pace, Waits};
-use crate::load::replies::ReplyCounts;
-use crate::load::request::{MixOrder, Request, Requests};
-use crate::load::worker::{Worker, wait_until};
-use crate::record::row::{Row, Shown};
+use crate::load::{
+    Client, Distribution, KeyStream, MixOrder, OpenLoop, Pace, Reply, ReplyCounts, Request,
+    Requests, Waits, Worker, wait_until,
+};
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
-use crate::server::saves::{PendingSave, await_idle, saves_in};
+use crate::server::{Server, save, saves_in, saves_since};
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -120,11 +116,8 @@ fn requests(trial: Trial<'_>, shares: &[Share], stream: u64) -> Result<Requests>
         |&(command, value_bytes, share): &Share| Ok((Request::parse(command, value_bytes)?, share));
     let mix = shares.iter().map(request).collect::<Result<Vec<_>>>()?;
     let seed = trial.seed.wrapping_mul(1_000).wrapping_add(stream);
-    let keys = KeyStream::new(
-        Distribution::Uniform,
-        1_000 * trial.load.whole_of("maxmemory"),
-        seed,
-    );
+    let keys = 1_000 * trial.load.whole_of("maxmemory");
+    let keys = KeyStream::new(Distribution::Uniform, keys, seed);
     Ok(Requests::new(&mix, MixOrder::Shuffled, 1, keys, seed))
 }
 
@@ -139,17 +132,12 @@ fn start(trial: Trial<'_>) -> Result<Server> {
     );
     let server = trial.start_server(&options.split(' ').collect::<Vec<_>>())?;
     let (mut client, mut mix) = (server.client()?, requests(trial, MIX, 0)?);
-    wait_until(
-        FILL_TIMEOUT,
-        "the server has not reached its maxmemory",
-        || {
-            client.send_each(FILL_COMMANDS, |_, out| {
-                mix.write_batch(out);
-            })?;
-            Ok(evicted_keys(&mut client)? > 0)
-        },
-    )?;
-    PendingSave::begin(&mut client, "BGREWRITEAOF")?.await_end(&mut client)?;
+    let otherwise = "the server has not reached its maxmemory";
+    wait_until(FILL_TIMEOUT, otherwise, || {
+        client.send_each(FILL_COMMANDS, |_, out| _ = mix.write_batch(out))?;
+        Ok(evicted_keys(&mut client)? > 0)
+    })?;
+    save(&mut client, "BGREWRITEAOF")?;
     trial.stage.flush_page_cache();
     Ok(server)
 }
@@ -159,15 +147,13 @@ fn evicted_keys(client: &mut Client) -> Result<u64> {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (mut client, process) = (server.client()?, server.process());
+    let (mut client, process) = (server.client()?, server.process);
     client.configure("save", "20 10000")?;
     client.configure("auto-aof-rewrite-min-size", "64mb")?;
     client.configure("auto-aof-rewrite-percentage", "100")?;
     client.call(&["LATENCY", "RESET"])?;
-    let (evicted, saves) = (
-        evicted_keys(&mut client)?,
-        saves_in(&client.info("persistence")?),
-    );
+    let evicted = evicted_keys(&mut client)?;
+    let saves = saves_in(&client.info("persistence")?);
     let clock = process.busiest_thread()?;
     let (before, times, begin) = (process.usage()?, clock.times()?, Instant::now());
     let (mut counts, classes) = run_load(trial, server, &mut client)?;
@@ -178,53 +164,38 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     // Stop new saves and wait for the running one: a child's CPU time is counted only after it exits.
     client.configure("save", "")?;
     client.configure("auto-aof-rewrite-percentage", "0")?;
-    let saves = saves_in(&await_idle(&mut client)?)
-        .zip(saves)
-        .map(|(now, then)| (now - then) as f64);
-    let long: u64 = classes
-        .iter()
-        .map(|waits| waits.latencies.at_least(LONG))
-        .sum();
+    let saves = saves_since(&mut client, saves)?;
+    let mut long = 0;
     for (class, waits) in ["read", "write"].into_iter().zip(classes) {
         let us = waits.latencies.percentiles();
-        row.less(
-            &format!("99.9th percentile of the waits of clients that {class}, us"),
-            us.p999,
-        );
+        long += waits.latencies.at_least(LONG);
+        let what = format!("99.9th percentile of the waits of clients that {class}, us");
+        row.less(&what, us.p999);
         row.latency_details(&format!("{class} "), us);
         counts.add(waits.counts);
     }
     let (requests, evicted) = (counts.replies as f64, evicted_keys(&mut client)? - evicted);
-    row.put(Shown::Sum, "10 ms+", long as f64);
+    row.total("10 ms+", long as f64);
     row.detail("CPU us", 1e6 * cpu / requests);
-    row.detail(
-        "child us",
-        1e6 * process.usage()?.since(before).children / requests,
-    );
+    let children = process.usage()?.since(before).children;
+    row.detail("child us", 1e6 * children / requests);
     row.detail("no core %", 100.0 * without_core);
     row.detail("evicted", evicted as f64);
     row.detail("saves", saves);
     for (event, longest) in events {
-        row.put(Shown::Highest, "named ms", longest);
-        row.put(Shown::Highest, &format!("{event} ms"), longest);
+        row.highest("named ms", longest);
+        row.highest(&format!("{event} ms"), longest);
     }
     put_errors(row, &counts);
+    let is_slow = requests / seconds < HELD * trial.load.number_of("rate");
+    let is_busy = without_core > WITHOUT_CORE;
     let warnings = [
-        (
-            requests / seconds < HELD * trial.load.number_of("rate"),
-            "the server did not hold the rate",
-        ),
-        (
-            without_core > WITHOUT_CORE,
-            "the machine was busy: do not compare",
-        ),
-        (evicted == 0, "a round without evictions"),
-        (saves == Some(0.0), "a round without snapshots"),
+        is_slow.then_some("the server did not hold the rate"),
+        is_busy.then_some("the machine was busy: do not compare"),
+        (evicted == 0).then_some("a round without evictions"),
+        (saves == Some(0.0)).then_some("a round without snapshots"),
     ];
-    warnings
-        .iter()
-        .filter(|(holds, _)| *holds)
-        .for_each(|(_, text)| row.note(*text));
+    warnings.into_iter().flatten().for_each(|it| row.note(it));
     Ok(())
 }
 
@@ -248,11 +219,7 @@ fn run_load(
         // Stagger the clients' first requests, so that they do not all send at the same time.
         let first = interval * place / u32::try_from(commands.len())?;
         let requests = requests(trial, &[(command, 64, 1)], 2 + u64::from(place))?;
-        let pace = Pace {
-            interval,
-            first,
-            overdue: Overdue::Queued,
-        };
+        let pace = Pace::queuing(interval, first);
         classes[place as usize % 2].push(pace.send_to(server.addr, requests)?);
     }
     let (begin, length) = (Instant::now(), load.time_of("seconds"));

@@ -25,7 +25,6 @@ mod vectors;
 
 use crate::round::Subject;
 
-/// All subjects.
 pub(crate) static SUBJECTS: &[&Subject] = &[
     &requests::SUBJECT,
     &scale::SUBJECT,

@@ -4,16 +4,15 @@
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, fill_strings};
-use crate::load::client::{Client, Reply};
-use crate::load::generator::{Limit, WARM_UP};
-use crate::load::request::value;
-use crate::measure::syscalls::COUNTER;
-use crate::record::row::Row;
+use super::common::{
+    self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, fill_strings, megabytes,
+};
+use crate::load::{Client, Limit, Reply, WARM_UP, key_name, value};
+use crate::measure::COUNTER;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::process::Server;
-use crate::server::saves::{PendingSave, await_idle, saves_in};
-use crate::server::variants::log_options;
+use crate::server::variants::{PERSISTENCE, log_options};
+use crate::server::{Server, await_idle, save, saves_in, saves_since};
 use crate::words::{Role, Word};
 
 pub(super) static WRITES: Subject = Subject {
@@ -24,16 +23,7 @@ pub(super) static WRITES: Subject = Subject {
         aof-everysec and pipeline 16, and 1.5 with aof-always.",
     words: &[
         Word::text("setting", "all", "the kind of persistence")
-            .one_of(|| {
-                vec![
-                    "none",
-                    "rdb",
-                    "aof-no",
-                    "aof-everysec",
-                    "aof-always",
-                    "hybrid",
-                ]
-            })
+            .one_of(|| [&PERSISTENCE[..], &["hybrid"]].concat())
             .with_role(Role::Data),
         PIPELINE.usually("1,16"),
         CLIENTS,
@@ -97,22 +87,15 @@ fn start_filled(trial: Trial<'_>, kind: &str, keys: u32) -> Result<Server> {
 
 fn writes(round: &mut Round) -> Result<()> {
     let start = |trial: Trial<'_>| {
-        start_filled(
-            trial,
-            trial.load.text_of("setting"),
-            trial.load.whole_of("keys"),
-        )
+        let setting = trial.load.text_of("setting");
+        start_filled(trial, setting, trial.load.whole_of("keys"))
     };
-    round.measure_prepared(
-        |trial, earlier| earlier.map_or_else(|| start(trial), Ok),
-        |trial, server, row| {
-            server.watched(|server| {
-                write(trial, server, row).and_then(|()| count_calls(trial, server, row))
-            })
-        },
-    )?;
+    round.measure_reusing(start, |trial, server, row| {
+        server.watched(|server| write(trial, server, row))?;
+        server.watched(|server| count_calls(trial, server, row))
+    })?;
     round.derive_detail("kept us", |row, all| {
-        Some(row.value_of(CPU)? - common::value_with(row, all, ("setting", "none"), CPU)?)
+        Some(row.value_of(CPU)? - common::value_with(row, all, "setting", "none", CPU)?)
     });
     Ok(())
 }
@@ -120,17 +103,13 @@ fn writes(round: &mut Round) -> Result<()> {
 /// Measures writes under one kind of persistence. First enables a save point or starts a rewrite, if the kind has
 /// one. The snapshot or rewrite ends before the next server is measured.
 fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
-    let (mut client, process, setting) = (
-        server.client()?,
-        server.process(),
-        trial.load.text_of("setting"),
-    );
+    let mut client = server.client()?;
+    let process = server.process;
+    let setting = trial.load.text_of("setting");
     // Rewrite a large append-only file, so that it does not fill the disk.
-    if await_idle(&mut client)?
-        .integer("aof_current_size")
-        .is_ok_and(|bytes| bytes > MAX_LOG_BYTES)
-    {
-        PendingSave::begin(&mut client, "BGREWRITEAOF")?.await_end(&mut client)?;
+    let log_bytes = await_idle(&mut client)?.integer("aof_current_size");
+    if log_bytes.is_ok_and(|bytes| bytes > MAX_LOG_BYTES) {
+        save(&mut client, "BGREWRITEAOF")?;
     }
     trial.stage.flush_page_cache();
     let mut generator = common::set_generator(trial, server.addr)?;
@@ -147,22 +126,16 @@ fn write(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     if setting == "rdb" {
         client.configure("save", "")?;
     }
-    let made = saves_in(&await_idle(&mut client)?)
-        .zip(saves)
-        .map(|(now, then)| (now - then) as f64);
+    let made = saves_since(&mut client, saves)?;
     let (requests, io_after) = (outcome.requests as f64, process.fields_of("io")?);
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.less(CPU, cpu_us);
     row.more("thousand SETs per second", outcome.per_second() / 1e3);
-    row.detail(
-        "child us",
-        1e6 * process.usage()?.since(before).children / requests,
-    );
+    let children = process.usage()?.since(before).children;
+    row.detail("child us", 1e6 * children / requests);
     for (what, field) in [("stored B", "write_bytes"), ("handed B", "wchar")] {
-        row.detail(
-            what,
-            io_after.integer(field)?.saturating_sub(io.integer(field)?) as f64 / requests,
-        );
+        let bytes = io_after.integer(field)?.saturating_sub(io.integer(field)?);
+        row.detail(what, bytes as f64 / requests);
     }
     row.detail("made", made);
     if made == Some(0.0) && ["rdb", "hybrid"].contains(&setting) {
@@ -179,13 +152,11 @@ fn count_calls(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         && trial.load.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
     {
-        let (mut generator, scratch) = (
-            common::set_generator(trial, server.addr)?,
-            trial.stage.scratch()?,
-        );
+        let mut generator = common::set_generator(trial, server.addr)?;
+        let scratch = trial.stage.scratch()?;
         let mut count = |calls: &[&str]| {
             let run = || generator.run_until(Limit::Time(trial.load.time_of("seconds")));
-            counter.calls_during(server.process(), calls, &scratch.path, run)
+            counter.calls_during(server.process, calls, &scratch.path, run)
         };
         let (outcome, syncs) = count(&["fsync", "fdatasync"])?;
         row.detail("sync/s", syncs as f64 / outcome.elapsed.as_secs_f64());
@@ -198,54 +169,41 @@ fn count_calls(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 
 /// Measures a restart: a server writes its files, and is started again from them.
 fn restart(trial: Trial<'_>, row: &mut Row) -> Result<()> {
-    let (kind, keys, save) = match trial.load.text_of("source") {
-        "rdb" => ("none", trial.load.whole_of("keys"), Some("BGSAVE")),
-        "aof" => ("aof-everysec", trial.load.whole_of("commands"), None),
-        _ => (
-            "hybrid",
-            trial.load.whole_of("commands"),
-            Some("BGREWRITEAOF"),
-        ),
+    let (load, stage) = (trial.load, trial.stage);
+    let (kind, keys, command) = match load.text_of("source") {
+        "rdb" => ("none", load.whole_of("keys"), Some("BGSAVE")),
+        "aof" => ("aof-everysec", load.whole_of("commands"), None),
+        _ => ("hybrid", load.whole_of("commands"), Some("BGREWRITEAOF")),
     };
     let server = start_filled(trial, kind, keys)?;
-    if let Some(command) = save {
-        let mut client = server.client()?;
-        PendingSave::begin(&mut client, command)?.await_end(&mut client)?;
+    if let Some(command) = command {
+        save(&mut server.client()?, command)?;
     }
     if kind == "hybrid" {
         fill_strings(trial, &server, keys / REWRITTEN_PART)?;
     }
     let directory = server.shut_down("NOSAVE")?;
-    trial.stage.flush_page_cache();
+    stage.flush_page_cache();
     let system = trial.system.with_options(log_options(kind));
-    let server = trial
-        .stage
-        .start_in(&system, directory, trial.stage.pinning.server)?;
-    let cpu = server.process().usage()?.cpu;
+    let server = stage.start_in(&system, directory, stage.pinning.server)?;
+    let (cpu, wall) = (server.process.usage()?.cpu, server.ready_after);
     row.less("server CPU time of a start with data, s", cpu);
-    row.less(
-        "time until the first PONG, s",
-        server.ready_after.as_secs_f64(),
-    );
+    row.less("time until the first PONG, s", wall.as_secs_f64());
     row.detail("keys", f64::from(keys));
-    row.detail("MB", server.data_bytes() as f64 / 1e6);
+    row.detail("MB", megabytes(server.data_bytes()));
     row.detail("CPU us/key", 1e6 * cpu / f64::from(keys));
-    check(
-        &mut server.client()?,
-        keys,
-        &value(trial.load.size_of("bytes")),
-    )
-    .context("the data after the restart are wrong")
+    let checked = check(&mut server.client()?, keys, &value(load.size_of("bytes")));
+    checked.context("the data after the restart are wrong")
 }
 
 /// Checks the number of keys, and the values of some of them.
-fn check(client: &mut Client, keys: u32, data: &[u8]) -> Result<()> {
+fn check(client: &mut Client, keys: u32, data: &str) -> Result<()> {
     client.ensure_keys(keys)?;
     for number in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {
-        let key = format!("key:{number:012}");
+        let key = key_name(number);
         let reply = client.ask(&["GET", &key])?;
         ensure!(
-            reply == Reply::Text(Some(data.to_vec())),
+            reply == Reply::Text(Some(data.into())),
             "{key} holds {reply:?}"
         );
     }

@@ -6,14 +6,12 @@
 use anyhow::Result;
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, SYSCALLS, WORKLOAD};
-use crate::load::generator::Limit;
-use crate::load::workload::{Times, Workload};
-use crate::measure::syscalls::COUNTER;
+use crate::load::{Limit, Times, Workload};
+use crate::measure::COUNTER;
 use crate::null::can_answer;
-use crate::record::row::Row;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::process::Server;
-use crate::server::systems::Kind;
+use crate::server::{Kind, Server};
 use crate::words::{Role, Word};
 
 pub(crate) static SUBJECT: Subject = Subject {
@@ -52,7 +50,6 @@ pub(crate) static SUBJECT: Subject = Subject {
 const CPU: &str = "server CPU time per request, us";
 /// The minimum number of batches in a run that counts system calls: in total, and per connection.
 const COUNTED_BATCHES: usize = 20_000;
-
 const COUNTED_BATCHES_EACH: usize = 20;
 
 /// A running server, the commands that it was filled with, and its next workload.
@@ -63,19 +60,13 @@ struct Filled {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    round.measure_prepared(prepare, |trial, filled, row| {
-        let workload = &filled.workload;
-        let is_answered = workload
-            .mix
-            .iter()
-            .all(|(request, _)| can_answer(request.command_name()));
-        if matches!(trial.system.kind, Kind::Null(_)) && (workload.has_subscribers || !is_answered)
-        {
+    round.measure_prepared(&mut prepare, &mut |trial, filled, row| {
+        let (server, workload) = (&mut filled.server, &filled.workload);
+        let mut names = workload.mix.iter().map(|share| share.0.command_name());
+        if trial.system.kind.is_null() && (workload.has_subscribers || !names.all(can_answer)) {
             return Ok(());
         }
-        filled
-            .server
-            .watched(|server| measure(trial, server, workload, row))
+        server.watched(|server| measure(trial, server, workload, row))
     })?;
     round.derive_detail("/ null", against_null);
     Ok(())
@@ -91,14 +82,14 @@ fn prepare(trial: Trial<'_>, earlier: Option<Filled>) -> Result<Filled> {
     let of_user = trial.load.text_of("preload").split_terminator(" ; ");
     let mut preloads = workload.preloads.clone();
     preloads.extend(of_user.map(|command| (command.to_owned(), Times::Keys)));
-    if matches!(trial.system.kind, Kind::Null(_)) {
+    if trial.system.kind.is_null() {
         // The null responder stores nothing, but takes the length of its replies from the last SET.
         preloads.clear();
         common::fill_strings(trial, &server, 1)?;
     }
     for preload in preloads {
         if matches!(preload.1, Times::Always(_)) || !written.contains(&preload) {
-            server.watched(|server| common::preload(trial, server, &preload))?;
+            server.watched(|server| common::preload(trial.load, server, &preload))?;
             written.push(preload);
         }
     }
@@ -116,16 +107,12 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
         requests => Limit::Requests(requests.into()),
     };
     let mut generator = common::warm_generator(trial, server.addr, workload, clients)?;
-    let (outcome, usage) = server
-        .process()
-        .usage_during(|| generator.run_until(limit))?;
+    let (outcome, usage) = server.process.usage_during(|| generator.run_until(limit))?;
     let cpu_us = common::put_outcome(trial, row, &outcome, usage);
     row.less(CPU, cpu_us);
     row.more("thousand requests per second", outcome.per_second() / 1e3);
-    row.less(
-        "99 % of the replies come within, us",
-        outcome.latencies.percentiles().p99,
-    );
+    let p99 = outcome.latencies.percentiles().p99;
+    row.less("99 % of the replies come within, us", p99);
     if trial.is_first
         && load.text_of("syscalls") == "yes"
         && let Some(counter) = *COUNTER
@@ -134,7 +121,7 @@ fn measure(trial: Trial<'_>, server: &Server, workload: &Workload, row: &mut Row
         let run =
             || generator.run_until(Limit::Requests((batches * load.size_of("pipeline")) as u64));
         let (outcome, calls) =
-            counter.calls_during(server.process(), &[], &trial.stage.scratch()?.path, run)?;
+            counter.calls_during(server.process, &[], &trial.stage.scratch()?.path, run)?;
         row.detail("syscalls", calls as f64 / outcome.requests as f64);
     }
     Ok(())

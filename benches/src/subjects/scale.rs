@@ -10,14 +10,12 @@ use std::time::Duration;
 use anyhow::{Context as _, Result};
 
 use super::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, SECONDS, WORKLOAD};
-use crate::load::generator::Limit;
-use crate::load::workload::Workload;
-use crate::measure::process::{ThreadClock, ThreadTimes};
-use crate::record::row::{Plot, Row};
+use crate::load::{Limit, Workload};
+use crate::measure::{ThreadClock, ThreadTimes};
+use crate::record::{Plot, Row};
 use crate::round::{Round, Subject, Trial};
-use crate::server::process::Server;
-use crate::server::systems::Kind;
-use crate::words::{Role, Word, number, values_of};
+use crate::server::{Kind, Server};
+use crate::words::{Role, Word, number, rounded_down, values_of};
 
 pub(super) static SUBJECT: Subject = Subject {
     name: "scale",
@@ -80,7 +78,7 @@ struct Step {
 impl Step {
     /// The computed requests per second if each of `threads` threads had its own core, and the clients ran on other
     /// machines.
-    pub(crate) fn capacity(&self, threads: u32) -> f64 {
+    fn capacity(&self, threads: u32) -> f64 {
         let each_other = self.others_us / f64::from(threads.max(2) - 1);
         1e6 / self.executor_us.max(each_other).max(f64::MIN_POSITIVE)
     }
@@ -90,8 +88,8 @@ fn round(round: &mut Round) -> Result<()> {
     let sorted = |word| {
         let numbers = values_of(&round.words, word)
             .iter()
-            .filter_map(|text| number(text)?.to_string().parse().ok());
-        let mut numbers: Vec<u32> = numbers.collect();
+            .filter_map(|it| number(it));
+        let mut numbers: Vec<u32> = numbers.map(rounded_down).collect();
         numbers.sort_unstable();
         numbers
     };
@@ -113,7 +111,7 @@ fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
     }
     let (mut server, workload) = (trial.start_server(&options)?, common::workload(trial)?);
     for preload in &workload.preloads {
-        common::preload(trial, &server, preload)?;
+        common::preload(trial.load, &server, preload)?;
     }
     let mut best: Option<Step> = None;
     for &clients in clients {
@@ -128,7 +126,7 @@ fn best_step(trial: Trial<'_>, clients: &[u32]) -> Result<Step> {
 
 fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) -> Result<Step> {
     let mut generator = common::warm_generator(trial, server.addr, workload, clients as usize)?;
-    let (process, own) = (server.process(), ThreadClock::of_this_thread()?);
+    let (process, own) = (server.process, ThreadClock::of_this_thread()?);
     let (before, own_before) = (process.threads()?, own.times()?);
     let outcome = generator.run_until(Limit::Time(trial.load.time_of("seconds")))?;
     let mut threads = process.threads()?;
@@ -138,6 +136,7 @@ fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) ->
     // The first thread of a process has the id of the process.
     let executor = threads.remove(&process.0).unwrap_or_default();
     let others: Vec<ThreadTimes> = threads.into_values().collect();
+    let generator = own.times()?.since(own_before);
     let per_request = |ns: u64| ns as f64 / 1e3 / outcome.requests as f64;
     Ok(Step {
         clients,
@@ -145,12 +144,7 @@ fn step(trial: Trial<'_>, server: &Server, workload: &Workload, clients: u32) ->
         p99_us: outcome.latencies.percentiles().p99,
         executor_us: per_request(executor.run_ns),
         others_us: per_request(others.iter().map(|used| used.run_ns).sum()),
-        limit: limit(
-            executor,
-            &others,
-            own.times()?.since(own_before),
-            outcome.elapsed,
-        ),
+        limit: limit(executor, &others, generator, outcome.elapsed),
     })
 }
 
@@ -163,11 +157,8 @@ fn limit(
 ) -> &'static str {
     let share = |ns: u64| ns as f64 / time.as_nanos().max(1) as f64;
     let is_full = |used: &ThreadTimes| share(used.run_ns) > FULL;
-    if others
-        .iter()
-        .chain([&executor, &generator])
-        .any(|used| share(used.wait_ns) > CROWDED)
-    {
+    let is_crowded = |used: &ThreadTimes| share(used.wait_ns) > CROWDED;
+    if others.iter().chain([&executor, &generator]).any(is_crowded) {
         "machine"
     } else if is_full(&executor) {
         "executor"
@@ -184,29 +175,18 @@ fn put_step(trial: Trial<'_>, row: &mut Row, step: Step, all_threads: &[u32]) {
     let threads = trial.load.whole_of("threads");
     row.more("thousand requests per second", step.rate / 1e3);
     row.less("CPU time of the executor per request, us", step.executor_us);
-    row.less(
-        "CPU time of all threads per request, us",
-        step.executor_us + step.others_us,
-    );
+    let all_us = step.executor_us + step.others_us;
+    row.less("CPU time of all threads per request, us", all_us);
     row.detail("clients", f64::from(step.clients));
     row.detail("p99 us", step.p99_us);
     row.detail("others us", step.others_us);
     row.detail("computed krps", step.capacity(threads) / 1e3);
     row.note(format!("limit: {}", step.limit));
-    let plot = Plot {
-        title: "throughput, measured and computed".to_owned(),
-        x: "threads".to_owned(),
-        y: "thousand requests per second".to_owned(),
-        ..Plot::default()
-    };
+    let title = "throughput, measured and computed";
+    let plot = Plot::new(title, "threads", "thousand requests per second");
     let computed = stands_for(threads, all_threads, trial.load.whole_of("up-to"));
-    row.draw_curve(
-        &plot,
-        true,
-        computed
-            .map(|more| (f64::from(more), step.capacity(more) / 1e3))
-            .collect(),
-    );
+    let points = computed.map(|more| (f64::from(more), step.capacity(more) / 1e3));
+    row.draw_curve(&plot, true, points.collect());
     row.draw_curve(&plot, false, vec![(f64::from(threads), step.rate / 1e3)]);
 }
 

@@ -2,21 +2,21 @@
 //!
 //! Each server gets the same documents and indexes them once. All parts then use that index.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, anyhow, ensure};
+use anyhow::{Context as _, Result, ensure};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::common::{CORES, KEYS, SECONDS, growth_of_each};
-use crate::load::client::{Client, Reply, encode};
-use crate::measure::latency::{Latencies, Percentiles};
-use crate::record::row::Row;
+use super::common::{CORES, KEYS, SECONDS, chosen, growth_of_each};
+use crate::load::{Client, Reply, Worker, encode};
+use crate::measure::{Latencies, Percentiles};
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
-use crate::words::{Role, Word};
+use crate::server::Server;
+use crate::words::{Role, Word, rounded_down};
 
 pub(super) static SUBJECT: Subject = Subject {
     name: "search",
@@ -35,10 +35,9 @@ pub(super) static SUBJECT: Subject = Subject {
     has_servers: true,
     rounds: 3,
     measure: |round| {
-        round.measure_prepared(
-            |trial, earlier| earlier.map_or_else(|| index(trial), Ok),
-            |trial, (server, built), row| server.watched(|it| measure(trial, it, built, row)),
-        )
+        round.measure_reusing(index, |trial, (server, built), row| {
+            server.watched(|server| measure(trial, server, built, row))
+        })
     },
 };
 
@@ -95,59 +94,39 @@ fn write(client: &mut Client, first: u32, count: u32, seed: u64) -> Result<()> {
         let tag = format!("t{}", rng.random_range(0..TAGS));
         let number = rng.random_range(0..NUMBERS).to_string();
         // The frequency of a word falls with its rank, as by Zipf's law.
-        #[expect(
-            clippy::cast_possible_truncation,
-            clippy::cast_sign_loss,
-            reason = "a rank is small"
-        )]
-        let text = [(); 20]
-            .map(|()| word(VOCABULARY.powf(rng.random()) as u32))
-            .join(" ");
-        encode(
-            &["HSET", &key, "tag", &tag, "number", &number, "text", &text],
-            out,
-        );
+        let words = [(); 20].map(|()| word(rounded_down(VOCABULARY.powf(rng.random()))));
+        let text = words.join(" ");
+        let request = ["HSET", &key, "tag", &tag, "number", &number, "text", &text];
+        encode(&request, out);
     })
 }
 
 /// The words of a query. Without a limit of time, no server returns only a part of the results.
 fn words_of(query: &str) -> Vec<&str> {
-    query
-        .split(',')
-        .chain(["TIMEOUT", "0", "DIALECT", "2"])
-        .collect()
+    let options = ["TIMEOUT", "0", "DIALECT", "2"];
+    query.split(',').chain(options).collect()
 }
 
 /// Runs `work`, and returns how long another client has waited for each of its PINGs meanwhile.
 fn waits_during(server: &Server, work: impl FnOnce() -> Result<()>) -> Result<Percentiles> {
-    let (mut other, is_done) = (server.client()?, AtomicBool::new(false));
-    thread::scope(|scope| {
-        let pings = scope.spawn(|| {
-            let mut waits = Latencies::new();
-            while !is_done.load(Ordering::Relaxed) {
-                let sent = Instant::now();
-                other.call(&["PING"])?;
-                waits.record(sent.elapsed(), 1);
-                thread::sleep(PING_PAUSE);
-            }
-            Ok(waits.percentiles())
-        });
-        let result = work();
-        is_done.store(true, Ordering::Relaxed);
-        result.and(
-            pings
-                .join()
-                .map_err(|_| anyhow!("the other client has panicked"))?,
-        )
-    })
+    let mut other = server.client()?;
+    let pings = Worker::start(move |stop| {
+        let mut waits = Latencies::default();
+        while !stop.load(Ordering::Relaxed) {
+            let sent = Instant::now();
+            other.call(&["PING"])?;
+            waits.record(sent.elapsed(), 1);
+            thread::sleep(PING_PAUSE);
+        }
+        Ok(waits.percentiles())
+    });
+    work().and(pings.finish())
 }
 
 /// A whole number in the reply to FT.INFO.
 fn info(client: &mut Client, name: &str) -> Result<i64> {
-    let (reply, wanted) = (
-        client.call(&["FT.INFO", "index"])?,
-        Reply::Text(Some(name.into())),
-    );
+    let reply = client.call(&["FT.INFO", "index"])?;
+    let wanted = Reply::Text(Some(name.into()));
     let pair = reply.elements().chunks_exact(2).find(|it| it[0] == wanted);
     match pair.with_context(|| format!("FT.INFO has no {name}"))?[1].clone() {
         Reply::Number(number) => Ok(number),
@@ -170,9 +149,8 @@ fn index(trial: Trial<'_>) -> Result<(Server, Built)> {
             }
             Ok(())
         };
-        let (waits, usage) = server
-            .process()
-            .usage_during(|| waits_during(server, build))?;
+        let watched = || waits_during(server, build);
+        let (waits, usage) = server.process.usage_during(watched)?;
         let indexed = info(&mut client, "num_docs")?;
         ensure!(
             indexed == i64::from(keys),
@@ -194,7 +172,7 @@ fn put_waits(row: &mut Row, waits: Percentiles) {
 }
 
 fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> Result<()> {
-    let (process, mut client) = (server.process(), server.client()?);
+    let (process, mut client) = (server.process, server.client()?);
     match trial.load.text_of("part") {
         "create" => {
             put_waits(row, built.waits);
@@ -208,21 +186,14 @@ fn measure(trial: Trial<'_>, server: &Server, built: &Built, row: &mut Row) -> R
             put_waits(row, waits_during(server, walk)?);
         }
         part @ ("add" | "replace") => {
-            let first = if part == "add" {
-                trial.load.whole_of("keys")
-            } else {
-                0
-            };
+            let keys = trial.load.whole_of("keys");
+            let first = if part == "add" { keys } else { 0 };
             let writes = || write(&mut client, first, WRITES, !trial.seed);
-            let ((), usage) = process.usage_during(writes)?;
-            row.less(
-                "CPU time of an HSET, us",
-                1e6 * usage.cpu / f64::from(WRITES),
-            );
+            let cpu_us = 1e6 * process.usage_during(writes)?.1.cpu;
+            row.less("CPU time of an HSET, us", cpu_us / f64::from(WRITES));
         }
-        part => {
-            let query = QUERIES.iter().find(|it| it.0 == part);
-            let query = query.context("the part is unknown")?.1;
+        _ => {
+            let query = chosen(trial, "part", QUERIES)?;
             if let [Reply::Number(hits), ..] = client.call(&words_of(&query(0)))?.elements() {
                 row.detail("hits", *hits as f64);
             }

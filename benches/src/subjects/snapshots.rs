@@ -10,19 +10,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::common::{BYTES, CORES, KEYS, RATE, fill_strings, sets};
-use crate::load::client::Client;
-use crate::load::keys::KEY_BYTES;
-use crate::load::open_loop::OpenLoop;
-use crate::load::paced::{Overdue, Pace};
-use crate::load::request::Requests;
-use crate::load::worker::Worker;
-use crate::measure::latency::Percentiles;
-use crate::measure::process::{Process, Usage};
-use crate::record::row::Row;
+use super::common::{BYTES, CORES, KEYS, RATE, fill_strings, megabytes, sets};
+use crate::load::{Client, KEY_BYTES, OpenLoop, Pace, Requests, Worker};
+use crate::measure::{Percentiles, Process, Usage};
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
-use crate::server::saves::PendingSave;
+use crate::server::{Server, save};
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -43,18 +36,11 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: true,
     rounds: 5,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| measure(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(measure),
 };
 
 /// How long PINGs are sent before the fork, and how long after it.
 const BEFORE: Duration = Duration::from_millis(300);
-
 const AFTER: Duration = Duration::from_millis(250);
 
 /// How long SETs run before the second snapshot, so that memory no longer grows because of them.
@@ -80,10 +66,8 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         None => load.whole_of("keys"),
         Some(_) => {
             let keys = load.number_of("size") / (KEY_BYTES + load.size_of("bytes")) as f64;
-            keys.floor()
-                .to_string()
-                .parse()
-                .context("the size has too many keys: use larger values")?
+            let keys = keys.floor().to_string().parse();
+            keys.context("the size has too many keys: use larger values")?
         }
     };
     ensure!(keys > 0, "the size is smaller than one key");
@@ -96,11 +80,7 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 
 /// Measures a snapshot without writes.
 fn quiet(server: &Server, client: &mut Client, row: &mut Row) -> Result<()> {
-    let pace = Pace {
-        interval: Duration::ZERO,
-        first: Duration::ZERO,
-        overdue: Overdue::Skipped,
-    };
+    let pace = Pace::skipping(Duration::ZERO);
     let longest_ping_ms = |time: Duration| -> Result<Worker<f64>> {
         let pings = pace.send_to(server.addr, Requests::of_command("PING", 0, 1, 1, 0)?)?;
         Ok(Worker::start(move |_| {
@@ -108,29 +88,25 @@ fn quiet(server: &Server, client: &mut Client, row: &mut Row) -> Result<()> {
             Ok(pings.finish()?.latencies.percentiles().max / 1e3)
         }))
     };
-    let resident = server.process().resident_bytes()?;
+    let resident = server.process.resident_bytes()?;
     let before_ms = longest_ping_ms(BEFORE)?.finish()?;
     // The PINGs stop soon after the fork: they would take CPU time from the child.
     let pings = longest_ping_ms(CLIENT_START + AFTER)?;
     thread::sleep(CLIENT_START);
     let begin = Instant::now();
-    let (_, usage) = server
-        .process()
-        .usage_during(|| PendingSave::begin(client, "BGSAVE")?.await_end(client))?;
+    let (_, usage) = server.process.usage_during(|| save(client, "BGSAVE"))?;
     row.detail("quiet wall s", begin.elapsed().as_secs_f64());
     row.less("CPU time of the child without writes, s", usage.children);
     row.less(
         "longest PING at the start of a snapshot without writes, ms",
         pings.finish()?,
     );
-    let fork_us = client.info("stats")?.integer("latest_fork_usec").ok();
-    row.less(
-        "time of the fork as the server reports it, us",
-        fork_us.map(|us| us as f64),
-    );
+    let fork_us = client.info("stats")?.integer("latest_fork_usec");
+    let fork_us = fork_us.ok().map(|us| us as f64);
+    row.less("time of the fork as the server reports it, us", fork_us);
     row.detail("PING before ms", before_ms);
-    row.detail("file MB", server.data_bytes() as f64 / 1e6);
-    row.detail("RSS MB", resident as f64 / 1e6);
+    row.detail("file MB", megabytes(server.data_bytes()));
+    row.detail("RSS MB", megabytes(resident));
     Ok(())
 }
 
@@ -149,47 +125,33 @@ fn busy(
         thread::sleep(WITHOUT);
         Ok(())
     })?;
-    let base = server.process().bytes_with_children()?;
-    let peak = watch_peak(server.process());
+    let base = server.process.bytes_with_children()?;
+    let peak = watch_peak(server.process);
     let commands = |client: &mut Client| client.info("stats")?.integer("total_commands_processed");
     let earlier = commands(client)?;
-    let (info, during) = observe(trial, server, keys, || {
-        PendingSave::begin(client, "BGSAVE")?.await_end(client)
-    })?;
+    let (info, during) = observe(trial, server, keys, || save(client, "BGSAVE"))?;
     let written = commands(client)? - earlier;
     let extra = peak.finish()?.saturating_sub(base) as f64;
     writer.finish()?.ensure_accepted()?;
     // Use user and system time, because the exact CPU time omits threads that have ended.
     let own_cpu = |observed: &Observed| observed.usage.user + observed.usage.system;
     let usual_cpu = during.wall_s * own_cpu(&before) / before.wall_s;
-    row.less(
-        "slowest SET during a snapshot, ms",
-        during.waits_us.max / 1e3,
-    );
-    row.less(
-        "additional memory at the peak of a snapshot, MB",
-        extra / 1e6,
-    );
-    row.less(
-        "additional memory at the peak of a snapshot, % of the memory before",
-        100.0 * extra / base as f64,
-    );
-    row.less(
-        "CPU time of a snapshot, s",
-        during.usage.children + (own_cpu(&during) - usual_cpu).max(0.0),
-    );
+    let slowest_ms = during.waits_us.max / 1e3;
+    row.less("slowest SET during a snapshot, ms", slowest_ms);
+    let memory = "additional memory at the peak of a snapshot";
+    row.less(&format!("{memory}, MB"), extra / 1e6);
+    let percent = 100.0 * extra / base as f64;
+    row.less(&format!("{memory}, % of the memory before"), percent);
+    let cpu = during.usage.children + (own_cpu(&during) - usual_cpu).max(0.0);
+    row.less("CPU time of a snapshot, s", cpu);
     row.detail("child s", during.usage.children);
     row.detail("wall s", during.wall_s);
     row.detail("k commands/s", written as f64 / during.wall_s / 1e3);
     row.detail("p99.9 ms", during.waits_us.p999 / 1e3);
     row.detail("before ms", before.waits_us.max / 1e3);
-    row.detail("base MB", base as f64 / 1e6);
-    row.detail(
-        "INFO MB",
-        info.integer("rdb_last_cow_size")
-            .ok()
-            .map(|bytes| bytes as f64 / 1e6),
-    );
+    row.detail("base MB", megabytes(base));
+    let copied = info.integer("rdb_last_cow_size").ok();
+    row.detail("INFO MB", copied.map(megabytes));
     Ok(())
 }
 
@@ -207,37 +169,22 @@ fn observe<T>(
     keys: u32,
     work: impl FnOnce() -> Result<T>,
 ) -> Result<(T, Observed)> {
-    let pace = Pace {
-        interval: MEASURED_EVERY,
-        first: Duration::ZERO,
-        overdue: Overdue::Skipped,
-    };
     // The measured client writes other keys than the client that sends the steady load.
-    let client = pace.send_to(
-        server.addr,
-        sets(
-            Trial {
-                seed: !trial.seed,
-                ..trial
-            },
-            keys,
-            1,
-        )?,
-    )?;
+    let seed = !trial.seed;
+    let sets = sets(Trial { seed, ..trial }, keys, 1)?;
+    let client = Pace::skipping(MEASURED_EVERY).send_to(server.addr, sets)?;
     let begin = Instant::now();
-    let (result, usage) = server.process().usage_during(work)?;
+    let (result, usage) = server.process.usage_during(work)?;
     let wall_s = begin.elapsed().as_secs_f64();
     let waits = client.finish()?;
     waits.counts.ensure_accepted()?;
     ensure!(waits.counts.replies > 0, "no write was answered");
-    Ok((
-        result,
-        Observed {
-            wall_s,
-            usage,
-            waits_us: waits.latencies.percentiles(),
-        },
-    ))
+    let observed = Observed {
+        wall_s,
+        usage,
+        waits_us: waits.latencies.percentiles(),
+    };
+    Ok((result, observed))
 }
 
 /// Reads the memory of a process and its children again and again. The worker returns the peak.

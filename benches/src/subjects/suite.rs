@@ -8,9 +8,9 @@ use std::process::Command;
 use anyhow::{Context as _, Result, bail};
 
 use super::common::{CLIENTS, CORES, PIPELINE, PROGRAM};
-use crate::record::row::Row;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -39,8 +39,8 @@ const TESTS: &str = "PING_INLINE,PING_MBULK,SET,GET,INCR,LPUSH,RPUSH,LPOP,RPOP,S
 const RANGED: u32 = 1_000;
 
 fn round(round: &mut Round) -> Result<()> {
-    round.measure_prepared(
-        |trial, earlier| earlier.map_or_else(|| trial.start_server(&[]), Ok),
+    round.measure_reusing(
+        |trial| trial.start_server(&[]),
         |trial, server, row| server.watched(|server| measure(trial, server, row)),
     )
 }
@@ -58,19 +58,12 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
         None if test == "XADD" => "XADD stream * myfield VXK".to_owned(),
         None => format!("-t {}", test.to_lowercase()),
     };
-    let requests = load.whole_of("requests");
-    let options = format!(
-        "-p {} -n {requests} -P {} {test}",
-        server.addr.port(),
-        load.whole_of("pipeline")
-    );
-    let ([rate, p50_ms, p99_ms], usage) = server
-        .process()
-        .usage_during(|| redis_benchmark(trial, &[], &options))?;
-    row.less(
-        "server CPU time per request, us",
-        1e6 * usage.cpu / f64::from(requests),
-    );
+    let (requests, depth) = (load.whole_of("requests"), load.whole_of("pipeline"));
+    let options = format!("-p {} -n {requests} -P {depth} {test}", server.addr.port());
+    let run = || redis_benchmark(trial, &[], &options);
+    let ([rate, p50_ms, p99_ms], usage) = server.process.usage_during(run)?;
+    let cpu_us = 1e6 * usage.cpu / f64::from(requests);
+    row.less("server CPU time per request, us", cpu_us);
     row.more("thousand requests per second", rate / 1e3);
     row.detail("p50 ms", p50_ms);
     row.detail("p99 ms", p99_ms);
@@ -81,28 +74,17 @@ fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
 /// `options`. Returns the requests per second, and the median and the 99th percentile of the latency in
 /// milliseconds.
 pub(super) fn redis_benchmark(trial: Trial<'_>, first: &[&str], options: &str) -> Result<[f64; 3]> {
-    let (program, clients) = (
-        trial.load.text_of("program"),
-        trial.load.whole_of("clients").to_string(),
-    );
+    let program = trial.load.text_of("program");
+    let clients = trial.load.whole_of("clients").to_string();
     let mut command = Command::new(program);
-    command
-        .args(["-h", "127.0.0.1", "--csv", "-c", &clients])
-        .args(first)
-        .args(options.split(' '));
-    let output = command
-        .output()
-        .with_context(|| format!("running {program}"))?;
-    let (text, said) = (
-        String::from_utf8_lossy(&output.stdout),
-        String::from_utf8_lossy(&output.stderr),
-    );
+    command.args(["-h", "127.0.0.1", "--csv", "-c", &clients]);
+    let output = command.args(first).args(options.split(' ')).output();
+    let output = output.with_context(|| format!("running {program}"))?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    let said = String::from_utf8_lossy(&output.stderr);
     if !output.status.success() || said.contains("rror") || text.contains("rror") {
-        let message = said
-            .lines()
-            .chain(text.lines())
-            .next()
-            .unwrap_or("no message");
+        let message = said.lines().chain(text.lines()).next();
+        let message = message.unwrap_or("no message");
         bail!("{program} ended with {}: {message}", output.status);
     }
     parse_results(&text)
@@ -111,10 +93,8 @@ pub(super) fn redis_benchmark(trial: Trial<'_>, first: &[&str], options: &str) -
 /// Reads rate, p50 and p99 from the last line. Its fields are: name, rate, average, minimum, p50,
 /// p95, p99, maximum.
 fn parse_results(csv: &str) -> Result<[f64; 3]> {
-    let line = csv
-        .lines()
-        .last()
-        .context("redis-benchmark has printed nothing")?;
+    let line = csv.lines().last();
+    let line = line.context("redis-benchmark has printed nothing")?;
     // The name may contain commas, so count the fields from the end.
     let fields: Vec<&str> = line.rsplit(',').take(7).collect();
     let field = |at: usize| {

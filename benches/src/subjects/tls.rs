@@ -6,16 +6,15 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::sync::Arc;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, HandshakeKind, StreamOwned};
 
-use super::common::{CLIENTS, CORES, PROGRAM, growth_of_each};
+use super::common::{CLIENTS, CORES, PROGRAM, chosen, growth_of_each};
 use super::suite::redis_benchmark;
-use crate::record::row::Row;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::certificate::{Certificate, Handshake, KeyExchange};
-use crate::server::process::{Server, free_port};
+use crate::server::{Certificate, Handshake, KeyExchange, Server, free_port};
 use crate::words::Word;
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -76,12 +75,9 @@ fn round(round: &mut Round) -> Result<()> {
         let system = trial.system.with_options(certificate.options(port));
         Ok((trial.stage.start_empty(&system)?, port))
     };
-    round.measure_prepared(
-        |trial, earlier| earlier.map_or_else(|| start(trial), Ok),
-        |trial, (server, port), row| {
-            server.watched(|server| measure(trial, server, *port, &certificate, row))
-        },
-    )
+    round.measure_reusing(start, |trial, (server, port), row| {
+        server.watched(|server| measure(trial, server, *port, &certificate, row))
+    })
 }
 
 fn measure(
@@ -91,15 +87,13 @@ fn measure(
     certificate: &Certificate,
     row: &mut Row,
 ) -> Result<()> {
-    let (load, process) = (trial.load, server.process());
-    let test = TESTS.iter().find(|(name, _)| *name == load.text_of("test"));
-    match test.map_or(Test::Idle, |(_, test)| *test) {
+    let (load, process) = (trial.load, server.process);
+    match *chosen(trial, "test", &TESTS)? {
         Test::Idle => {
             let (before, count) = (process.resident_bytes()?, load.whole_of("idle"));
             let client = certificate.client_config(Handshake::Full, KeyExchange::X25519)?;
-            let connections = (0..count)
-                .map(|_| ping(port, &client))
-                .collect::<Result<Vec<_>>>()?;
+            let connections = (0..count).map(|_| ping(port, &client));
+            let connections = connections.collect::<Result<Vec<_>>>()?;
             let each = growth_of_each(before, process.resident_bytes()?, count);
             row.less("resident memory of an encrypted connection, bytes", each);
             drop(connections);
@@ -108,27 +102,20 @@ fn measure(
             let requests = (u64::from(load.whole_of("requests")) * u64::from(fifths) / 5).max(1);
             // Few keys, so that SET has written them all before GET reads them.
             let options = format!("-p {port} -n {requests} -r 1000 {options}");
-            let tls = ["--tls", "--cacert", &certificate.file().to_string_lossy()];
+            let tls = ["--tls", "--cacert", &certificate.file.to_string_lossy()];
             let (_, usage) = process.usage_during(|| redis_benchmark(trial, &tls, &options))?;
-            row.less(
-                "server CPU time per encrypted request, us",
-                1e6 * usage.cpu / requests as f64,
-            );
+            let cpu_us = 1e6 * usage.cpu / requests as f64;
+            row.less("server CPU time per encrypted request, us", cpu_us);
         }
         Test::Handshakes(handshake, key_exchange) => {
-            let (client, count) = (
-                certificate.client_config(handshake, key_exchange)?,
-                load.whole_of("handshakes"),
-            );
+            let client = certificate.client_config(handshake, key_exchange)?;
+            let count = load.whole_of("handshakes");
             ping(port, &client)?;
             let connect = |_| {
                 let kind = ping(port, &client)?.conn.handshake_kind();
-                let is_right =
-                    (kind == Some(HandshakeKind::Resumed)) == (handshake == Handshake::Resumed);
-                ensure!(
-                    is_right,
-                    "expected the handshake {handshake:?}, but it was {kind:?}"
-                );
+                if (kind == Some(HandshakeKind::Resumed)) != (handshake == Handshake::Resumed) {
+                    bail!("expected the handshake {handshake:?}, but it was {kind:?}");
+                }
                 Ok(())
             };
             let ((), usage) = process.usage_during(|| (0..count).try_for_each(connect))?;
@@ -150,10 +137,7 @@ fn ping(port: u16, client: &Arc<ClientConfig>) -> Result<StreamOwned<ClientConne
     stream.write_all(b"PING\r\n")?;
     let mut reply = [0; 7];
     stream.read_exact(&mut reply)?;
-    ensure!(
-        reply == *b"+PONG\r\n",
-        "PING got the reply {}",
-        reply.escape_ascii()
-    );
+    let shown = reply.escape_ascii();
+    ensure!(reply == *b"+PONG\r\n", "PING got the reply {shown}");
     Ok(stream)
 }

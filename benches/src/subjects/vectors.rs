@@ -11,11 +11,11 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::common::{CORES, KEYS, growth_of_each};
-use crate::load::client::{Client, Reply};
-use crate::measure::process::Process;
-use crate::record::row::{Plot, Row};
+use crate::load::{Client, Reply, encode};
+use crate::measure::Process;
+use crate::record::{Plot, Row};
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::{Role, Word};
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -33,13 +33,7 @@ pub(super) static SUBJECT: Subject = Subject {
     ],
     has_servers: true,
     rounds: 1,
-    measure: |round| {
-        round.measure_each(|trial, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| measure(trial, server, row))
-        })
-    },
+    measure: |round| round.measure_on_new_servers(measure),
 };
 
 pub(super) const DATA: Word = Word::text("data", "clustered", "how the vectors are distributed")
@@ -59,7 +53,7 @@ pub(super) const FOUND: &str = "recall: share of the nearest ten that is found, 
 /// The values of `index` that use FT.SEARCH: with a graph, and without one.
 const SEARCH: &str = "search";
 const FLAT: &str = "flat";
-/// A server rests when it uses less than a tenth of this time.
+/// A server counts as idle once it uses less than a tenth of a core during this time.
 const REST: Duration = Duration::from_millis(100);
 /// The number of vectors that a search asks for.
 pub(super) const NEAREST: usize = 10;
@@ -71,11 +65,10 @@ const EFS: [u32; 10] = [10, 14, 20, 30, 50, 100, 200, 400, 800, 1600];
 const CENTRES: usize = 500;
 const NOISE: f32 = 0.6;
 
-/// The vectors of a measurement.
 pub(super) struct Data {
-    /// Those that are stored. Their numbers are their names.
+    /// The vectors that are stored. The name of each is its index here.
     pub(super) vectors: Vec<Vec<f32>>,
-    /// Those whose neighbours are searched.
+    /// The vectors whose neighbours are searched.
     pub(super) queries: Vec<Vec<f32>>,
     /// The right answer to each query.
     truth: Vec<Vec<usize>>,
@@ -117,19 +110,11 @@ impl Data {
                 break;
             }
         }
-        let wanted = trial.load.number_of("recall");
-        row.less(
-            "CPU time of a search at the recall, us",
-            time_at(&points, wanted),
-        );
+        let time = time_at(&points, trial.load.number_of("recall"));
+        row.less("CPU time of a search at the recall, us", time);
         row.detail("best recall", points.iter().map(|it| it.0).reduce(f64::max));
-        let plot = Plot {
-            title: "CPU time against recall".to_owned(),
-            x: FOUND.to_owned(),
-            y: "CPU time of a search, us".to_owned(),
-            is_log: true,
-            ..Plot::default()
-        };
+        let mut plot = Plot::new("CPU time against recall", FOUND, "CPU time of a search, us");
+        plot.is_log = true;
         points.iter_mut().for_each(|point| point.0 *= 100.0);
         let first = points[0].0;
         row.draw_curve(&plot, false, points);
@@ -140,7 +125,7 @@ impl Data {
 fn measure(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (keys, index) = (trial.load.whole_of("keys"), trial.load.text_of("index"));
     let data = Data::of(trial);
-    let (process, mut client) = (server.process(), server.client()?);
+    let (process, mut client) = (server.process, server.client()?);
     let empty = client.used_memory()?;
     let ((), usage) = process.usage_during(|| {
         fill(&mut client, index, &data.vectors)?;
@@ -170,10 +155,7 @@ fn await_rest(process: Process) -> Result<()> {
 /// The time at `recall`, from `points` of recall and time. `None` if no point reaches it.
 fn time_at(points: &[(f64, f64)], recall: f64) -> Option<f64> {
     let first = points.iter().position(|it| it.0 >= recall)?;
-    let Some(&[low, high]) = first
-        .checked_sub(1)
-        .and_then(|at| points[at..].first_chunk())
-    else {
+    let [.., low, high] = points[..=first] else {
         return Some(points[first].1);
     };
     Some(low.1 + (high.1 - low.1) * (recall - low.0) / (high.0 - low.0))
@@ -181,10 +163,8 @@ fn time_at(points: &[(f64, f64)], recall: f64) -> Option<f64> {
 
 /// Random vectors of length 1.
 fn generate(trial: Trial<'_>, count: usize) -> Vec<Vec<f32>> {
-    let (mut rng, dimension) = (
-        SmallRng::seed_from_u64(trial.seed),
-        trial.load.size_of("dimension"),
-    );
+    let mut rng = SmallRng::seed_from_u64(trial.seed);
+    let dimension = trial.load.size_of("dimension");
     // The sum of twelve uniform numbers is nearly normal.
     let normal = |rng: &mut SmallRng| (0..12).map(|_| rng.random::<f32>()).sum::<f32>() - 6.0;
     let centres: Vec<f32> = match trial.load.text_of("data") {
@@ -225,28 +205,20 @@ pub(super) fn bytes_of(vector: &[f32]) -> Vec<u8> {
 }
 
 /// Appends a request. The `words` are separated by commas, and `vector` takes the place of the word `?`.
-fn write_request(words: &str, vector: &[f32], out: &mut Vec<u8>) {
+fn write_request<'a>(words: &'a str, vector: &[f32], out: &mut Vec<u8>) {
     let vector = bytes_of(vector);
-    out.extend_from_slice(format!("*{}\r\n", words.split(',').count()).as_bytes());
-    for word in words.split(',') {
-        let word = if word == "?" {
-            &vector
-        } else {
-            word.as_bytes()
-        };
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
+    let bytes = |word: &'a str| match word {
+        "?" => &vector[..],
+        _ => word.as_bytes(),
+    };
+    encode(&words.split(',').map(bytes).collect::<Vec<_>>(), out);
 }
 
 /// Adds all vectors, each under its number.
 fn fill(client: &mut Client, index: &str, vectors: &[Vec<f32>]) -> Result<()> {
     if matches!(index, SEARCH | FLAT) {
-        let (algorithm, dimension) = (
-            if index == FLAT { "FLAT" } else { "HNSW" },
-            vectors[0].len(),
-        );
+        let algorithm = if index == FLAT { "FLAT" } else { "HNSW" };
+        let dimension = vectors[0].len();
         let create = format!(
             "FT.CREATE index SCHEMA v VECTOR {algorithm} 6 TYPE FLOAT32 DIM {dimension} DISTANCE_METRIC COSINE"
         );
@@ -281,9 +253,9 @@ fn search(
     let mut found = Vec::new();
     for batch in queries.chunks(PIPELINE) {
         let mut requests = Vec::new();
-        batch
-            .iter()
-            .for_each(|query| write_request(&words, query, &mut requests));
+        for query in batch {
+            write_request(&words, query, &mut requests);
+        }
         client.send_requests(&requests)?;
         for _ in batch {
             let reply = client.answer()?;
@@ -295,9 +267,8 @@ fn search(
 
 /// The names in a reply, as numbers. `None` if it has none.
 fn numbers(reply: &Reply) -> Option<Vec<usize>> {
-    let names = reply.elements().iter().cloned();
-    let numbers = names.filter_map(|it| it.into_text().ok()?.parse().ok());
-    Some(numbers.collect::<Vec<_>>()).filter(|it| !it.is_empty())
+    let numbers = Vec::from_iter(reply.texts().iter().flat_map(|it| it.parse::<usize>()));
+    (!numbers.is_empty()).then_some(numbers)
 }
 
 #[cfg(test)]

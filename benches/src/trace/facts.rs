@@ -7,9 +7,7 @@ use super::Trace;
 /// Statistics of a cache trace, which the report shows next to the results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Facts {
-    /// The name of the trace.
     pub(crate) trace: String,
-    /// The number of requests.
     pub(crate) requests: usize,
     /// The number of different keys.
     pub(crate) keys: usize,
@@ -22,7 +20,6 @@ pub(crate) struct Facts {
 }
 
 impl Facts {
-    /// Computes the facts about `trace`.
     pub(crate) fn of(trace: &Trace) -> Self {
         let mut counts = vec![0_usize; trace.distinct()];
         for &key in &trace.keys {
@@ -46,11 +43,8 @@ mod tests {
 
     #[test]
     fn rare_and_hot_keys_are_counted() {
-        let trace = Trace {
-            name: "t".to_owned(),
-            keys: (0..20).chain([3, 3, 3, 9, 9, 5]).collect(),
-            sizes: vec![2; 20],
-        };
+        let keys: Vec<u32> = (0..20).chain([3, 3, 3, 9, 9, 5]).collect();
+        let trace = Trace::of("t", &keys, &[2; 20]);
         let expected = Facts {
             trace: "t".to_owned(),
             requests: 26,

@@ -4,7 +4,6 @@
 
 use std::collections::HashMap;
 use std::io::BufRead;
-use std::num::NonZeroUsize;
 use std::str::FromStr;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -30,14 +29,14 @@ pub(crate) struct Columns {
 }
 
 impl FromStr for Columns {
-    type Err = &'static str;
+    type Err = anyhow::Error;
 
     /// Parses `KEY` or `KEY:SIZE`, with numbers from 1.
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let index = |text: &str| match text.parse::<NonZeroUsize>() {
-            Ok(number) => Ok(number.get() - 1),
-            Err(_) => Err(
-                "give the number of the column with the keys, from 1, such as 2; or 2:4 with sizes",
+    fn from_str(text: &str) -> Result<Self> {
+        let index = |text: &str| match text.parse::<usize>() {
+            Ok(number @ 1..) => Ok(number - 1),
+            _ => bail!(
+                "give the number of the column with the keys, from 1, such as 2; or 2:4 with sizes"
             ),
         };
         let (key, size) = text.split_once(':').unzip();
@@ -73,9 +72,6 @@ impl Numbering {
 }
 
 /// Reads little-endian records: time (4 bytes), key (8), size (4), and the position of the key's next request (8).
-///
-/// # Errors
-/// If the data cannot be read or have another format.
 pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
     let (mut all, mut record) = (Numbering::default(), [0; RECORD]);
     loop {
@@ -99,9 +95,6 @@ pub(super) fn oracle_general(reader: &mut dyn BufRead) -> Result<Trace> {
 }
 
 /// Reads a request from each line. The first line is a header if it has one of the usual names of keys or sizes.
-///
-/// # Errors
-/// If the data cannot be read, the column of the keys is unknown, or a line lacks its key or size.
 pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Trace> {
     let (mut all, mut layout) = (Numbering::default(), None);
     for (line, number) in reader.split(b'\n').zip(1_u64..) {
@@ -114,9 +107,8 @@ pub(super) fn csv(reader: &mut dyn BufRead, given: Option<Columns>) -> Result<Tr
         let (separator, columns) = match layout {
             Some(known) => known,
             None => {
-                let found = SEPARATORS
-                    .iter()
-                    .find(|one| line.trim_ascii().contains(one));
+                let mut separators = SEPARATORS.iter();
+                let found = separators.find(|one| line.trim_ascii().contains(one));
                 let separator = *found.unwrap_or(&b',');
                 let (columns, is_header) = first_line(cells(line, separator).collect(), given)?;
                 layout = Some((separator, columns));
@@ -140,9 +132,8 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
             let cell = cell.strip_prefix(b"#").unwrap_or(cell).trim_ascii();
             cell.eq_ignore_ascii_case(name.as_bytes())
         };
-        names
-            .iter()
-            .find_map(|name| cells.iter().position(|cell| is(cell, name)))
+        let position = |name: &&str| cells.iter().position(|cell| is(cell, name));
+        names.iter().find_map(position)
     };
     let (key, size) = (find(KEY_NAMES), find(SIZE_NAMES));
     let columns = match (given, key, cells.len()) {
@@ -161,9 +152,7 @@ fn first_line(cells: Vec<&[u8]>, given: Option<Columns>) -> Result<(Columns, boo
 /// The hash of the key in a line, and its size.
 fn request(line: &[u8], separator: u8, columns: Columns) -> Result<(u64, u32)> {
     let cell = |at: usize| {
-        let cell = cells(line, separator)
-            .nth(at)
-            .filter(|cell| !cell.is_empty());
+        let cell = cells(line, separator).nth(at).filter(|it| !it.is_empty());
         cell.with_context(|| format!("column {} is missing or empty", at + 1))
     };
     let size = |at: usize| {
@@ -171,10 +160,8 @@ fn request(line: &[u8], separator: u8, columns: Columns) -> Result<(u64, u32)> {
         let size = text.parse::<u32>().ok();
         size.with_context(|| format!("'{text}' is not a size in bytes below 4 GiB"))
     };
-    Ok((
-        xxh3_64(cell(columns.key)?),
-        columns.size.map_or(Ok(1), size)?,
-    ))
+    let key = xxh3_64(cell(columns.key)?);
+    Ok((key, columns.size.map_or(Ok(1), size)?))
 }
 
 /// Splits a line into cells, and trims spaces and quotes from each. A separator within quotes does not split.
@@ -195,7 +182,8 @@ mod tests {
     use super::*;
 
     fn read(text: &str, columns: Option<&str>) -> Result<(Vec<u32>, Vec<u32>), String> {
-        let columns = columns.map(str::parse).transpose()?;
+        let columns = columns.map(str::parse::<Columns>).transpose();
+        let columns = columns.map_err(|error| error.to_string())?;
         let trace = csv(&mut text.as_bytes(), columns).map_err(|error| format!("{error:#}"))?;
         Ok((trace.keys, trace.sizes))
     }

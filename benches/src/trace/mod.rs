@@ -1,8 +1,8 @@
 //! Traces of cache requests: built in, read from files, or generated.
 
-pub(crate) mod facts;
-pub(crate) mod foreign;
-pub(crate) mod format;
+mod facts;
+mod foreign;
+mod format;
 pub(crate) mod synthetic;
 mod zstd;
 
@@ -12,9 +12,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
+pub(crate) use self::facts::Facts;
 use self::foreign::Columns;
-use self::synthetic::{Shape, Synthetic};
+use self::synthetic::{SHAPES, Synthetic};
 use self::zstd::Frames;
+use crate::record::add_new;
 
 /// The traces that are built into this program. They are licensed under CC BY 4.0, see
 /// `benches/traces/ATTRIBUTION.md`.
@@ -25,10 +27,8 @@ static BUILT_IN: &[(&str, &[u8])] = &[
 
 /// The notice that the licence of a trace requires wherever the trace is used.
 pub(crate) fn attribution(trace: &str) -> Option<&'static str> {
-    BUILT_IN
-        .iter()
-        .any(|(name, _)| *name == trace)
-        .then_some(ATTRIBUTION)
+    let is_built_in = BUILT_IN.iter().any(|(name, _)| *name == trace);
+    is_built_in.then_some(ATTRIBUTION)
 }
 
 const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyright headissue GmbH, Jens Wilke, CC BY 4.0, \
@@ -37,7 +37,6 @@ const ATTRIBUTION: &str = "web12 and orm-busy: cache2k benchmark traces, copyrig
 /// A sequence of requests to a cache.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Trace {
-    /// The name of the trace.
     pub(crate) name: String,
     /// The key of each request; keys are numbered in the order of first appearance.
     pub(crate) keys: Vec<u32>,
@@ -46,6 +45,21 @@ pub(crate) struct Trace {
 }
 
 impl Trace {
+    /// Loads one built-in or generated trace, or the file with this path.
+    pub(crate) fn named(name: &str) -> Result<Self> {
+        let selection = TraceSelection {
+            names: vec![name.to_owned()],
+            ..TraceSelection::default()
+        };
+        Ok(selection.load()?.remove(0))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn of(name: &str, keys: &[u32], sizes: &[u32]) -> Self {
+        let (name, keys, sizes) = (name.to_owned(), keys.to_vec(), sizes.to_vec());
+        Self { name, keys, sizes }
+    }
+
     /// The number of different keys.
     pub(crate) fn distinct(&self) -> usize {
         self.sizes.len()
@@ -61,7 +75,6 @@ impl Trace {
         self.sizes.iter().any(|&size| size != 1)
     }
 
-    /// The size of the object of a key.
     #[inline]
     pub(crate) fn size(&self, key: u32) -> u32 {
         self.sizes[key as usize]
@@ -117,25 +130,18 @@ pub(crate) struct TraceSelection {
 
 impl TraceSelection {
     /// Loads the traces. A file of the directory replaces a built-in or generated trace of the same name.
-    ///
-    /// # Errors
-    /// If a file is damaged, the directory has no traces, or a name is unknown. All selected files
-    /// are read before anything is measured.
+    /// Fails if a file is damaged, the directory has no traces, or a name is unknown.
     pub(crate) fn load(&self) -> Result<Vec<Trace>> {
         let files = self.folder.as_deref().map_or(Ok(Vec::new()), files)?;
         let mut known: Vec<&str> = files.iter().map(|(name, _)| name.as_str()).collect();
-        let others = BUILT_IN.iter().map(|(name, _)| *name);
-        for name in others.chain(Shape::ALL.iter().map(|shape| shape.name())) {
-            if !known.contains(&name) {
-                known.push(name);
-            }
-        }
+        add_new(&mut known, BUILT_IN.iter().map(|(name, _)| *name));
+        add_new(&mut known, SHAPES.map(|(name, _)| name));
         let load = |name: &str| {
             if let Some((_, path)) = files.iter().find(|(known, _)| known == name) {
                 self.read(name, path)
             } else if let Some((_, bytes)) = BUILT_IN.iter().find(|(known, _)| *known == name) {
                 format::parse(name, &mut BufReader::new(Frames::new(*bytes)))
-            } else if let Some(shape) = Shape::ALL.iter().find(|shape| shape.name() == name) {
+            } else if let Some(shape) = SHAPES.iter().find(|(known, _)| *known == name) {
                 Ok(self.synthetic.make(*shape))
             } else if Path::new(name).is_dir() {
                 bail!("{name} is a folder: for all its traces, write traces={name} ")
@@ -176,7 +182,6 @@ impl TraceSelection {
 /// The supported patterns of file names, for error messages.
 const FILE_NAMES: &str = "NAME.csv, NAME.oracleGeneral or NAME.dvt, each also with .zst";
 
-/// The format of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Format {
     /// Dovetail's own format, `.dvt`.
@@ -242,11 +247,7 @@ mod tests {
     }
 
     fn small() -> Trace {
-        Trace {
-            name: "small".to_owned(),
-            keys: vec![0, 1, 0],
-            sizes: vec![5, 7],
-        }
+        Trace::of("small", &[0, 1, 0], &[5, 7])
     }
 
     #[test]
@@ -331,17 +332,8 @@ mod tests {
 
     #[test]
     fn built_in_traces_are_complete() {
-        let selection = TraceSelection {
-            names: vec!["web12".to_owned(), "orm-busy".to_owned()],
-            ..TraceSelection::default()
-        };
-        let traces = selection.load().unwrap();
-        let sums = traces
-            .iter()
-            .map(|trace| (trace.keys.len(), trace.distinct()));
-        assert_eq!(
-            sums.collect::<Vec<_>>(),
-            [(95_607, 13_756), (5_000_000, 76_349)]
-        );
+        let traces = ["web12", "orm-busy"].map(|name| Trace::named(name).unwrap());
+        let sums = traces.map(|trace| (trace.keys.len(), trace.distinct()));
+        assert_eq!(sums, [(95_607, 13_756), (5_000_000, 76_349)]);
     }
 }

@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use super::Trace;
-use crate::load::keys::{Distribution, KeyStream};
+use crate::load::{Distribution, KeyStream};
 
 /// The skew of the Zipf distribution.
 const THETA: f64 = 0.99;
@@ -23,41 +23,20 @@ const HOT_FRACTION: u32 = 50;
 /// In the trace `shift`, this share of the requests goes to the hot keys.
 const HOT_SHARE: f64 = 0.9;
 
-/// The patterns of generated traces.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shape {
-    /// The key of rank r has a probability proportional to 1 / r^0.99.
-    Zipf,
-    /// Like `Zipf`, but every fourth request belongs to a scan. Each scan reads a twentieth of a
-    /// second set of keys, which is as large as the first.
-    Scan,
-    /// Nine of ten requests go to a fiftieth of the keys. These hot keys change after each
-    /// twentieth of the trace.
-    Shift,
-}
+/// A pattern of generated traces: its name, and the function that draws the keys.
+type Shape = (&'static str, fn(&Synthetic) -> Vec<u32>);
 
-impl Shape {
-    /// All patterns.
-    pub(crate) const ALL: [Self; 3] = [Self::Zipf, Self::Scan, Self::Shift];
+pub(crate) const SHAPES: [Shape; 3] = [
+    ("zipf", |options| options.zipf(options.requests)),
+    ("scan", Synthetic::scan),
+    ("shift", Synthetic::shift),
+];
 
-    /// The name of the trace.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Zipf => "zipf",
-            Self::Scan => "scan",
-            Self::Shift => "shift",
-        }
-    }
-}
-
-/// The options of generated traces.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Synthetic {
     /// The number of keys to choose from.
     pub(crate) keys: u32,
-    /// The number of requests in a trace.
     pub(crate) requests: usize,
-    /// The seed of all random choices.
     pub(crate) seed: u64,
 }
 
@@ -72,16 +51,21 @@ impl Default for Synthetic {
 }
 
 impl Synthetic {
-    /// Generates a trace. Its objects have no sizes.
-    pub(crate) fn make(&self, shape: Shape) -> Trace {
-        let keys = match shape {
-            Shape::Zipf => self.zipf(self.requests),
-            Shape::Scan => self.scan(),
-            Shape::Shift => self.shift(),
+    /// Generates a trace. Its keys are numbered in the order of first appearance, and its objects have no sizes.
+    pub(crate) fn make(&self, (name, draw): Shape) -> Trace {
+        let mut numbers = HashMap::new();
+        let number = |key| {
+            let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);
+            *numbers.entry(key).or_insert(next)
         };
-        dense(shape.name(), keys)
+        Trace {
+            name: name.to_owned(),
+            keys: draw(self).into_iter().map(number).collect(),
+            sizes: vec![1; numbers.len()],
+        }
     }
 
+    /// The key of rank r has a probability proportional to 1 / r^0.99.
     fn zipf(&self, requests: usize) -> Vec<u32> {
         let distribution = Distribution::Zipf { theta: THETA };
         let mut keys = Vec::with_capacity(requests);
@@ -95,6 +79,7 @@ impl Synthetic {
         keys
     }
 
+    /// Like `zipf`, but some requests belong to scans of a second set of keys, which is as large as the first.
     fn scan(&self) -> Vec<u32> {
         let length = (self.keys / SCAN_FRACTION).max(1);
         // The number of other requests between two scans, so that scans keep their share.
@@ -112,6 +97,7 @@ impl Synthetic {
         keys
     }
 
+    /// Most requests go to a small range of hot keys, and this range moves from time to time.
     fn shift(&self) -> Vec<u32> {
         let mut rng = SmallRng::seed_from_u64(self.seed);
         let hot = (self.keys / HOT_FRACTION).max(1);
@@ -131,21 +117,6 @@ impl Synthetic {
     }
 }
 
-/// Makes a trace from `keys`, which are numbered again in the order of first appearance.
-fn dense(name: &str, keys: Vec<u32>) -> Trace {
-    let mut numbers = HashMap::new();
-    let number = |key| {
-        let next = u32::try_from(numbers.len()).unwrap_or(u32::MAX);
-        *numbers.entry(key).or_insert(next)
-    };
-    let keys = keys.into_iter().map(number).collect();
-    Trace {
-        name: name.to_owned(),
-        keys,
-        sizes: vec![1; numbers.len()],
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -161,7 +132,7 @@ mod tests {
 
     #[test]
     fn generated_traces_can_be_written_and_read() {
-        for shape in Shape::ALL {
+        for shape in SHAPES {
             let trace = small(shape);
             assert_eq!(trace.keys.len(), 20_000);
             let bytes = super::super::format::encode(&trace);
@@ -173,13 +144,13 @@ mod tests {
 
     #[test]
     fn scans_read_additional_keys() {
-        let (plain, scanned) = (small(Shape::Zipf), small(Shape::Scan));
+        let [plain, scanned, _] = SHAPES.map(small);
         assert!(scanned.distinct() > plain.distinct() + 900);
     }
 
     #[test]
     fn hot_keys_change_over_time() {
-        let trace = small(Shape::Shift);
+        let trace = small(SHAPES[2]);
         let counts = |part: &[u32]| {
             let mut counts = vec![0; trace.distinct()];
             part.iter().for_each(|&key| counts[key as usize] += 1);

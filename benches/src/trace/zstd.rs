@@ -13,7 +13,6 @@ pub(super) struct Frames<R> {
 }
 
 impl<R: BufRead> Frames<R> {
-    /// Wraps `source`, without reading from it yet.
     pub(super) fn new(source: R) -> Self {
         Self {
             source,
@@ -29,10 +28,8 @@ impl<R: BufRead> Frames<R> {
                 length,
                 ..
             })) => {
-                io::copy(
-                    &mut self.source.by_ref().take(length.into()),
-                    &mut io::sink(),
-                )?;
+                let mut skipped = self.source.by_ref().take(length.into());
+                io::copy(&mut skipped, &mut io::sink())?;
             }
             Err(error) => return Err(damaged(error)),
         }
@@ -52,9 +49,8 @@ impl<R: BufRead> Read for Frames<R> {
                 return self.frame.read(buffer);
             } else if !self.frame.is_finished() {
                 let one = BlockDecodingStrategy::UptoBlocks(1);
-                self.frame
-                    .decode_blocks(&mut self.source, one)
-                    .map_err(damaged)?;
+                let decoded = self.frame.decode_blocks(&mut self.source, one);
+                decoded.map_err(damaged)?;
             } else {
                 let stored = self.frame.get_checksum_from_data();
                 if stored.is_some() && stored != self.frame.get_calculated_checksum() {

@@ -1,7 +1,7 @@
 //! The names, subcommands and categories of all commands, for the rules of users.
 
 use super::categories::Categories;
-use super::rules::RuleError;
+use super::rules::{self, RuleError};
 use dovetail_base::map::{Map, map};
 
 /// A command or subcommand, as the command table describes it.
@@ -56,7 +56,7 @@ impl CommandSet {
     }
 }
 
-/// The command or category that a `+` or `-` rule names.
+/// The command that a `+` or `-` rule names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Target<'n> {
     /// A command with all its subcommands, or a single subcommand.
@@ -131,34 +131,29 @@ impl Catalog {
         &self.subcommands[usize::from(command)]
     }
 
-    /// Resolves the lower-case `name` of a `+` or `-` rule to a command or category. A rule with a first argument,
+    /// Resolves the lower-case `name` of a `+` or `-` rule to a command. A rule with a first argument,
     /// such as `+select|0`, is valid only for commands without subcommands.
     pub(super) fn find<'n>(&self, name: &'n [u8], allows: bool) -> Result<Target<'n>, RuleError> {
-        if let Some(id) = self.by_name.get(name) {
-            return Ok(Target::Command(*id));
+        if let Some(command) = self.command(name) {
+            return Ok(Target::Command(command));
         }
-        let Some(bar) = name.iter().position(|byte| *byte == b'|') else {
-            return match (self.is_missing)(name) {
+        let mut parts = name.splitn(2, |byte| *byte == b'|');
+        let (name, argument) = (parts.next().unwrap_or(name), parts.next());
+        let Some((command, argument)) = self.command(name).zip(argument) else {
+            return match (self.is_missing)(name) && argument.is_none_or(|it| !it.is_empty()) {
                 true => Ok(Target::Missing),
-                false => Err(RuleError::UnknownCommand),
-            };
-        };
-        let (command, argument) = (&name[..bar], &name[bar + 1..]);
-        let Some(command) = self.by_name.get(command).copied() else {
-            return match (self.is_missing)(command) && !argument.is_empty() {
-                true => Ok(Target::Missing),
-                false => Err(RuleError::UnknownCommand),
+                false => Err(rules::UNKNOWN_COMMAND),
             };
         };
         let is_container = !self.subcommands(command).is_empty();
         match argument {
-            _ if !allows => Err(RuleError::UnknownCommand),
-            b"" => Err(RuleError::Syntax),
+            _ if !allows => Err(rules::UNKNOWN_COMMAND),
+            b"" => Err(rules::SYNTAX),
             _ if is_container => Err(match argument.contains(&b'|') {
-                true => RuleError::ArgumentOfSubcommand,
-                false => RuleError::UnknownCommand,
+                true => rules::ARGUMENT_OF_SUBCOMMAND,
+                false => rules::UNKNOWN_COMMAND,
             }),
-            _ if argument.contains(&b'|') => Err(RuleError::UnknownCommand),
+            _ if argument.contains(&b'|') => Err(rules::UNKNOWN_COMMAND),
             _ => Ok(Target::FirstArgument(command, argument)),
         }
     }

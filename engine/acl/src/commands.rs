@@ -1,7 +1,7 @@
 //! The rules for commands, such as `+@read -get`, and the set of commands that they allow.
 
 use super::catalog::{Catalog, CommandSet, Target};
-use super::rules::RuleError;
+use super::rules::{self, RuleError};
 
 /// A rule as the operator has written it, in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,15 +59,13 @@ impl CommandRules {
             };
             return Ok(());
         }
-        let mut includes_subcommands = false;
         if let Some(category) = name.strip_prefix(b"@") {
             let members = catalog.category(category);
-            let members = members.ok_or(RuleError::UnknownCommand)?;
+            let members = members.ok_or(rules::UNKNOWN_COMMAND)?;
             self.allowed.put_all(members, allows);
             let arguments = &mut self.first_arguments;
             arguments.retain(|(command, _)| !members.contains(*command));
         } else {
-            includes_subcommands = !name.contains(&b'|');
             match catalog.find(&name, allows)? {
                 Target::Command(command) => self.put_command(command, allows, catalog),
                 Target::FirstArgument(command, argument) => {
@@ -79,7 +77,7 @@ impl CommandRules {
             }
         }
         self.allowed.put_all(&catalog.without_login, true);
-        self.note(allows, name, includes_subcommands);
+        self.note(allows, name.into());
         Ok(())
     }
 
@@ -92,20 +90,16 @@ impl CommandRules {
     }
 
     /// Records a rule, and removes the earlier rules that it overrides.
-    fn note(&mut self, allows: bool, name: Vec<u8>, includes_subcommands: bool) {
-        self.rules.retain(|earlier| {
-            let rest = earlier.name.strip_prefix(name.as_slice());
-            let is_replaced = match rest {
-                Some([]) => true,
-                Some([b'|', ..]) => includes_subcommands,
-                _ => false,
-            };
-            !is_replaced
-        });
-        self.rules.push(Rule {
-            allows,
-            name: name.into(),
-        });
+    fn note(&mut self, allows: bool, name: Box<[u8]>) {
+        // A rule for a whole command, such as `config`, also overrides those for its parts, such as `config|get`.
+        let is_whole_command = !name.starts_with(b"@") && !name.contains(&b'|');
+        self.rules
+            .retain(|earlier| match earlier.name.strip_prefix(&*name) {
+                Some([]) => false,
+                Some([b'|', ..]) => !is_whole_command,
+                _ => true,
+            });
+        self.rules.push(Rule { allows, name });
     }
 
     /// Whether the rules allow `command`. `argument` is the word after its name.
@@ -127,15 +121,15 @@ impl CommandRules {
         self.allowed == catalog.all
     }
 
-    /// Appends the rules in the form that ACL LIST shows.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(match self.begins_with_all {
-            true => b"+@all",
-            false => b"-@all",
-        });
+    /// The rules in the form that ACL LIST and ACL GETUSER show.
+    pub(super) fn text(&self) -> Vec<u8> {
+        let sign = |allows| if allows { b'+' } else { b'-' };
+        let mut text = vec![sign(self.begins_with_all)];
+        text.extend_from_slice(b"@all");
         for rule in &self.rules {
-            out.extend_from_slice(if rule.allows { b" +" } else { b" -" });
-            out.extend_from_slice(&rule.name);
+            text.extend([b' ', sign(rule.allows)]);
+            text.extend_from_slice(&rule.name);
         }
+        text
     }
 }

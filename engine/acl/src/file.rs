@@ -51,12 +51,6 @@ pub(super) fn read(
     }
 }
 
-/// The text of a file with these users.
-pub(super) fn write<'u>(users: impl Iterator<Item = &'u Rc<User>>) -> Vec<u8> {
-    let line = |user: &Rc<User>| [b"user ".as_slice(), &user.line(), b"\n"].concat();
-    users.flat_map(line).collect()
-}
-
 /// Formats a user for its `user` line in the configuration file, with quotes around words that need them.
 pub(super) fn config_line(user: &User) -> Vec<u8> {
     let line = user.line();

@@ -1,8 +1,9 @@
 //! ACL users, and the rules that say what each of them may do.
 //!
-//! Shape: [`Acl`] has all users by name. A [`User`] is immutable: a change creates a new version, which `conn` gives
-//! to the user's clients. A user has [`Selector`]s, and a request is allowed if one selector allows its command,
-//! keys, channels and database. A selector has one bit per command, for a fast check, and prepared key patterns.
+//! Shape: [`Acl`] has all users by name. A [`User`] is immutable: a change creates a new version, which the
+//! executor gives to the user's clients. A user has [`Selector`]s, and a request is allowed if one selector allows its
+//! command, keys, channels and database. A selector has one bit per command, for a fast check, and prepared key
+//! patterns.
 //!
 //! This module knows nothing about requests: `context::rights` says which permissions a request needs.
 
@@ -24,7 +25,7 @@ mod user;
 pub use catalog::{Catalog, CommandFacts};
 pub use categories::Categories;
 pub use log::{AccessLog, Denied, DeniedFor, DeniedIn, LogEntry};
-pub use rules::{RuleError, UserError};
+pub use rules::UserError;
 pub use selector::{KeyAccess, Selector};
 pub use user::{DEFAULT_USER, User};
 
@@ -103,7 +104,8 @@ impl Acl {
     /// The text of an ACL file with all users.
     #[must_use]
     pub fn file_text(&self) -> Vec<u8> {
-        file::write(self.users())
+        let line = |user: &Rc<User>| [b"user ".as_slice(), &user.line(), b"\n"].concat();
+        self.users().flat_map(line).collect()
     }
 
     /// The `user` lines for a configuration file, without the word `user`. The default user needs no line if
@@ -195,10 +197,8 @@ pub fn check_user(words: &[&[u8]], catalog: &Catalog) -> Result<(), String> {
 
 fn explain(words: &[&[u8]], why: &UserError) -> String {
     let name = String::from_utf8_lossy(words.first().copied().unwrap_or_default());
-    format!(
-        "Error in user declaration '{name}': {}",
-        why.without_secrets()
-    )
+    let why = why.without_secrets();
+    format!("Error in user declaration '{name}': {why}")
 }
 
 /// Parses a user from the words of a line: the name, then the rules.

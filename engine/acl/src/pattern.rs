@@ -74,7 +74,7 @@ impl Pattern {
         (beginning.0 ^ self.beginning.0) & self.known_bits == 0 && self.matches_whole(name)
     }
 
-    /// Whether all names that begin with `prefix` match. If in doubt, it says no.
+    /// Whether all names that begin with `prefix` match. May return false for a complex pattern although they do.
     pub(super) fn matches_all_with(&self, prefix: &[u8]) -> bool {
         let is_plain = !self.text.iter().any(|byte| matches!(byte, b'[' | b'\\'));
         *self.text == *b"*" || (is_plain && self.text.ends_with(b"*") && self.matches_whole(prefix))

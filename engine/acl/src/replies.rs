@@ -1,9 +1,9 @@
 //! The replies of the subcommands of ACL.
 
+use super::user::hex;
 use super::{AccessLog, Categories, DeniedFor, Selector, User, UserError};
 use dovetail_base::Now;
 use dovetail_resp::Reply;
-use std::fmt::Write as _;
 
 /// The error of ACL LOAD and ACL SAVE when no `aclfile` is configured.
 pub const NO_ACL_FILE: &str = "ERR This Redis instance is not configured to use an ACL file. You may want to specify \
@@ -37,11 +37,7 @@ pub fn password<E>(
     let digits = usize::try_from(bits).unwrap_or(0).div_ceil(4);
     let mut secret = vec![0; digits.div_ceil(2)];
     draw(&mut secret)?;
-    let mut password = String::with_capacity(2 * secret.len());
-    for byte in secret {
-        // Writing to a string cannot fail.
-        let _ = write!(password, "{byte:02x}");
-    }
+    let mut password = hex(&secret);
     password.truncate(digits);
     Ok(Some(password))
 }
@@ -78,15 +74,9 @@ impl DeniedFor {
             Self::Channel => ("access the '", "' channel"),
             _ => ("access database ", ""),
         };
-        let parts = [
-            b"User ".as_slice(),
-            user.name(),
-            b" has no permissions to ",
-            before.as_bytes(),
-            object,
-            after.as_bytes(),
-        ];
-        parts.concat()
+        let middle = format!(" has no permissions to {before}");
+        let name = user.name();
+        [b"User ", name, middle.as_bytes(), object, after.as_bytes()].concat()
     }
 
     /// Builds the message of a NOPERM error. It leaves out the names of keys and channels, which may be secrets.
@@ -103,10 +93,7 @@ impl DeniedFor {
 
 /// Writes the reply of ACL CAT: the names of all categories.
 pub fn write_categories(reply: &mut Reply<'_>) {
-    reply.array(Categories::NAMES.len());
-    for (_, name) in Categories::NAMES {
-        reply.bulk(name.as_bytes());
-    }
+    reply.bulks(Categories::NAMES.iter().map(|(_, name)| name));
 }
 
 /// Looks up an ACL category by its name, ignoring case.
@@ -125,21 +112,14 @@ pub fn write_user(reply: &mut Reply<'_>, user: &User) {
     };
     // The map has three fields (`flags`, `passwords`, `selectors`) plus the fields of the root selector.
     reply.map(3 + fields_of(root).len());
-    reply.bulk(b"flags");
     let flags = user.flags();
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     for flag in flags {
         reply.bulk(flag.as_bytes());
     }
-    reply.bulk(b"passwords");
-    let hashes = user.password_hashes();
-    reply.array(hashes.len());
-    for hash in hashes {
-        reply.bulk(hash.as_bytes());
-    }
+    reply.field("passwords").bulks(user.password_hashes());
     write_fields(reply, root);
-    reply.bulk(b"selectors");
-    reply.array(others.len());
+    reply.field("selectors").array(others.len());
     for selector in others {
         reply.map(fields_of(selector).len());
         write_fields(reply, selector);
@@ -162,8 +142,7 @@ fn fields_of(selector: &Selector) -> Vec<(&'static str, Vec<u8>)> {
 
 fn write_fields(reply: &mut Reply<'_>, selector: &Selector) {
     for (name, value) in fields_of(selector) {
-        reply.bulk(name.as_bytes());
-        reply.bulk(&value);
+        reply.field(name).bulk(&value);
     }
 }
 
@@ -173,34 +152,28 @@ impl AccessLog {
     pub fn write(&self, reply: &mut Reply<'_>, now: Now, count: Option<i64>) {
         let count = usize::try_from(count.unwrap_or(10)).unwrap_or(0);
         let entries = self.iter().take(count);
-        let signed = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
         reply.array(entries.len());
         for entry in entries {
             reply.map(10);
-            reply.bulk(b"count");
-            reply.integer(signed(entry.count));
+            reply.field("count").unsigned(entry.count);
             for (name, value) in [
                 ("reason", entry.denied.reason.name().as_bytes()),
                 ("context", entry.denied.context.name().as_bytes()),
                 ("object", &*entry.denied.object),
                 ("username", &*entry.denied.user),
             ] {
-                reply.bulk(name.as_bytes());
-                reply.bulk(value);
+                reply.field(name).bulk(value);
             }
-            reply.bulk(b"age-seconds");
             let age = now.monotonic.minus(entry.updated.monotonic);
-            let millis = u32::try_from(age.0 / 1000).unwrap_or(u32::MAX);
-            reply.double(f64::from(millis) / 1000.0);
-            reply.bulk(b"client-info");
-            reply.bulk(entry.client.as_bytes());
+            let millis = f64::from(u32::try_from(age.as_millis()).unwrap_or(u32::MAX));
+            reply.field("age-seconds").double(millis / 1000.0);
+            reply.field("client-info").bulk(entry.client.as_bytes());
             for (name, number) in [
                 ("entry-id", entry.id),
                 ("timestamp-created", entry.created.unix_us / 1000),
                 ("timestamp-last-updated", entry.updated.unix_us / 1000),
             ] {
-                reply.bulk(name.as_bytes());
-                reply.integer(signed(number));
+                reply.field(name).unsigned(number);
             }
         }
     }

@@ -1,55 +1,23 @@
 //! The errors of ACL rules, and a helper that joins the words of a selector in parentheses into one rule.
 
 use std::borrow::Cow;
-use std::fmt;
 
 /// Why a rule cannot be applied. The texts are those of Redis.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RuleError {
-    /// The word is not a valid rule.
-    Syntax,
-    /// No command or category has this name.
-    UnknownCommand,
-    /// The rule restricts the first argument of a subcommand, as in `+config|get|x`. That is not supported.
-    ArgumentOfSubcommand,
-    /// A key pattern follows `~*`, which already allows all keys.
-    AfterAllKeys,
-    /// A channel pattern follows `&*`, which already allows all channels.
-    AfterAllChannels,
-    /// The user does not have the password that the rule removes.
-    NoSuchPassword,
-    /// A password hash that is not 64 lower-case hexadecimal digits.
-    BadHash,
-    /// No database can have this number.
-    DatabaseOutOfRange,
-}
+pub(super) type RuleError = &'static str;
 
-impl fmt::Display for RuleError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Self::Syntax => "Syntax error",
-            Self::UnknownCommand => "Unknown command or category name in ACL",
-            Self::ArgumentOfSubcommand => "Allowing first-arg of a subcommand is not supported",
-            Self::AfterAllKeys => {
-                "Adding a pattern after the * pattern (or the 'allkeys' flag) is not valid and does \
-                 not have any effect. Try 'resetkeys' to start with an empty list of patterns"
-            }
-            Self::AfterAllChannels => {
-                "Adding a pattern after the * pattern (or the 'allchannels' flag) is not valid and \
-                 does not have any effect. Try 'resetchannels' to start with an empty list of \
-                 channels"
-            }
-            Self::NoSuchPassword => {
-                "The password you are trying to remove from the user does not exist"
-            }
-            Self::BadHash => {
-                "The password hash must be exactly 64 characters and contain only lowercase \
-                 hexadecimal characters"
-            }
-            Self::DatabaseOutOfRange => "The provided database ID is out of range",
-        })
-    }
-}
+pub(super) const SYNTAX: RuleError = "Syntax error";
+pub(super) const UNKNOWN_COMMAND: RuleError = "Unknown command or category name in ACL";
+/// For a rule such as `+config|get|x`.
+pub(super) const ARGUMENT_OF_SUBCOMMAND: RuleError =
+    "Allowing first-arg of a subcommand is not supported";
+pub(super) const AFTER_ALL_KEYS: RuleError = "Adding a pattern after the * pattern (or the 'allkeys' flag) is not \
+    valid and does not have any effect. Try 'resetkeys' to start with an empty list of patterns";
+pub(super) const AFTER_ALL_CHANNELS: RuleError = "Adding a pattern after the * pattern (or the 'allchannels' flag) is \
+    not valid and does not have any effect. Try 'resetchannels' to start with an empty list of channels";
+pub(super) const NO_SUCH_PASSWORD: RuleError =
+    "The password you are trying to remove from the user does not exist";
+pub(super) const BAD_HASH: RuleError = "The password hash must be exactly 64 characters and contain only lowercase hexadecimal characters";
+pub(super) const DATABASE_OUT_OF_RANGE: RuleError = "The provided database ID is out of range";
 
 /// Why a user cannot be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,14 +26,13 @@ pub enum UserError {
     Name,
     /// A selector that begins with this word has no closing parenthesis.
     Unmatched(Box<[u8]>),
-    /// A rule is wrong.
-    Rule(Box<[u8]>, RuleError),
+    /// This rule is wrong, for this reason.
+    Rule(Box<[u8]>, &'static str),
 }
 
 impl UserError {
     /// Describes the error with passwords and their hashes hidden, for the server's log and for errors about files.
-    #[must_use]
-    pub fn without_secrets(&self) -> String {
+    pub(super) fn without_secrets(&self) -> String {
         let shown = |rule: &[u8]| match rule {
             [sign @ (b'>' | b'<' | b'#' | b'!'), _, ..] => format!("{}...", char::from(*sign)),
             _ => String::from_utf8_lossy(rule).into_owned(),

@@ -5,7 +5,7 @@
 use super::catalog::Catalog;
 use super::commands::CommandRules;
 use super::pattern::{Beginning, Pattern};
-use super::rules::RuleError;
+use super::rules::{self, RuleError};
 use dovetail_base::DbIndex;
 use dovetail_config::PubsubDefault;
 
@@ -98,18 +98,18 @@ impl Selector {
     /// Applies one rule, such as `+get`, `~a*` or `allkeys`.
     pub(super) fn apply(&mut self, rule: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
         match rule {
-            _ if rule.iter().any(|byte| is_space_or_nul(*byte)) => return Err(RuleError::Syntax),
+            _ if rule.iter().any(|byte| is_space_or_nul(*byte)) => return Err(rules::SYNTAX),
             b"~*" => self.keys = Names::All,
             b"&*" => self.channels = Names::All,
             [b'+', name @ ..] => self.commands.apply(true, name, catalog)?,
             [b'-', name @ ..] => self.commands.apply(false, name, catalog)?,
             [b'~', pattern @ ..] => self.add_key(KeyAccess::BOTH, pattern)?,
             [b'&', pattern @ ..] => self.add_channel(pattern)?,
-            [b'%', ..] if matches!(self.keys, Names::All) => return Err(RuleError::AfterAllKeys),
+            [b'%', ..] if matches!(self.keys, Names::All) => return Err(rules::AFTER_ALL_KEYS),
             [b'%', rest @ ..] => {
                 let end = rest.iter().position(|byte| *byte == b'~');
-                let end = end.ok_or(RuleError::Syntax)?;
-                let access = KeyAccess::parse(&rest[..end]).ok_or(RuleError::Syntax)?;
+                let end = end.ok_or(rules::SYNTAX)?;
+                let access = KeyAccess::parse(&rest[..end]).ok_or(rules::SYNTAX)?;
                 self.add_key(access, &rest[end + 1..])?;
             }
             _ => self.apply_word(&rule.to_ascii_lowercase(), catalog)?,
@@ -130,7 +130,7 @@ impl Selector {
             b"alldbs" => self.databases = None,
             b"resetdbs" => self.databases = Some(Vec::new()),
             [b'd', b'b', b'=', list @ ..] => self.databases = Some(parse_databases(list)?),
-            _ => return Err(RuleError::Syntax),
+            _ => return Err(rules::SYNTAX),
         }
         Ok(())
     }
@@ -138,24 +138,18 @@ impl Selector {
     /// Adds a pattern for keys. Two rules for the same pattern become one.
     fn add_key(&mut self, access: KeyAccess, pattern: &[u8]) -> Result<(), RuleError> {
         let Names::Matching(rules) = &mut self.keys else {
-            return Err(RuleError::AfterAllKeys);
+            return Err(rules::AFTER_ALL_KEYS);
         };
-        let known = rules.iter_mut().find(|rule| rule.pattern.text() == pattern);
-        let total = match known {
-            Some(rule) => {
-                rule.access.reads |= access.reads;
-                rule.access.writes |= access.writes;
-                rule.access
-            }
-            None => {
-                rules.push(KeyRule {
-                    pattern: Pattern::new(pattern),
-                    access,
-                });
-                access
-            }
-        };
-        if pattern == b"*" && total == KeyAccess::BOTH {
+        let known = rules.iter().position(|rule| rule.pattern.text() == pattern);
+        let at = known.unwrap_or_else(|| {
+            let pattern = Pattern::new(pattern);
+            rules.push(KeyRule { pattern, access });
+            rules.len() - 1
+        });
+        let total = &mut rules[at].access;
+        total.reads |= access.reads;
+        total.writes |= access.writes;
+        if pattern == b"*" && *total == KeyAccess::BOTH {
             self.keys = Names::All;
         }
         Ok(())
@@ -163,7 +157,7 @@ impl Selector {
 
     fn add_channel(&mut self, pattern: &[u8]) -> Result<(), RuleError> {
         let Names::Matching(patterns) = &mut self.channels else {
-            return Err(RuleError::AfterAllChannels);
+            return Err(rules::AFTER_ALL_CHANNELS);
         };
         if patterns.iter().all(|known| known.text() != pattern) {
             patterns.push(Pattern::new(pattern));
@@ -215,7 +209,7 @@ impl Selector {
         }
     }
 
-    /// Whether all keys may be used in any way.
+    /// Whether all keys may be both read and written.
     #[must_use]
     #[inline]
     pub const fn allows_all_keys(&self) -> bool {
@@ -268,16 +262,12 @@ impl Selector {
     }
 
     /// The rules for commands, as ACL GETUSER shows them.
-    #[must_use]
-    pub fn commands_text(&self) -> Vec<u8> {
-        let mut text = Vec::new();
-        self.commands.write(&mut text);
-        text
+    pub(super) fn commands_text(&self) -> Vec<u8> {
+        self.commands.text()
     }
 
     /// The rules for keys; empty if no key is allowed.
-    #[must_use]
-    pub fn keys_text(&self) -> Vec<u8> {
+    pub(super) fn keys_text(&self) -> Vec<u8> {
         let Names::Matching(rules) = &self.keys else {
             return b"~*".to_vec();
         };
@@ -293,8 +283,7 @@ impl Selector {
     }
 
     /// The rules for channels; empty if no channel is allowed.
-    #[must_use]
-    pub fn channels_text(&self) -> Vec<u8> {
+    pub(super) fn channels_text(&self) -> Vec<u8> {
         let Names::Matching(patterns) = &self.channels else {
             return b"&*".to_vec();
         };
@@ -303,8 +292,7 @@ impl Selector {
     }
 
     /// The rule for databases; `None` if all of them are allowed.
-    #[must_use]
-    pub fn databases_text(&self) -> Option<String> {
+    pub(super) fn databases_text(&self) -> Option<String> {
         let databases = self.databases.as_ref()?;
         if databases.is_empty() {
             return Some("resetdbs".to_owned());
@@ -313,26 +301,17 @@ impl Selector {
         Some(format!("db={}", numbers.join(",")))
     }
 
-    /// Appends all rules in the form that [`Self::apply`] reads.
-    pub(super) fn write(&self, out: &mut Vec<u8>) {
-        let keys = self.keys_text();
-        if !keys.is_empty() {
-            out.extend_from_slice(&keys);
-            out.push(b' ');
-        }
+    /// All rules, in the form that [`Self::apply`] reads.
+    pub(super) fn text(&self) -> Vec<u8> {
+        let mut parts = vec![self.keys_text()];
         if let Names::Matching(_) = self.channels {
-            out.extend_from_slice(b"resetchannels ");
+            parts.push(b"resetchannels".to_vec());
         }
-        let channels = self.channels_text();
-        if !channels.is_empty() {
-            out.extend_from_slice(&channels);
-            out.push(b' ');
-        }
-        if let Some(databases) = self.databases_text() {
-            out.extend_from_slice(databases.as_bytes());
-            out.push(b' ');
-        }
-        self.commands.write(out);
+        parts.push(self.channels_text());
+        parts.extend(self.databases_text().map(String::into_bytes));
+        parts.push(self.commands_text());
+        parts.retain(|part| !part.is_empty());
+        parts.join(&b' ')
     }
 }
 
@@ -344,11 +323,11 @@ pub(super) const fn is_space_or_nul(byte: u8) -> bool {
 /// Parses a comma-separated list of database numbers.
 fn parse_databases(list: &[u8]) -> Result<Vec<u32>, RuleError> {
     let number = |text: &[u8]| {
-        let text = std::str::from_utf8(text).map_err(|_| RuleError::Syntax)?;
-        let number: i64 = text.parse().map_err(|_| RuleError::Syntax)?;
+        let text = std::str::from_utf8(text).map_err(|_| rules::SYNTAX)?;
+        let number: i64 = text.parse().map_err(|_| rules::SYNTAX)?;
         let number = i32::try_from(number).ok();
         let index = number.and_then(|number| u32::try_from(number).ok());
-        index.ok_or(RuleError::DatabaseOutOfRange)
+        index.ok_or(rules::DATABASE_OUT_OF_RANGE)
     };
     let numbers = list.split(|byte| *byte == b',').map(number);
     let mut numbers = numbers.collect::<Result<Vec<u32>, _>>()?;

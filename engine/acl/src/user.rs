@@ -1,7 +1,7 @@
 //! A user: passwords, and the selectors that say what the user may do.
 
 use super::catalog::Catalog;
-use super::rules::{RuleError, UserError, join_selectors};
+use super::rules::{self, RuleError, UserError, join_selectors};
 use super::selector::{KeyAccess, Selector, is_space_or_nul};
 use dovetail_base::DbIndex;
 use dovetail_config::PubsubDefault;
@@ -45,15 +45,9 @@ impl User {
     /// Creates the default user of a server without rules, who may do everything. An empty `password` means that
     /// none is needed.
     pub(super) fn open(catalog: &Catalog, password: &[u8]) -> Self {
-        let mut user = Self {
-            name: DEFAULT_USER.into(),
-            is_on: true,
-            has_no_password: true,
-            checks_payloads: true,
-            passwords: Vec::new(),
-            selectors: vec![Selector::unrestricted(catalog)],
-            is_unrestricted: true,
-        };
+        let mut user = Self::new(DEFAULT_USER, catalog, PubsubDefault::AllChannels);
+        user.selectors = vec![Selector::unrestricted(catalog)];
+        (user.is_on, user.is_unrestricted) = (true, true);
         user.set_only_password(password);
         user
     }
@@ -67,7 +61,7 @@ impl User {
         }
     }
 
-    /// The name.
+    /// The name with which clients log in.
     #[must_use]
     pub fn name(&self) -> &[u8] {
         &self.name
@@ -202,7 +196,7 @@ impl User {
                     // Refuse a rule that ends with `)`: in an ACL file, that would be read as the end of the
                     // selector.
                     if rule.ends_with(b")") {
-                        return Err(RuleError::Syntax);
+                        return Err(rules::SYNTAX);
                     }
                     selector.apply(rule, catalog)?;
                 }
@@ -236,7 +230,7 @@ impl User {
 
     fn remove_password(&mut self, password: &Hash) -> Result<(), RuleError> {
         let at = self.passwords.iter().position(|known| known == password);
-        self.passwords.remove(at.ok_or(RuleError::NoSuchPassword)?);
+        self.passwords.remove(at.ok_or(rules::NO_SUCH_PASSWORD)?);
         Ok(())
     }
 
@@ -255,34 +249,26 @@ impl User {
     }
 
     /// The digests of the passwords, in hexadecimal digits.
-    pub fn password_hashes(&self) -> impl ExactSizeIterator<Item = String> {
-        let digits = |hash: &Hash| hash.iter().map(|byte| format!("{byte:02x}")).collect();
-        self.passwords.iter().map(digits)
+    pub(super) fn password_hashes(&self) -> impl ExactSizeIterator<Item = String> {
+        self.passwords.iter().map(|hash| hex(hash))
     }
 
     /// The name and all rules as one line, from which the same user can be parsed again.
     #[must_use]
     pub fn line(&self) -> Vec<u8> {
-        let mut line = self.name.to_vec();
-        for flag in self.flags() {
-            line.push(b' ');
-            line.extend_from_slice(flag.as_bytes());
-        }
-        for hash in self.password_hashes() {
-            line.extend_from_slice(b" #");
-            line.extend_from_slice(hash.as_bytes());
-        }
-        for (index, selector) in self.selectors.iter().enumerate() {
-            let (open, close): (&[u8], &[u8]) = match index {
-                0 => (b" ", b""),
-                _ => (b" (", b")"),
-            };
-            line.extend_from_slice(open);
-            selector.write(&mut line);
-            line.extend_from_slice(close);
-        }
-        line
+        let mut parts = vec![self.name.to_vec(), self.flags().join(" ").into_bytes()];
+        let hashes = self.password_hashes();
+        parts.extend(hashes.map(|hash| format!("#{hash}").into_bytes()));
+        let mut selectors = self.selectors.iter().map(Selector::text);
+        parts.extend(selectors.next());
+        parts.extend(selectors.map(|text| [b"(".as_slice(), &text, b")"].concat()));
+        parts.join(&b' ')
     }
+}
+
+/// Two lower-case hexadecimal digits for each byte.
+pub(super) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// The digest of a password.
@@ -299,11 +285,11 @@ fn parse_hash(digits: &[u8]) -> Result<Hash, RuleError> {
     };
     let mut hash = Hash::default();
     if digits.len() != 2 * hash.len() {
-        return Err(RuleError::BadHash);
+        return Err(rules::BAD_HASH);
     }
     for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
         let halves = digit(pair[0]).zip(digit(pair[1]));
-        let (high, low) = halves.ok_or(RuleError::BadHash)?;
+        let (high, low) = halves.ok_or(rules::BAD_HASH)?;
         *byte = high << 4 | low;
     }
     Ok(hash)

@@ -73,8 +73,7 @@ impl Sealer {
     }
 
     /// Appends a seal (checksum line) that covers `out[from..]`. That range must hold all bytes since the last seal.
-    pub fn seal(&mut self, out: &mut Vec<u8>, from: usize) {
-        let mut from = from;
+    pub fn seal(&mut self, out: &mut Vec<u8>, mut from: usize) {
         if self.must_open {
             let line = format!("#DT:open crc={:016x}\r\n", self.previous);
             out.splice(from..from, line.bytes());

@@ -13,8 +13,9 @@ use std::fmt;
 
 /// The maximum number of bytes of a line, including its newline.
 const LINE_BYTES_MAX: usize = 1024;
-/// Least number of words in a line.
-const WORDS_MIN: usize = 6;
+/// Each line has these keys, with a value after each.
+const REQUIRED_KEYS: [&[u8]; 3] = [b"file", b"seq", b"type"];
+const WORDS_MIN: usize = 2 * REQUIRED_KEYS.len();
 
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
@@ -142,12 +143,9 @@ impl Manifest {
     }
 
     fn take_line(&mut self, line: &[u8]) -> Result<(), ManifestErrorKind> {
-        let Some(content) = line.strip_suffix(b"\n") else {
-            return Err(ManifestErrorKind::LongLine);
-        };
-        if line.len() > LINE_BYTES_MAX {
-            return Err(ManifestErrorKind::LongLine);
-        }
+        let content = line.strip_suffix(b"\n");
+        let content = content.filter(|_| line.len() <= LINE_BYTES_MAX);
+        let content = content.ok_or(ManifestErrorKind::LongLine)?;
         if content.starts_with(b"#") {
             return Ok(());
         }
@@ -156,12 +154,10 @@ impl Manifest {
             Kind::Base if self.base.is_some() => return Err(ManifestErrorKind::DuplicateBase),
             Kind::Base => self.base = Some(listed),
             Kind::History => self.history.push(listed),
-            Kind::Incr => {
-                if self.incrs.last().is_some_and(|last| last.seq >= listed.seq) {
-                    return Err(ManifestErrorKind::NonMonotonic);
-                }
-                self.incrs.push(listed);
+            Kind::Incr if self.incrs.last().is_some_and(|last| last.seq >= listed.seq) => {
+                return Err(ManifestErrorKind::NonMonotonic);
             }
+            Kind::Incr => self.incrs.push(listed),
         }
         Ok(())
     }
@@ -232,10 +228,9 @@ impl Manifest {
         let past = self.history.iter().filter(|file| is_alike(&file.name));
         let seqs = present.iter().chain(past).map(|file| file.seq);
         let mut seq = seqs.max().unwrap_or(0) + 1;
-        let mut listed = self.loaded().chain(&self.history);
-        while listed.any(|file| file.name == name(seq)) {
+        let listed = || self.loaded().chain(&self.history);
+        while listed().any(|file| file.name == name(seq)) {
             seq += 1;
-            listed = self.loaded().chain(&self.history);
         }
         debug_assert!(
             is_alike(&name(seq)),
@@ -263,47 +258,36 @@ impl Manifest {
 }
 
 fn parse_line(line: &[u8]) -> Result<(ManifestEntry, Kind), ManifestErrorKind> {
-    let words = words::split(line).map_err(|_| ManifestErrorKind::Format)?;
-    if words.len() < WORDS_MIN || !words.len().is_multiple_of(2) {
-        return Err(ManifestErrorKind::Format);
+    use ManifestErrorKind::{Format, UnknownType};
+    let words = words::split(line).map_err(|_| Format)?;
+    let (pairs, rest) = words.as_chunks::<2>();
+    // A repeated key means that the newline between two lines was lost.
+    let is_repeated = |known: &[u8]| {
+        let mut found = pairs
+            .iter()
+            .filter(|[key, _]| key.eq_ignore_ascii_case(known));
+        found.nth(1).is_some()
+    };
+    if words.len() < WORDS_MIN || !rest.is_empty() || REQUIRED_KEYS.into_iter().any(is_repeated) {
+        return Err(Format);
     }
-    let mut listed = ManifestEntry::new(String::new(), 0);
-    let mut kind = None;
-    let pairs = || words.chunks_exact(2).map(|pair| (&pair[0], &pair[1]));
-    for known in [b"file".as_slice(), b"seq", b"type"] {
-        // A repeated key means that the newline between two lines was lost.
-        if pairs()
-            .filter(|(key, _)| key.eq_ignore_ascii_case(known))
-            .count()
-            > 1
-        {
-            return Err(ManifestErrorKind::Format);
+    let (mut listed, mut kind) = (ManifestEntry::new(String::new(), 0), None);
+    for [key, value] in pairs {
+        match (key.to_ascii_lowercase().as_slice(), value.as_slice()) {
+            (b"file", _) => listed.name = file_name(value)?,
+            (b"seq", _) => listed.seq = seq(value).ok_or(Format)?,
+            (b"type", b"b") => kind = Some(Kind::Base),
+            (b"type", b"h") => kind = Some(Kind::History),
+            (b"type", b"i") => kind = Some(Kind::Incr),
+            (b"type", _) => return Err(UnknownType),
+            (b"startoffset", _) => listed.start_offset = Some(parse_i64(value).ok_or(Format)?),
+            (b"endoffset", _) => listed.end_offset = Some(parse_i64(value).ok_or(Format)?),
+            (b"bytes", _) => listed.bytes = Some(parse_u64(value).ok_or(Format)?),
+            _ => {}
         }
     }
-    for (key, value) in pairs() {
-        if key.eq_ignore_ascii_case(b"file") {
-            listed.name = file_name(value)?;
-        } else if key.eq_ignore_ascii_case(b"seq") {
-            listed.seq = seq(value).ok_or(ManifestErrorKind::Format)?;
-        } else if key.eq_ignore_ascii_case(b"type") {
-            kind = Some(match value.as_slice() {
-                b"b" => Kind::Base,
-                b"h" => Kind::History,
-                b"i" => Kind::Incr,
-                _ => return Err(ManifestErrorKind::UnknownType),
-            });
-        } else if key.eq_ignore_ascii_case(b"startoffset") {
-            listed.start_offset = Some(parse_i64(value).ok_or(ManifestErrorKind::Format)?);
-        } else if key.eq_ignore_ascii_case(b"endoffset") {
-            listed.end_offset = Some(parse_i64(value).ok_or(ManifestErrorKind::Format)?);
-        } else if key.eq_ignore_ascii_case(b"bytes") {
-            listed.bytes = Some(parse_u64(value).ok_or(ManifestErrorKind::Format)?);
-        }
-    }
-    match kind {
-        Some(kind) if !listed.name.is_empty() && listed.seq > 0 => Ok((listed, kind)),
-        _ => Err(ManifestErrorKind::Format),
-    }
+    let kind = kind.filter(|_| !listed.name.is_empty() && listed.seq > 0);
+    Ok((listed, kind.ok_or(Format)?))
 }
 
 /// Parses a sequence number. The limit makes sure that the next number cannot overflow.

@@ -19,7 +19,7 @@ use std::fmt;
 pub const WORD_BYTES_MAX: u64 = 512 * 1024 * 1024;
 /// The maximum number of words of a command.
 const WORDS_MAX: u64 = i32::MAX as u64;
-/// The maximum number of digits of a count or a length.
+/// The maximum number of digits of a count or a length. Each number with so many digits fits into a `u64`.
 const DIGITS_MAX: usize = 19;
 /// The maximum number of bytes of an annotation, including its newline.
 const ANNOTATION_BYTES_MAX: usize = 1024;
@@ -183,14 +183,18 @@ enum Stage {
     Failed(LogError),
 }
 
-/// The result of one step of the reader.
+/// A [`LogItem`] without the bytes that it borrows from the buffer.
 enum Found {
     Command,
     Timestamp(i64),
     Sealed(u64),
     Annotation,
-    /// More bytes are needed.
-    Nothing,
+}
+
+/// Why the reader has found no complete item.
+enum Stop {
+    NeedsBytes,
+    Failed(LogError),
 }
 
 /// Reads one file of a log.
@@ -389,14 +393,12 @@ impl Reader {
         let (from, start) = (self.start, self.offset());
         let found = match self.advance() {
             Ok(found) => found,
-            Err(error) => {
+            Err(Stop::NeedsBytes) => return Ok(None),
+            Err(Stop::Failed(error)) => {
                 self.stage = Stage::Failed(error);
                 return Err(error);
             }
         };
-        if matches!(found, Found::Nothing) {
-            return Ok(None);
-        }
         debug_assert!(
             self.at > from && self.at <= self.filled,
             "an item has no bytes, or bytes that have not arrived"
@@ -416,7 +418,7 @@ impl Reader {
             },
             Found::Timestamp(at) => LogItem::Timestamp(at),
             Found::Sealed(len) => LogItem::Sealed(len),
-            Found::Annotation | Found::Nothing => LogItem::Annotation(annotation_text(bytes)),
+            Found::Annotation => LogItem::Annotation(annotation_text(bytes)),
         }))
     }
 
@@ -437,8 +439,8 @@ impl Reader {
         self.offset() + at as u64
     }
 
-    /// If the record is a script that [`write::optional`] has wrapped around a command, replaces its words with that
-    /// command. `from` is the position of the record in the buffer.
+    /// If the record is a script that [`optional`](crate::write::optional) has wrapped around a command, replaces its
+    /// words with that command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
         let args = Args::new(&self.buf[from..], &self.spans, &self.large);
         if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == OPTIONAL {
@@ -513,11 +515,7 @@ impl Reader {
             self.checker.since < to,
             "the error would name an empty range up to {to}"
         );
-        LogError::Corrupt {
-            from: self.checker.since,
-            to,
-            reason: SealError::Swallowed,
-        }
+        self.corrupt(to, SealError::Swallowed)
     }
 
     fn format_error(&self, at: usize, reason: FormatError) -> LogError {
@@ -528,223 +526,168 @@ impl Reader {
         }
     }
 
+    fn out_of_range(&self, at: usize) -> Stop {
+        Stop::Failed(self.format_error(at, FormatError::Limit))
+    }
+
     /// Handles the invalid byte at `at`. Zero bytes are no error if only zeros follow up to the end of the file.
-    fn invalid_byte(&mut self, at: usize, reason: FormatError) -> Result<Found, LogError> {
+    fn invalid_byte(&mut self, at: usize, reason: FormatError) -> Stop {
         debug_assert!(at < self.filled, "the byte has not arrived");
         let error = self.format_error(at, reason);
         if self.buf[at] != 0 {
-            return Err(error);
+            return Stop::Failed(error);
         }
-        self.at = at;
-        self.stage = Stage::Zeros(error);
+        (self.at, self.stage) = (at, Stage::Zeros(error));
         self.skip_zeros(error)
     }
 
-    fn skip_zeros(&mut self, error: LogError) -> Result<Found, LogError> {
+    fn skip_zeros(&mut self, error: LogError) -> Stop {
         if self.buf[self.at..self.filled].iter().any(|byte| *byte != 0) {
-            return Err(error);
+            return Stop::Failed(error);
         }
         // Drop the zeros from the buffer, so that a long run of them needs no memory.
         self.filled = self.at;
-        Ok(Found::Nothing)
+        Stop::NeedsBytes
     }
 
-    fn advance(&mut self) -> Result<Found, LogError> {
+    /// The byte at position `at` of the buffer, if it has arrived.
+    #[inline]
+    fn byte(&self, at: usize) -> Result<u8, Stop> {
+        match at < self.filled {
+            true => Ok(self.buf[at]),
+            false => Err(Stop::NeedsBytes),
+        }
+    }
+
+    /// Checks that the byte at position `at` is `wanted`.
+    #[inline]
+    fn expect(&mut self, at: usize, wanted: u8, reason: FormatError) -> Result<(), Stop> {
+        match self.byte(at)? == wanted {
+            true => Ok(()),
+            false => Err(self.invalid_byte(at, reason)),
+        }
+    }
+
+    fn advance(&mut self) -> Result<Found, Stop> {
         loop {
-            match self.stage {
+            (self.at, self.stage) = match self.stage {
                 Stage::Record => {
-                    if self.start == self.filled {
-                        return Ok(Found::Nothing);
-                    }
-                    match self.buf[self.start] {
+                    match self.byte(self.start)? {
+                        b'*' => {}
                         b'#' => return self.annotation(),
-                        b'*' => match self.number(self.start + 1)? {
-                            Scanned::Number(count, end) => {
-                                if count == 0 || count > WORDS_MAX {
-                                    return Err(
-                                        self.format_error(self.start + 1, FormatError::Limit)
-                                    );
-                                }
-                                (self.at, self.stage) = (end, Stage::Words(count));
-                            }
-                            Scanned::Other(found) => return Ok(found),
-                        },
-                        _ => return self.unknown_record(),
+                        _ => return Err(self.unknown_record()),
                     }
+                    let (count, end) = self.number(self.start + 1)?;
+                    if count == 0 || count > WORDS_MAX {
+                        return Err(self.out_of_range(self.start + 1));
+                    }
+                    (end, Stage::Words(count))
                 }
                 Stage::Words(0) => return self.command(),
                 Stage::Words(left) => {
-                    if self.at == self.filled {
-                        return Ok(Found::Nothing);
-                    }
-                    if self.buf[self.at] != b'$' {
-                        return self.invalid_byte(self.at, FormatError::Word);
-                    }
-                    match self.number(self.at + 1)? {
-                        Scanned::Number(len, end) => {
-                            let left_in_file = self.file_len.saturating_sub(self.base + end as u64);
-                            let limit = self.word_bytes_max.max(left_in_file);
-                            let fits = usize::try_from(len).ok();
-                            let Some(len) = fits.filter(|_| len <= limit) else {
-                                return Err(self.format_error(self.at + 1, FormatError::Limit));
-                            };
-                            (self.at, self.stage) = (end, Stage::Word(len, left - 1));
-                        }
-                        Scanned::Other(found) => return Ok(found),
-                    }
+                    self.expect(self.at, b'$', FormatError::Word)?;
+                    let (len, end) = self.number(self.at + 1)?;
+                    let left_in_file = self.file_len.saturating_sub(self.base + end as u64);
+                    let limit = self.word_bytes_max.max(left_in_file);
+                    let Some(len) = usize::try_from(len).ok().filter(|_| len <= limit) else {
+                        return Err(self.out_of_range(self.at + 1));
+                    };
+                    (end, Stage::Word(len, left - 1))
                 }
-                Stage::Word(len, left) => {
-                    if let Some(found) = self.word(len)? {
-                        return Ok(found);
-                    }
-                    self.stage = Stage::Words(left);
-                }
-                Stage::Zeros(error) => return self.skip_zeros(error),
-                Stage::Failed(error) => return Err(error),
-            }
+                Stage::Word(len, left) => (self.word(len)?, Stage::Words(left)),
+                Stage::Zeros(error) => return Err(self.skip_zeros(error)),
+                Stage::Failed(error) => return Err(Stop::Failed(error)),
+            };
         }
     }
 
-    fn unknown_record(&mut self) -> Result<Found, LogError> {
-        let rest = &self.buf[self.start..self.filled];
-        if BaseFormat::of(rest) == BaseFormat::Rdb {
-            return Err(self.format_error(self.start, FormatError::Snapshot));
-        }
-        self.invalid_byte(self.start, FormatError::Record)
+    fn unknown_record(&mut self) -> Stop {
+        let reason = match BaseFormat::of(&self.buf[self.start..self.filled]) {
+            BaseFormat::Rdb => FormatError::Snapshot,
+            BaseFormat::Commands => FormatError::Record,
+        };
+        self.invalid_byte(self.start, reason)
     }
 
-    /// Parses the number at `from` and the end of its line.
-    fn number(&mut self, from: usize) -> Result<Scanned, LogError> {
+    /// Parses the number at `from`, which may have leading zeros. Returns it, and the position after its line.
+    fn number(&mut self, from: usize) -> Result<(u64, usize), Stop> {
         debug_assert!(
             from <= self.filled,
             "bytes of an earlier record would be read"
         );
-        let mut at = from;
-        while at < self.filled && self.buf[at].is_ascii_digit() {
-            at += 1;
-            if at - from > DIGITS_MAX {
-                return Err(self.format_error(from, FormatError::Limit));
+        let (mut at, mut value) = (from, 0);
+        while let digit @ b'0'..=b'9' = self.byte(at)? {
+            if at - from == DIGITS_MAX {
+                return Err(self.out_of_range(from));
             }
+            (at, value) = (at + 1, value * 10 + u64::from(digit - b'0'));
         }
-        for (index, wanted) in [b'\r', b'\n'].into_iter().enumerate() {
-            if at + index == self.filled {
-                return Ok(Scanned::Other(Found::Nothing));
-            }
-            if self.buf[at + index] != wanted || at == from {
-                return self
-                    .invalid_byte(at + index, FormatError::Number)
-                    .map(Scanned::Other);
-            }
+        if at == from {
+            return Err(self.invalid_byte(at, FormatError::Number));
         }
-        match digits_value(&self.buf[from..at]) {
-            Some(value) => Ok(Scanned::Number(value, at + 2)),
-            None => Err(self.format_error(from, FormatError::Limit)),
-        }
+        self.expect(at, b'\r', FormatError::Number)?;
+        self.expect(at + 1, b'\n', FormatError::Number)?;
+        Ok((value, at + 2))
     }
 
-    /// Reads a word of length `len`. Returns `None` when the word is complete.
-    fn word(&mut self, len: usize) -> Result<Option<Found>, LogError> {
-        let here = self.filled - self.at;
+    /// Reads a word of length `len`. Returns the position after its line.
+    fn word(&mut self, len: usize) -> Result<usize, Stop> {
         // Check each byte of the line end as soon as it arrives, to find a wrong length early.
-        for (index, wanted) in [b'\r', b'\n'].into_iter().enumerate() {
-            let Some(end) = len.checked_add(index).filter(|end| *end < here) else {
-                return Ok(Some(Found::Nothing));
-            };
-            if self.buf[self.at + end] != wanted {
-                return self
-                    .invalid_byte(self.at + end, FormatError::WordEnd)
-                    .map(Some);
-            }
-        }
+        let end = self.at.saturating_add(len);
+        self.expect(end, b'\r', FormatError::WordEnd)?;
+        self.expect(end + 1, b'\n', FormatError::WordEnd)?;
         let from = self.at - self.start;
         let is_large = len >= LARGE_WORD_BYTES || u32::try_from(from + len + 2).is_err();
         self.spans.push(if is_large {
-            let word = Bytes::copy_from_slice(&self.buf[self.at..self.at + len]);
-            self.large.push(word);
+            self.large
+                .push(Bytes::copy_from_slice(&self.buf[self.at..end]));
             Span::large(self.large.len() - 1)
         } else {
             Span::inline(from, len)
         });
         self.longest = self.longest.max(len);
-        self.at += len + 2;
-        debug_assert!(
-            self.at <= self.filled,
-            "the word has not arrived completely"
-        );
-        Ok(None)
+        Ok(end + 2)
     }
 
-    fn command(&mut self) -> Result<Found, LogError> {
+    fn command(&mut self) -> Result<Found, Stop> {
         debug_assert!(!self.spans.is_empty(), "a command has a name");
-        if !self.has_seals {
-            return Ok(Found::Command);
+        if self.has_seals {
+            let (bytes, at) = (&self.buf[self.start..self.at], self.offset());
+            if self.longest >= SEAL_BYTES_MIN && self.checker.contains_seal(bytes, at) {
+                return Err(Stop::Failed(self.swallowed_seal(at + bytes.len() as u64)));
+            }
+            self.checker.cover(bytes);
         }
-        let bytes = &self.buf[self.start..self.at];
-        if self.longest >= SEAL_BYTES_MIN && self.checker.contains_seal(bytes, self.offset()) {
-            return Err(self.swallowed_seal(self.offset() + bytes.len() as u64));
-        }
-        self.checker.cover(bytes);
         Ok(Found::Command)
     }
 
     /// Reads an annotation, which is a line that begins with `#`.
-    fn annotation(&mut self) -> Result<Found, LogError> {
+    fn annotation(&mut self) -> Result<Found, Stop> {
         let most = self.filled.min(self.start + ANNOTATION_BYTES_MAX);
         let line = &self.buf[self.start..most];
-        let Some(end) = memchr::memchr2(b'\n', 0, line) else {
-            if line.len() == ANNOTATION_BYTES_MAX {
-                return Err(self.format_error(self.start, FormatError::Annotation));
-            }
-            return Ok(Found::Nothing);
+        let end = match memchr::memchr2(b'\n', 0, line) {
+            Some(len) => self.start + len,
+            None if line.len() < ANNOTATION_BYTES_MAX => return Err(Stop::NeedsBytes),
+            None => return Err(self.invalid_byte(self.start, FormatError::Annotation)),
         };
-        if line[end] == 0 {
-            return self.invalid_byte(self.start + end, FormatError::Annotation);
-        }
-        self.at = self.start + end + 1;
-        let line = &self.buf[self.start..self.at];
-        let at = self.base + self.start as u64;
+        self.expect(end, b'\n', FormatError::Annotation)?;
+        self.at = end + 1;
+        let (line, at) = (&self.buf[self.start..self.at], self.offset());
         if line.starts_with(SEAL_PREFIX) {
-            let end = at + line.len() as u64;
-            let Some(text) = line.strip_suffix(b"\r\n") else {
-                return Err(self.corrupt(at, SealError::Line));
-            };
-            let checked = self.checker.line(text, at, end);
-            return match checked {
-                Ok(len) => Ok(Found::Sealed(len)),
-                Err(reason) => Err(self.corrupt(at, reason)),
-            };
+            let text = line.strip_suffix(b"\r\n").ok_or(SealError::Line);
+            let covered = text.and_then(|text| self.checker.line(text, at, at + line.len() as u64));
+            let covered = covered.map_err(|reason| Stop::Failed(self.corrupt(at, reason)))?;
+            return Ok(Found::Sealed(covered));
         }
         self.checker.cover(line);
         let time = annotation_text(line).strip_prefix(b"TS:");
-        Ok(match time.and_then(parse_i64) {
-            Some(time) => Found::Timestamp(time),
-            None => Found::Annotation,
-        })
+        let time = time.and_then(parse_i64);
+        Ok(time.map_or(Found::Annotation, Found::Timestamp))
     }
 
     fn corrupt(&self, to: u64, reason: SealError) -> LogError {
-        LogError::Corrupt {
-            from: self.checker.since,
-            to,
-            reason,
-        }
-    }
-}
-
-/// The result of parsing a number.
-enum Scanned {
-    /// The number, and the position after its line.
-    Number(u64, usize),
-    Other(Found),
-}
-
-/// The value of decimal digits, which may have leading zeros; `None` if it is too large.
-fn digits_value(digits: &[u8]) -> Option<u64> {
-    debug_assert!(!digits.is_empty(), "a missing number would count as 0");
-    let first = digits.iter().position(|digit| *digit != b'0');
-    match first {
-        Some(first) => parse_u64(&digits[first..]),
-        None => Some(0),
+        let from = self.checker.since;
+        LogError::Corrupt { from, to, reason }
     }
 }
 

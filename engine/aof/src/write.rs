@@ -78,10 +78,8 @@ fn length_line(out: &mut Vec<u8>, mark: u8, len: usize) {
         }
         _ => {
             out.push(mark);
-            write_i64(
-                out,
-                i64::try_from(len).expect("memory is smaller than 2^63"),
-            );
+            let len = i64::try_from(len).expect("memory is smaller than 2^63");
+            write_i64(out, len);
             out.extend_from_slice(b"\r\n");
         }
     }

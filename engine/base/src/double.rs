@@ -1,6 +1,6 @@
 //! Formatting of doubles as in the replies and files of Redis, and parsing of scores.
 
-use super::number::Digits;
+use super::number::{Digits, parse_double, split_exponent, split_sign};
 use std::fmt::Write;
 
 /// A whole number up to this absolute value (2^62) is formatted as an integer.
@@ -39,14 +39,16 @@ pub struct DoubleText {
 }
 
 impl DoubleText {
+    const EMPTY: Self = Self {
+        buffer: [0; TEXT_MAX],
+        len: 0,
+    };
+
     /// The text of `value`.
     #[must_use]
     #[inline]
     pub fn of(value: f64) -> Self {
-        let mut text = Self {
-            buffer: [0; TEXT_MAX],
-            len: 0,
-        };
+        let mut text = Self::EMPTY;
         match integral(value) {
             Some(0) if value.is_sign_negative() => text.push(b"-0"),
             Some(whole) => text.push(Digits::of(whole).as_bytes()),
@@ -62,10 +64,7 @@ impl DoubleText {
     /// exponent (`%.17g` in C). Redis uses this format in ZSCAN for large sorted sets.
     #[must_use]
     pub fn long(value: f64) -> Self {
-        let mut text = Self {
-            buffer: [0; TEXT_MAX],
-            len: 0,
-        };
+        let mut text = Self::EMPTY;
         if !value.is_finite() || value == 0.0 {
             return Self::of(value);
         }
@@ -109,10 +108,7 @@ impl DoubleText {
     }
 
     fn push_shortest(&mut self, value: f64) {
-        let mut plain = Self {
-            buffer: [0; TEXT_MAX],
-            len: 0,
-        };
+        let mut plain = Self::EMPTY;
         // The buffer has room for all digits and an exponent of three digits, so this cannot fail.
         let _written = write!(plain, "{:e}", value.abs());
         let (digits, len, exponent) = plain.digits_and_exponent();
@@ -212,11 +208,12 @@ pub fn parse_score(text: &[u8]) -> Option<f64> {
     if value.is_infinite() || value == 0.0 {
         // Reject overflow and underflow: a result of infinity or zero is valid only if the text spells out that
         // value.
-        let digits = unsigned(text);
+        let (_, digits) = split_sign(text);
         let is_exact = if value == 0.0 {
+            let marker = if is_hex(digits) { b'p' } else { b'e' };
             let mut mantissa = digits
                 .iter()
-                .take_while(|byte| !is_exponent(digits, **byte));
+                .take_while(|it| !it.eq_ignore_ascii_case(&marker));
             mantissa.all(|byte| matches!(byte, b'0' | b'x' | b'X' | b'.'))
         } else {
             digits[0].is_ascii_alphabetic()
@@ -254,25 +251,8 @@ pub fn after_space(text: &[u8]) -> &[u8] {
     &text[at.unwrap_or(text.len())..]
 }
 
-fn is_exponent(digits: &[u8], byte: u8) -> bool {
-    if is_hex(digits) {
-        matches!(byte, b'p' | b'P')
-    } else {
-        matches!(byte, b'e' | b'E')
-    }
-}
-
 fn is_hex(digits: &[u8]) -> bool {
     matches!(digits, [b'0', b'x' | b'X', ..])
-}
-
-/// The text without a sign at its beginning.
-#[inline]
-fn unsigned(text: &[u8]) -> &[u8] {
-    match text {
-        [b'+' | b'-', rest @ ..] => rest,
-        _ => text,
-    }
 }
 
 /// Every integer with this many digits is exactly representable as a double.
@@ -320,22 +300,17 @@ fn parse_number(text: &[u8]) -> Option<f64> {
 }
 
 fn parse_any(text: &[u8]) -> Option<f64> {
-    let digits = unsigned(text);
-    if is_hex(digits) {
-        let value = hexadecimal(&digits[2..])?;
-        return Some(if text[0] == b'-' { -value } else { value });
+    let (is_negative, digits) = split_sign(text);
+    if !is_hex(digits) {
+        return parse_double(text);
     }
-    let value: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    (!value.is_nan()).then_some(value)
+    let value = hexadecimal(&digits[2..])?;
+    Some(if is_negative { -value } else { value })
 }
 
 /// Parses hexadecimal digits with an optional point, and an optional power of two after `p`.
 fn hexadecimal(text: &[u8]) -> Option<f64> {
-    let mark = text.iter().position(|byte| matches!(byte, b'p' | b'P'));
-    let (mantissa, power) = match mark {
-        Some(mark) => (&text[..mark], power_of(&text[mark + 1..])?),
-        None => (text, 0),
-    };
+    let (mantissa, power) = split_exponent(text, b'p', 1 << 40)?;
     // Keep as many digits as fit. Of the remaining digits, note only whether any is not zero.
     let (mut bits, mut exponent, mut count) = (0_u64, 0_i64, 0);
     let mut behind_point = false;
@@ -366,19 +341,6 @@ fn hexadecimal(text: &[u8]) -> Option<f64> {
         exponent -= i64::from(step);
     }
     Some(value)
-}
-
-/// Parses an exponent: digits with an optional sign. Limits it to a value that is out of range for all
-/// doubles.
-fn power_of(text: &[u8]) -> Option<i64> {
-    let digits = unsigned(text);
-    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
-        return None;
-    }
-    let size = digits.iter().fold(0_i64, |size, digit| {
-        (size * 10 + i64::from(digit - b'0')).min(1 << 40)
-    });
-    Some(if text[0] == b'-' { -size } else { size })
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Basic types and algorithms without any knowledge of Redis: time, ids, numbers, patterns, random numbers.
+//! Basic types and algorithms: time, ids, numbers, patterns, checksums, compression, random numbers.
 
 #![forbid(unsafe_code)]
 
@@ -6,6 +6,7 @@ pub mod bit_set;
 pub mod crc64;
 pub mod double;
 pub mod endpoint;
+pub mod general;
 pub mod glob;
 pub mod hash_slot;
 pub mod ids;
@@ -20,4 +21,4 @@ pub mod time;
 
 pub use endpoint::Endpoint;
 pub use ids::{ConnId, DbIndex, ListenerId, ListenerPurpose};
-pub use time::{Micros, Now, UnixMs};
+pub use time::{Micros, Now};

@@ -9,7 +9,7 @@
 
 mod big_integer;
 
-use crate::number::parse_i64;
+use crate::number::{parse_i64, split_exponent, split_sign};
 use big_integer::BigInteger;
 use std::cmp::Ordering;
 
@@ -43,6 +43,16 @@ struct Exact {
     has_rest: bool,
 }
 
+impl Exact {
+    const fn new(bits: u128, exponent: i32, has_rest: bool) -> Self {
+        Self {
+            bits,
+            exponent,
+            has_rest,
+        }
+    }
+}
+
 impl LongDouble {
     const INFINITE: i32 = i32::MAX;
 
@@ -66,11 +76,7 @@ impl LongDouble {
         if text.len() >= TEXT_BYTES_END {
             return None;
         }
-        let (is_negative, body) = match text {
-            [b'-', rest @ ..] => (true, rest),
-            [b'+', rest @ ..] => (false, rest),
-            _ => (false, text),
-        };
+        let (is_negative, body) = split_sign(text);
         let magnitude = match body {
             [b'0', b'x' | b'X', digits @ ..] => hexadecimal(digits)?,
             [b'i' | b'I', ..] => {
@@ -85,14 +91,9 @@ impl LongDouble {
             }
             _ => decimal(body)?,
         };
-        let Some(magnitude) = magnitude else {
-            return Some(Self {
-                is_negative,
-                ..Self::ZERO
-            });
-        };
+        // `rounded` also returns zero for a number that is too small. Only a text that is zero may give zero.
         let number = Self::rounded(is_negative, magnitude)?;
-        (number.mantissa != 0).then_some(number)
+        (number.mantissa != 0 || magnitude.bits == 0).then_some(number)
     }
 
     /// The sum; `None` if it is not finite.
@@ -125,14 +126,7 @@ impl LongDouble {
         b = kept;
         let exponent = high.exponent - room;
         if self.is_negative == other.is_negative {
-            return Self::rounded(
-                self.is_negative,
-                Exact {
-                    bits: a + b,
-                    exponent,
-                    has_rest,
-                },
-            );
+            return Self::rounded(self.is_negative, Exact::new(a + b, exponent, has_rest));
         }
         let mut is_negative = high.is_negative;
         if a < b {
@@ -145,14 +139,7 @@ impl LongDouble {
         // With `has_rest`, the exact `b` is a little larger than `b`. Subtract one more unit then, so that the exact
         // difference is a little larger than `bits`, as rounding expects.
         let bits = a - b - u128::from(has_rest);
-        Self::rounded(
-            is_negative,
-            Exact {
-                bits,
-                exponent,
-                has_rest,
-            },
-        )
+        Self::rounded(is_negative, Exact::new(bits, exponent, has_rest))
     }
 
     /// The number with the other sign.
@@ -187,11 +174,7 @@ impl LongDouble {
     /// `i64`.
     #[must_use]
     pub fn thousandths(self) -> i64 {
-        let product = Exact {
-            bits: u128::from(self.mantissa) * 1000,
-            exponent: self.exponent,
-            has_rest: false,
-        };
+        let product = Exact::new(u128::from(self.mantissa) * 1000, self.exponent, false);
         let is_finite = self.exponent != Self::INFINITE;
         let product = is_finite.then_some(product);
         let product = product.and_then(|product| Self::rounded(self.is_negative, product));
@@ -287,11 +270,7 @@ impl LongDouble {
 
 impl From<i64> for LongDouble {
     fn from(value: i64) -> Self {
-        let exact = Exact {
-            bits: value.unsigned_abs().into(),
-            exponent: 0,
-            has_rest: false,
-        };
+        let exact = Exact::new(value.unsigned_abs().into(), 0, false);
         Self::rounded(value < 0, exact).expect("64 bits fit the mantissa")
     }
 }
@@ -324,16 +303,17 @@ struct Digits<'a> {
     scale: i64,
 }
 
+impl Digits<'_> {
+    /// The significant digits, without the point.
+    fn bytes(&self) -> impl Iterator<Item = &u8> {
+        self.significant.iter().filter(|byte| **byte != b'.')
+    }
+}
+
 /// Splits `text` into digits with at most one point, and a decimal exponent after `marker`. Returns `None` if
 /// it has another format.
 fn parse_digits(text: &[u8], is_digit: fn(&u8) -> bool, marker: u8) -> Option<(Digits<'_>, i64)> {
-    let end = text
-        .iter()
-        .position(|byte| byte.eq_ignore_ascii_case(&marker));
-    let (digits, exponent) = match end {
-        None => (text, 0),
-        Some(end) => (&text[..end], exponent_of(&text[end + 1..])?),
-    };
+    let (digits, exponent) = split_exponent(text, marker, EXPONENT_CLAMP)?;
     let point = digits.iter().position(|byte| *byte == b'.');
     let mut seen = 0;
     for (at, byte) in digits.iter().enumerate() {
@@ -351,41 +331,19 @@ fn parse_digits(text: &[u8], is_digit: fn(&u8) -> bool, marker: u8) -> Option<(D
     let count = significant.iter().filter(|byte| **byte != b'.').count();
     let behind = point.map_or(0, |point| digits.len() - point - 1);
     let scale = -i64::try_from(behind).ok()?;
-    Some((
-        Digits {
-            significant,
-            count,
-            scale,
-        },
-        exponent,
-    ))
-}
-
-/// Parses an exponent. Limits it to [`EXPONENT_CLAMP`], which is out of range for all numbers.
-fn exponent_of(text: &[u8]) -> Option<i64> {
-    let (sign, digits) = match text {
-        [b'-', rest @ ..] => (-1, rest),
-        [b'+', rest @ ..] => (1, rest),
-        _ => (1, text),
+    let digits = Digits {
+        significant,
+        count,
+        scale,
     };
-    if digits.is_empty() {
-        return None;
-    }
-    let value = digits.iter().try_fold(0_i64, |value, byte| {
-        byte.is_ascii_digit()
-            .then(|| (value * 10 + i64::from(byte - b'0')).min(EXPONENT_CLAMP))
-    })?;
-    Some(sign * value)
+    Some((digits, exponent))
 }
 
-/// The result of `decimal` and `hexadecimal`: `None` for an invalid text, `Some(None)` for zero, or an
-/// absolute value.
-type Magnitude = Option<Option<Exact>>;
-
-fn decimal(text: &[u8]) -> Magnitude {
+/// The absolute value of a decimal number; `None` for an invalid text.
+fn decimal(text: &[u8]) -> Option<Exact> {
     let (digits, exponent) = parse_digits(text, u8::is_ascii_digit, b'e')?;
     if digits.count == 0 {
-        return Some(None);
+        return Some(Exact::new(0, 0, false));
     }
     let scale = digits.scale + exponent;
     let magnitude = i64::try_from(digits.count).ok()? + scale;
@@ -393,9 +351,7 @@ fn decimal(text: &[u8]) -> Magnitude {
         return None;
     }
     let scale = i32::try_from(scale).ok()?;
-    Some(Some(
-        small_decimal(&digits, scale).unwrap_or_else(|| long_decimal(&digits, scale)),
-    ))
+    Some(small_decimal(&digits, scale).unwrap_or_else(|| long_decimal(&digits, scale)))
 }
 
 /// The absolute value of a decimal number whose digits and power of ten fit into 64 bits.
@@ -404,15 +360,13 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
     if digits.count > DIGITS_MAX {
         return None;
     }
-    let value = fold_digits(digits.significant, 0);
+    let value = digits
+        .bytes()
+        .fold(0_u64, |value, byte| value * 10 + u64::from(byte - b'0'));
     let power = 10_u64.checked_pow(scale.unsigned_abs())?;
     if scale >= 0 {
         let bits = u128::from(value) * u128::from(power);
-        return Some(Exact {
-            bits,
-            exponent: 0,
-            has_rest: false,
-        });
+        return Some(Exact::new(bits, 0, false));
     }
     // Shift the dividend until its top bit is set. The divisor has at most 64 bits, so the quotient, extended by two
     // bits, has at least 66.
@@ -422,23 +376,13 @@ fn small_decimal(digits: &Digits<'_>, scale: i32) -> Option<Exact> {
     let bits = (dividend / divisor) * 4 + rest / divisor;
     debug_assert!(bits >> 65 != 0, "the quotient has at least 66 bits");
     let exponent = -i32::try_from(up + 2).ok()?;
-    Some(Exact {
-        bits,
-        exponent,
-        has_rest: rest % divisor != 0,
-    })
-}
-
-/// Appends decimal digits to `value`. Ignores the decimal point.
-fn fold_digits(digits: &[u8], value: u64) -> u64 {
-    let digits = digits.iter().filter(|byte| **byte != b'.');
-    digits.fold(value, |value, byte| value * 10 + u64::from(byte - b'0'))
+    Some(Exact::new(bits, exponent, rest % divisor != 0))
 }
 
 /// The absolute value of any decimal number.
 fn long_decimal(digits: &Digits<'_>, scale: i32) -> Exact {
     let mut value = BigInteger::from(0);
-    for byte in digits.significant.iter().filter(|byte| **byte != b'.') {
+    for byte in digits.bytes() {
         value.multiply_add(10, u64::from(byte - b'0'));
     }
     if scale >= 0 {
@@ -454,15 +398,15 @@ fn long_decimal(digits: &Digits<'_>, scale: i32) -> Exact {
     big_integer::quotient(value, divisor)
 }
 
-fn hexadecimal(text: &[u8]) -> Magnitude {
+fn hexadecimal(text: &[u8]) -> Option<Exact> {
     let (digits, exponent) = parse_digits(text, u8::is_ascii_hexdigit, b'p')?;
     if digits.count == 0 {
-        return Some(None);
+        return Some(Exact::new(0, 0, false));
     }
     let mut bits = 0_u128;
     let mut dropped = 0_i64;
     let mut has_rest = false;
-    for byte in digits.significant.iter().filter(|byte| **byte != b'.') {
+    for byte in digits.bytes() {
         let digit = char::from(*byte).to_digit(16).unwrap_or(0);
         if bits >> 124 == 0 {
             bits = bits << 4 | u128::from(digit);
@@ -473,11 +417,7 @@ fn hexadecimal(text: &[u8]) -> Magnitude {
     }
     let exponent = exponent + (digits.scale + dropped) * 4;
     let exponent = i32::try_from(exponent).ok()?;
-    Some(Some(Exact {
-        bits,
-        exponent,
-        has_rest,
-    }))
+    Some(Exact::new(bits, exponent, has_rest))
 }
 
 #[cfg(test)]

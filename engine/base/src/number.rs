@@ -1,7 +1,7 @@
 //! Parsing and formatting of integers by the rules of Redis, and parsing of plain doubles.
 
 /// The length of the longest 64-bit integer as text.
-pub const I64_TEXT_MAX: usize = 20;
+const I64_TEXT_MAX: usize = 20;
 
 /// Parses an integer in its canonical form: an optional minus, no leading zeros, no spaces, no plus.
 ///
@@ -122,6 +122,31 @@ pub fn parse_double(text: &[u8]) -> Option<f64> {
     let text = std::str::from_utf8(text).ok()?;
     let value: f64 = text.parse().ok()?;
     (!value.is_nan()).then_some(value)
+}
+
+/// Splits off a `+` or `-` at the beginning of `text`. Returns whether it is a `-`, and the rest.
+#[inline]
+pub(crate) fn split_sign(text: &[u8]) -> (bool, &[u8]) {
+    match text {
+        [b'-', rest @ ..] => (true, rest),
+        [b'+', rest @ ..] => (false, rest),
+        _ => (false, text),
+    }
+}
+
+/// Splits a floating-point number at the letter `marker`, in any case. Returns the text before it, and the decimal
+/// exponent after it, whose absolute value is capped at `cap`. Without the letter, the exponent is 0.
+pub(crate) fn split_exponent(text: &[u8], marker: u8, cap: i64) -> Option<(&[u8], i64)> {
+    let Some(end) = text.iter().position(|it| it.eq_ignore_ascii_case(&marker)) else {
+        return Some((text, 0));
+    };
+    let (is_negative, digits) = split_sign(&text[end + 1..]);
+    if digits.is_empty() || !digits.iter().all(u8::is_ascii_digit) {
+        return None;
+    }
+    let append = |size: i64, digit: &u8| (size * 10 + i64::from(digit - b'0')).min(cap);
+    let size = digits.iter().fold(0, append);
+    Some((&text[..end], if is_negative { -size } else { size }))
 }
 
 #[cfg(test)]

@@ -42,16 +42,18 @@ impl Micros {
         Self(self.0.saturating_add(other.0))
     }
 
+    /// The product; the largest value if it overflows.
+    #[must_use]
+    pub const fn times(self, factor: u64) -> Self {
+        Self(self.0.saturating_mul(factor))
+    }
+
     /// The difference; zero if `other` is larger.
     #[must_use]
     pub const fn minus(self, other: Self) -> Self {
         Self(self.0.saturating_sub(other.0))
     }
 }
-
-/// A wall-clock instant in milliseconds since the unix epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct UnixMs(pub u64);
 
 /// The current time, as the event loop read it when it last woke up.
 ///

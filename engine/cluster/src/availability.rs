@@ -4,13 +4,13 @@
 //! with slots suspects it. The first node that sees this majority tells all others.
 
 use crate::flags::{MessageFlags, NodeFlags};
-use crate::host::BusEvent;
 use crate::message::{Body, GossipEntry, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::slots::SLOTS;
 use crate::world::World;
 use dovetail_base::Micros;
+use dovetail_seam::log_event;
 
 /// How long a primary refuses clients after it starts, because a replica may have replaced it.
 const START_PAUSE: Micros = Micros::from_secs(2);
@@ -40,20 +40,14 @@ impl Availability {
         let needs_all = world.settings.requires_full_coverage;
         let mut is_covered = !needs_all || world.table.assigned() == SLOTS;
         let mut reachable = 0;
-        for (_, node) in world
-            .table
-            .iter()
-            .filter(|(_, node)| !node.slots.is_empty())
-        {
+        for (_, node) in world.table.iter().filter(|(_, node)| node.has_slots()) {
             reachable += usize::from(!node.is_down());
             is_covered &= !(needs_all && node.has_failed());
         }
         let is_cut_off = reachable < world.table.majority();
-        let pause = world.settings.node_timeout;
         if is_cut_off && world.table.voters() > 0 {
-            let pause = pause.clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
-            let until = now.plus(pause);
-            self.pause_until = self.pause_until.max(until);
+            let pause = (world.settings.node_timeout).clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
+            self.pause_until = self.pause_until.max(now.plus(pause));
         }
         let must_wait = now < self.pause_until || world.replication.may_lack_data;
         let is_pausing = world.table.me().is_primary() && must_wait;
@@ -71,30 +65,27 @@ impl Availability {
                 }
                 _ => "Cluster state changed: fail",
             };
-            world.host.log(BusEvent::State, line);
+            world.host.log(log_event::CLUSTER_STATE, line);
         }
     }
 }
 
 /// Marks the node `key` as suspected (PFAIL), because it does not answer.
 pub(crate) fn suspect(world: &mut World, key: NodeKey) {
-    let Some(node) = world.table.get(key) else {
+    let Some(node) = (world.table.get(key)).filter(|node| node.is_member() && !node.is_down())
+    else {
         return;
     };
-    if !node.is_member() || node.is_down() {
-        return;
-    }
     let id = node.id;
     world.table.set_suspected(key, true);
     world.is_changed = true;
-    world.log_node(BusEvent::Reachable, key, "does not answer");
+    world.log_node(log_event::CLUSTER_REACHABLE, key, "does not answer");
     fail_if_agreed(world, key);
-    if !world.table.me().slots.is_empty() {
+    if world.table.me().has_slots() {
         // Send a heartbeat, which lists all suspected nodes, to the node's replicas: they must learn soon that a
         // majority agrees.
-        let replicas = world.table.replicas_of(id).map(|(key, _)| key);
-        for replica in replicas.collect::<Vec<_>>() {
-            world.send_heartbeat_to(replica, Heartbeat::Pong);
+        for link in world.table.links_to(&|node| node.primary == Some(id)) {
+            world.send_heartbeat(link, Heartbeat::Pong);
         }
     }
 }
@@ -103,20 +94,18 @@ pub(crate) fn suspect(world: &mut World, key: NodeKey) {
 fn fail_if_agreed(world: &mut World, key: NodeKey) {
     let (now, majority) = (world.time(), world.table.majority());
     let valid_for = world.settings.report_lifetime();
-    let own_vote = usize::from(!world.table.me().slots.is_empty());
-    let Some(node) = world.table.get_mut(key) else {
+    let own_vote = usize::from(world.table.me().has_slots());
+    let Some(node) = (world.table.get_mut(key)).filter(|node| node.has(NodeFlags::SUSPECTED))
+    else {
         return;
     };
-    if !node.has(NodeFlags::SUSPECTED) {
-        return;
-    }
     node.reports.retain(|_, at| now.minus(*at) <= valid_for);
     if node.reports.len() + own_vote < majority {
         return;
     }
     let id = node.id;
     set_failed(world, key);
-    world.broadcast(&Body::Fail(id), MessageFlags::default());
+    world.broadcast(&Body::Fail(id), MessageFlags::none());
 }
 
 fn set_failed(world: &mut World, key: NodeKey) {
@@ -126,17 +115,17 @@ fn set_failed(world: &mut World, key: NodeKey) {
         node.set(NodeFlags::FAILED, true);
         node.failed_at = now;
         world.note_change();
-        world.log_node(BusEvent::Failed, key, "has failed");
+        world.log_node(log_event::CLUSTER_NODE_FAILED, key, "has failed");
     }
 }
 
 /// Handles a FAIL message from `sender`: marks the node `id` as failed.
 pub(crate) fn on_fail(world: &mut World, sender: NodeKey, id: NodeId) {
-    let key = world.table.find_member(id);
-    let Some(key) = key.filter(|key| *key != ME && *key != sender) else {
-        return;
-    };
-    if !world.table.get(key).is_some_and(Node::has_failed) {
+    if let Some(key) = world.table.find_member(id)
+        && key != ME
+        && key != sender
+        && !world.table.is(key, Node::has_failed)
+    {
         set_failed(world, key);
     }
 }
@@ -151,14 +140,14 @@ pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
     if node.has(NodeFlags::SUSPECTED) {
         world.table.set_suspected(key, false);
         world.is_changed = true;
-        return world.log_node(BusEvent::Reachable, key, "answers again");
+        return world.log_node(log_event::CLUSTER_REACHABLE, key, "answers again");
     }
     // A primary with slots stays marked as failed for a while: a replica may be about to take its slots over.
     let may_return = node.slots.is_empty() || now.minus(node.failed_at) > patience;
     if node.has_failed() && may_return {
         node.set(NodeFlags::FAILED, false);
         world.note_change();
-        world.log_node(BusEvent::Failed, key, "is back");
+        world.log_node(log_event::CLUSTER_NODE_FAILED, key, "is back");
     }
 }
 
@@ -175,12 +164,10 @@ pub(crate) fn on_report(
     let Some(node) = world.table.get_mut(key) else {
         return;
     };
-    let down = NodeFlags::FAILED.union(NodeFlags::SUSPECTED);
-    if entry.flags.intersects(down) {
+    if entry.flags.intersects(NodeFlags::DOWN) {
         if node.has_failed() && !entry.flags.intersects(NodeFlags::FAILED) {
             // The sender has missed the FAIL message. A replica needs that message to start an election.
-            world.send_to(sender, &Body::Fail(entry.node), MessageFlags::default());
-            return;
+            return world.send_to(sender, &Body::Fail(entry.node));
         }
         if is_voter && sender != key {
             node.reports.insert(sender, now);

@@ -1,7 +1,6 @@
 //! Describes the state of a node: as a view for the server, and as a record for `nodes.conf`.
 
 use crate::flags::NodeFlags;
-use crate::links::LinkId;
 use crate::node::{ME, Node, NodeKey};
 use crate::nodes_conf::{ClusterRecord, NodeRecord};
 use crate::ownership::Ownership;
@@ -12,11 +11,11 @@ use dovetail_base::Micros;
 /// Builds the view (the cluster state with which the server answers commands) from the current state of the bus.
 pub(crate) fn make_view(world: &World, ownership: &Ownership) -> ClusterView {
     // The view needs this node first. The table yields it first, because it has the smallest `NodeKey`.
-    let members = world.table.iter().filter(|(_, node)| node.is_member());
+    let members = world.table.members();
     let mut view = ClusterView::new(members.map(|(_, node)| (view_of(world, node), &node.slots)));
     view.is_ok = world.is_ok;
     ownership.show_open(&mut view);
-    view.must_pause_writes = world.must_pause_writes;
+    view.must_pause_writes = world.failover.must_pause_writes();
     view.note_served_slots();
     view
 }
@@ -28,20 +27,19 @@ pub(crate) fn view_of(world: &World, node: &Node) -> NodeView {
         announced: node.announced.clone(),
         primary: node.primary,
         has_failed: node.has_failed(),
-        has_tls_first: world.links.uses_tls(),
+        has_tls_first: world.links.uses_tls,
     }
 }
 
 /// The present state, as `nodes.conf` stores it.
 pub(crate) fn make_record(world: &World, ownership: &Ownership) -> ClusterRecord {
-    let members = world.table.iter().filter(|(_, node)| node.is_member());
+    let members = world.table.members();
+    let nodes = members.map(|(key, node)| record_of(world, ownership, key, node));
     ClusterRecord {
         current_epoch: world.current_epoch,
         last_vote_epoch: world.last_vote_epoch,
         copied_slots: ownership.slots_with_copies().clone(),
-        nodes: members
-            .map(|(key, node)| record_of(world, ownership, key, node))
-            .collect(),
+        nodes: nodes.collect(),
     }
 }
 
@@ -57,7 +55,6 @@ pub(crate) fn record_of(
         true => ownership.list_open(),
         false => Vec::new(),
     };
-    let link = node.link.map(LinkId::Outbound);
     NodeRecord {
         id: node.id,
         address: node.address,
@@ -68,7 +65,7 @@ pub(crate) fn record_of(
         ping_sent_ms: ms(node.ping_sent_at),
         pong_received_ms: ms(node.pong_received_at),
         config_epoch: world.table.shard_epoch(key),
-        is_connected: key == ME || link.is_some_and(|link| world.links.is_open(link)),
+        is_connected: key == ME || node.link.is_some_and(|link| world.links.is_open(link)),
         slots: node.slots.clone(),
         open_slots,
     }

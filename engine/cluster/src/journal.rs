@@ -184,8 +184,7 @@ impl Journal {
     }
 
     /// Whether the journal has a version that is not yet in `nodes.conf`.
-    #[must_use]
-    pub const fn is_ahead(&self) -> bool {
+    const fn is_ahead(&self) -> bool {
         self.replacing.is_some() || self.waiting.is_some()
     }
 

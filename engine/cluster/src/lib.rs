@@ -5,7 +5,7 @@
 //! | `bus` | the `Machine` that joins the parts; processes messages; what the subcommands of CLUSTER change and show |
 //! | `saves` | part: writes `nodes.conf`, and holds back the views that depend on it |
 //! | `ownership` | part: claims of slots, slots that move, and the role of this node |
-//! | `failover` | part: elections, votes and manual failovers |
+//! | `failover` | elections, votes and manual failovers; the `World` holds their state |
 //! | `replica_migration` | part: replicas move to primaries that have none |
 //! | `pings` | part: keeps the connections, and sends PING |
 //! | `members` | part: how nodes greet each other, notice new addresses, and are removed |
@@ -58,7 +58,7 @@ pub use bus::{
 };
 pub use endpoint::ClientSide;
 pub use flags::{MessageFlags, NodeFlags};
-pub use host::{BusEvent, ClusterHost};
+pub use host::ClusterHost;
 pub use journal::{Journal, Version, VersionId};
 pub use node::Announced;
 pub use node_id::{ID_DIGITS, NodeId};

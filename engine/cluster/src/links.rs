@@ -9,7 +9,7 @@ use dovetail_base::{ConnId, Endpoint, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
-use dovetail_seam::poller::{Close, SocketInfo};
+use dovetail_seam::poller::{Close, SocketInfo, SystemError};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
@@ -58,7 +58,8 @@ pub(crate) struct Links {
     /// The accepted connections that have output to send at the end of this turn.
     to_send: Vec<ConnId>,
     actions: Vec<Action>,
-    uses_tls: bool,
+    /// Whether new connections use TLS.
+    pub(crate) uses_tls: bool,
 }
 
 fn ip_of(endpoint: &Endpoint) -> Option<IpAddr> {
@@ -80,17 +81,8 @@ impl Links {
         }
     }
 
-    pub(crate) fn uses_tls(&self) -> bool {
-        self.uses_tls
-    }
-
-    /// Sets whether new connections use TLS. Open connections are not affected.
-    pub(crate) fn use_tls(&mut self, uses_tls: bool) {
-        self.uses_tls = uses_tls;
-    }
-
     /// Starts to connect to a node.
-    pub(crate) fn connect(&mut self, node: NodeKey, to: SocketAddr) -> ConnectTicket {
+    pub(crate) fn connect(&mut self, node: NodeKey, to: SocketAddr) -> LinkId {
         let target = Target {
             peer: Endpoint::Ip(to),
             tls_host: self.uses_tls.then(|| to.ip().to_string()),
@@ -99,7 +91,7 @@ impl Links {
             node,
             reader: FrameReader::default(),
         };
-        self.outbound.open(link, target, &mut self.actions)
+        LinkId::Outbound(self.outbound.open(link, target, &mut self.actions))
     }
 
     /// Adds a connection that another node has opened. `nodes` is the number of known nodes.
@@ -135,13 +127,8 @@ impl Links {
 
     /// Finds the bus connection with the poller's id `conn`.
     pub(crate) fn find(&self, conn: ConnId) -> Option<LinkId> {
-        match self.outbound.ticket_of(conn) {
-            Some(ticket) => Some(LinkId::Outbound(ticket)),
-            None => self
-                .inbound
-                .contains_key(&conn)
-                .then_some(LinkId::Inbound(conn)),
-        }
+        let accepted = || self.inbound.get(&conn).map(|_| LinkId::Inbound(conn));
+        (self.outbound.ticket_of(conn).map(LinkId::Outbound)).or_else(accepted)
     }
 
     pub(crate) fn is_open(&self, link: LinkId) -> bool {
@@ -174,9 +161,16 @@ impl Links {
         }
     }
 
-    /// When another node has opened this connection.
-    pub(crate) fn accepted_at(&self, conn: ConnId) -> Option<Micros> {
-        Some(self.inbound.get(&conn)?.accepted_at)
+    fn accepted(&self, link: LinkId) -> Option<&Inbound> {
+        match link {
+            LinkId::Outbound(_) => None,
+            LinkId::Inbound(conn) => self.inbound.get(&conn),
+        }
+    }
+
+    /// When another node has opened this connection. `None` if this node has opened it.
+    pub(crate) fn accepted_at(&self, link: LinkId) -> Option<Micros> {
+        Some(self.accepted(link)?.accepted_at)
     }
 
     /// The node at the other end, if it is known.
@@ -198,13 +192,7 @@ impl Links {
 
     /// The remote and the local IP address of an accepted connection.
     pub(crate) fn addresses(&self, link: LinkId) -> (Option<IpAddr>, Option<IpAddr>) {
-        match link {
-            LinkId::Outbound(_) => (None, None),
-            LinkId::Inbound(conn) => {
-                let link = self.inbound.get(&conn);
-                link.map_or((None, None), |link| (link.peer_ip, link.own_ip))
-            }
-        }
+        (self.accepted(link)).map_or((None, None), |link| (link.peer_ip, link.own_ip))
     }
 
     /// Takes the frame reader out of a connection, to process newly arrived bytes. `put_reader` puts it back.
@@ -266,12 +254,9 @@ impl Links {
     }
 
     /// The accepted connections that have been silent since `before`.
-    pub(crate) fn silent_since(&self, before: Micros) -> Vec<ConnId> {
-        let silent = self
-            .inbound
-            .iter()
-            .filter(|(_, link)| link.received_at < before);
-        silent.map(|(conn, _)| *conn).collect()
+    pub(crate) fn silent_since(&self, before: Micros) -> Vec<LinkId> {
+        let silent = (self.inbound.iter()).filter(|(_, link)| link.received_at < before);
+        silent.map(|(conn, _)| LinkId::Inbound(*conn)).collect()
     }
 
     /// Records the event loop's answer to the connection attempt `ticket`: the id of the new connection, or an
@@ -279,7 +264,7 @@ impl Links {
     pub(crate) fn on_connect_started(
         &mut self,
         ticket: ConnectTicket,
-        result: Result<ConnId, dovetail_seam::poller::SystemError>,
+        result: Result<ConnId, SystemError>,
     ) {
         self.outbound.on_connect_started(ticket, result);
     }

@@ -4,7 +4,6 @@
 
 use crate::availability;
 use crate::flags::NodeFlags;
-use crate::host::BusEvent;
 use crate::links::LinkId;
 use crate::message::{GossipEntry, Header, Heartbeat};
 use crate::node::{Node, NodeKey};
@@ -12,6 +11,7 @@ use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
 use crate::world::World;
 use dovetail_base::Micros;
+use dovetail_seam::log_event;
 use std::collections::BTreeMap;
 
 /// How many handshakes can run at the same time. Further nodes are skipped until gossip mentions them again.
@@ -35,19 +35,12 @@ impl Members {
         address: NodeAddress,
         expected: Option<NodeId>,
     ) {
-        let greeted = world.table.others().filter(|(_, node)| !node.is_member());
-        let endpoint = |address: &NodeAddress| (address.ip, address.bus_port);
-        let mut count = 0;
-        for (_, node) in greeted {
-            count += 1;
-            if endpoint(&node.address) == endpoint(&address) {
-                return;
-            }
-        }
-        if count < HANDSHAKES_MAX {
+        let greeted = || world.table.others().filter(|(_, node)| !node.is_member());
+        let is_new = greeted().all(|(_, node)| !node.address.has_same_bus(&address));
+        if is_new && greeted().count() < HANDSHAKES_MAX {
             let id = NodeId::random(&mut world.rng);
-            let mut node = Node::new(id, address, NodeFlags::HANDSHAKE, world.time());
-            node.set(NodeFlags::PRIMARY, true);
+            let flags = NodeFlags::HANDSHAKE | NodeFlags::PRIMARY;
+            let mut node = Node::new(id, address, flags, world.time());
             node.needs_meet = expected.is_none();
             node.expected = expected;
             world.table.insert(node);
@@ -92,11 +85,9 @@ impl Members {
             node.set(NodeFlags::NO_ADDRESS, true);
             node.address.ip = None;
             world.note_change();
-            let line = format!(
-                "has another address now: node {} answers at the former one",
-                header.sender
-            );
-            world.log_node(BusEvent::Address, key, &line);
+            let other = header.sender;
+            let line = format!("has another address now: node {other} answers at the former one");
+            world.log_node(log_event::CLUSTER_ADDRESS, key, &line);
             return world.close_link(link);
         }
         if kind == Heartbeat::Pong {
@@ -129,23 +120,11 @@ impl Members {
             node.needs_meet = false;
             node.ping_sent_at = None;
             node.pong_received_at = Some(now);
-            node.address.port = header.port;
-            node.address.secondary_port = header.secondary_port;
+            node.address.port = header.address.port;
+            node.address.secondary_port = header.address.secondary_port;
         }
         world.note_change();
-        world.log_node(BusEvent::Members, key, "has joined the cluster");
-    }
-
-    /// Updates a member's address from a heartbeat on a connection that the member has opened.
-    pub(crate) fn on_address(
-        &mut self,
-        world: &mut World,
-        link: LinkId,
-        sender: NodeKey,
-        header: &Header<'_>,
-    ) {
-        let address = address_of(world, link, header);
-        move_node(world, sender, address);
+        world.log_node(log_event::CLUSTER_MEMBERS, key, "has joined the cluster");
     }
 
     /// Handles the address in a gossip entry. For an unknown node (`key` is `None`), begins a handshake. For a known
@@ -156,16 +135,9 @@ impl Members {
         key: Option<NodeKey>,
         entry: &GossipEntry,
     ) {
-        let address = NodeAddress {
-            ip: entry.ip,
-            port: entry.port,
-            secondary_port: entry.secondary_port,
-            bus_port: entry.bus_port,
-        };
-        let unreachable = NodeFlags::NO_ADDRESS
-            .union(NodeFlags::FAILED)
-            .union(NodeFlags::SUSPECTED);
-        if entry.flags.intersects(NodeFlags::NO_ADDRESS) || entry.ip.is_none() {
+        let address = entry.address;
+        let unreachable = NodeFlags::NO_ADDRESS | NodeFlags::DOWN;
+        if entry.flags.intersects(NodeFlags::NO_ADDRESS) || address.ip.is_none() {
             return;
         }
         match key {
@@ -173,12 +145,9 @@ impl Members {
                 self.start_handshake(world, address, Some(entry.node));
             }
             Some(key) if !entry.flags.intersects(unreachable) => {
-                let node = world.table.get(key);
-                let is_lost = node.is_some_and(|node| {
-                    let former = (node.address.ip, node.address.bus_port);
-                    node.has(unreachable) && former != (address.ip, address.bus_port)
-                });
-                if is_lost {
+                let is_lost =
+                    |node: &Node| node.has(unreachable) && !node.address.has_same_bus(&address);
+                if world.table.is(key, is_lost) {
                     move_node(world, key, address);
                 }
             }
@@ -198,7 +167,8 @@ impl Members {
     pub(crate) fn ban(&mut self, world: &mut World, id: NodeId, span: Micros) {
         self.forgotten.insert(id, world.time().plus(span));
         if let Some(key) = world.table.find_member(id) {
-            world.log_node(BusEvent::Members, key, "was removed from the cluster");
+            let line = "was removed from the cluster";
+            world.log_node(log_event::CLUSTER_MEMBERS, key, line);
             world.remove_node(key);
         }
     }
@@ -222,13 +192,16 @@ impl Members {
     }
 }
 
+/// Updates a member's address from a heartbeat on a connection that the member has opened.
+pub(crate) fn on_address(world: &mut World, link: LinkId, sender: NodeKey, header: &Header<'_>) {
+    move_node(world, sender, address_of(world, link, header));
+}
+
 /// The address of a node that has sent this header on an accepted connection.
 fn address_of(world: &World, link: LinkId, header: &Header<'_>) -> NodeAddress {
     NodeAddress {
-        ip: header.ip.or(world.links.addresses(link).0),
-        port: header.port,
-        secondary_port: header.secondary_port,
-        bus_port: header.bus_port,
+        ip: header.address.ip.or(world.links.addresses(link).0),
+        ..header.address
     }
 }
 
@@ -244,8 +217,8 @@ fn move_node(world: &mut World, key: NodeKey, address: NodeAddress) {
     node.set(NodeFlags::NO_ADDRESS, false);
     let link = node.link;
     world.note_change();
-    world.log_node(BusEvent::Address, key, "has this address now");
-    if let Some(ticket) = link {
-        world.close_link(LinkId::Outbound(ticket));
+    world.log_node(log_event::CLUSTER_ADDRESS, key, "has this address now");
+    if let Some(link) = link {
+        world.close_link(link);
     }
 }

@@ -1,11 +1,11 @@
 //! The facts that this node has about each node of the cluster, including itself.
 
 use crate::flags::NodeFlags;
+use crate::links::LinkId;
 use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
 use crate::slots::SlotSet;
 use dovetail_base::{ConnId, Micros};
-use dovetail_seam::machine::ConnectTicket;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -62,7 +62,7 @@ pub(crate) struct Node {
     /// The primaries that cannot reach the node, and when each one said so.
     pub(crate) reports: BTreeMap<NodeKey, Micros>,
     /// The connection that this process has opened to the node.
-    pub(crate) link: Option<ConnectTicket>,
+    pub(crate) link: Option<LinkId>,
     /// When this process last tried to connect to the node.
     pub(crate) link_since: Micros,
     /// The connection that the node has opened to this process.
@@ -72,8 +72,6 @@ pub(crate) struct Node {
     /// During a handshake: the ID that the node must answer with. A different node, even of another cluster, may be
     /// at its address.
     pub(crate) expected: Option<NodeId>,
-    /// Whether the node has announced that it understands heartbeat extensions.
-    pub(crate) takes_extensions: bool,
     /// When the last answered PING was sent.
     pub(crate) answered_ping: Option<Micros>,
 }
@@ -102,7 +100,6 @@ impl Node {
             inbound: None,
             needs_meet: false,
             expected: None,
-            takes_extensions: false,
             answered_ping: None,
         }
     }
@@ -136,13 +133,23 @@ impl Node {
         self.has(NodeFlags::REPLICA)
     }
 
+    /// Whether the node is a primary with slots. Only such nodes vote.
+    pub(crate) fn has_slots(&self) -> bool {
+        !self.slots.is_empty()
+    }
+
+    /// The connection that this process has opened to the node, and the one that the node has opened.
+    pub(crate) fn links(&self) -> impl Iterator<Item = LinkId> + use<> {
+        (self.link.into_iter()).chain(self.inbound.map(LinkId::Inbound))
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.has(NodeFlags::FAILED)
     }
 
     /// Whether the node is suspected (PFAIL) or has failed (FAIL).
     pub(crate) fn is_down(&self) -> bool {
-        self.has(NodeFlags::FAILED.union(NodeFlags::SUSPECTED))
+        self.has(NodeFlags::DOWN)
     }
 
     /// Makes the node a primary, or a replica of `primary`. The node keeps its slots.

@@ -23,6 +23,13 @@ pub struct NodeAddress {
     pub bus_port: u16,
 }
 
+impl NodeAddress {
+    /// Whether both addresses lead to the same port of the cluster bus.
+    pub(crate) fn has_same_bus(&self, other: &Self) -> bool {
+        (self.ip, self.bus_port) == (other.ip, other.bus_port)
+    }
+}
+
 /// A slot that is being moved to or from another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OpenSlot {
@@ -99,18 +106,6 @@ impl fmt::Display for DamagedFile {
 
 impl std::error::Error for DamagedFile {}
 
-/// The names of the flags in the file and in CLUSTER NODES, in their order.
-const FLAG_NAMES: [(NodeFlags, &str); 8] = [
-    (NodeFlags::MYSELF, "myself"),
-    (NodeFlags::PRIMARY, "master"),
-    (NodeFlags::REPLICA, "slave"),
-    (NodeFlags::SUSPECTED, "fail?"),
-    (NodeFlags::FAILED, "fail"),
-    (NodeFlags::HANDSHAKE, "handshake"),
-    (NodeFlags::NO_ADDRESS, "noaddr"),
-    (NodeFlags::NO_FAILOVER, "nofailover"),
-];
-
 impl NodeRecord {
     /// Appends this node's line to `out`. With `is_for_file`, adds `tls-port` and `shard-id`, which `nodes.conf` has
     /// but CLUSTER NODES does not show.
@@ -132,13 +127,9 @@ impl NodeRecord {
                 put(format_args!(",shard-id={shard}"));
             }
         }
-        let names = FLAG_NAMES.iter();
-        let names = names.filter_map(|(flag, name)| self.flags.intersects(*flag).then_some(*name));
-        let names = names.collect::<Vec<_>>().join(",");
+        let names = self.flags.names().collect::<Vec<_>>().join(",");
         let names = if names.is_empty() { "noflags" } else { &names };
-        let primary = self
-            .primary
-            .map_or_else(|| "-".to_owned(), |id| id.to_string());
+        let primary = (self.primary).map_or_else(|| "-".to_owned(), |id| id.to_string());
         let state = match self.is_connected {
             true => "connected",
             false => "disconnected",
@@ -170,10 +161,6 @@ impl NodeRecord {
             "-" => None,
             id => Some(read_id(id)?),
         };
-        let ping_sent_ms = read_number(next("time of the last PING")?)?;
-        let pong_received_ms = read_number(next("time of the last PONG")?)?;
-        let config_epoch = read_number(next("config epoch")?)?;
-        let is_connected = next("state of the connection")? == "connected";
         let mut record = Self {
             id,
             address,
@@ -181,10 +168,10 @@ impl NodeRecord {
             shard,
             flags,
             primary,
-            ping_sent_ms,
-            pong_received_ms,
-            config_epoch,
-            is_connected,
+            ping_sent_ms: read_number(next("time of the last PING")?)?,
+            pong_received_ms: read_number(next("time of the last PONG")?)?,
+            config_epoch: read_number(next("config epoch")?)?,
+            is_connected: next("state of the connection")? == "connected",
             slots: SlotSet::default(),
             open_slots: Vec::new(),
         };
@@ -247,7 +234,7 @@ fn read_ranges(text: &str) -> Result<SlotSet, String> {
 fn read_flags(text: &str) -> Result<NodeFlags, String> {
     let mut flags = NodeFlags::default();
     for name in text.split(',').filter(|name| *name != "noflags") {
-        let known = FLAG_NAMES.iter().find(|(_, known)| *known == name);
+        let known = NodeFlags::NAMES.iter().find(|(_, known)| *known == name);
         let (flag, _) = known.ok_or_else(|| format!("the flag '{name}' is unknown"))?;
         flags = flags.union(*flag);
     }
@@ -294,20 +281,13 @@ impl ClusterRecord {
         for node in &self.nodes {
             node.write(&mut text, true);
         }
-        let vars = write!(
-            text,
-            "vars currentEpoch {} lastVoteEpoch {}",
-            self.current_epoch, self.last_vote_epoch
-        );
-        debug_assert!(vars.is_ok(), "a string takes everything");
-        if !self.copied_slots.is_empty() {
-            // This variable is Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
-            let ranges = self.copied_slots.ranges().into_iter();
-            let ranges: Vec<String> = ranges
-                .map(|(first, last)| format!("{first}-{last}"))
-                .collect();
-            text.push_str(" copiedSlots ");
-            text.push_str(&ranges.join(","));
+        let (current, voted) = (self.current_epoch, self.last_vote_epoch);
+        text += &format!("vars currentEpoch {current} lastVoteEpoch {voted}");
+        // This variable is Dovetail's own. That is safe, because Redis and Valkey skip unknown variables.
+        let mut separator = " copiedSlots ";
+        for (first, last) in self.copied_slots.ranges() {
+            text += &format!("{separator}{first}-{last}");
+            separator = ",";
         }
         text.push('\n');
         text

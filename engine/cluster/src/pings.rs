@@ -76,20 +76,16 @@ impl Pings {
 fn tick_parts(world: &World) -> u64 {
     let parts = 1 + world.table.len() / NODES_PER_PART;
     let parts_max = world.settings.node_timeout.0 / 30 / TICK.0;
-    u64::try_from(parts)
-        .unwrap_or(u64::MAX)
-        .min(parts_max.max(1))
+    (parts as u64).min(parts_max.max(1))
 }
 
 /// The time from the last answer of a node to the next PING. Noticing a failure takes this time plus the node
 /// timeout.
 fn ping_pause(world: &World) -> Micros {
-    let nodes = u64::try_from(world.table.len()).unwrap_or(u64::MAX);
+    let nodes = world.table.len() as u64;
     let suitable = Micros(nodes.saturating_mul(PING_PAUSE_PER_NODE)).max(PING_PAUSE_MIN);
-    let chosen = world.settings.ping_pause;
-    chosen
-        .unwrap_or(suitable)
-        .min(Micros(world.settings.node_timeout.0 / 2))
+    let pause = world.settings.ping_pause.unwrap_or(suitable);
+    pause.min(Micros(world.settings.node_timeout.0 / 2))
 }
 
 /// Opens and replaces the connection to a node, sends PING if it is due, and notices that there is no answer.
@@ -100,14 +96,11 @@ fn maintain_link(world: &mut World, members: &mut Members, key: NodeKey) {
         return;
     };
     if !node.is_member() && now.minus(node.known_since) > timeout.max(HANDSHAKE_MIN) {
-        members.give_up_handshake(world, key);
-        return;
+        return members.give_up_handshake(world, key);
     }
-    let Some(ticket) = node.link else {
-        connect(world, key);
-        return;
+    let Some(link) = node.link else {
+        return connect(world, key);
     };
-    let link = LinkId::Outbound(ticket);
     let silence = node.silence(now);
     // Also replace a connection that is not established yet: after a partition, connecting may hang although the
     // node's messages arrive.
@@ -129,10 +122,9 @@ fn connect(world: &mut World, key: NodeKey) {
     let Some(node) = world.table.get_mut(key) else {
         return;
     };
-    let pause = if node.has_failed() {
-        FAILED_RETRY
-    } else {
-        TICK
+    let pause = match node.has_failed() {
+        true => FAILED_RETRY,
+        false => TICK,
     };
     // Start the node timeout now, as for an unanswered PING, in case connecting fails at once.
     node.ping_sent_at.get_or_insert(now);
@@ -152,20 +144,15 @@ fn connect(world: &mut World, key: NodeKey) {
 fn ping_random_node(world: &mut World) {
     let mut oldest: Option<(Option<Micros>, LinkId)> = None;
     for _ in 0..RANDOM_CANDIDATES {
-        let node = random_node(world).and_then(|key| world.table.get(key));
-        let Some(node) = node else {
-            continue;
-        };
-        let link = node.link.filter(|_| node.ping_sent_at.is_none());
-        let Some(link) = link
-            .map(LinkId::Outbound)
-            .filter(|it| world.links.is_open(*it))
-        else {
-            continue;
-        };
-        let answered_at = node.pong_received_at;
-        if oldest.is_none_or(|(oldest, _)| answered_at < oldest) {
-            oldest = Some((answered_at, link));
+        // A pick that is still in a handshake does not count.
+        let first = world.random_key();
+        if let Some((_, node)) = world.table.others_from(first).next()
+            && node.is_member()
+            && node.ping_sent_at.is_none()
+            && let Some(link) = node.link.filter(|link| world.links.is_open(*link))
+            && oldest.is_none_or(|(oldest, _)| node.pong_received_at < oldest)
+        {
+            oldest = Some((node.pong_received_at, link));
         }
     }
     if let Some((_, link)) = oldest {
@@ -173,20 +160,13 @@ fn ping_random_node(world: &mut World) {
     }
 }
 
-/// Picks a random other node. Returns `None` if there is none, or if the pick is still in a handshake.
-fn random_node(world: &mut World) -> Option<NodeKey> {
-    let first = world.random_key();
-    let (key, node) = world.table.others_from(first).next()?;
-    node.is_member().then_some(key)
-}
-
 /// Closes accepted connections that have been silent for too long.
 fn close_silent_links(world: &mut World) {
     let timeout = world.settings.node_timeout.max(HANDSHAKE_MIN);
     let limit = Micros(timeout.0.saturating_mul(4));
     let before = world.time().minus(limit);
-    for conn in world.links.silent_since(before) {
-        world.close_link(LinkId::Inbound(conn));
+    for link in world.links.silent_since(before) {
+        world.close_link(link);
     }
 }
 

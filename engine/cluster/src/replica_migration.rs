@@ -47,18 +47,15 @@ impl ReplicaMigration {
 
     fn note_orphans(&mut self, world: &World, replicas: &BTreeMap<NodeId, Vec<NodeId>>) {
         let is_orphan = |(_, node): &(NodeKey, &Node)| {
-            !node.slots.is_empty()
+            node.has_slots()
                 && !node.is_down()
                 && node.has(NodeFlags::TAKES_REPLICAS)
                 && !replicas.contains_key(&node.id)
         };
-        let since = |key| {
-            self.orphaned_since
-                .get(&key)
-                .copied()
-                .unwrap_or(world.time())
-        };
-        let orphans = world.table.others().filter(is_orphan);
-        self.orphaned_since = orphans.map(|(key, _)| (key, since(key))).collect();
+        let before = std::mem::take(&mut self.orphaned_since);
+        for (key, _) in world.table.others().filter(is_orphan) {
+            let since = before.get(&key).copied().unwrap_or(world.time());
+            self.orphaned_since.insert(key, since);
+        }
     }
 }

@@ -7,14 +7,13 @@
 //! nodes announce about themselves, because they repeat it.
 
 use crate::describe;
-use crate::failover::Failover;
 use crate::held::FileProgress;
-use crate::host::BusEvent;
 use crate::ownership::Ownership;
 use crate::view::ClusterView;
 use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_seam::host::HostError;
+use dovetail_seam::log_event;
 use std::rc::Rc;
 
 /// The time between two attempts after the file could not be written.
@@ -35,7 +34,7 @@ struct RunningSave {
 }
 
 /// The state of saving `nodes.conf`, and the views that wait for a save.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Saves {
     /// The last saved text, without the fields that a restart does not need; empty if saving has failed.
     lasting: String,
@@ -62,17 +61,8 @@ impl Saves {
     /// Creates the initial state. `saved_vote_epoch` is the `lastVoteEpoch` in `nodes.conf`.
     pub(crate) fn after_vote(saved_vote_epoch: u64) -> Self {
         Self {
-            lasting: String::new(),
             saved_vote_epoch,
-            begun: 0,
-            done: 0,
-            running: None,
-            error: None,
-            retry_at: Micros(0),
-            save_announced_at: None,
-            is_finished: false,
-            view: Rc::new(ClusterView::new(std::iter::empty())),
-            pending_view: None,
+            ..Self::default()
         }
     }
 
@@ -119,12 +109,7 @@ impl Saves {
     }
 
     /// Writes `nodes.conf` and waits until it is on disk. Returns whether the file contains the current state.
-    pub(crate) fn save(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        ownership: &Ownership,
-    ) -> bool {
+    pub(crate) fn save(&mut self, world: &mut World, ownership: &Ownership) -> bool {
         let running = self.running.take();
         if running.is_some() {
             // The running save changes the file, so the text of the last finished save is no longer valid.
@@ -133,31 +118,21 @@ impl Saves {
         if let Some((text, mut save)) = self.take_version(world, ownership) {
             save.view = save.view.or(running.and_then(|running| running.view));
             let result = world.host.save(&text);
-            self.end_save(world, failover, save, result);
+            self.end_save(world, save, result);
         }
         !world.is_unsaved
     }
 
     /// Like [`Self::save`], but writes the file even if it seems up to date.
-    pub(crate) fn save_again(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        ownership: &Ownership,
-    ) -> bool {
+    pub(crate) fn save_again(&mut self, world: &mut World, ownership: &Ownership) -> bool {
         self.lasting.clear();
-        self.save(world, failover, ownership)
+        self.save(world, ownership)
     }
 
     /// Saves `nodes.conf` a last time before the process exits, and sends the messages that waited for the save.
-    pub(crate) fn save_last(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        ownership: &Ownership,
-    ) {
+    pub(crate) fn save_last(&mut self, world: &mut World, ownership: &Ownership) {
         if self.error.is_none() {
-            self.save_again(world, failover, ownership);
+            self.save_again(world, ownership);
         }
         self.release_messages(world);
     }
@@ -186,29 +161,21 @@ impl Saves {
     }
 
     /// Processes the result of the background save, if it has finished.
-    pub(crate) fn take_finished_save(&mut self, world: &mut World, failover: &mut Failover) {
+    pub(crate) fn take_finished_save(&mut self, world: &mut World) {
         let Some(result) = world.host.finished_save() else {
             return;
         };
         match (self.running.take(), result) {
-            (Some(save), result) => self.end_save(world, failover, save, result),
-            (None, Err(why)) => self.on_save_failed(world, failover, why),
+            (Some(save), result) => self.end_save(world, save, result),
+            (None, Err(why)) => self.on_save_failed(world, why),
             (None, Ok(())) => {}
         }
     }
 
     /// Ends the turn: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
     /// not wait for it. `has_news`: the view may have changed.
-    pub(crate) fn end_turn(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        ownership: &Ownership,
-        has_news: bool,
-    ) {
-        world.is_unsaved |= self
-            .save_announced_at
-            .is_some_and(|due| due <= world.time());
+    pub(crate) fn end_turn(&mut self, world: &mut World, ownership: &Ownership, has_news: bool) {
+        world.is_unsaved |= (self.save_announced_at).is_some_and(|due| due <= world.time());
         if has_news {
             self.pending_view = Some(Rc::new(describe::make_view(world, ownership)));
         }
@@ -223,7 +190,7 @@ impl Saves {
             && let Some((text, save)) = self.take_version(world, ownership)
         {
             match world.host.start_save(&text) {
-                Some(result) => self.end_save(world, failover, save, result),
+                Some(result) => self.end_save(world, save, result),
                 None => self.running = Some(save),
             }
         }
@@ -231,13 +198,7 @@ impl Saves {
         self.release_messages(world);
     }
 
-    fn end_save(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        save: RunningSave,
-        result: Result<(), HostError>,
-    ) {
+    fn end_save(&mut self, world: &mut World, save: RunningSave, result: Result<(), HostError>) {
         match result {
             Ok(()) => {
                 self.lasting = save.lasting;
@@ -245,14 +206,14 @@ impl Saves {
                 self.done = self.begun;
                 self.error = None;
             }
-            Err(why) => self.on_save_failed(world, failover, why),
+            Err(why) => self.on_save_failed(world, why),
         }
         if let Some(view) = save.view.filter(|_| !self.is_finished) {
             self.show_view(view);
         }
     }
 
-    fn on_save_failed(&mut self, world: &mut World, failover: &mut Failover, why: HostError) {
+    fn on_save_failed(&mut self, world: &mut World, why: HostError) {
         self.lasting.clear();
         world.is_unsaved = true;
         self.retry_at = world.time().plus(RETRY_PAUSE);
@@ -262,12 +223,12 @@ impl Saves {
         };
         if self.error.as_ref() != Some(&why) {
             let line = format!("Cannot write the cluster configuration file: {why}. {follows}");
-            world.host.log(BusEvent::Save, &line);
+            world.host.log(log_event::CLUSTER_FILE_FAILED, &line);
         }
         self.error = Some(why);
         self.is_finished |= world.settings.ends_without_file;
         if world.held.drop_votes() {
-            failover.cancel_election();
+            world.failover.cancel_election();
         }
         // Roll back to the last saved vote. Later votes were never sent, so this node may still vote in their
         // epochs.
@@ -314,20 +275,22 @@ impl Saves {
         let Some(view) = self.pending_view.take() else {
             return;
         };
-        if self.has_everything(world) || (is_new && view.allows_no_more_than(self.shown_view())) {
+        let is_safe =
+            self.has_everything(world) || (is_new && view.allows_no_more_than(&self.view));
+        let shown = match is_safe {
+            true => Some(view),
+            false => {
+                let less = is_new.then(|| self.view.without_lost_slots(&view));
+                self.pending_view = Some(view);
+                less.flatten().map(Rc::new)
+            }
+        };
+        if let Some(shown) = shown {
             if let Some(running) = &mut self.running {
+                // Discard the older view that waits for the running save: it would give lost slots back to this node.
                 running.view = None;
             }
-            self.show_view(view);
-            return;
+            self.show_view(shown);
         }
-        if is_new && let Some(less) = self.shown_view().without_lost_slots(&view) {
-            if let Some(running) = &mut self.running {
-                // Discard the view that waits for the running save: it would give the lost slots back to this node.
-                running.view = None;
-            }
-            self.show_view(Rc::new(less));
-        }
-        self.pending_view = Some(view);
     }
 }

@@ -9,7 +9,7 @@ use std::net::IpAddr;
 /// The settings of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// `cluster-node-timeout`: a node that does not answer for so long counts as failed.
+    /// `cluster-node-timeout`: a node that does not answer for so long is suspected (PFAIL).
     pub node_timeout: Micros,
     /// `cluster-ping-interval`: the time between two PINGs to a node. `None`: it depends on the size of the cluster.
     pub ping_pause: Option<Micros>,
@@ -41,21 +41,7 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self {
-            node_timeout: Micros::from_secs(15),
-            ping_pause: None,
-            requires_full_coverage: true,
-            never_fails_over: false,
-            validity_factor: 10,
-            allows_migration: true,
-            migration_barrier: 1,
-            manual_failover_timeout: Micros::from_secs(5),
-            forgotten_for: Micros::from_secs(60),
-            unsent_bytes_max: 0,
-            announced_ip: None,
-            announced: Announced::default(),
-            ends_without_file: true,
-        }
+        Self::from_config(&Config::default())
     }
 }
 

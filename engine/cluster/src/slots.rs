@@ -128,12 +128,8 @@ impl SlotSet {
     /// The first slot at or after `from` that is in the set (if `is_member`) or not in it (otherwise); `SLOTS` if
     /// there is none.
     fn next_from(&self, from: u16, is_member: bool) -> u16 {
-        let words = self
-            .bits()
-            .as_chunks::<8>()
-            .0
-            .iter()
-            .zip((0..SLOTS).step_by(64));
+        let words = self.bits().as_chunks::<8>().0.iter();
+        let words = words.zip((0..SLOTS).step_by(64));
         for (word, first) in words.skip(usize::from(from / 64)) {
             let word = u64::from_le_bytes(*word);
             let mut wanted = if is_member { word } else { !word };

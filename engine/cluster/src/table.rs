@@ -3,6 +3,7 @@
 //! Invariant: a slot is in the set of its owner, and in no other one. Only primaries own slots.
 
 use crate::flags::NodeFlags;
+use crate::links::LinkId;
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::slots::{SLOTS, SlotSet};
@@ -99,6 +100,11 @@ impl NodeTable {
         self.nodes.get(&key)
     }
 
+    /// Whether the node `key` exists and passes `test`.
+    pub(crate) fn is(&self, key: NodeKey, test: impl FnOnce(&Node) -> bool) -> bool {
+        self.get(key).is_some_and(test)
+    }
+
     pub(crate) fn get_mut(&mut self, key: NodeKey) -> Option<&mut Node> {
         self.nodes.get_mut(&key)
     }
@@ -113,6 +119,17 @@ impl NodeTable {
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
         self.nodes.iter().map(|(key, node)| (*key, node))
+    }
+
+    /// The nodes that have finished the handshake, this node first.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (NodeKey, &Node)> {
+        self.iter().filter(|(_, node)| node.is_member())
+    }
+
+    /// The connections that this node has opened to the nodes that are `wanted`.
+    pub(crate) fn links_to(&self, wanted: &dyn Fn(&Node) -> bool) -> Vec<LinkId> {
+        let nodes = self.nodes.values().filter(|node| wanted(node));
+        nodes.filter_map(|node| node.link).collect()
     }
 
     /// All nodes except this one.
@@ -187,10 +204,8 @@ impl NodeTable {
 
     /// The shard ID of this node. A replica uses the ID that its primary has announced, if there is one.
     pub(crate) fn my_shard(&self) -> Option<NodeId> {
-        let primary = self.my_shard_primary();
-        primary
-            .and_then(|primary| primary.shard)
-            .or(self.me().shard)
+        let announced = self.my_shard_primary().and_then(|primary| primary.shard);
+        announced.or(self.me().shard)
     }
 
     /// The config epoch of a node, or of its primary if it is a replica.
@@ -246,10 +261,7 @@ impl NodeTable {
 
     /// Takes all slots from a node; returns them.
     pub(crate) fn take_slots(&mut self, key: NodeKey) -> SlotSet {
-        let Some(node) = self.get(key) else {
-            return SlotSet::default();
-        };
-        let slots = node.slots.clone();
+        let slots = (self.get(key).map(|node| node.slots.clone())).unwrap_or_default();
         for slot in slots.iter() {
             self.set_owner(slot, None);
         }
@@ -278,7 +290,7 @@ impl NodeTable {
                 node.slots.is_empty() || node.is_primary(),
                 "a replica owns slots"
             );
-            voters += usize::from(!node.slots.is_empty());
+            voters += usize::from(node.has_slots());
             assigned += node.slots.len();
             // Simulations run this check after each turn, so it compares whole ranges for speed.
             for (first, last) in node.slots.ranges() {

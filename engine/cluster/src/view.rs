@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 /// The value in `owners` for a slot without an owner.
 const NOBODY: u16 = u16::MAX;
 
-/// The checksum of the slots from `first` to `last`. That of a range is the wrapping sum of those of its parts.
+/// The checksum of the slots from `first` to `last`. If a range is split, the checksums of the parts add up to it.
 fn checksum_of(first: u16, last: u16) -> u64 {
     let mark = |border: u64| {
         let mixed = (border + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15);
@@ -43,20 +43,15 @@ impl NodeView {
     /// The node's port for clients with or without TLS. If the node has only one port, returns it in both cases.
     #[must_use]
     pub fn port(&self, uses_tls: bool) -> u16 {
-        let NodeAddress {
-            port,
-            secondary_port,
-            ..
-        } = self.address;
-        match uses_tls == self.has_tls_first || secondary_port == 0 {
-            true => port,
-            false => secondary_port,
+        match uses_tls == self.has_tls_first || self.address.secondary_port == 0 {
+            true => self.address.port,
+            false => self.address.secondary_port,
         }
     }
 }
 
 /// A consistent view of the cluster. The first node is the one that has made it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterView {
     /// Whether `cluster_state` is `ok`, so that this node serves clients.
     pub is_ok: bool,
@@ -84,37 +79,26 @@ pub struct ClusterView {
 impl ClusterView {
     /// A view of these nodes, each with its slots.
     pub(crate) fn new<'a>(nodes: impl Iterator<Item = (NodeView, &'a SlotSet)>) -> Self {
-        let mut owners = vec![NOBODY; usize::from(SLOTS)];
-        let mut views: Vec<NodeView> = Vec::new();
-        let mut checksums = Vec::new();
-        let (mut mine, mut copied) = (SlotSet::default(), SlotSet::default());
+        let mut view = Self {
+            owners: vec![NOBODY; usize::from(SLOTS)].into(),
+            ..Self::default()
+        };
         for (node, slots) in nodes {
-            match views.first() {
-                None => mine.clone_from(slots),
-                Some(me) if me.primary == Some(node.id) => copied.clone_from(slots),
+            match view.nodes.first() {
+                None => view.mine.clone_from(slots),
+                Some(me) if me.primary == Some(node.id) => view.copied.clone_from(slots),
                 Some(_) => {}
             }
-            let index = u16::try_from(views.len()).unwrap_or(NOBODY);
+            let index = u16::try_from(view.nodes.len()).unwrap_or(NOBODY);
             let mut checksum = 0_u64;
             for (first, last) in slots.ranges() {
                 checksum = checksum.wrapping_add(checksum_of(first, last));
-                owners[usize::from(first)..=usize::from(last)].fill(index);
+                view.owners[usize::from(first)..=usize::from(last)].fill(index);
             }
-            views.push(node);
-            checksums.push(checksum);
+            view.nodes.push(node);
+            view.checksums.push(checksum);
         }
-        Self {
-            is_ok: false,
-            nodes: views,
-            owners: owners.into_boxed_slice(),
-            checksums,
-            mine,
-            copied,
-            migrating: BTreeMap::new(),
-            importing: BTreeMap::new(),
-            must_pause_writes: false,
-            served: SlotSet::default(),
-        }
+        view
     }
 
     /// Computes `served`, the slots whose commands need no redirect check. Call it when the rest of the view is set.

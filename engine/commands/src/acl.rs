@@ -4,29 +4,36 @@
 //! (`context::rights`).
 
 use crate::rows::{ADMIN, ALL_NODES, CLIENTS_ONLY, container, help};
-use dovetail_acl::{DEFAULT_USER, User, replies};
+use dovetail_acl::{DEFAULT_USER, replies};
 use dovetail_context::ctx::HostError;
 use dovetail_context::options::{integer, is};
 use dovetail_context::rights::Request;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec, refuse};
 use dovetail_resp::{Args, OwnedArgs};
 use std::rc::Rc;
 
 const PER_RULE: &str = "O(N) where N is the number of rules";
 
-const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
+const fn sub(name: &'static str, arity: i16, cost: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Server, "6.0.0", cost)
         .flags(ADMIN)
 }
 
+const RULES_HISTORY: &[(&str, &str)] = &[
+    ("6.2.0", "Channels."),
+    (
+        "7.0.0",
+        "Selectors, and permissions to only read or write keys.",
+    ),
+];
 const PER_USER: &str = "O(N) where N is the number of users";
 
 pub(crate) const SPECS: &[Spec] = &[container("acl", Group::Server, "6.0.0")
     .doc("", "Manages users and what they may do.")
     .subcommands(&[
-        sub("cat", -2, cat, "O(N) where N is the number of commands")
+        sub("cat", -2, "O(N) where N is the number of commands", cat)
             .flags(CLIENTS_ONLY)
             .doc(
                 "[category]",
@@ -35,59 +42,45 @@ pub(crate) const SPECS: &[Spec] = &[container("acl", Group::Server, "6.0.0")
         sub(
             "deluser",
             -3,
-            deluser,
             "O(N) where N is the number of connections",
+            deluser,
         )
         .tips(ALL_NODES)
         .doc(
             "username [username ...]",
             "Removes users, and closes their connections.",
         ),
-        sub("dryrun", -4, dryrun, "O(1)")
-            .of(Group::Server, "7.0.0", "O(1)")
-            .doc(
-                "username command [arg [arg ...]]",
-                "Checks whether a user may run a command, without running it.",
-            ),
-        sub("genpass", -2, genpass, "O(1)")
+        sub("dryrun", -4, "O(1)", dryrun).since("7.0.0").doc(
+            "username command [arg [arg ...]]",
+            "Checks whether a user may run a command, without running it.",
+        ),
+        sub("genpass", -2, "O(1)", genpass)
             .flags(CLIENTS_ONLY)
             .doc("[bits]", "Makes a password that nobody can guess."),
-        sub("getuser", 3, getuser, PER_RULE)
+        sub("getuser", 3, PER_RULE, getuser)
             .doc("username", "Returns the rules of a user.")
-            .history(&[
-                ("6.2.0", "Channels."),
-                (
-                    "7.0.0",
-                    "Selectors, and permissions to only read or write keys.",
-                ),
-            ]),
+            .history(RULES_HISTORY),
         help(Group::Server, "6.0.0"),
-        sub("list", 2, list, PER_USER).doc("", "Returns all users with their rules."),
-        sub("load", 2, load, PER_USER).doc("", "Replaces all users by those in the ACL file."),
-        sub("log", -2, log, "O(N) where N is the number of entries")
+        sub("list", 2, PER_USER, list).doc("", "Returns all users with their rules."),
+        sub("load", 2, PER_USER, load).doc("", "Replaces all users by those in the ACL file."),
+        sub("log", -2, "O(N) where N is the number of entries", log)
             .doc(
                 "[count|RESET]",
                 "Shows the commands and logins that were denied lately.",
             )
             .history(&[("7.2.0", "The id and the times of an entry.")]),
-        sub("save", 2, save, PER_USER)
+        sub("save", 2, PER_USER, save)
             .tips(ALL_NODES)
             .doc("", "Writes all users to the ACL file."),
-        sub("setuser", -3, setuser, PER_RULE)
+        sub("setuser", -3, PER_RULE, setuser)
             .tips(ALL_NODES)
             .doc(
                 "username [rule [rule ...]]",
                 "Adds a user, or changes its rules.",
             )
-            .history(&[
-                ("6.2.0", "Channels."),
-                (
-                    "7.0.0",
-                    "Selectors, and permissions to only read or write keys.",
-                ),
-            ]),
-        sub("users", 2, users, PER_USER).doc("", "Returns the names of all users."),
-        sub("whoami", 2, whoami, "O(1)")
+            .history(RULES_HISTORY),
+        sub("users", 2, PER_USER, users).doc("", "Returns the names of all users."),
+        sub("whoami", 2, "O(1)", whoami)
             .flags(CLIENTS_ONLY)
             .doc("", "Returns the connection's user."),
     ])];
@@ -112,7 +105,7 @@ fn cat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many of the users existed and were deleted.
 fn deluser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.iter_from(2).any(|name| name == DEFAULT_USER) {
-        return Err(CmdError::fixed(replies::DEFAULT_USER_STAYS));
+        return refuse(replies::DEFAULT_USER_STAYS);
     }
     let removed = args.iter_from(2).filter(|name| ctx.acl.remove(name));
     let removed = removed.count();
@@ -158,7 +151,7 @@ fn genpass(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let password = replies::password(bits, |secret| ctx.host.draw_secret(secret));
     let password = password.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))?;
-    let password = password.ok_or(CmdError::fixed(replies::WRONG_PASSWORD_BITS))?;
+    let password = password.ok_or(replies::WRONG_PASSWORD_BITS)?;
     ctx.reply.bulk(password.as_bytes());
     Ok(())
 }
@@ -173,13 +166,16 @@ fn getuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn list(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    show_users(ctx, |user| [b"user ".as_slice(), &user.line()].concat())
+    let users = ctx.acl.users();
+    let lines = users.map(|user| [b"user ".as_slice(), &user.line()].concat());
+    ctx.reply.bulks(lines);
+    Ok(())
 }
 
 fn load(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let security = &ctx.config.security;
     if security.aclfile.is_empty() {
-        return Err(CmdError::fixed(replies::NO_ACL_FILE));
+        return refuse(replies::NO_ACL_FILE);
     }
     let loaded = ctx.acl.load_file(security, |path| {
         let text = ctx.host.read_acl_file(path);
@@ -210,7 +206,7 @@ fn log(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let path = &ctx.config.security.aclfile;
     if path.is_empty() {
-        return Err(CmdError::fixed(replies::NO_ACL_FILE));
+        return refuse(replies::NO_ACL_FILE);
     }
     let text = ctx.acl.file_text();
     let written = ctx.host.write_acl_file(path.as_bytes(), &text);
@@ -233,11 +229,7 @@ fn setuser(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn users(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    show_users(ctx, |user| user.name().to_vec())
-}
-
-fn show_users(ctx: &mut Ctx<'_>, show: impl Fn(&User) -> Vec<u8>) -> Outcome {
-    ctx.reply.bulks(ctx.acl.users().map(|user| show(user)));
+    ctx.reply.bulks(ctx.acl.users().map(|user| user.name()));
     Ok(())
 }
 

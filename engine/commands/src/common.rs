@@ -1,17 +1,23 @@
-//! Helpers that several families of commands share: for parsing arguments, reading settings and propagating changes.
+//! Code that several families of commands share: parsing arguments, propagating changes, and pops from several keys.
 
 use bytes::Bytes;
 use dovetail_base::double::DoubleText;
-use dovetail_base::number::parse_i64;
+use dovetail_base::number::{Digits, parse_i64};
 use dovetail_base::{DbIndex, Micros};
-use dovetail_context::{CmdError, Ctx};
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_context::collections::{key_count, wait_deadline};
+use dovetail_context::ctx::{NullReply, WakeOn};
+use dovetail_context::options::{db_index, is, parse_positive};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, refuse};
+use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_dataset::rdb::Compression;
+use dovetail_dataset::value::Kind;
+use dovetail_resp::Args;
+use std::ops::Range;
 
 /// Parses `word` as a timeout in milliseconds.
 pub(crate) fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
     let text = "ERR timeout is not an integer or out of range";
-    let millis = parse_i64(word).ok_or(CmdError::fixed(text))?;
+    let millis = parse_i64(word).ok_or(text)?;
     u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
 }
 
@@ -20,7 +26,7 @@ pub(crate) fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
 pub(crate) fn timeout_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
     let millis = timeout_millis(word)?;
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return Err(CmdError::fixed("ERR timeout is out of range"));
+        return refuse("ERR timeout is out of range");
     }
     Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
 }
@@ -33,8 +39,7 @@ pub(crate) fn is_plain(text: &[u8]) -> bool {
 /// Checks that `word` is a valid client name, and copies it.
 pub(crate) fn client_name(word: &[u8]) -> Result<Bytes, CmdError> {
     if !is_plain(word) {
-        let text = "ERR Client names cannot contain spaces, newlines or special characters.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Client names cannot contain spaces, newlines or special characters.");
     }
     Ok(Bytes::copy_from_slice(word))
 }
@@ -47,7 +52,6 @@ pub(crate) fn compression(ctx: &Ctx<'_>) -> Compression {
     }
 }
 
-/// The numbers of all databases.
 pub(crate) fn db_indexes(keyspace: &Keyspace) -> impl Iterator<Item = DbIndex> + use<> {
     (0..).map(DbIndex).take(keyspace.count())
 }
@@ -72,4 +76,115 @@ pub(crate) fn propagate_zadd(
         words.extend([score.as_bytes(), member]);
     }
     ctx.propagate_as(&words);
+}
+
+/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
+/// database 0.
+pub(crate) fn db_in_cluster(
+    ctx: &Ctx<'_>,
+    word: &[u8],
+    refusal: &'static str,
+) -> Result<DbIndex, CmdError> {
+    db_index(ctx, word).map_err(|error| match error {
+        CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),
+        error => error,
+    })
+}
+
+/// Whether `word` is SYNC or ASYNC.
+pub(crate) fn is_flush_mode(word: &[u8]) -> bool {
+    is(word, "async") || is(word, "sync")
+}
+
+/// Parses the value of the option COUNT of LMPOP and similar commands.
+pub(crate) fn pop_count(word: &[u8]) -> Result<usize, CmdError> {
+    Ok(parse_positive(word).ok_or("ERR count should be greater than 0")?)
+}
+
+/// An end of a list (LEFT or RIGHT) or of a sorted set (MIN or MAX), from which commands pop elements.
+pub(crate) trait PopEnd: Copy {
+    /// The type of the collection.
+    const KIND: Kind;
+    /// How many replies an element has: 2 for a member and its score.
+    const WIDTH: usize;
+
+    /// Parses the keyword for an end.
+    fn named(word: &[u8]) -> Result<Self, CmdError>;
+
+    /// The name of the command that pops from this end without blocking, which is also that of its notification.
+    fn pop_event(self) -> &'static str;
+
+    /// The number of elements in `entry`, or WRONGTYPE for another type.
+    fn len_of(entry: Entry<'_>) -> Result<usize, CmdError>;
+
+    /// Pops `count` elements, which must exist, and writes them to the reply. With `nests`, a member and its score
+    /// form an array of two.
+    fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, nests: bool);
+}
+
+/// The first key that exists among the words at the indexes `keys`, and the number of its elements.
+#[inline]
+fn first_existing<'k, E: PopEnd>(
+    ctx: &Ctx<'_>,
+    args: &Args<'k>,
+    keys: Range<usize>,
+) -> Result<Option<(Key<'k>, usize)>, CmdError> {
+    for word in keys {
+        let key = ctx.key(args.get(word));
+        if let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&key) {
+            return Ok(Some((key, E::len_of(entry)?)));
+        }
+    }
+    Ok(None)
+}
+
+/// Runs BLPOP, BRPOP, BZPOPMIN or BZPOPMAX. Replies: the key and the element; null after the timeout.
+pub(crate) fn pop_or_wait<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, end: E) -> Outcome {
+    let last = args.len() - 1;
+    debug_assert!(last > 1, "the words have no key to wait for");
+    let deadline = wait_deadline(ctx, args.get(last))?;
+    let Some((key, _)) = first_existing::<E>(ctx, args, 1..last)? else {
+        let wake = WakeOn::Value(E::KIND);
+        ctx.block_on_keys(1..last, wake, NullReply::NullArray, deadline);
+        return Ok(());
+    };
+    ctx.reply.array(1 + E::WIDTH);
+    ctx.reply.bulk(key.bytes);
+    end.pop(ctx, &key, 1, false);
+    ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes]);
+    Ok(())
+}
+
+/// Runs LMPOP or ZMPOP; with `blocks`, BLMPOP or BZMPOP. Replies: the first key that exists, and an array of the
+/// elements that were popped from it; null if there is no such key.
+pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: bool) -> Outcome {
+    let first = 2 + usize::from(blocks);
+    let keys = first..first.saturating_add(key_count(args, first - 1)?);
+    let mut options = Options::from(args, keys.end);
+    let end = E::named(options.value()?)?;
+    let most = match options.take("count") {
+        true => pop_count(options.value()?)?,
+        false => 1,
+    };
+    options.end()?;
+    let deadline = blocks
+        .then(|| wait_deadline(ctx, args.get(1)))
+        .transpose()?;
+    let Some((key, len)) = first_existing::<E>(ctx, args, keys.clone())? else {
+        let wake = WakeOn::Value(E::KIND);
+        match deadline {
+            Some(deadline) => ctx.block_on_keys(keys, wake, NullReply::NullArray, deadline),
+            None => ctx.reply.null_array(),
+        }
+        return Ok(());
+    };
+    let count = len.min(most);
+    debug_assert!(count > 0, "a collection that exists has an element to pop");
+    ctx.reply.array(2);
+    ctx.reply.bulk(key.bytes);
+    ctx.reply.array(count);
+    end.pop(ctx, &key, count, true);
+    let count = Digits::of_u64(count as u64);
+    ctx.propagate_as(&[end.pop_event().as_bytes(), key.bytes, count.as_bytes()]);
+    Ok(())
 }

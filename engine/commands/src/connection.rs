@@ -2,73 +2,67 @@
 //!
 //! Not here: CLIENT (`client`).
 
-use crate::common::client_name;
-use crate::rows::{ALL_SHARDS, ANY_STATE};
+use crate::common::{client_name, db_in_cluster};
+use crate::rows::{ALL_SHARDS, FAST_ANY_STATE};
 use bytes::Bytes;
 use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_i64;
 use dovetail_connections::SessionFlags;
 use dovetail_context::modes::{stop_tracking, unsubscribe_all, unwatch_all};
-use dovetail_context::module;
-use dovetail_context::options::{db_index, is};
-use dovetail_context::spec::{Databases, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::spec::{Databases, Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec, module, refuse};
 use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 
-const ANYTIME: Flags = ANY_STATE.union(Flags::FAST);
-const FIRST: Flags = ANYTIME
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Connection, since, "O(1)")
+}
+
+const FIRST: Flags = FAST_ANY_STATE
     .union(Flags::NOSCRIPT)
     .union(Flags::NO_AUTH)
     .union(Flags::ALLOW_BUSY);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("auth", -2, auth)
-        .of(
-            Group::Connection,
-            "1.0.0",
-            "O(N) where N is the number of passwords of the user",
-        )
-        .flags(FIRST)
+    row("auth", -2, "1.0.0", FIRST, auth)
+        .cost("O(N) where N is the number of passwords of the user")
         .doc("[username] password", "Authenticates the connection.")
         .history(&[("6.0.0", "`username`.")]),
-    Spec::new("echo", 2, echo)
-        .of(Group::Connection, "1.0.0", "O(1)")
-        .flags(ANYTIME)
-        .doc("message", "Returns the message."),
-    Spec::new("hello", -1, hello)
-        .of(Group::Connection, "6.0.0", "O(1)")
-        .flags(FIRST)
+    row("echo", 2, "1.0.0", FAST_ANY_STATE, echo).doc("message", "Returns the message."),
+    row("hello", -1, "6.0.0", FIRST, hello)
         .doc(
             "[protover [AUTH username password] [SETNAME clientname]]",
             "Selects the protocol version and returns facts about the server.",
         )
         .history(&[("6.2.0", "`protover` may be left out.")]),
-    Spec::new("ping", -1, ping)
+    row("ping", -1, "1.0.0", Flags::FAST, ping)
         .traits(Traits::FOR_SUBSCRIBERS.union(Traits::REPORTS_DISK_ERRORS))
-        .of(Group::Connection, "1.0.0", "O(1)")
-        .flags(Flags::FAST)
         .tips(ALL_SHARDS)
         .doc("[message]", "Returns PONG, or the message."),
-    Spec::new("quit", -1, quit)
+    row("quit", -1, "1.0.0", FIRST, quit)
         .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::FOR_SUBSCRIBERS))
-        .of(Group::Connection, "1.0.0", "O(1)")
-        .flags(FIRST)
         .deprecated("7.2.0", "just closing the connection")
         .doc(
             "",
             "Closes the connection after its replies have been sent.",
         ),
-    Spec::new("reset", 1, reset)
+    row("reset", 1, "6.2.0", FIRST, reset)
         .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::FOR_SUBSCRIBERS))
-        .of(Group::Connection, "6.2.0", "O(1)")
-        .flags(FIRST)
         .doc("", "Resets the connection to the state of a new one."),
     Spec::new("select", 2, select)
         .traits(Traits::SELECTS_DATABASE)
         .of(Group::Connection, "1.0.0", "O(1)")
-        .flags(ANYTIME.union(Flags::ALLOW_BUSY))
+        .flags(FAST_ANY_STATE.union(Flags::ALLOW_BUSY))
         .databases(Databases::Named(1, 1))
         .doc("index", "Selects another database."),
 ];
@@ -80,10 +74,10 @@ fn auth(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         _ => return Err(CmdError::Syntax),
     };
     if args.len() == 2 && ctx.acl.default_user().has_no_password() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR AUTH <password> called without any password configured for the default user. Are \
              you sure your configuration is correct?",
-        ));
+        );
     }
     authenticate(ctx, user, password, args)?;
     ctx.reply.ok();
@@ -112,9 +106,7 @@ fn authenticate(ctx: &mut Ctx<'_>, user: &[u8], password: &[u8], args: &Args<'_>
         object: args.get(0).into(),
         user: user.into(),
     });
-    Err(CmdError::fixed(
-        "WRONGPASS invalid username-password pair or user is disabled.",
-    ))
+    refuse("WRONGPASS invalid username-password pair or user is disabled.")
 }
 
 fn echo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -124,18 +116,12 @@ fn echo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Runs HELLO. If one option is invalid, none of them takes effect.
 fn hello(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let protocol = match args.try_get(1) {
+    let protocol = match args.try_get(1).map(parse_i64) {
         None => None,
-        Some(word) => match parse_i64(word) {
-            None => {
-                return Err(CmdError::fixed(
-                    "ERR Protocol version is not an integer or out of range",
-                ));
-            }
-            Some(2) => Some(Protocol::Resp2),
-            Some(3) => Some(Protocol::Resp3),
-            Some(_) => return Err(CmdError::fixed("NOPROTO unsupported protocol version")),
-        },
+        Some(None) => return refuse("ERR Protocol version is not an integer or out of range"),
+        Some(Some(2)) => Some(Protocol::Resp2),
+        Some(Some(3)) => Some(Protocol::Resp3),
+        Some(Some(_)) => return refuse("NOPROTO unsupported protocol version"),
     };
     let (mut login, mut name) = (None, None);
     let mut options = Options::from(args, 2);
@@ -145,26 +131,20 @@ fn hello(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         } else if is(word, "setname") && options.left() >= 1 {
             name = Some(client_name(options.value()?)?);
         } else {
-            return Err(CmdError::quoting(
-                "ERR Syntax error in HELLO option '",
-                word,
-                "'",
-            ));
+            let before = "ERR Syntax error in HELLO option '";
+            return Err(CmdError::quoting(before, word, "'"));
         }
     }
     if let Some((user, password)) = login {
         authenticate(ctx, user, password, args)?;
     }
-    if ctx
-        .session()
-        .flags
-        .intersects(SessionFlags::UNAUTHENTICATED)
-    {
-        return Err(CmdError::fixed(
+    let flags = ctx.session().flags;
+    if flags.intersects(SessionFlags::UNAUTHENTICATED) {
+        return refuse(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
              <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
              the RESP protocol version at the same time",
-        ));
+        );
     }
     if let Some(name) = name {
         ctx.session().name = name;
@@ -192,9 +172,8 @@ fn describe_server(ctx: &mut Ctx<'_>) {
     let reply = &mut ctx.reply;
     reply.map(6 + usize::from(!is_sentinel) + usize::from(!zone.is_empty()));
     reply.field("server").bulk(b"redis");
-    reply
-        .field("version")
-        .bulk(ctx.config.process.redis_version.to_string().as_bytes());
+    let version = ctx.config.process.redis_version.to_string();
+    reply.field("version").bulk(version.as_bytes());
     reply.field("proto").integer(protocol);
     reply.field("id").unsigned(id);
     reply.field("mode").bulk(match ctx.cluster.is_some() {
@@ -203,12 +182,9 @@ fn describe_server(ctx: &mut Ctx<'_>) {
         false => b"standalone",
     });
     if !is_sentinel {
-        reply
-            .field("role")
-            .bulk(match ctx.replication.is_replica() {
-                true => b"replica".as_slice(),
-                false => b"master",
-            });
+        let is_replica = ctx.replication.is_replica();
+        let role = if is_replica { "replica" } else { "master" };
+        reply.field("role").bulk(role.as_bytes());
     }
     module::reply_list(reply.field("modules"), ctx.commands.modules());
     if !zone.is_empty() {
@@ -277,12 +253,8 @@ fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn select(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let db = db_index(ctx, args.get(1)).map_err(|error| match error {
-        CmdError::DbOutOfRange if ctx.has_single_database() => {
-            CmdError::fixed("ERR SELECT is not allowed in cluster mode")
-        }
-        error => error,
-    })?;
+    let refusal = "ERR SELECT is not allowed in cluster mode";
+    let db = db_in_cluster(ctx, args.get(1), refusal)?;
     if db != DbIndex(0) {
         ctx.observed.count_incompatible();
     }

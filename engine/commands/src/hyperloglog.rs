@@ -3,10 +3,10 @@
 use crate::rows::{FAST_GROW, GROW, INSERT, READ};
 use bytes::Bytes;
 use dovetail_context::batch::each_key;
-use dovetail_context::collections::notify_key_miss;
-use dovetail_context::collections::notify_write;
+use dovetail_context::collections::{notify_key_miss, notify_write};
+use dovetail_context::spec::Handler;
 use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Deadline, Edited, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::hyperloglog::{
@@ -21,15 +21,23 @@ use dovetail_memory::NewBody;
 use dovetail_replication::ReplicationRestriction;
 use dovetail_resp::Args;
 
-const NOT_HYPERLOGLOG: CmdError =
-    CmdError::fixed("WRONGTYPE Key is not a valid HyperLogLog string value.");
-const CORRUPTED: CmdError = CmdError::fixed("INVALIDOBJ Corrupted HLL object detected");
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Hyperloglog, since, "O(1)")
+}
+
 const READ_WRITE: KeyFlags = KeyFlags::RW.union(KeyFlags::ACCESS);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("pfadd", -2, pfadd)
-        .of(Group::Hyperloglog, "2.8.9", "O(1) for each element")
-        .flags(FAST_GROW)
+    row("pfadd", -2, "2.8.9", FAST_GROW, pfadd)
+        .cost("O(1) for each element")
         .keys(&[Keys::first(INSERT)])
         .doc(
             "key [element [element ...]]",
@@ -48,9 +56,8 @@ pub(crate) const SPECS: &[Spec] = &[
             "key [key ...]",
             "Estimates how many different elements were added to one or several HyperLogLogs.",
         ),
-    Spec::new("pfmerge", -2, pfmerge)
-        .of(Group::Hyperloglog, "2.8.9", "O(N) for N keys")
-        .flags(GROW)
+    row("pfmerge", -2, "2.8.9", GROW, pfmerge)
+        .cost("O(N) for N keys")
         .keys(&[
             Keys::first(READ_WRITE.union(KeyFlags::INSERT)),
             Keys::range(2, -1, 1, READ),
@@ -59,24 +66,18 @@ pub(crate) const SPECS: &[Spec] = &[
             "destkey [sourcekey [sourcekey ...]]",
             "Adds all elements of several HyperLogLogs to the first one.",
         ),
-    Spec {
-        internal: true,
-        ..Spec::new("pfdebug", 3, pfdebug)
-            .of(Group::Hyperloglog, "2.8.9", "O(N) for N registers")
-            .flags(GROW.union(Flags::ADMIN))
-            .keys(&[Keys::at(2, READ_WRITE)])
-            .doc(
-                "subcommand key",
-                "Shows or changes how a HyperLogLog is stored: GETREG, DECODE, ENCODING or TODENSE.",
-            )
-    },
-    Spec {
-        internal: true,
-        ..Spec::new("pfselftest", 1, pfselftest)
-            .of(Group::Hyperloglog, "2.8.9", "O(1), some milliseconds")
-            .flags(Flags::ADMIN)
-            .doc("", "Tests the code for HyperLogLogs.")
-    },
+    row("pfdebug", 3, "2.8.9", GROW.union(Flags::ADMIN), pfdebug)
+        .cost("O(N) for N registers")
+        .internal()
+        .keys(&[Keys::at(2, READ_WRITE)])
+        .doc(
+            "subcommand key",
+            "Shows or changes how a HyperLogLog is stored: GETREG, DECODE, ENCODING or TODENSE.",
+        ),
+    row("pfselftest", 1, "2.8.9", Flags::ADMIN, pfselftest)
+        .cost("O(1), some milliseconds")
+        .internal()
+        .doc("", "Tests the code for HyperLogLogs."),
 ];
 
 /// Replies: 1 if the key is new or a register has changed, else 0.
@@ -163,7 +164,7 @@ fn pfdebug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let runs: Vec<String> = value.runs().map(|run| run.to_string()).collect();
             ctx.reply.bulk(runs.join(" ").as_bytes());
         }
-        b"decode" => return Err(CmdError::fixed("ERR HLL encoding is not sparse")),
+        b"decode" => return refuse("ERR HLL encoding is not sparse"),
         b"getreg" | b"todense" => {
             let dense = is_sparse.then(|| value.to_dense()).transpose();
             let dense = dense.map_err(corrupted)?;
@@ -198,12 +199,12 @@ fn pfselftest(ctx: &mut Ctx<'_>, _: &Args<'_>) -> Outcome {
 }
 
 const fn corrupted(_: Corrupted) -> CmdError {
-    CORRUPTED
+    CmdError::fixed("INVALIDOBJ Corrupted HLL object detected")
 }
 
 /// Interprets the string `bytes` as a HyperLogLog; an error if it is not one.
 fn read(bytes: &[u8]) -> Result<HyperLogLog<'_>, CmdError> {
-    HyperLogLog::new(bytes).ok_or(NOT_HYPERLOGLOG)
+    Ok(HyperLogLog::new(bytes).ok_or("WRONGTYPE Key is not a valid HyperLogLog string value.")?)
 }
 
 fn sparse_bytes_max(ctx: &Ctx<'_>) -> usize {
@@ -232,16 +233,12 @@ fn add(
         return Ok(edit(entry, 0, |bytes| add_to_dense(bytes, elements)));
     }
     let new = old.add(elements, bytes_max).map_err(corrupted)?;
-    match new {
-        Some(mut new) => {
-            entry.set(TAG_STRING_EDITED, body_of(&mut new));
-            Ok(true)
-        }
-        None => {
-            entry.set_tag(TAG_STRING_EDITED);
-            Ok(false)
-        }
-    }
+    let Some(mut new) = new else {
+        entry.set_tag(TAG_STRING_EDITED);
+        return Ok(false);
+    };
+    entry.set(TAG_STRING_EDITED, body_of(&mut new));
+    Ok(true)
 }
 
 /// The union of all HyperLogLogs in the request. Keys that do not exist count as empty.

@@ -1,7 +1,9 @@
 //! The commands, one file or folder per family.
 //!
-//! Each file has the same order: module comment, `SPECS`, the handlers in the order of `SPECS`, helpers
-//! last. A family does not import another family: shared parts are in `common` and in `context`.
+//! Each file begins with its rows, `SPECS`. The handlers and their helpers follow. A handler that only chooses a
+//! variant of a shared function, such as LPUSH, may be a closure in its row.
+//!
+//! A family does not import another family: shared parts are in `common` and in `context`.
 
 #![forbid(unsafe_code)]
 
@@ -53,10 +55,10 @@ pub mod shared {
 }
 
 /// The documents that the server offers over HTTP.
-pub const DOCUMENTS: &[Document] = server::status::DOCUMENTS;
+pub static DOCUMENTS: &[Document] = server::status::DOCUMENTS;
 
 /// The commands of all families.
-pub const FAMILIES: &[&[Spec]] = &[
+pub static FAMILIES: &[&[Spec]] = &[
     transactions::SPECS,
     client::SPECS,
     cluster::SPECS,
@@ -134,6 +136,3 @@ pub const FAMILIES: &[&[Spec]] = &[
     server::shutdown::SPECS,
     server::slowlog::SPECS,
 ];
-
-#[cfg(test)]
-mod tests;

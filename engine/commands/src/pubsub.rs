@@ -8,9 +8,7 @@ use dovetail_base::map;
 use dovetail_cluster::message::Published;
 use dovetail_connections::Subscriptions;
 use dovetail_context::ctx::Publication;
-use dovetail_context::modes::{
-    set_of, unsubscribe as remove_one, update_subscribed as update_mode,
-};
+use dovetail_context::modes::{self, set_of, subscribed_names, update_subscribed};
 use dovetail_context::spec::{Categories, Channels, Handler, Traits};
 use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_messages::pubsub::Topic;
@@ -23,7 +21,7 @@ const PUBLISH: Flags = ANY_STATE
     .union(Flags::MAY_REPLICATE);
 const ASK: Flags = ANY_STATE.union(Flags::PUBSUB);
 
-const fn listen(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+const fn listen(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Pubsub, since, "O(N) where N is the number of names")
         .flags(LISTEN)
@@ -31,7 +29,7 @@ const fn listen(name: &'static str, arity: i16, run: Handler, since: &'static st
         .categories(Categories::SLOW)
 }
 
-const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+const fn ask(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(
             Group::Pubsub,
@@ -42,12 +40,14 @@ const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) 
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    listen("psubscribe", -2, psubscribe, "2.0.0")
-        .channels(Channels::Patterns)
-        .doc(
-            "pattern [pattern ...]",
-            "Subscribes to all channels whose names match patterns.",
-        ),
+    listen("psubscribe", -2, "2.0.0", |ctx, args| {
+        add_all(ctx, Topic::Pattern, args)
+    })
+    .channels(Channels::Patterns)
+    .doc(
+        "pattern [pattern ...]",
+        "Subscribes to all channels whose names match patterns.",
+    ),
     Spec::new("publish", 3, publish)
         .of(
             Group::Pubsub,
@@ -63,23 +63,32 @@ pub(crate) const SPECS: &[Spec] = &[
     container("pubsub", Group::Pubsub, "2.8.0")
         .doc("", "Inspects channels and their subscribers.")
         .subcommands(&[
-            ask("channels", -2, channels, "2.8.0")
+            ask("channels", -2, "2.8.0", channels)
                 .doc("[pattern]", "Lists the channels with subscribers."),
             help(Group::Pubsub, "6.2.0"),
-            ask("numpat", 2, numpat, "2.8.0")
+            ask("numpat", 2, "2.8.0", numpat)
                 .doc("", "Counts the distinct patterns with subscribers."),
-            ask("numsub", -2, numsub, "2.8.0").doc(
+            ask("numsub", -2, "2.8.0", |ctx, args| {
+                count_subscribers(ctx, Topic::Channel, args)
+            })
+            .doc(
                 "[channel [channel ...]]",
                 "Counts the subscribers of channels.",
             ),
-            ask("shardchannels", -2, shard_channels, "7.0.0")
+            ask("shardchannels", -2, "7.0.0", shard_channels)
                 .doc("[pattern]", "Lists the shard channels with subscribers."),
-            ask("shardnumsub", -2, shard_numsub, "7.0.0").doc(
+            ask("shardnumsub", -2, "7.0.0", |ctx, args| {
+                count_subscribers(ctx, Topic::Shard, args)
+            })
+            .doc(
                 "[shardchannel [shardchannel ...]]",
                 "Counts the subscribers of shard channels.",
             ),
         ]),
-    listen("punsubscribe", -1, punsubscribe, "2.0.0").doc(
+    listen("punsubscribe", -1, "2.0.0", |ctx, args| {
+        remove_named(ctx, Topic::Pattern, args)
+    })
+    .doc(
         "[pattern [pattern ...]]",
         "Unsubscribes from patterns, or from all patterns.",
     ),
@@ -96,33 +105,37 @@ pub(crate) const SPECS: &[Spec] = &[
             "shardchannel message",
             "Sends a message to the subscribers of a shard channel.",
         ),
-    listen("ssubscribe", -2, ssubscribe, "7.0.0")
-        .channels(Channels::All)
-        .keys(&[Keys::all(KeyFlags::NOT_KEY)])
-        .doc(
-            "shardchannel [shardchannel ...]",
-            "Subscribes to shard channels.",
-        ),
-    listen("subscribe", -2, subscribe, "2.0.0")
-        .channels(Channels::All)
-        .doc("channel [channel ...]", "Subscribes to channels."),
-    listen("sunsubscribe", -1, sunsubscribe, "7.0.0")
-        .keys(&[Keys::all(KeyFlags::NOT_KEY)])
-        .doc(
-            "[shardchannel [shardchannel ...]]",
-            "Unsubscribes from shard channels, or from all shard channels.",
-        ),
-    listen("unsubscribe", -1, unsubscribe, "2.0.0").doc(
+    listen("ssubscribe", -2, "7.0.0", |ctx, args| {
+        add_all(ctx, Topic::Shard, args)
+    })
+    .channels(Channels::All)
+    .keys(&[Keys::all(KeyFlags::NOT_KEY)])
+    .doc(
+        "shardchannel [shardchannel ...]",
+        "Subscribes to shard channels.",
+    ),
+    listen("subscribe", -2, "2.0.0", |ctx, args| {
+        add_all(ctx, Topic::Channel, args)
+    })
+    .channels(Channels::All)
+    .doc("channel [channel ...]", "Subscribes to channels."),
+    listen("sunsubscribe", -1, "7.0.0", |ctx, args| {
+        remove_named(ctx, Topic::Shard, args)
+    })
+    .keys(&[Keys::all(KeyFlags::NOT_KEY)])
+    .doc(
+        "[shardchannel [shardchannel ...]]",
+        "Unsubscribes from shard channels, or from all shard channels.",
+    ),
+    listen("unsubscribe", -1, "2.0.0", |ctx, args| {
+        remove_named(ctx, Topic::Channel, args)
+    })
+    .doc(
         "[channel [channel ...]]",
         "Unsubscribes from channels, or from all channels.",
     ),
 ];
 
-fn psubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_all(ctx, Topic::Pattern, args)
-}
-
-/// Replies: how many clients received it.
 fn publish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Channel, args)
 }
@@ -136,42 +149,15 @@ fn numpat(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn numsub(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    count_subscribers(ctx, Topic::Channel, args)
-}
-
 fn shard_channels(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     list(ctx, Topic::Shard, args)
-}
-
-fn shard_numsub(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    count_subscribers(ctx, Topic::Shard, args)
-}
-
-fn punsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    remove_named(ctx, Topic::Pattern, args)
 }
 
 fn spublish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Shard, args)
 }
 
-fn ssubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_all(ctx, Topic::Shard, args)
-}
-
-fn subscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_all(ctx, Topic::Channel, args)
-}
-
-fn sunsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    remove_named(ctx, Topic::Shard, args)
-}
-
-fn unsubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    remove_named(ctx, Topic::Channel, args)
-}
-
+/// Runs PUBLISH or SPUBLISH. Replies: how many clients of this server receive the message.
 fn send(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     debug_assert_ne!(
         topic,
@@ -206,22 +192,6 @@ fn send(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-const fn subscribe_word(topic: Topic) -> &'static [u8] {
-    match topic {
-        Topic::Channel => b"subscribe",
-        Topic::Pattern => b"psubscribe",
-        Topic::Shard => b"ssubscribe",
-    }
-}
-
-const fn unsubscribe_word(topic: Topic) -> &'static [u8] {
-    match topic {
-        Topic::Channel => b"unsubscribe",
-        Topic::Pattern => b"punsubscribe",
-        Topic::Shard => b"sunsubscribe",
-    }
-}
-
 /// The subscription count that a (un)subscribe reply shows: channels plus patterns, or else shard channels.
 fn total(ctx: &mut Ctx<'_>, topic: Topic) -> usize {
     let (channels, patterns, shards) = ctx.session().subscription_counts();
@@ -232,12 +202,16 @@ fn total(ctx: &mut Ctx<'_>, topic: Topic) -> usize {
     }
 }
 
-/// Writes one (un)subscribe confirmation: its kind `word`, the channel or pattern, and the client's subscription
-/// count.
-fn confirm(ctx: &mut Ctx<'_>, topic: Topic, word: &[u8], name: Option<&[u8]>) {
-    let total = total(ctx, topic);
+/// Confirms that the client has subscribed to, or unsubscribed from, the channel or pattern `name`.
+fn confirm(ctx: &mut Ctx<'_>, topic: Topic, subscribes: bool, name: Option<&[u8]>) {
+    let (added, removed) = match topic {
+        Topic::Channel => ("subscribe", "unsubscribe"),
+        Topic::Pattern => ("psubscribe", "punsubscribe"),
+        Topic::Shard => ("ssubscribe", "sunsubscribe"),
+    };
+    let (word, total) = (if subscribes { added } else { removed }, total(ctx, topic));
     ctx.reply.push(3);
-    ctx.reply.bulk(word);
+    ctx.reply.bulk(word.as_bytes());
     ctx.reply.bulk_or_null(name);
     ctx.reply.count(total);
 }
@@ -260,46 +234,32 @@ fn add_all(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
             subs.names_bytes += name.len();
             ctx.pubsub.subscribe(topic, &name, conn);
         }
-        update_mode(ctx);
+        update_subscribed(ctx);
         debug_assert!(
             total(ctx, topic) > 0,
             "the confirmation says that there is no subscription"
         );
-        confirm(ctx, topic, subscribe_word(topic), Some(&name));
+        confirm(ctx, topic, true, Some(&name));
     }
     Ok(())
 }
 
 /// Unsubscribes from the names in `args`, or without names from everything of the kind `topic`. Confirms each one.
 fn remove_named(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
-    if args.len() == 1 {
-        remove_all(ctx, topic);
-        return Ok(());
+    let all = (args.len() == 1).then(|| subscribed_names(ctx, topic));
+    if all.as_ref().is_some_and(Vec::is_empty) {
+        confirm(ctx, topic, false, None);
     }
-    for name in args.iter_from(1) {
-        remove_one(ctx, topic, name);
-        confirm(ctx, topic, unsubscribe_word(topic), Some(name));
-    }
-    Ok(())
-}
-
-fn remove_all(ctx: &mut Ctx<'_>, topic: Topic) {
-    let subs = ctx.session().subscriptions.as_mut();
-    let mut names: Vec<Bytes> = subs
-        .map(|subs| set_of(subs, topic).iter().cloned().collect())
-        .unwrap_or_default();
-    names.sort_unstable();
-    if names.is_empty() {
-        confirm(ctx, topic, unsubscribe_word(topic), None);
-    }
-    for name in names {
-        remove_one(ctx, topic, &name);
-        confirm(ctx, topic, unsubscribe_word(topic), Some(&name));
+    let names = all.iter().flatten().map(|name| &name[..]);
+    for name in names.chain(args.iter_from(1)) {
+        modes::unsubscribe(ctx, topic, name);
+        confirm(ctx, topic, false, Some(name));
     }
     debug_assert!(
-        (ctx.session().subscriptions.as_mut()).is_none_or(|subs| set_of(subs, topic).is_empty()),
+        all.is_none() || subscribed_names(ctx, topic).is_empty(),
         "a subscription of this kind is left"
     );
+    Ok(())
 }
 
 fn list(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {

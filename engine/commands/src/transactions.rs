@@ -5,25 +5,33 @@
 use crate::rows::{CLIENTS_ONLY, PER_KEY};
 use dovetail_connections::{Multi, SessionFlags};
 use dovetail_context::modes::unwatch_all;
-use dovetail_context::options::is;
-use dovetail_context::spec::Categories;
-use dovetail_context::spec::Traits;
+use dovetail_context::options::{choice, is};
+use dovetail_context::spec::{Categories, Handler, Traits};
 use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::{
+    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
+};
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Args;
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Transactions, since, "O(1)")
+}
 
 const ALWAYS: Flags = CLIENTS_ONLY.union(Flags::FAST).union(Flags::ALLOW_BUSY);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("discard", 1, discard)
+    row("discard", 1, "2.0.0", ALWAYS, discard)
         .traits(Traits::RUNS_INSIDE_MULTI)
-        .of(
-            Group::Transactions,
-            "2.0.0",
-            "O(N) where N is the number of queued commands",
-        )
-        .flags(ALWAYS)
+        .cost("O(N) where N is the number of queued commands")
         .doc("", "Discards the queued commands and ends the transaction."),
     Spec::new("exec", -1, exec)
         .traits(Traits::RUNS_QUEUE.union(Traits::RUNS_INSIDE_MULTI))
@@ -39,23 +47,15 @@ pub(crate) const SPECS: &[Spec] = &[
             "Runs the queued commands as one transaction, if all conditions hold.",
         )
         .history(&[("9.2.0", "Conditions.")]),
-    Spec::new("multi", 1, multi)
+    row("multi", 1, "1.2.0", ALWAYS.union(Flags::NO_MULTI), multi)
         .traits(Traits::RUNS_INSIDE_MULTI)
-        .of(Group::Transactions, "1.2.0", "O(1)")
-        .flags(ALWAYS.union(Flags::NO_MULTI))
         .doc("", "Begins a transaction: later commands are queued."),
-    Spec::new("unwatch", 1, unwatch)
-        .of(
-            Group::Transactions,
-            "2.2.0",
-            "O(N) where N is the number of watched keys",
-        )
-        .flags(ALWAYS)
+    row("unwatch", 1, "2.2.0", ALWAYS, unwatch)
+        .cost("O(N) where N is the number of watched keys")
         .doc("", "Stops watching all keys."),
-    Spec::new("watch", -2, watch)
+    row("watch", -2, "2.2.0", ALWAYS.union(Flags::NO_MULTI), watch)
         .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::IGNORES_VALUES))
-        .of(Group::Transactions, "2.2.0", PER_KEY)
-        .flags(ALWAYS.union(Flags::NO_MULTI))
+        .cost(PER_KEY)
         .keys(&[Keys::all(KeyFlags::RO)])
         .doc(
             "key [key ...]",
@@ -66,7 +66,7 @@ pub(crate) const SPECS: &[Spec] = &[
 fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
     if session.multi.is_none() {
-        return Err(CmdError::fixed("ERR DISCARD without MULTI"));
+        return refuse("ERR DISCARD without MULTI");
     }
     debug_assert!(
         session.flags.intersects(SessionFlags::MULTI),
@@ -80,16 +80,16 @@ fn discard(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 /// Replies: an array with the reply of each command; null when a watched key has changed, or a condition does not
 /// hold.
 fn exec(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if conditions(args).any(|condition| condition.is_err()) {
+    if !has_valid_conditions(args) {
         discard_transaction(ctx);
         // EXEC has no conditions in Redis, which refuses any argument with this error.
-        return Err(CmdError::fixed(
+        return refuse(
             "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
-        ));
+        );
     }
     let session = ctx.session();
     let Some(multi) = &session.multi else {
-        return Err(CmdError::fixed("ERR EXEC without MULTI"));
+        return refuse("ERR EXEC without MULTI");
     };
     let is_broken = multi.broken;
     debug_assert!(
@@ -98,19 +98,15 @@ fn exec(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
     if is_broken {
         discard_transaction(ctx);
-        let text = "EXECABORT Transaction discarded because of previous errors.";
-        return Err(CmdError::fixed(text));
+        return refuse("EXECABORT Transaction discarded because of previous errors.");
     }
     let is_dirty = session.flags.intersects(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
-    match !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
-        true => {
-            unwatch_all(ctx);
-            ctx.effects().run_transaction = true;
-        }
-        false => {
-            discard_transaction(ctx);
-            ctx.reply.null_array();
-        }
+    if !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
+        unwatch_all(ctx);
+        ctx.effects().run_transaction = true;
+    } else {
+        discard_transaction(ctx);
+        ctx.reply.null_array();
     }
     Ok(())
 }
@@ -124,56 +120,27 @@ fn discard_transaction(ctx: &mut Ctx<'_>) {
     ctx.clients.update_memory(ctx.conn);
 }
 
-/// A condition on one key, given as arguments of EXEC. The transaction runs only if it holds.
-#[derive(Clone, Copy, Debug)]
-struct Condition<'a> {
-    key: &'a [u8],
-    wanted: Wanted<'a>,
+/// Whether each argument of EXEC belongs to a condition: `NX key`, `XX key`, `IFEQ key value` or `IFNE key value`.
+fn has_valid_conditions(args: &Args<'_>) -> bool {
+    let lengths = [("nx", 2), ("xx", 2), ("ifeq", 3), ("ifne", 3)];
+    let mut at = 1;
+    while let Some(length) = args.try_get(at).and_then(|word| choice(word, &lengths)) {
+        at += length;
+    }
+    at == args.len()
 }
 
-/// The state that a condition of EXEC requires of its key: missing, present, or equal to or different from a string.
-#[derive(Clone, Copy, Debug)]
-enum Wanted<'a> {
-    Nothing,
-    AnyValue,
-    Equal(&'a [u8]),
-    Different(&'a [u8]),
-}
-
-/// Reads the conditions of EXEC one by one. The iterator ends after the first error.
-fn conditions<'a>(args: &Args<'a>) -> impl Iterator<Item = Result<Condition<'a>, CmdError>> {
-    let mut options = Options::from(args, 1);
-    let mut is_over = false;
-    std::iter::from_fn(move || {
-        let word = options.next().filter(|_| !is_over)?;
-        let mut read = || {
-            let key = options.value()?;
-            let wanted = match word {
-                _ if is(word, "nx") => Wanted::Nothing,
-                _ if is(word, "xx") => Wanted::AnyValue,
-                _ if is(word, "ifeq") => Wanted::Equal(options.value()?),
-                _ if is(word, "ifne") => Wanted::Different(options.value()?),
-                _ => return Err(CmdError::Syntax),
-            };
-            Ok(Condition { key, wanted })
-        };
-        let condition = read();
-        is_over = condition.is_err();
-        Some(condition)
-    })
-}
-
-/// Whether all conditions of EXEC hold. As in SET, a missing key differs from every string.
+/// Whether all conditions of EXEC hold; they must be valid. As in SET, a missing key differs from every string.
 fn conditions_hold(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
-    for condition in conditions(args) {
-        let condition = condition?;
-        let entry = ctx.keyspace.peek_db(ctx.db).find(&ctx.key(condition.key));
-        let text = || entry.map(text_of).transpose();
-        let holds = match condition.wanted {
-            Wanted::Nothing => entry.is_none(),
-            Wanted::AnyValue => entry.is_some(),
-            Wanted::Equal(value) => text()?.is_some_and(|text| text.as_bytes() == value),
-            Wanted::Different(value) => text()?.is_none_or(|text| text.as_bytes() != value),
+    let mut options = Options::from(args, 1);
+    while let Some(word) = options.next() {
+        let key = ctx.key(options.value()?);
+        let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
+        let holds = if is(word, "nx") || is(word, "xx") {
+            entry.is_some() == is(word, "xx")
+        } else {
+            let (text, value) = (entry.map(text_of).transpose()?, options.value()?);
+            text.is_some_and(|text| text.as_bytes() == value) == is(word, "ifeq")
         };
         if !holds {
             return Ok(false);
@@ -185,7 +152,7 @@ fn conditions_hold(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
 fn multi(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = ctx.session();
     if session.multi.is_some() {
-        return Err(CmdError::fixed("ERR MULTI calls can not be nested"));
+        return refuse("ERR MULTI calls can not be nested");
     }
     debug_assert!(
         !session.flags.intersects(SessionFlags::EXECUTING),
@@ -206,7 +173,7 @@ fn unwatch(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn watch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.session().multi.is_some() {
-        return Err(CmdError::fixed("ERR WATCH inside MULTI is not allowed"));
+        return refuse("ERR WATCH inside MULTI is not allowed");
     }
     for word in args.iter_from(1) {
         let (db, conn) = (ctx.db, ctx.conn);

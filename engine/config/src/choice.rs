@@ -9,21 +9,19 @@ pub trait Choice: Copy + PartialEq + 'static {
     const WORDS: &'static [&'static str];
     /// The value of each word, in the same order.
     const VALUES: &'static [Self];
+
+    /// The value that `word` names, ignoring case.
+    #[must_use]
+    fn from_word(word: &[u8]) -> Option<Self> {
+        let mut words = Self::WORDS.iter();
+        let index = words.position(|known| known.as_bytes().eq_ignore_ascii_case(word))?;
+        Some(Self::VALUES[index])
+    }
 }
 
 /// The [`Kind`] of a directive whose value is a `T`.
 pub(super) const fn choice<T: Choice>() -> Kind {
     Kind::Choice(T::WORDS)
-}
-
-fn parse_choice<T: Choice>(words: &[&[u8]]) -> Result<T, ConfigError> {
-    let word = single(words)?;
-    let known = T::WORDS
-        .iter()
-        .position(|known| known.as_bytes().eq_ignore_ascii_case(word));
-    known
-        .map(|index| T::VALUES[index])
-        .ok_or(ConfigError::NotOneOf(T::WORDS))
 }
 
 macro_rules! choices {
@@ -50,7 +48,7 @@ macro_rules! choices {
 
         impl Setting for $name {
             fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-                parse_choice(words)
+                Self::from_word(single(words)?).ok_or(ConfigError::NotOneOf(Self::WORDS))
             }
 
             fn render(&self, _: &Kind) -> Vec<u8> {

@@ -2,8 +2,9 @@
 
 use super::Config;
 use super::error::ConfigError;
-use super::setting::{Kind, Line, Source};
-use super::text::are_unique;
+use super::setting::{Kind, Line, Setting, Source};
+use super::text::is_same;
+use std::any::Any;
 
 /// A row of the table: one directive with its name, syntax, description and accessors.
 #[derive(Clone, Copy, Debug)]
@@ -22,15 +23,46 @@ pub struct Directive {
     pub effect: Effect,
     /// The description of the directive, line by line.
     pub doc: &'static [&'static str],
-    pub(super) read: fn(&Config, &Kind) -> Vec<u8>,
-    pub(super) write: Write,
-    pub(super) lines: fn(&Config, &Kind, &Config) -> Vec<Line>,
-    pub(super) replacing_lines: fn(&Config, &Kind) -> Vec<Vec<u8>>,
-    pub(super) has_same_value: fn(&Config, &Config) -> bool,
+    pub(super) field: fn(&Config) -> &dyn Field,
+    pub(super) field_mut: fn(&mut Config) -> &mut dyn Field,
 }
 
-/// Parses the words of a value and sets the field of the directive.
-type Write = fn(&mut Config, &Kind, &[&[u8]], Source) -> Result<(), ConfigError>;
+/// The field of a directive in a [`Config`]: a [`Setting`] of any type. Each `other` and `default` must be the same
+/// field of another configuration.
+pub(super) trait Field: Any {
+    /// Replaces the value by the result of [`Setting::parse`].
+    fn assign(&mut self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<(), ConfigError>;
+    /// See [`Setting::render`].
+    fn shown(&self, kind: &Kind) -> Vec<u8>;
+    fn equals(&self, other: &dyn Any) -> bool;
+    /// See [`Setting::lines`].
+    fn lines_beside(&self, kind: &Kind, default: &dyn Any) -> Vec<Line>;
+    /// See [`Setting::replacing_lines`].
+    fn lines_alone(&self, kind: &Kind) -> Vec<Vec<u8>>;
+}
+
+impl<T: Setting + Any> Field for T {
+    fn assign(&mut self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<(), ConfigError> {
+        *self = self.parse(kind, words, source)?;
+        Ok(())
+    }
+
+    fn shown(&self, kind: &Kind) -> Vec<u8> {
+        self.render(kind)
+    }
+
+    fn equals(&self, other: &dyn Any) -> bool {
+        other.downcast_ref::<Self>() == Some(self)
+    }
+
+    fn lines_beside(&self, kind: &Kind, default: &dyn Any) -> Vec<Line> {
+        self.lines(kind, default.downcast_ref().expect("it is the same field"))
+    }
+
+    fn lines_alone(&self, kind: &Kind) -> Vec<Vec<u8>> {
+        self.replacing_lines(kind)
+    }
+}
 
 /// Says whether CONFIG SET may change a directive, or it can be set only at start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,15 +100,6 @@ pub enum Effect {
     Missing(&'static str),
 }
 
-/// A group of related directives, which is one section of the generated documents.
-#[derive(Clone, Copy, Debug)]
-pub struct Group {
-    /// The headline of the group in the generated documents.
-    pub title: &'static str,
-    /// The directives, in the order of the generated documents.
-    pub rows: &'static [Directive],
-}
-
 impl Directive {
     /// The name of the directive and its aliases.
     pub fn names(&self) -> impl Iterator<Item = &'static str> {
@@ -93,13 +116,13 @@ impl Directive {
     /// The value in `config`, as CONFIG GET shows it.
     #[must_use]
     pub fn value(&self, config: &Config) -> Vec<u8> {
-        (self.read)(config, &self.kind)
+        (self.field)(config).shown(&self.kind)
     }
 
     /// Whether two configurations have the same value for this directive.
     #[must_use]
     pub fn has_same_value(&self, one: &Config, other: &Config) -> bool {
-        (self.has_same_value)(one, other)
+        (self.field)(one).equals((self.field)(other))
     }
 
     /// Sets the value in `config`. For a directive with several words, a single word is split at spaces.
@@ -112,13 +135,14 @@ impl Directive {
         words: &[&[u8]],
         source: Source,
     ) -> Result<(), ConfigError> {
+        let field = (self.field_mut)(config);
         match words {
             [several] if self.kind.takes_many() => {
                 let parts: Vec<_> = several.split(|byte| *byte == b' ').collect();
                 let parts = if several.is_empty() { &[] } else { &parts[..] };
-                (self.write)(config, &self.kind, parts, source)
+                field.assign(&self.kind, parts, source)
             }
-            _ => (self.write)(config, &self.kind, words, source),
+            _ => field.assign(&self.kind, words, source),
         }
     }
 
@@ -138,7 +162,7 @@ impl Directive {
     /// Returns configuration lines (without the directive's name) that set the value in `config`, whatever earlier
     /// lines of the file have set.
     pub(super) fn replacing_lines(&self, config: &Config) -> Vec<Vec<u8>> {
-        let lines = (self.replacing_lines)(config, &self.kind);
+        let lines = (self.field)(config).lines_alone(&self.kind);
         debug_assert!(
             !lines.is_empty(),
             "an earlier line of {} would stay in effect",
@@ -149,7 +173,7 @@ impl Directive {
 
     /// The lines that CONFIG REWRITE may write for the value in `config`, without the directive's name.
     pub(super) fn lines(&self, config: &Config, default: &Config) -> Vec<Line> {
-        (self.lines)(config, &self.kind, default)
+        (self.field)(config).lines_beside(&self.kind, (self.field)(default))
     }
 }
 
@@ -176,12 +200,27 @@ pub(super) const fn assert_row(names: &[&str], kind: &Kind) {
     }
 }
 
+/// Whether no word is in the list twice.
+const fn are_unique(mut words: &[&str]) -> bool {
+    while let [first, rest @ ..] = words {
+        let mut at = 0;
+        while at < rest.len() {
+            if is_same(first, rest[at]) {
+                return false;
+            }
+            at += 1;
+        }
+        words = rest;
+    }
+    true
+}
+
 macro_rules! visibility {
     () => {
-        Visibility::Shown
+        crate::Visibility::Shown
     };
     ($visibility:ident) => {
-        Visibility::$visibility
+        crate::Visibility::$visibility
     };
 }
 
@@ -218,25 +257,17 @@ macro_rules! group {
         $( const _: () =
             crate::directive::assert_row(&[$name, $($alias),*], &$kind); )+
 
-        pub(super) static ROWS: &[Directive] = &[
-            $( Directive {
+        pub(super) static ROWS: &[crate::Directive] = &[
+            $( crate::Directive {
                 name: $name,
                 aliases: &[$($alias),*],
                 kind: $kind,
-                mutability: Mutability::$mutability,
-                visibility: visibility!($($visibility)?),
-                effect: Effect::$effect $(($advice))?,
+                mutability: crate::Mutability::$mutability,
+                visibility: crate::directive::visibility!($($visibility)?),
+                effect: crate::Effect::$effect $(($advice))?,
                 doc: &[$($doc),+],
-                read: |config, kind| config.$member.$field.render(kind),
-                write: |config, kind, words, source| {
-                    config.$member.$field = config.$member.$field.parse(kind, words, source)?;
-                    Ok(())
-                },
-                lines: |config, kind, default| {
-                    config.$member.$field.lines(kind, &default.$member.$field)
-                },
-                replacing_lines: |config, kind| config.$member.$field.replacing_lines(kind),
-                has_same_value: |one, other| one.$member.$field == other.$member.$field,
+                field: |config| &config.$member.$field,
+                field_mut: |config| &mut config.$member.$field,
             } ),+
         ];
     };

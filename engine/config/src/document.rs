@@ -1,9 +1,12 @@
 //! The documents that are generated from the table: `dovetail.conf` and `docs/config.md`.
 
-use super::directive::{Directive, Effect, Group, Mutability, Visibility};
+use super::Config;
+use super::directive::{Directive, Effect, Mutability, Visibility};
+use super::directives::GROUPS;
 use super::setting::{Kind, Need};
-use super::{Config, GROUPS};
-use std::fmt::Write as _;
+
+/// The length of a headline's title and the dashes behind it, in `dovetail.conf`.
+const HEADLINE_WIDTH: usize = 92;
 
 const CONF_HEAD: &str = "\
 # The default configuration of Dovetail, with an explanation of every directive.
@@ -60,49 +63,35 @@ server does not start, and CONFIG SET fails.
 pub fn render_default_conf() -> String {
     let default = Config::default();
     let mut out = CONF_HEAD.to_owned();
-    for group in GROUPS {
-        let rows: Vec<_> = shown(group, |effect| effect == Effect::Live).collect();
-        if rows.is_empty() {
-            continue;
-        }
-        put(
-            &mut out,
-            format_args!("\n# ---- {} {}\n", group.title, rule(group.title)),
+    for (title, rows) in sections(|row| row.effect == Effect::Live) {
+        debug_assert!(
+            title.len() < HEADLINE_WIDTH,
+            "the headline is too long: {title}"
         );
+        let dashes = "-".repeat(HEADLINE_WIDTH.saturating_sub(title.len()));
+        out += &format!("\n# ---- {title} {dashes}\n");
         for row in rows {
             out.push('\n');
-            for line in row.doc {
-                put(&mut out, format_args!("#{line}\n"));
-            }
+            out.extend(row.doc.iter().map(|line| format!("#{line}\n")));
             describe(&mut out, row);
             default_lines(&mut out, row, &default, "");
         }
     }
-    out.push_str(LATER_HEAD);
-    bare_defaults(&mut out, &default, |effect| {
-        matches!(effect, Effect::Later(_))
-    });
-    out.push_str(MISSING_HEAD);
-    bare_defaults(&mut out, &default, |effect| {
-        matches!(effect, Effect::Missing(_))
-    });
-    out
-}
-
-/// Writes a commented-out line with the default of each directive whose `Effect` passes `wanted`, group by group.
-fn bare_defaults(out: &mut String, default: &Config, wanted: fn(Effect) -> bool) {
-    for group in GROUPS {
-        let rows = shown(group, wanted);
-        let mut rows = rows
-            .filter(|row| row.visibility == Visibility::Shown)
-            .peekable();
-        if rows.peek().is_some() {
-            put(out, format_args!("\n# {}\n", group.title));
-        }
-        for row in rows {
-            default_lines(out, row, default, "# ");
+    for (head, is_later) in [(LATER_HEAD, true), (MISSING_HEAD, false)] {
+        out += head;
+        let is_listed = |row: &Directive| match row.effect {
+            Effect::Live => false,
+            Effect::Later(_) => is_later,
+            Effect::Missing(_) => !is_later,
+        };
+        for (title, rows) in sections(|row| row.visibility == Visibility::Shown && is_listed(row)) {
+            out += &format!("\n# {title}\n");
+            for row in rows {
+                default_lines(&mut out, row, &default, "# ");
+            }
         }
     }
+    out
 }
 
 /// The text of `docs/config.md`: one table per group.
@@ -110,18 +99,11 @@ fn bare_defaults(out: &mut String, default: &Config, wanted: fn(Effect) -> bool)
 pub fn render_markdown() -> String {
     let default = Config::default();
     let mut out = MARKDOWN_HEAD.to_owned();
-    for group in GROUPS {
-        let mut rows = group
-            .rows
-            .iter()
-            .filter(|row| row.visibility != Visibility::Hidden);
-        let Some(first) = rows.next() else { continue };
-        put(&mut out, format_args!("\n## {}\n\n", group.title));
-        out.push_str("| directive | value | default | set | effect | what it does |\n");
-        out.push_str("| --- | --- | --- | --- | --- | --- |\n");
-        for row in std::iter::once(first).chain(rows) {
-            markdown_row(&mut out, row, &default);
-        }
+    for (title, rows) in sections(|_| true) {
+        out += &format!("\n## {title}\n\n");
+        out += "| directive | value | default | set | effect | what it does |\n";
+        out += "| --- | --- | --- | --- | --- | --- |\n";
+        out.extend(rows.into_iter().map(|row| markdown_row(row, &default)));
     }
     out
 }
@@ -129,25 +111,25 @@ pub fn render_markdown() -> String {
 /// A line for each directive that this version accepts without effect, with the reason why that is safe.
 #[must_use]
 pub fn render_ignored() -> String {
-    let mut out = String::new();
-    for row in super::all() {
-        if let Effect::Later(reason) = row.effect {
-            put(&mut out, format_args!("{}: {reason}\n", row.name));
+    let line = |row: &Directive| match row.effect {
+        Effect::Later(reason) => Some(format!("{}: {reason}\n", row.name)),
+        _ => None,
+    };
+    super::all().filter_map(line).collect()
+}
+
+/// The title of each group, with those of its directives that are `wanted` and not hidden. Leaves out groups without
+/// such directives.
+fn sections(wanted: impl Fn(&Directive) -> bool) -> Vec<(&'static str, Vec<&'static Directive>)> {
+    let is_listed = |row: &&Directive| row.visibility != Visibility::Hidden && wanted(row);
+    let mut sections = Vec::new();
+    for (title, rows) in GROUPS {
+        let rows: Vec<_> = rows.iter().filter(is_listed).collect();
+        if !rows.is_empty() {
+            sections.push((*title, rows));
         }
     }
-    out
-}
-
-fn shown(group: &Group, wanted: fn(Effect) -> bool) -> impl Iterator<Item = &'static Directive> {
-    let rows = group.rows.iter();
-    rows.filter(move |row| row.visibility != Visibility::Hidden && wanted(row.effect))
-}
-
-/// The dashes that fill a headline up to the full width.
-fn rule(title: &str) -> String {
-    const WIDTH: usize = 92;
-    debug_assert!(title.len() < WIDTH, "the headline is too long: {title}");
-    "-".repeat(WIDTH.saturating_sub(title.len()))
+    sections
 }
 
 /// Writes the comment line that gives the directive's allowed values, when it can be set, and its aliases.
@@ -161,13 +143,13 @@ fn describe(out: &mut String, row: &Directive) {
         Mutability::StartOnly => "; at start only",
         Mutability::Protected => "; protected",
     };
-    put(out, format_args!("# ({}{when}{aliases})\n", row.kind));
+    *out += &format!("# ({}{when}{aliases})\n", row.kind);
 }
 
 fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str) {
     if row.visibility == Visibility::FileOnly {
         if row.effect == Effect::Live {
-            put(out, format_args!("# {} ...\n", row.name));
+            *out += &format!("# {} ...\n", row.name);
         }
         return;
     }
@@ -183,15 +165,15 @@ fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str
             Kind::List { .. } => ("# ", "..."),
             _ => (mark, "\"\""),
         };
-        put(out, format_args!("{mark}{} {value}\n", row.name));
+        *out += &format!("{mark}{} {value}\n", row.name);
     }
     for line in lines {
         let value = String::from_utf8_lossy(&line.value);
-        put(out, format_args!("{mark}{} {value}\n", row.name));
+        *out += &format!("{mark}{} {value}\n", row.name);
     }
 }
 
-fn markdown_row(out: &mut String, row: &Directive, default: &Config) {
+fn markdown_row(row: &Directive, default: &Config) -> String {
     let names: Vec<_> = row.names().map(|name| format!("`{name}`")).collect();
     let set = match row.mutability {
         Mutability::Mutable => "any time",
@@ -203,29 +185,15 @@ fn markdown_row(out: &mut String, row: &Directive, default: &Config) {
         Effect::Later(reason) => ("later", Some(format!("Meanwhile, {reason}."))),
         Effect::Missing(advice) => ("refused", Some(advice.to_owned())),
     };
-    let lines = row.lines(default, default);
-    let values = lines
-        .iter()
-        .map(|line| format!("`{}`", String::from_utf8_lossy(&line.value)));
-    let value = values.collect::<Vec<_>>().join(", ");
-    let value = if value.is_empty() {
-        "none".to_owned()
-    } else {
-        value
-    };
+    let lines = row.lines(default, default).into_iter();
+    let values = lines.map(|line| format!("`{}`", String::from_utf8_lossy(&line.value)));
+    let value = values.reduce(|all, value| format!("{all}, {value}"));
+    let value = value.as_deref().unwrap_or("none");
     let doc = row.doc.iter().map(|line| line.trim());
     let doc: Vec<_> = doc.chain(advice.as_deref()).collect();
-    put(
-        out,
-        format_args!(
-            "| {} | {} | {value} | {set} | {effect} | {} |\n",
-            names.join(", "),
-            row.kind,
-            doc.join(" ").replace('|', "\\|")
-        ),
-    );
-}
-
-fn put(out: &mut String, arguments: std::fmt::Arguments<'_>) {
-    let _infallible = out.write_fmt(arguments);
+    let (names, doc) = (names.join(", "), doc.join(" ").replace('|', "\\|"));
+    format!(
+        "| {names} | {} | {value} | {set} | {effect} | {doc} |\n",
+        row.kind
+    )
 }

@@ -54,11 +54,8 @@ impl fmt::Display for ConfigError {
                 write!(f, "argument must be between 0 and {high:o} inclusive")
             }
             Self::NotOneOf(words) => {
-                write!(
-                    f,
-                    "argument(s) must be one of the following: {}",
-                    words.join(", ")
-                )
+                let words = words.join(", ");
+                write!(f, "argument(s) must be one of the following: {words}")
             }
             Self::DuplicateUser(name) => write!(
                 f,
@@ -81,6 +78,14 @@ impl std::error::Error for ConfigError {}
 impl ConfigError {
     /// Too few or too many values.
     pub(crate) const WRONG_ARITY: Self = Self::Syntax("wrong number of arguments");
+
+    /// Refuses a value with the message `text`, unless it `is_valid`.
+    pub(crate) const fn unless(is_valid: bool, text: &'static str) -> Result<(), Self> {
+        match is_valid {
+            true => Ok(()),
+            false => Err(Self::Words(text)),
+        }
+    }
 
     /// Whether the value is malformed or out of range. The error of CONFIG SET then points to CONFIG INFO.
     const fn is_about_syntax(&self) -> bool {

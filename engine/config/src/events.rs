@@ -3,99 +3,75 @@
 use super::error::ConfigError;
 use super::setting::{Kind, Setting, Source, single};
 use super::text::quote;
-use std::fmt;
-use std::ops::{BitOr, BitOrAssign};
+use dovetail_base::bit_set::bit_set;
 
 const UNKNOWN_CLASS: ConfigError =
     ConfigError::Syntax("Invalid event class character. Use 'Ag$lshzxeKEtmdn'.");
 
-/// A set of event classes, together with the kinds of channels (`K`, `E`) to publish them on.
-#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
-pub struct EventClasses(u32);
-
-/// The first bit for the letters `S`, `T`, `I` and `V`: events of hash fields, which only Redis 8.8 and newer send.
-const FIRST_SUBKEY: u32 = 1 << 18;
-
-/// The event letters in the order in which CONFIG GET prints them; those that `A` includes come first.
-const LETTERS: [(u8, EventClasses); 22] = [
-    (b'g', EventClasses::GENERIC),
-    (b'$', EventClasses::STRING),
-    (b'l', EventClasses::LIST),
-    (b's', EventClasses::SET),
-    (b'h', EventClasses::HASH),
-    (b'z', EventClasses::ZSET),
-    (b'x', EventClasses::EXPIRED),
-    (b'e', EventClasses::EVICTED),
-    (b't', EventClasses::STREAM),
-    (b'd', EventClasses::MODULE),
-    (b'n', EventClasses::NEW),
-    (b'K', EventClasses::KEYSPACE),
-    (b'E', EventClasses::KEYEVENT),
-    (b'm', EventClasses::KEY_MISS),
-    (b'o', EventClasses::OVERWRITTEN),
-    (b'c', EventClasses::TYPE_CHANGED),
-    (b'a', EventClasses::ARRAY),
-    (b'p', EventClasses::PATH_HASH),
-    (b'S', EventClasses(FIRST_SUBKEY)),
-    (b'T', EventClasses(FIRST_SUBKEY << 1)),
-    (b'I', EventClasses(FIRST_SUBKEY << 2)),
-    (b'V', EventClasses(FIRST_SUBKEY << 3)),
-];
+bit_set! {
+    /// A set of event classes, together with the kinds of channels (`K`, `E`) to publish them on. The letters are in
+    /// the order in which CONFIG GET prints them.
+    EventClasses: u32 {
+        /// Commands for values of any type, such as DEL and RENAME.
+        GENERIC = 2, "g";
+        /// String commands.
+        STRING = 3, "$";
+        /// List commands.
+        LIST = 4, "l";
+        /// Set commands.
+        SET = 5, "s";
+        /// Hash commands.
+        HASH = 6, "h";
+        /// Sorted set commands.
+        ZSET = 7, "z";
+        /// A key has expired.
+        EXPIRED = 8, "x";
+        /// The server evicted a key because of `maxmemory`.
+        EVICTED = 9, "e";
+        /// Stream commands.
+        STREAM = 10, "t";
+        /// Events of modules.
+        MODULE = 12, "d";
+        /// A command created a key. Not part of `A`.
+        NEW = 13, "n";
+        /// Publish on `__keyspace@<db>__:<key>`.
+        KEYSPACE = 0, "K";
+        /// Publish on `__keyevent@<db>__:<event>`.
+        KEYEVENT = 1, "E";
+        /// A command tried to read a key that does not exist. Not part of `A`.
+        KEY_MISS = 11, "m";
+        /// A command has replaced the whole value of a key. Not part of `A`.
+        OVERWRITTEN = 14, "o";
+        /// A command has changed the type of a key. Not part of `A`.
+        TYPE_CHANGED = 15, "c";
+        /// Commands for arrays, a type that only Redis has.
+        ARRAY = 16, "a";
+        /// Commands for path hashes, a type that only Valkey has.
+        PATH_HASH = 17, "p";
+        /// Events of hash fields, which only Redis 8.8 and newer send.
+        SUBKEY_S = 18, "S";
+        /// Events of hash fields, which only Redis 8.8 and newer send.
+        SUBKEY_T = 19, "T";
+        /// Events of hash fields, which only Redis 8.8 and newer send.
+        SUBKEY_I = 20, "I";
+        /// Events of hash fields, which only Redis 8.8 and newer send.
+        SUBKEY_V = 21, "V";
+    }
+}
 
 const _: () = {
     let (mut named, mut index) = (0_u32, 0);
-    while index < LETTERS.len() {
-        let class = LETTERS[index].1.0;
-        assert!(class.is_power_of_two(), "a letter stands for one class");
+    while index < EventClasses::NAMES.len() {
+        let class = EventClasses::NAMES[index].0.0;
         assert!(named & class == 0, "a class has one letter");
         named |= class;
         index += 1;
     }
-    assert!(
-        named & EventClasses::ALL.0 == EventClasses::ALL.0,
-        "a class of `A` has no letter of its own"
-    );
 };
 
 impl EventClasses {
     /// No class at all.
     pub const NONE: Self = Self(0);
-    /// `K`: publish on `__keyspace@<db>__:<key>`.
-    pub const KEYSPACE: Self = Self(1);
-    /// `E`: publish on `__keyevent@<db>__:<event>`.
-    pub const KEYEVENT: Self = Self(1 << 1);
-    /// `g`: commands for values of any type, such as DEL and RENAME.
-    pub const GENERIC: Self = Self(1 << 2);
-    /// `$`: string commands.
-    pub const STRING: Self = Self(1 << 3);
-    /// `l`: list commands.
-    pub const LIST: Self = Self(1 << 4);
-    /// `s`: set commands.
-    pub const SET: Self = Self(1 << 5);
-    /// `h`: hash commands.
-    pub const HASH: Self = Self(1 << 6);
-    /// `z`: sorted set commands.
-    pub const ZSET: Self = Self(1 << 7);
-    /// `x`: a key has expired.
-    pub const EXPIRED: Self = Self(1 << 8);
-    /// `e`: the server evicted a key because of `maxmemory`.
-    pub const EVICTED: Self = Self(1 << 9);
-    /// `t`: stream commands.
-    pub const STREAM: Self = Self(1 << 10);
-    /// `m`: a command tried to read a key that does not exist. Not part of `A`.
-    pub const KEY_MISS: Self = Self(1 << 11);
-    /// `d`: events of modules.
-    pub const MODULE: Self = Self(1 << 12);
-    /// `n`: a command created a key. Not part of `A`.
-    pub const NEW: Self = Self(1 << 13);
-    /// `o`: a command has replaced the whole value of a key. Not part of `A`.
-    pub const OVERWRITTEN: Self = Self(1 << 14);
-    /// `c`: a command has changed the type of a key. Not part of `A`.
-    pub const TYPE_CHANGED: Self = Self(1 << 15);
-    /// `a`: commands for arrays, a type that only Redis has.
-    pub const ARRAY: Self = Self(1 << 16);
-    /// `p`: commands for path hashes, a type that only Valkey has.
-    pub const PATH_HASH: Self = Self(1 << 17);
     /// `A`: an alias for the classes `g`, `$`, `l`, `s`, `h`, `z`, `x`, `e`, `t` and `d`.
     pub const ALL: Self = Self(
         Self::GENERIC.0
@@ -112,13 +88,11 @@ impl EventClasses {
 
     /// The classes for `letters`; `None` if a letter is unknown.
     #[must_use]
-    pub fn from_letters(letters: &[u8]) -> Option<Self> {
+    fn from_letters(letters: &[u8]) -> Option<Self> {
         letters.iter().try_fold(Self::NONE, |classes, letter| {
-            let class = match letter {
-                b'A' => Self::ALL,
-                _ => LETTERS.iter().find(|(known, _)| known == letter)?.1,
-            };
-            Some(classes | class)
+            let mut names = Self::NAMES.iter().chain(&[(Self::ALL, "A")]);
+            let (class, _) = names.find(|(_, name)| name.as_bytes() == [*letter])?;
+            Some(classes | *class)
         })
     }
 
@@ -132,7 +106,7 @@ impl EventClasses {
     /// Whether notifications about hash fields (`S`, `T`, `I` or `V`) are requested. This server does not send them.
     #[must_use]
     pub const fn has_subkey_events(self) -> bool {
-        self.0 >= FIRST_SUBKEY
+        self.0 >= Self::SUBKEY_S.0
     }
 
     /// Whether no class is set.
@@ -148,45 +122,22 @@ impl EventClasses {
         self.0
     }
 
-    /// The letters for this set. [`Self::from_letters`] returns the same set for them.
+    /// The letters for this set. Parsing them gives the same set.
     #[must_use]
     pub fn letters(self) -> String {
-        let mut letters = String::new();
-        if self.contains(Self::ALL) {
-            letters.push('A');
-        }
-        for (letter, class) in LETTERS {
-            let covered = self.contains(Self::ALL) && Self::ALL.contains(class);
-            if self.contains(class) && !covered {
-                letters.push(char::from(letter));
-            }
-        }
+        let letters: String = match self.contains(Self::ALL) {
+            true => ["A"]
+                .into_iter()
+                .chain(self.without(Self::ALL).names())
+                .collect(),
+            false => self.names().collect(),
+        };
         debug_assert_eq!(
             Self::from_letters(letters.as_bytes()).map(Self::bits),
             Some(self.0),
             "the letters name all classes"
         );
         letters
-    }
-}
-
-impl BitOr for EventClasses {
-    type Output = Self;
-
-    fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
-    }
-}
-
-impl BitOrAssign for EventClasses {
-    fn bitor_assign(&mut self, other: Self) {
-        self.0 |= other.0;
-    }
-}
-
-impl fmt::Debug for EventClasses {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "EventClasses({})", self.letters())
     }
 }
 

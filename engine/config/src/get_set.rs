@@ -71,14 +71,8 @@ impl Config {
     ) -> Result<Changes, SetError> {
         let mut rows: Vec<(&'static str, &'static Directive)> = Vec::with_capacity(pairs.len());
         for (name, _) in pairs {
-            let found = settable(name).ok_or_else(|| SetError::Unknown(name.to_vec()))?;
-            let (known, row) = found;
-            let refuse = |reason| {
-                Err(SetError::Failed {
-                    name: known,
-                    reason,
-                })
-            };
+            let (name, row) = settable(name).ok_or_else(|| SetError::Unknown(name.to_vec()))?;
+            let refuse = |reason| Err(SetError::Failed { name, reason });
             if row.mutability == Mutability::StartOnly {
                 return refuse(ConfigError::Words("can't set immutable config"));
             }
@@ -86,10 +80,10 @@ impl Config {
             if row.mutability == Mutability::Protected && !open {
                 return refuse(ConfigError::Words("can't set protected config"));
             }
-            if rows.iter().any(|(other, _)| *other == known) {
+            if rows.iter().any(|(other, _)| *other == name) {
                 return refuse(ConfigError::Words("duplicate parameter"));
             }
-            rows.push(found);
+            rows.push((name, row));
         }
         let mut next = self.clone();
         for ((name, row), (_, value)) in rows.iter().zip(pairs) {

@@ -27,6 +27,7 @@ mod setting;
 pub mod text;
 
 use get_set::settable_names;
+use std::collections::BTreeMap;
 
 pub use choice::{
     AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
@@ -35,7 +36,7 @@ pub use choice::{
     PubsubDefault, RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, Scorer,
     SnapshotBy, Supervision, SyslogFacility, TieredPolicy, TlsAuthClients, TlsClientUser,
 };
-pub use directive::{Directive, Effect, Group, Mutability, Visibility};
+pub use directive::{Directive, Effect, Mutability, Visibility};
 pub use directives::cluster::Cluster;
 pub use directives::encodings::Encodings;
 pub use directives::limits::Limits;
@@ -50,11 +51,11 @@ pub use directives::search::Search;
 pub use directives::security::Security;
 pub use directives::series::{AGGREGATORS, Compaction, Series};
 pub use directives::sketches::{Fraction, Sketches};
-pub use directives::startup::{Declarations, Includes, Rename, Renames, Startup};
+pub use directives::startup::{Declarations, Rename, Renames, Startup};
 pub use directives::test_aids::TestAids;
 pub use directives::tiered::Tiered;
 pub use directives::tls::Tls;
-pub use directives::{GROUPS, all, find};
+pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
 pub use error::{ConfigError, SetError};
 pub use events::EventClasses;
@@ -115,6 +116,9 @@ pub struct Config {
     /// `Some` if the server runs in the container image, which has its own defaults. The value says whether the
     /// container has a memory limit.
     container: Option<bool>,
+    /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
+    /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
+    included: BTreeMap<&'static str, Secret>,
 }
 
 impl Config {

@@ -4,7 +4,8 @@ use super::error::ConfigError;
 use super::number;
 use super::setting::{EMPTY, Kind, Line, Need, Setting, Source, Text, single};
 use super::text::quote_if_needed;
-use std::fmt::{self, Write as _};
+use dovetail_base::number::parse_double;
+use std::fmt;
 
 const WRONG_PERCENTILE: ConfigError =
     ConfigError::Syntax("Invalid latency-tracking-info-percentiles parameters");
@@ -27,6 +28,12 @@ impl SavePoints {
         let point = |seconds, changes| SavePoint { seconds, changes };
         Self(vec![point(3600, 1), point(300, 100), point(60, 10_000)])
     }
+
+    /// Each save point as two words, such as `300 100`.
+    fn texts(&self) -> Vec<Vec<u8>> {
+        let text = |point: &SavePoint| format!("{} {}", point.seconds, point.changes).into_bytes();
+        self.0.iter().map(text).collect()
+    }
 }
 
 impl Setting for SavePoints {
@@ -45,51 +52,39 @@ impl Setting for SavePoints {
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        let words = self
-            .0
-            .iter()
-            .map(|point| format!("{} {}", point.seconds, point.changes));
-        words.collect::<Vec<_>>().join(" ").into_bytes()
+        self.texts().join(&b' ')
     }
 
     fn lines(&self, _: &Kind, default: &Self) -> Vec<Line> {
-        let needed = if self == default {
-            Need::IfAnyPresent
-        } else {
-            Need::Always
+        let needed = match self == default {
+            true => Need::IfAnyPresent,
+            false => Need::Always,
         };
-        if self.0.is_empty() {
-            return vec![Line {
-                value: EMPTY.to_vec(),
-                needed,
-            }];
-        }
-        let text = |point: &SavePoint| format!("{} {}", point.seconds, point.changes).into_bytes();
-        self.0
-            .iter()
-            .map(|point| Line {
-                value: text(point),
-                needed,
-            })
-            .collect()
+        let texts = match self.0.is_empty() {
+            true => vec![EMPTY.to_vec()],
+            false => self.texts(),
+        };
+        let line = |value| Line { value, needed };
+        texts.into_iter().map(line).collect()
     }
 
     /// Returns `""` and then the save points. `save` lines add up, so `save ""` must clear earlier ones first.
-    fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
-        let points = self.lines(kind, self).into_iter().map(|line| line.value);
-        let points = points.filter(|line| line != EMPTY);
-        std::iter::once(EMPTY.to_vec()).chain(points).collect()
+    fn replacing_lines(&self, _: &Kind) -> Vec<Vec<u8>> {
+        [vec![EMPTY.to_vec()], self.texts()].concat()
     }
+}
+
+/// Parses a decimal number as [`number::c_integer`] does; `None` also if it does not fit into `T`.
+fn decimal<T: TryFrom<i64>>(word: &[u8]) -> Option<T> {
+    number::c_integer(word, 10)?.try_into().ok()
 }
 
 fn save_point(pair: &[&[u8]]) -> Option<SavePoint> {
     let [seconds, changes] = pair else {
         return None;
     };
-    let seconds = u64::try_from(number::c_integer(seconds, 10)?)
-        .ok()
-        .filter(|n| *n >= 1)?;
-    let changes = u32::try_from(number::c_integer(changes, 10)?).ok()?;
+    let seconds = decimal::<u64>(seconds).filter(|seconds| *seconds >= 1)?;
+    let changes = decimal(changes)?;
     Some(SavePoint { seconds, changes })
 }
 
@@ -119,38 +114,27 @@ pub enum ClientClass {
 pub type OutputLimits = [OutputLimit; 3];
 
 pub(super) const STANDARD_OUTPUT_LIMITS: OutputLimits = [
-    OutputLimit {
-        hard_bytes: 0,
-        soft_bytes: 0,
-        soft_secs: 0,
-    },
-    OutputLimit {
-        hard_bytes: 256 << 20,
-        soft_bytes: 64 << 20,
-        soft_secs: 60,
-    },
-    OutputLimit {
-        hard_bytes: 32 << 20,
-        soft_bytes: 8 << 20,
-        soft_secs: 60,
-    },
+    limit(0, 0, 0),
+    limit(256 << 20, 64 << 20, 60),
+    limit(32 << 20, 8 << 20, 60),
 ];
 
-const _: () = {
+const fn limit(hard_bytes: u64, soft_bytes: u64, soft_secs: u64) -> OutputLimit {
     assert!(
-        ClientClass::PubSub as usize + 1 == STANDARD_OUTPUT_LIMITS.len(),
-        "each class of clients has its own limits"
+        soft_bytes <= hard_bytes,
+        "the soft limit has no effect above the hard one"
     );
-    let mut class = 0;
-    while class < STANDARD_OUTPUT_LIMITS.len() {
-        let limit = &STANDARD_OUTPUT_LIMITS[class];
-        assert!(
-            limit.soft_bytes <= limit.hard_bytes,
-            "the soft limit has no effect above the hard one"
-        );
-        class += 1;
+    OutputLimit {
+        hard_bytes,
+        soft_bytes,
+        soft_secs,
     }
-};
+}
+
+const _: () = assert!(
+    ClientClass::PubSub as usize + 1 == STANDARD_OUTPUT_LIMITS.len(),
+    "each class of clients has its own limits"
+);
 
 impl Setting for OutputLimits {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
@@ -172,52 +156,32 @@ impl Setting for OutputLimits {
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        let mut text = String::new();
-        for (class, limit) in ["normal", "slave", "pubsub"].iter().zip(self) {
-            let OutputLimit {
-                hard_bytes,
-                soft_bytes,
-                soft_secs,
-            } = limit;
-            let gap = if text.is_empty() { "" } else { " " };
-            let _infallible = write!(text, "{gap}{class} {hard_bytes} {soft_bytes} {soft_secs}");
-        }
-        text.into_bytes()
+        let text = |(class, limit): (&str, &OutputLimit)| {
+            let (hard, soft) = (limit.hard_bytes, limit.soft_bytes);
+            format!("{class} {hard} {soft} {}", limit.soft_secs)
+        };
+        let classes = ["normal", "slave", "pubsub"].into_iter().zip(self);
+        classes.map(text).collect::<Vec<_>>().join(" ").into_bytes()
     }
 
     fn lines(&self, _: &Kind, default: &Self) -> Vec<Line> {
-        let classes = ["normal", "replica", "pubsub"]
-            .iter()
-            .zip(self.iter().zip(default));
-        classes
-            .map(|(class, (limit, default))| Line {
-                value: format!(
-                    "{class} {} {} {}",
-                    number::memory_text(limit.hard_bytes),
-                    number::memory_text(limit.soft_bytes),
-                    limit.soft_secs
-                )
-                .into_bytes(),
-                needed: if limit == default {
-                    Need::IfPresent
-                } else {
-                    Need::Always
-                },
-            })
-            .collect()
+        let line = |(at, class): (usize, &str)| {
+            let limit = self[at];
+            let [hard, soft] = [limit.hard_bytes, limit.soft_bytes].map(number::memory_text);
+            let value = format!("{class} {hard} {soft} {}", limit.soft_secs);
+            Line::new(value.into_bytes(), limit == default[at])
+        };
+        let classes = ["normal", "replica", "pubsub"].into_iter().enumerate();
+        classes.map(line).collect()
     }
 }
 
 fn client_class(name: &[u8]) -> Option<ClientClass> {
-    let is = |word: &str| word.as_bytes().eq_ignore_ascii_case(name);
-    if is("normal") {
-        Some(ClientClass::Normal)
-    } else if is("replica") || is("slave") {
-        Some(ClientClass::Replica)
-    } else if is("pubsub") {
-        Some(ClientClass::PubSub)
-    } else {
-        None
+    match name.to_ascii_lowercase().as_slice() {
+        b"normal" => Some(ClientClass::Normal),
+        b"replica" | b"slave" => Some(ClientClass::Replica),
+        b"pubsub" => Some(ClientClass::PubSub),
+        _ => None,
     }
 }
 
@@ -228,7 +192,7 @@ fn output_limit(four: &[&[u8]]) -> Option<OutputLimit> {
     Some(OutputLimit {
         hard_bytes: number::parse_memory(hard)?,
         soft_bytes: number::parse_memory(soft)?,
-        soft_secs: u64::try_from(number::c_integer(secs, 10)?).ok()?,
+        soft_secs: decimal(secs)?,
     })
 }
 
@@ -238,16 +202,11 @@ pub struct Percentiles(pub Vec<f64>);
 
 impl Setting for Percentiles {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let parse = |word: &&[u8]| {
-            let text = std::str::from_utf8(word).map_err(|_| WRONG_PERCENTILE)?;
-            let value: f64 = text.parse().map_err(|_| WRONG_PERCENTILE)?;
-            match value {
-                _ if value.is_nan() => Err(WRONG_PERCENTILE),
-                0.0..=100.0 => Ok(value),
-                _ => Err(ConfigError::Syntax(
-                    "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
-                )),
-            }
+        let parse = |word: &&[u8]| match parse_double(word).ok_or(WRONG_PERCENTILE)? {
+            value @ 0.0..=100.0 => Ok(value),
+            _ => Err(ConfigError::Syntax(
+                "latency-tracking-info-percentiles parameters should sit between [0.0,100.0]",
+            )),
         };
         words.iter().map(parse).collect::<Result<_, _>>().map(Self)
     }
@@ -262,20 +221,21 @@ impl Setting for Percentiles {
             let fixed = format!("{value:.6}");
             fixed.trim_end_matches('0').trim_end_matches('.').to_owned()
         };
-        self.0
-            .iter()
-            .map(text)
-            .collect::<Vec<_>>()
-            .join(" ")
-            .into_bytes()
+        let words: Vec<_> = self.0.iter().map(text).collect();
+        words.join(" ").into_bytes()
     }
 
     fn file_text(&self, kind: &Kind) -> Vec<u8> {
-        if self.0.is_empty() {
-            b"\"\"".to_vec()
-        } else {
-            self.render(kind)
-        }
+        or_empty(self.render(kind))
+    }
+}
+
+/// The words of a list for a line of the file: `""` if there are none.
+fn or_empty(words: Vec<u8>) -> Vec<u8> {
+    if words.is_empty() {
+        EMPTY.to_vec()
+    } else {
+        words
     }
 }
 
@@ -320,19 +280,16 @@ pub struct OomScores(pub [i32; 3]);
 
 impl Setting for OomScores {
     fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
-        let mut scores = [0; 3];
-        if words.len() != scores.len() {
+        let &[primary, replica, child] = words else {
             return Err(ConfigError::WRONG_ARITY);
-        }
-        for (score, word) in scores.iter_mut().zip(words) {
-            let value = number::c_integer(word, 10).and_then(|value| i32::try_from(value).ok());
-            *score = value
-                .filter(|v| (-2000..=2000).contains(v))
-                .ok_or(ConfigError::Syntax(
-                    "Invalid oom-score-adj-values, elements must be between -2000 and 2000.",
-                ))?;
-        }
-        Ok(Self(scores))
+        };
+        let score = |word| {
+            let score = decimal::<i32>(word).filter(|score| (-2000..=2000).contains(score));
+            score.ok_or(ConfigError::Syntax(
+                "Invalid oom-score-adj-values, elements must be between -2000 and 2000.",
+            ))
+        };
+        Ok(Self([score(primary)?, score(replica)?, score(child)?]))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
@@ -375,24 +332,13 @@ impl Setting for Addresses {
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        self.0
-            .iter()
-            .map(Text::as_bytes)
-            .collect::<Vec<_>>()
-            .join(&b' ')
+        let words: Vec<_> = self.0.iter().map(Text::as_bytes).collect();
+        words.join(&b' ')
     }
 
     fn file_text(&self, _: &Kind) -> Vec<u8> {
-        let words: Vec<_> = self
-            .0
-            .iter()
-            .map(|word| quote_if_needed(word.as_bytes()))
-            .collect();
-        if words.is_empty() {
-            b"\"\"".to_vec()
-        } else {
-            words.join(&b' ')
-        }
+        let words = self.0.iter().map(|word| quote_if_needed(word.as_bytes()));
+        or_empty(words.collect::<Vec<_>>().join(&b' '))
     }
 }
 
@@ -409,11 +355,8 @@ impl Setting for ReplicaOf {
         {
             return Ok(Self(None));
         }
-        let port = number::c_integer(port, 10).and_then(|port| u16::try_from(port).ok());
-        Ok(Self(Some((
-            Text::from(*host),
-            port.ok_or(ConfigError::Words("Invalid master port"))?,
-        ))))
+        let port = decimal(port).ok_or(ConfigError::Words("Invalid master port"))?;
+        Ok(Self(Some((Text::from(*host), port))))
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
@@ -427,15 +370,8 @@ impl Setting for ReplicaOf {
         let Some((host, port)) = &self.0 else {
             return Vec::new();
         };
-        let value = [
-            &quote_if_needed(host.as_bytes()),
-            format!(" {port}").as_bytes(),
-        ]
-        .concat();
-        vec![Line {
-            value,
-            needed: Need::Always,
-        }]
+        let words = [quote_if_needed(host.as_bytes()), port.to_string().into()];
+        vec![Line::new(words.join(&b' '), false)]
     }
 
     fn replacing_lines(&self, kind: &Kind) -> Vec<Vec<u8>> {
@@ -495,11 +431,8 @@ impl Setting for ShutdownOptions {
                 None => return Err(ConfigError::NotOneOf(Self::WORDS)),
             }
         }
-        if options.save && options.nosave {
-            return Err(ConfigError::Words(
-                "shutdown options SAVE and NOSAVE can't be used simultaneously",
-            ));
-        }
+        let conflict = "shutdown options SAVE and NOSAVE can't be used simultaneously";
+        ConfigError::unless(!(options.save && options.nosave), conflict)?;
         Ok(options)
     }
 

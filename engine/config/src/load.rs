@@ -7,7 +7,6 @@ use super::setting::{Kind, Source};
 use super::{Config, Declarations, find, text};
 use dovetail_base::glob;
 use dovetail_base::nearest::nearest;
-use std::collections::BTreeMap;
 use std::fmt;
 
 /// The maximum number of levels of included files.
@@ -172,8 +171,8 @@ impl Config {
             config: self,
             source,
             already_set: Vec::new(),
-            included: BTreeMap::new(),
-            missing: BTreeMap::new(),
+            included: Vec::new(),
+            missing: Vec::new(),
             depth: 0,
         };
         loader.apply_text(text)?;
@@ -190,14 +189,11 @@ impl Config {
         if !already_set.contains(&"snapshot-by") {
             self.persistence.snapshot_by = self.default_snapshot_by();
         }
-        let included = included.into_iter();
-        let loaded = included.map(|(name, row)| (name, row.value(self).into()));
-        self.startup.include.loaded = loaded.collect();
-        let mut missing = missing.into_iter().filter(|(name, _)| {
-            let row = find(name.as_bytes());
-            row.is_some_and(|(_, row)| row.check_feature(self).is_err())
-        });
-        let missing = missing.next().map(|(_, error)| error);
+        self.included.clear();
+        for row in included {
+            let value = row.value(self).into();
+            self.included.insert(row.name, value);
+        }
         if self.cluster.cluster_enabled && self.replication.replicaof.0.is_some() {
             return Err(LoadError::Conflict(
                 "replicaof directive not allowed in cluster mode",
@@ -212,7 +208,10 @@ impl Config {
                  remove the lines, or aclfile",
             ));
         }
-        missing.map_or(Ok(()), Err)
+        let missing = missing.into_iter();
+        let missing = missing.filter(|(row, _)| row.check_feature(self).is_err());
+        let first = missing.min_by_key(|(row, _)| row.name);
+        first.map_or(Ok(()), |(_, error)| Err(error))
     }
 }
 
@@ -222,71 +221,57 @@ struct Loader<'a> {
     /// Directives that an earlier line has set.
     already_set: Vec<&'static str>,
     /// The directives that an included file has set. CONFIG REWRITE needs to know them.
-    included: BTreeMap<&'static str, &'static Directive>,
-    /// Directives whose current value needs a missing feature, each with the error for its line.
-    missing: BTreeMap<&'static str, LoadError>,
+    included: Vec<&'static Directive>,
+    /// The lines whose value needs a missing feature, each with its error. A later line may override the value, so the
+    /// error counts only if the directive still needs the feature at the end.
+    missing: Vec<(&'static Directive, LoadError)>,
     depth: usize,
-}
-
-/// Why a line cannot be applied.
-enum LineError {
-    /// The line itself is invalid.
-    Refused(ConfigError),
-    /// A file that the line includes has an error.
-    InInclude(LoadError),
 }
 
 impl Loader<'_> {
     fn apply_text(&mut self, text: &[u8]) -> Result<(), LoadError> {
-        for (number, line) in text::lines(text) {
-            if text::is_blank_or_comment(line) {
-                continue;
-            }
-            self.apply_line(number, line).map_err(|stop| match stop {
-                LineError::Refused(reason) => LoadError::Line {
-                    number,
-                    line: line.to_vec(),
-                    reason,
-                },
-                LineError::InInclude(error) => error,
-            })?;
-        }
-        Ok(())
+        let mut lines = text::lines(text).filter(|(_, line)| !text::is_blank_or_comment(line));
+        lines.try_for_each(|(number, line)| self.apply_line(number, line))
     }
 
-    fn apply_line(&mut self, number: usize, line: &[u8]) -> Result<(), LineError> {
-        let words = text::split(line).map_err(LineError::Refused)?;
+    fn apply_line(&mut self, number: usize, line: &[u8]) -> Result<(), LoadError> {
+        let refuse = |reason| LoadError::Line {
+            number,
+            line: line.to_vec(),
+            reason,
+        };
+        let words = text::split(line).map_err(refuse)?;
         let Some((name, values)) = words.split_first() else {
             return Ok(());
         };
         let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
-        let (_, row) = find(name).ok_or(LineError::Refused(ConfigError::BadDirective))?;
-        if row.visibility == Visibility::FileOnly {
-            self.check_declaration(row, &values)
-                .map_err(LineError::Refused)?;
-        }
+        let (_, row) = find(name).ok_or_else(|| refuse(ConfigError::BadDirective))?;
+        self.check_declaration(row, &values).map_err(refuse)?;
         let origin = match self.already_set.contains(&row.name) {
             true => Source::LaterLine,
             false => Source::FirstLine,
         };
-        row.set(self.config, &values, origin)
-            .map_err(LineError::Refused)?;
+        row.set(self.config, &values, origin).map_err(refuse)?;
         self.already_set.push(row.name);
         if self.depth > 0 && row.visibility != Visibility::FileOnly {
-            self.included.insert(row.name, row);
+            self.included.push(row);
         }
-        self.note_missing_feature(row, number, line);
-        match (row.name, values.as_slice()) {
-            ("include", [path]) => self.include(path),
-            ("loadmodule", [path, arguments @ ..]) => self
-                .apply_module_arguments(path, arguments)
-                .map_err(LineError::Refused),
+        if let Err(reason) = row.check_feature(self.config) {
+            self.missing.push((row, refuse(reason)));
+        }
+        let done = match (row.name, values.as_slice()) {
+            ("include", [_]) if self.depth == MAX_INCLUDE_DEPTH => {
+                Err(ConfigError::Words("too many levels of include"))
+            }
+            ("include", [path]) => return self.include(path),
+            ("loadmodule", [path, words @ ..]) => self.apply_module_arguments(path, words),
             ("dir", [path]) => self
                 .source
                 .change_directory(path)
-                .map_err(|reason| LineError::Refused(ConfigError::Other(reason))),
+                .map_err(ConfigError::Other),
             _ => Ok(()),
-        }
+        };
+        done.map_err(refuse)
     }
 
     /// Sets the directives that the arguments of a `loadmodule` line stand for, as an included file would.
@@ -294,23 +279,10 @@ impl Loader<'_> {
         for pair in words.windows(2) {
             if let Some(row) = directive_of_argument(path, pair[0]) {
                 row.set(self.config, &pair[1..], Source::FirstLine)?;
-                self.included.insert(row.name, row);
+                self.included.push(row);
             }
         }
         Ok(())
-    }
-
-    /// Remembers the first line whose value needs a missing feature. A later line may override the value, so this
-    /// becomes an error only at the end.
-    fn note_missing_feature(&mut self, row: &Directive, number: usize, line: &[u8]) {
-        if let Err(reason) = row.check_feature(self.config) {
-            let first = self.missing.entry(row.name);
-            first.or_insert_with(|| LoadError::Line {
-                number,
-                line: line.to_vec(),
-                reason,
-            });
-        }
     }
 
     /// Checks a line such as `user` or `rename-command` against earlier lines and existing commands.
@@ -325,11 +297,8 @@ impl Loader<'_> {
             ),
             ("user", [_, ..]) => self.source.check_user(values).map_err(ConfigError::Other),
             ("rename-command", [from, to]) => {
-                let taken = |name| {
-                    security
-                        .rename_command
-                        .is_taken(name, self.source.has_command(name))
-                };
+                let renames = &security.rename_command;
+                let taken = |name| renames.is_taken(name, self.source.has_command(name));
                 if !taken(from) {
                     Err(ConfigError::NoSuchCommand)
                 } else if !to.is_empty() && !from.eq_ignore_ascii_case(to) && taken(to) {
@@ -342,24 +311,15 @@ impl Loader<'_> {
         }
     }
 
-    fn include(&mut self, path: &[u8]) -> Result<(), LineError> {
-        if self.depth == MAX_INCLUDE_DEPTH {
-            return Err(LineError::Refused(ConfigError::Words(
-                "too many levels of include",
-            )));
-        }
-        let files = if glob::is_pattern(path) {
-            self.source.expand(path)
-        } else {
-            vec![path.to_vec()]
+    fn include(&mut self, path: &[u8]) -> Result<(), LoadError> {
+        let files = match glob::is_pattern(path) {
+            true => self.source.expand(path),
+            false => vec![path.to_vec()],
         };
         self.depth += 1;
         for path in files {
-            let text = self
-                .source
-                .read(&path)
-                .map_err(|reason| LineError::InInclude(LoadError::Open { path, reason }))?;
-            self.apply_text(&text).map_err(LineError::InInclude)?;
+            let text = self.source.read(&path);
+            self.apply_text(&text.map_err(|reason| LoadError::Open { path, reason })?)?;
         }
         self.depth -= 1;
         Ok(())

@@ -15,8 +15,8 @@ const BUILT_IN: &[&str] = &[
     "rejson.so",
 ];
 
-/// The files of the other modules that servers load whether or not they are used. Search is built in as well, but is not
-/// set by the arguments of its line.
+/// The files of modules that Redis and Valkey load by default, and whose `loadmodule` lines have no effect here. Search
+/// is among them: it is built into this server, but the arguments of its line set no directives.
 const SKIPPED: &[&str] = &[
     "libsearch.so",
     "rediscompat.so",
@@ -31,7 +31,7 @@ const PREFIXES: &[(&str, &[&str])] = &[
     ("redistimeseries.so", &["ts-"]),
 ];
 
-/// The one of `files` that `path` names.
+/// The entry of `files` that equals the file name in `path`.
 fn named_by(path: &[u8], files: &[&'static str]) -> Option<&'static str> {
     let name = path.rsplit(|byte| *byte == b'/').next()?;
     files.iter().copied().find(|file| file.as_bytes() == name)
@@ -57,7 +57,7 @@ pub(crate) fn directive_of_argument(path: &[u8], name: &[u8]) -> Option<&'static
 }
 
 impl Config {
-    /// The files in `loadmodule` lines that have no effect, with all their arguments.
+    /// The file names in those `loadmodule` lines that this server ignores, arguments included.
     pub fn skipped_modules(&self) -> impl Iterator<Item = &'static str> {
         let lines = self.startup.loadmodule.0.iter();
         lines.filter_map(|words| named_by(words.first()?.as_bytes(), SKIPPED))

@@ -1,7 +1,7 @@
 //! CONFIG REWRITE: updates the text of a configuration file and keeps as much of it as possible.
 
 use super::directive::{Directive, Visibility};
-use super::setting::Need;
+use super::setting::{Line, Need};
 use super::{Config, ReplicaOf, all, find, text};
 
 /// The comment above the lines that CONFIG REWRITE appends.
@@ -21,32 +21,41 @@ enum LineOwner {
     User,
 }
 
-/// Tells CONFIG REWRITE whether a directive that an included file sets still has its value from the start.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum IncludedChange {
-    None,
-    Changed,
-}
-
 /// The new lines for one directive, or for all users. They replace the old lines; extra ones are appended.
 struct NewLines {
     owner: LineOwner,
     /// True once a line for this directive (or a `user` line) was found in the old file.
     is_present: bool,
-    lines: Vec<(Vec<u8>, Need)>,
+    /// The lines, each with the name of the directive.
+    lines: Vec<Line>,
 }
 
 impl NewLines {
+    /// The lines of the directive `name`, whose values are in `lines`.
+    fn new(owner: LineOwner, name: &str, mut lines: Vec<Line>) -> Self {
+        for Line { value, .. } in &mut lines {
+            debug_assert!(
+                !value.contains(&b'\n'),
+                "the value of {name} would begin another line"
+            );
+            *value = [name.as_bytes(), b" ", value].concat();
+        }
+        Self {
+            owner,
+            is_present: false,
+            lines,
+        }
+    }
+
     /// The lines that replaced no old line and must be appended.
     fn unplaced_lines(self) -> impl Iterator<Item = Vec<u8>> {
-        let is_present = self.is_present;
-        self.lines
-            .into_iter()
-            .filter_map(move |(line, need)| match need {
-                Need::Always => Some(line),
-                Need::IfAnyPresent => is_present.then_some(line),
-                Need::IfPresent => None,
-            })
+        let is_needed = move |line: &Line| match line.needed {
+            Need::Always => true,
+            Need::IfAnyPresent => self.is_present,
+            Need::IfPresent => false,
+        };
+        let lines = self.lines.into_iter().filter(is_needed);
+        lines.map(|line| line.value)
     }
 }
 
@@ -96,28 +105,25 @@ impl Config {
             .collect();
         let mut new = self.new_lines(users, last_include.is_some());
         let lines = new.iter_mut().flat_map(|new| &mut new.lines);
-        lines.for_each(|(_, needed)| adjust(needed));
+        lines.for_each(|line| adjust(&mut line.needed));
         assemble(old, new)
     }
 
     /// Decides whether to keep, blank or replace an old line of a directive that an included file may set too.
     /// `is_before` says that an `include` line follows, which would override a new line here.
     fn beside_includes(&self, name: &'static str, line: &[u8], is_before: bool) -> OldLine {
-        match self.change_of_included(name) {
-            Some(IncludedChange::None) if is_before => OldLine::Unchanged(line.to_vec()),
-            Some(IncludedChange::Changed) if is_before => OldLine::Unchanged(Vec::new()),
+        match self.has_included_changed(name) {
+            Some(false) if is_before => OldLine::Unchanged(line.to_vec()),
+            Some(true) if is_before => OldLine::Unchanged(Vec::new()),
             _ => OldLine::Replaceable(LineOwner::Directive(name)),
         }
     }
 
-    /// Compares a directive's current value with its value at start; `None` if no included file sets the directive.
-    fn change_of_included(&self, name: &str) -> Option<IncludedChange> {
-        let loaded = self.startup.include.loaded.get(name)?;
+    /// Whether the value of a directive differs from its value at the start; `None` if no included file sets it.
+    fn has_included_changed(&self, name: &str) -> Option<bool> {
+        let loaded = self.included.get(name)?;
         let (_, row) = find(name.as_bytes())?;
-        Some(match loaded.expose() == row.value(self) {
-            true => IncludedChange::None,
-            false => IncludedChange::Changed,
-        })
+        Some(loaded.expose() != row.value(self))
     }
 
     /// Like [`Self::rewrite`], for the directive `name` only. All other lines stay as they are.
@@ -134,38 +140,26 @@ impl Config {
         let mut default = self.defaults();
         default.persistence.snapshot_by = self.default_snapshot_by();
         default.network.bind = self.default_bind();
-        let rows = all()
-            .filter(|row| row.visibility != Visibility::FileOnly)
-            .map(|row| {
-                let change = self.change_of_included(row.name).filter(|_| has_includes);
-                let lines: Vec<(Vec<u8>, Need)> = match change {
-                    None => {
-                        let lines = row.lines(self, &default).into_iter();
-                        lines.map(|new| (new.value, new.needed)).collect()
-                    }
-                    Some(change) => {
-                        let needed = match change {
-                            // Replace existing lines anyway: an earlier CONFIG REWRITE may have written another
-                            // value.
-                            IncludedChange::None => Need::IfAnyPresent,
-                            IncludedChange::Changed => Need::Always,
-                        };
-                        let lines = row.replacing_lines(self).into_iter();
-                        lines.map(|value| (value, needed)).collect()
-                    }
-                };
-                let lines = lines
-                    .into_iter()
-                    .map(|(value, needed)| (new_line(row.name, &value), needed))
-                    .collect();
-                NewLines {
-                    owner: LineOwner::Directive(row.name),
-                    is_present: false,
-                    lines,
-                }
-            });
-        rows.chain([user_lines(users.unwrap_or_default())])
-            .collect()
+        let mut new = Vec::new();
+        for row in all().filter(|row| row.visibility != Visibility::FileOnly) {
+            let replacing = |needed| {
+                let values = row.replacing_lines(self).into_iter();
+                values.map(|value| Line { value, needed }).collect()
+            };
+            let lines = match self.has_included_changed(row.name).filter(|_| has_includes) {
+                None => row.lines(self, &default),
+                Some(true) => replacing(Need::Always),
+                // Replace existing lines anyway: an earlier CONFIG REWRITE may have written another value.
+                Some(false) => replacing(Need::IfAnyPresent),
+            };
+            new.push(NewLines::new(
+                LineOwner::Directive(row.name),
+                row.name,
+                lines,
+            ));
+        }
+        new.push(user_lines(users.unwrap_or_default()));
+        new
     }
 }
 
@@ -176,20 +170,8 @@ pub fn rewrite_users(old: &[u8], users: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn user_lines(users: &[Vec<u8>]) -> NewLines {
-    let line = |user: &Vec<u8>| (new_line("user", user), Need::Always);
-    NewLines {
-        owner: LineOwner::User,
-        is_present: false,
-        lines: users.iter().map(line).collect(),
-    }
-}
-
-fn new_line(name: &str, value: &[u8]) -> Vec<u8> {
-    debug_assert!(
-        !value.contains(&b'\n'),
-        "the value of {name} would begin another line"
-    );
-    [name.as_bytes(), b" ", value].concat()
+    let lines = users.iter().map(|user| Line::new(user.clone(), false));
+    NewLines::new(LineOwner::User, "user", lines.collect())
 }
 
 /// Replaces the lines of one directive, or of the users, and copies all others.
@@ -258,7 +240,7 @@ fn replace(old: Vec<OldLine>, new: &mut [NewLines]) -> Vec<Vec<u8>> {
                 .find(|new| new.owner == owner)
                 .and_then(|new| {
                     new.is_present = true;
-                    (!new.lines.is_empty()).then(|| new.lines.remove(0).0)
+                    (!new.lines.is_empty()).then(|| new.lines.remove(0).value)
                 })
                 .unwrap_or_default(),
         };

@@ -213,11 +213,7 @@ impl Setting for bool {
     }
 
     fn render(&self, _: &Kind) -> Vec<u8> {
-        if *self {
-            b"yes".to_vec()
-        } else {
-            b"no".to_vec()
-        }
+        Vec::from(if *self { "yes" } else { "no" })
     }
 }
 
@@ -351,11 +347,8 @@ impl From<Vec<u8>> for Secret {
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_empty() {
-            "Secret(none)"
-        } else {
-            "Secret(set)"
-        })
+        let state = if self.is_empty() { "none" } else { "set" };
+        write!(f, "Secret({state})")
     }
 }
 
@@ -480,7 +473,7 @@ impl Setting for SourceAddress {
     }
 
     fn file_text(&self, kind: &Kind) -> Vec<u8> {
-        Text::from(&*self.render(kind)).file_text(kind)
+        quote(&self.render(kind))
     }
 }
 

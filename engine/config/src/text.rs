@@ -42,14 +42,12 @@ pub fn quote_if_needed(word: &[u8]) -> Vec<u8> {
 
 /// The lines of a file, numbered from 1, without surrounding white space.
 pub fn lines(text: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    text.split(|byte| *byte == b'\n')
-        .enumerate()
-        .map(|(index, line)| (index + 1, trim(line)))
+    (1..).zip(text.split(|byte| *byte == b'\n').map(trim))
 }
 
 /// Whether a trimmed line is empty or a comment.
 #[must_use]
-pub fn is_blank_or_comment(line: &[u8]) -> bool {
+pub(crate) fn is_blank_or_comment(line: &[u8]) -> bool {
     line.first().is_none_or(|byte| *byte == b'#')
 }
 
@@ -61,16 +59,11 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ConfigError> {
     words::split(line).map_err(|_| ConfigError::UnbalancedQuotes)
 }
 
-fn trim(line: &[u8]) -> &[u8] {
-    let blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r');
-    let Some(start) = line.iter().position(|byte| !blank(byte)) else {
-        return b"";
-    };
-    let end = line
-        .iter()
-        .rposition(|byte| !blank(byte))
-        .map_or(start, |last| last + 1);
-    &line[start..end]
+fn trim(mut line: &[u8]) -> &[u8] {
+    while let [b' ' | b'\t' | b'\r', rest @ ..] | [rest @ .., b' ' | b'\t' | b'\r'] = line {
+        line = rest;
+    }
+    line
 }
 
 /// Turns command-line options (`--name value...`) into lines of a configuration file.
@@ -79,7 +72,7 @@ fn trim(line: &[u8]) -> &[u8] {
 /// even if it begins with `--`. The exception is `--save`, which may have no value. Words before the first name
 /// form a line without a name.
 #[must_use]
-pub fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
+fn options_to_lines(arguments: &[Vec<u8>]) -> Vec<u8> {
     let mut text = Vec::new();
     let mut rest = arguments.iter().peekable();
     while let Some(argument) = rest.next() {
@@ -126,22 +119,6 @@ pub const fn is_same(one: &str, other: &str) -> bool {
         at += 1;
     }
     at == one.len() && at == other.len()
-}
-
-/// Whether no word is in the list twice, for assertions at compile time.
-pub(super) const fn are_unique(words: &[&str]) -> bool {
-    let mut last = 0;
-    while last < words.len() {
-        let mut before = 0;
-        while before < last {
-            if is_same(words[before], words[last]) {
-                return false;
-            }
-            before += 1;
-        }
-        last += 1;
-    }
-    true
 }
 
 #[cfg(test)]

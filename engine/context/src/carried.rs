@@ -1,17 +1,20 @@
-//! Texts about the values and commands of modules that this server does not have: which module they need.
+//! Texts that say which missing module a value or a command needs.
+//!
+//! A value is *carried* if this server cannot read it: the server keeps its bytes, and saves them as it loaded them.
 
 use super::keys::find_key;
+use super::options::is;
 use super::{CmdError, CommandId, Ctx, Module};
 use dovetail_connections::SessionFlags;
 use dovetail_dataset::value::module::{Opaque, StoredType, boxed};
 use dovetail_resp::Args;
-use dovetail_seam::value_type::{ModuleValue, TypeName};
+use dovetail_seam::value_type::{ModuleValue as _, TypeName};
 
 /// Advice for the operator when a log contains a command of a module that this server does not have.
 pub const LOG_ADVICE: &str = "run BGREWRITEAOF with aof-use-rdb-preamble yes on the server that wrote the log, while no \
     client uses the module; this server keeps the data of any module in a snapshot";
 
-/// A widely used module that this server may not have, or whose types it has only in part.
+/// A widely used module of Redis. This server may lack the module, or only some of its types.
 struct Foreign {
     /// The name in the reply of MODULE LIST on servers that have it.
     name: &'static str,
@@ -39,7 +42,7 @@ const FOREIGN: &[Foreign] = &[
     },
 ];
 
-/// The one of `modules` that the type `name` belongs to, in any version.
+/// The module among `modules` that has the type `name`, whatever the version of the type.
 #[must_use]
 pub fn module_with_type<'m>(modules: &[&'m Module], name: TypeName) -> Option<&'m Module> {
     let wanted = module_name(modules, name)?;
@@ -79,13 +82,11 @@ fn missing(module: &str) -> String {
     format!("the module '{module}', which this server does not have")
 }
 
-/// The widely used module that has the command `name`, unless it is one of `modules`.
+/// The row of [`FOREIGN`] that has the command `name`. `None` also if that module is among `modules`.
 fn foreign_with_command(modules: &[&Module], name: &[u8]) -> Option<&'static Foreign> {
     let is_it = |known: &str| match known.ends_with('.') {
-        true => {
-            (name.get(..known.len())).is_some_and(|it| it.eq_ignore_ascii_case(known.as_bytes()))
-        }
-        false => name.eq_ignore_ascii_case(known.as_bytes()),
+        true => name.get(..known.len()).is_some_and(|it| is(it, known)),
+        false => is(name, known),
     };
     let found = FOREIGN.iter().find(|it| it.commands.split(' ').any(is_it));
     found.filter(|it| modules.iter().all(|module| module.name != it.name))

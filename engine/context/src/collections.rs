@@ -1,10 +1,11 @@
 //! Shared code of the commands on lists, hashes, sets and sorted sets.
 
-use super::options::is;
 use super::{CmdError, Ctx, Options, Outcome};
+use crate::options::{parse_as, parse_positive};
+use crate::refuse;
 use dovetail_base::Micros;
 use dovetail_base::long_double::LongDouble;
-use dovetail_base::number::{Digits, parse_i64};
+use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::expiring::is_hollow;
 use dovetail_dataset::value::{Item, elements_of};
@@ -14,7 +15,7 @@ use std::ops::Range;
 /// The maximum number of elements in one RPUSH or SADD that [`propagate_stored`] propagates.
 const ELEMENTS_PER_RECORD: usize = 1024;
 
-/// Writes an element to the reply.
+/// Writes an element to the reply as a bulk string, also if it is stored as an integer.
 #[inline]
 pub fn reply_item(reply: &mut Reply<'_>, item: Item<'_>) {
     match item {
@@ -39,10 +40,16 @@ pub fn propagate_stored(
     let elements: Vec<_> = elements.collect();
     for some in elements.chunks(ELEMENTS_PER_RECORD) {
         let head = [name.as_bytes(), key.bytes];
-        let words: Vec<&[u8]> = head
-            .into_iter()
-            .chain(some.iter().map(AsRef::as_ref))
-            .collect();
+        propagate_list(ctx, &head, some.iter().map(AsRef::as_ref));
+    }
+}
+
+/// Propagates the command that consists of the words in `head` and then `rest`, instead of the running command.
+pub fn propagate_list<'w>(ctx: &mut Ctx<'_>, head: &[&[u8]], rest: impl Iterator<Item = &'w [u8]>) {
+    if ctx.propagation.is_recording() {
+        let mut words = Vec::with_capacity(head.len() + rest.size_hint().0);
+        words.extend_from_slice(head);
+        rest.for_each(|word| words.push(word));
         ctx.propagate_as(&words);
     }
 }
@@ -101,13 +108,12 @@ pub fn read_number(
 pub fn remove_elements(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    (class, event): (EventClasses, &'static str),
+    event: (EventClasses, &'static str),
     len_of: impl FnOnce(Entry<'_>) -> Result<usize, CmdError>,
     mut remove: impl FnMut(&mut Edited<'_>, &[u8]) -> bool,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
-    let db = ctx.keyspace.db(ctx.db);
-    let Some(mut entry) = db.edit(&key) else {
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
@@ -120,19 +126,34 @@ pub fn remove_elements(
             break;
         }
     }
+    finish_removal(ctx, &key, event, removed, len);
+    ctx.reply.count(removed);
+    Ok(())
+}
+
+/// Ends the removal of `removed` elements from the collection at `key`, which had `len` elements: counts the change
+/// and adds the notification `event`. If `removed` is `len`, it calls [`remove_emptied`]. A caller that has not emptied
+/// a hash or a set itself must propagate the removal of the key.
+#[inline]
+pub fn finish_removal(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    (class, event): (EventClasses, &'static str),
+    removed: usize,
+    len: usize,
+) {
+    debug_assert!(removed <= len, "{event} removes {removed} of {len}");
     if removed > 0 {
-        db.changed(key.bytes);
+        ctx.keyspace.db(ctx.db).changed(key.bytes);
         ctx.notify(class, event, key.bytes);
     }
     if removed == len {
-        remove_emptied(ctx, &key);
+        remove_emptied(ctx, key);
     }
     debug_assert!(
-        has_elements(ctx, &key, len - removed),
+        has_elements(ctx, key, len - removed),
         "{event} has removed another number of elements than {removed} of {len}"
     );
-    ctx.reply.count(removed);
-    Ok(())
 }
 
 /// Whether the collection at `key` has exactly `count` elements. If `count` is 0, whether the key is missing: empty
@@ -150,12 +171,25 @@ pub fn has_elements(ctx: &Ctx<'_>, key: &Key<'_>, count: usize) -> bool {
 }
 
 /// Adds the keyspace notification `event` for a written collection, preceded by `new` if its key was just created.
+#[inline]
 pub fn notify_write(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     stored: Stored,
     class: EventClasses,
     event: &'static str,
+) {
+    // Most servers send no notifications, so only this test is inlined into the callers.
+    if !ctx.keyspace.notifies().is_empty() {
+        add_write_events(ctx, key, stored, (class, event));
+    }
+}
+
+fn add_write_events(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    stored: Stored,
+    (class, event): (EventClasses, &'static str),
 ) {
     if stored == Stored::Created {
         ctx.notify(EventClasses::NEW, "new", key.bytes);
@@ -165,8 +199,8 @@ pub fn notify_write(
 
 /// Removes the key of a collection that has become empty. The caller has already counted the change.
 ///
-/// If the collection still stores expired elements, the key stays, hidden from clients, until they are removed: a
-/// server that replays the changes would still have those elements.
+/// If the collection still stores expired elements, the key is only hidden from clients until they are removed. The
+/// reason: a replica still has those elements, so the same command does not remove the key there.
 pub fn remove_emptied(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     let store = ctx.keyspace.peek_db(ctx.db).store();
     let found = store.find(key.hash, key.bytes);
@@ -185,7 +219,7 @@ pub fn remove_key(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     ctx.notify(EventClasses::GENERIC, "del", key.bytes);
 }
 
-/// Removes a key if it exists, and then adds the notification `del`.
+/// Like [`remove_key`], but does nothing if the key does not exist.
 pub fn remove_if_exists(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     if ctx.keyspace.peek_db(ctx.db).peek(key).is_some() {
         remove_key(ctx, key);
@@ -196,17 +230,8 @@ pub fn remove_if_exists(ctx: &mut Ctx<'_>, key: &Key<'_>) {
 ///
 /// # Errors
 /// [`CmdError::NotPositive`] for anything else.
-pub fn non_negative(word: &[u8]) -> Result<u64, CmdError> {
-    non_negative_or(word, CmdError::NotPositive)
-}
-
-/// `word` as an integer of at least 0.
-///
-/// # Errors
-/// `error` for anything else.
-pub fn non_negative_or(word: &[u8], error: CmdError) -> Result<u64, CmdError> {
-    let number = parse_i64(word).and_then(|number| u64::try_from(number).ok());
-    number.ok_or(error)
+pub fn non_negative(word: &[u8]) -> Result<usize, CmdError> {
+    parse_as(word).ok_or(CmdError::NotPositive)
 }
 
 /// The indexes from `start` to `stop`, both included, in a collection of `len` elements. Negative
@@ -232,10 +257,7 @@ pub fn range_of(start: i64, stop: i64, len: usize) -> Range<usize> {
 /// # Errors
 /// When it is not an integer above 0.
 pub fn key_count(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
-    let count = parse_i64(args.get(at)).and_then(|count| usize::try_from(count).ok());
-    count
-        .filter(|count| *count > 0)
-        .ok_or(CmdError::fixed("ERR numkeys should be greater than 0"))
+    Ok(parse_positive(args.get(at)).ok_or("ERR numkeys should be greater than 0")?)
 }
 
 /// Reads the value of the option LIMIT of SINTERCARD and ZINTERCARD; 0 means no limit.
@@ -243,65 +265,7 @@ pub fn key_count(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
 /// # Errors
 /// When it is not an integer of at least 0.
 pub fn count_limit(options: &mut Options<'_>) -> Result<u64, CmdError> {
-    non_negative_or(
-        options.value()?,
-        CmdError::fixed("ERR LIMIT can't be negative"),
-    )
-}
-
-/// The arguments of LMPOP, BLMPOP, ZMPOP and BZMPOP; `E` is the type for the end to pop from.
-#[derive(Clone, Debug)]
-pub struct MultiPop<E> {
-    /// The indexes of the keys in the request.
-    pub keys: Range<usize>,
-    /// The end of the collection to pop from: LEFT or RIGHT, MIN or MAX.
-    pub end: E,
-    /// COUNT: the maximum number of elements to pop.
-    pub count: usize,
-}
-
-impl<E> MultiPop<E> {
-    /// Reads the words from `at` on: the number of keys, the keys, the end, and an optional count.
-    ///
-    /// # Errors
-    /// When the number of keys or the count is not above 0, `end_of` refuses the end, or there are too
-    /// few or too many words.
-    pub fn read(
-        args: &Args<'_>,
-        at: usize,
-        end_of: impl FnOnce(&[u8]) -> Result<E, CmdError>,
-    ) -> Result<Self, CmdError> {
-        let first = at + 1;
-        let behind = first.checked_add(key_count(args, at)?);
-        let keys = first..behind.ok_or(CmdError::Syntax)?;
-        let mut options = Options::from(args, keys.end);
-        let end = end_of(options.value()?)?;
-        let mut count = None;
-        while let Some(word) = options.next() {
-            if count.is_some() || !is(word, "count") || options.left() == 0 {
-                return Err(CmdError::Syntax);
-            }
-            let wanted = parse_i64(options.value()?).filter(|wanted| *wanted > 0);
-            let wanted = wanted.ok_or(CmdError::fixed("ERR count should be greater than 0"))?;
-            count = Some(usize::try_from(wanted).unwrap_or(usize::MAX));
-        }
-        let count = count.unwrap_or(1);
-        Ok(Self { keys, end, count })
-    }
-}
-
-/// Returns the first key that exists among the arguments at the indexes `words`, with its value.
-#[inline]
-pub fn first_existing<'c, 'k>(
-    ctx: &'c Ctx<'_>,
-    args: &Args<'k>,
-    mut words: Range<usize>,
-) -> Option<(Key<'k>, Entry<'c>)> {
-    words.find_map(|word| {
-        let key = ctx.key(args.get(word));
-        let entry = ctx.keyspace.peek_db(ctx.db).find(&key)?;
-        Some((key, entry))
-    })
+    Ok(parse_as(options.value()?).ok_or("ERR LIMIT can't be negative")?)
 }
 
 /// The deadline for a timeout in seconds, with an optional fraction; `None` for 0: no timeout.
@@ -309,13 +273,10 @@ pub fn first_existing<'c, 'k>(
 /// # Errors
 /// When it is not a number, negative, or too large.
 pub fn wait_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let secs = LongDouble::parse(word).ok_or(CmdError::fixed(
-        "ERR timeout is not a float or out of range",
-    ))?;
-    let millis = u64::try_from(secs.thousandths())
-        .map_err(|_| CmdError::fixed("ERR timeout is negative"))?;
+    let secs = LongDouble::parse(word).ok_or("ERR timeout is not a float or out of range")?;
+    let millis = u64::try_from(secs.thousandths()).map_err(|_| "ERR timeout is negative")?;
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return Err(CmdError::fixed("ERR timeout is out of range"));
+        return refuse("ERR timeout is out of range");
     }
     Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
 }

@@ -620,6 +620,12 @@ impl Ctx<'_> {
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
     }
 
+    /// The error for a wrong number of arguments of the running command.
+    #[must_use]
+    pub fn arity_error(&self) -> CmdError {
+        CmdError::Arity(self.command_name().into())
+    }
+
     /// The error for a subcommand with a wrong number of arguments.
     #[must_use]
     pub fn usage_error(&self, args: &Args<'_>) -> CmdError {

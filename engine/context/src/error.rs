@@ -50,6 +50,18 @@ pub enum CmdError {
 }
 
 impl CmdError {
+    /// Returns the value, or WRONGTYPE for `None`. For hot paths: `ok_or` would build and drop the error in each call.
+    ///
+    /// # Errors
+    /// [`Self::WrongType`].
+    #[inline]
+    pub fn unless_wrong_type<T>(value: Option<T>) -> Result<T, Self> {
+        match value {
+            Some(value) => Ok(value),
+            None => Err(Self::WrongType),
+        }
+    }
+
     /// The command needs the dataset, which is being loaded.
     pub const LOADING: Self = Self::fixed("LOADING Redis is loading the dataset in memory");
     /// The result of a command would exceed `maxmemory-clients` or `client-output-buffer-limit`.
@@ -91,6 +103,21 @@ impl CmdError {
             _ => Cow::Owned(self.to_string().into_bytes()),
         }
     }
+}
+
+/// Lets a handler write `.ok_or("ERR no such thing")?`.
+impl From<&'static str> for CmdError {
+    fn from(text: &'static str) -> Self {
+        Self::fixed(text)
+    }
+}
+
+/// Ends a handler with an error.
+///
+/// # Errors
+/// Always: the error is `text`, which includes its prefix, such as `ERR`.
+pub const fn refuse<T>(text: &'static str) -> Result<T, CmdError> {
+    Err(CmdError::fixed(text))
 }
 
 /// The error of RESTORE for a payload with an unsupported version or a wrong checksum.

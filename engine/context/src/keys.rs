@@ -1,8 +1,8 @@
 //! Finds the keys among the words of a request, by the key specifications of the command.
 
-use super::options::is;
+use super::options::{is, parse_as};
+use super::rows::{CHANGE, OVERWRITE, READ};
 use super::spec::{Begin, Find, Flags, KeyFlags, Keys, Spec, Traits};
-use dovetail_base::number::parse_i64;
 use dovetail_resp::Args;
 
 /// A key of a request.
@@ -22,19 +22,10 @@ pub enum KeysError {
 }
 
 /// The index of the first key in a request, if that index is fixed; otherwise 0.
-#[must_use]
-pub fn fixed_first_key(spec: &Spec) -> u16 {
-    match spec.keys.first() {
-        Some(Keys {
-            begin: Begin::Index(index),
-            find: Find::Range { .. },
-            ..
-        }) => *index,
-        Some(Keys {
-            begin: Begin::Index(index),
-            find: Find::KeyNum { first, .. },
-            ..
-        }) => index + first,
+pub(crate) fn fixed_first_key(spec: &Spec) -> u16 {
+    match spec.keys.first().map(|keys| (keys.begin, keys.find)) {
+        Some((Begin::Index(index), Find::Range { .. })) => index,
+        Some((Begin::Index(index), Find::KeyNum { first, .. })) => index + first,
         _ => 0,
     }
 }
@@ -42,14 +33,9 @@ pub fn fixed_first_key(spec: &Spec) -> u16 {
 /// The index of the key in a request, if the command has exactly one key at a fixed position.
 #[must_use]
 pub const fn only_key(spec: &Spec) -> Option<u16> {
-    match spec.keys {
-        [
-            Keys {
-                begin: Begin::Index(index),
-                find: Find::Range { last: 0, .. },
-                ..
-            },
-        ] => Some(*index),
+    let [keys] = spec.keys else { return None };
+    match (keys.begin, keys.find) {
+        (Begin::Index(index), Find::Range { last: 0, .. }) => Some(index),
         _ => None,
     }
 }
@@ -74,23 +60,15 @@ pub fn element_word(spec: &Spec) -> u16 {
 }
 
 /// The command's declared flags, plus `movablekeys` if its key positions depend on the arguments.
-#[must_use]
-pub fn implied_flags(spec: &Spec) -> Flags {
+pub(crate) fn implied_flags(spec: &Spec) -> Flags {
     let fixed = |keys: &Keys| {
         matches!(
             (keys.begin, keys.find),
             (Begin::Index(_), Find::Range { limit: 0, .. })
         )
     };
-    let real = || {
-        spec.keys
-            .iter()
-            .filter(|keys| !keys.flags.intersects(KeyFlags::NOT_KEY))
-    };
-    if real().all(fixed) && real().count() <= 1 {
-        return spec.flags;
-    }
-    if real().all(fixed) && legacy_range(spec).is_some() {
+    let mut real = spec.keys.iter().filter(|keys| keys.are_real());
+    if real.all(fixed) {
         return spec.flags;
     }
     spec.flags.union(Flags::MOVABLE_KEYS)
@@ -106,11 +84,7 @@ pub fn legacy_range(spec: &Spec) -> Option<(i64, i64, i64)> {
             continue;
         };
         let first = i64::from(index);
-        let last = if last >= 0 {
-            first + i64::from(last)
-        } else {
-            i64::from(last)
-        };
+        let last = i64::from(last) + if last >= 0 { first } else { 0 };
         whole = Some(match whole {
             None => (first, last, i64::from(step)),
             // Adjacent single keys form one range.
@@ -134,14 +108,11 @@ pub fn keys_of(spec: &Spec, args: &Args<'_>) -> Result<Vec<KeyWord>, KeysError> 
     for keys in spec.keys {
         let first = found.len();
         found.extend(key_words(spec, keys, args)?);
-        if keys.flags.intersects(KeyFlags::INCOMPLETE) && first > 0 && found.len() > first {
-            // MIGRATE takes either one key at word 3, or an empty word there and keys after KEYS.
-            if found
-                .drain(..first)
-                .any(|key| !args.get(key.index).is_empty())
-            {
-                return Err(KeysError::Invalid);
-            }
+        // MIGRATE takes either one key at word 3, or an empty word there and keys after KEYS.
+        let replaces_first = keys.flags.intersects(KeyFlags::INCOMPLETE) && found.len() > first;
+        let is_named = |key: KeyWord| !args.get(key.index).is_empty();
+        if replaces_first && found.drain(..first).any(is_named) {
+            return Err(KeysError::Invalid);
         }
     }
     Ok(found)
@@ -192,7 +163,7 @@ fn condition_keys(spec: &Spec, args: &Args<'_>) -> Vec<KeyWord> {
         if values > 0 && at + 1 < args.len() {
             found.push(KeyWord {
                 index: at + 1,
-                flags: KeyFlags::RO.union(KeyFlags::ACCESS),
+                flags: READ,
             });
         }
         at += 1 + values;
@@ -217,21 +188,19 @@ fn variable_flags(spec: &Spec, flags: KeyFlags, request: &Args<'_>) -> KeyFlags 
         spec.name
     );
     let has = |word: &str| request.iter_from(3).any(|argument| is(argument, word));
-    let reads_and_writes = KeyFlags::RW.union(KeyFlags::ACCESS).union(KeyFlags::UPDATE);
+    let reveals_old = || {
+        ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
+            .into_iter()
+            .any(has)
+    };
     match spec.name {
         // With GET or a comparison such as IFEQ, the reply reveals something about the old value, so SET also counts
         // as a read.
-        "set"
-            if ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
-                .into_iter()
-                .any(has) =>
-        {
-            reads_and_writes
-        }
-        "set" => KeyFlags::OW.union(KeyFlags::UPDATE),
+        "set" if reveals_old() => CHANGE,
+        "set" => OVERWRITE,
         "delex" if request.len() == 2 => KeyFlags::RM.union(KeyFlags::DELETE),
-        "bitfield" if only_reads(request) => KeyFlags::RO.union(KeyFlags::ACCESS),
-        "bitfield" => reads_and_writes,
+        "bitfield" if only_reads(request) => READ,
+        "bitfield" => CHANGE,
         _ => flags,
     }
 }
@@ -277,32 +246,21 @@ fn begin_of(spec: &Spec, keys: &Keys, args: &Args<'_>) -> Option<usize> {
         Begin::Index(index) => Some(usize::from(index)),
         Begin::Keyword(keyword, _) | Begin::HiddenKeyword(keyword, _) => {
             let takes_rest = matches!(keys.find, Find::Range { last: -1, .. });
-            let occurrence = match takes_rest {
-                true => Occurrence::First,
-                false => Occurrence::Last,
-            };
-            find_option(spec, keyword, occurrence, args).map(|at| at + 1)
+            find_option(spec, keyword, takes_rest, args).map(|at| at + 1)
         }
         Begin::Unknown => None,
     };
     begin.filter(|begin| *begin < args.len())
 }
 
-/// Which occurrence counts if a request repeats an option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Occurrence {
-    /// The first occurrence counts, because all words after it are its values.
-    First,
-    /// The last occurrence counts: it overrides the earlier ones.
-    Last,
-}
-
 /// The position of the option `keyword` in a request. Skips the values of other options, because a value may equal
 /// the keyword: in `SORT key BY store STORE target`, the first `store` is a pattern.
+///
+/// The last occurrence of the option counts, unless it `takes_rest`: all words after the first one are then its values.
 pub(super) fn find_option(
     spec: &Spec,
     keyword: &str,
-    occurrence: Occurrence,
+    takes_rest: bool,
     args: &Args<'_>,
 ) -> Option<usize> {
     let begins_with_option = !spec
@@ -317,7 +275,7 @@ pub(super) fn find_option(
     while let Some(word) = args.try_get(at) {
         if is(word, keyword) {
             found = Some(at);
-            if occurrence == Occurrence::First {
+            if takes_rest {
                 break;
             }
         }
@@ -352,11 +310,8 @@ fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError
             (begin, last, usize::from(step))
         }
         Find::KeyNum { count, first, step } => {
-            let count_word = args
-                .try_get(begin + usize::from(count))
-                .ok_or(KeysError::Invalid)?;
-            let count = parse_i64(count_word).and_then(|n| usize::try_from(n).ok());
-            let count = count.ok_or(KeysError::Invalid)?;
+            let count = args.try_get(begin + usize::from(count));
+            let count: usize = count.and_then(parse_as).ok_or(KeysError::Invalid)?;
             if count == 0 {
                 return Ok(NO_WORDS);
             }

@@ -36,7 +36,7 @@ pub mod table;
 
 pub use ctx::{Ctx, Effects, Wait};
 pub use document::Document;
-pub use error::CmdError;
+pub use error::{CmdError, refuse};
 pub use module::Module;
 pub use not_yet::is_not_yet_here;
 pub use options::Options;

@@ -9,15 +9,16 @@ use dovetail_durability::Persist;
 use dovetail_replication::{PrimaryConn, Replication, Stage};
 use dovetail_seam::cold::Refusal;
 
-/// A replica whose store takes no values goes on until memory exceeds `maxmemory` by this fraction of it. The next
-/// changes may be deletions, with which its primary makes room.
+/// If the store for cold values refuses values, a replica still applies changes until memory exceeds `maxmemory` by
+/// `maxmemory` divided by this number. The reason: the next changes may be deletions that free memory.
 const REPLICA_EXCESS_SHARE: u64 = 10;
-/// It never stops for an excess of fewer bytes.
+/// Such a replica always tolerates an excess of this many bytes.
 const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 
-/// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries, unflushed changes, the backlog,
-/// the buffers of the append-only file and of the store for cold values, and a running forkless snapshot with the flushed databases that it still
-/// needs. Large values that are being sent are not included, because the dataset may share them.
+/// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries,
+/// unflushed changes, the backlog, the buffers of the append-only file and of the store for cold values, and
+/// a running forkless snapshot with the flushed databases that it still needs. Large values that are being
+/// sent are not included, because the dataset may share them.
 ///
 /// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
 /// eviction would cause further evictions.
@@ -38,10 +39,12 @@ pub fn transient_bytes(
     (bytes + clients.unfinished.memory.get()) as u64 + keyspace.flushed_memory()
 }
 
-/// The snapshots that are on their way to replicas, and the changes that have come from the primary. With tiering they do not
-/// count towards `maxmemory`, because there are few hot values that could make room for them.
+/// The bytes of the snapshots that are being sent to replicas, and of the changes that were received from the primary
+/// and not yet applied. With tiering these bytes do not count towards `maxmemory`: most values are on disk already, so
+/// spilling could not free enough memory for them.
 fn bytes_in_transit(clients: &Clients, replication: &Replication) -> usize {
-    // The output of an online replica is a part of the backlog, and the others share the pieces of one snapshot.
+    // The output of an online replica is a part of the backlog, which is counted separately. All replicas that are not
+    // online share the buffers of one snapshot, so only the largest amount counts.
     let syncing = (replication.replicas.iter()).filter(|it| it.stage != Stage::Online);
     let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
     let received = match replication.primary.as_deref().map(|it| &it.conn) {
@@ -90,8 +93,9 @@ impl Ctx<'_> {
         beyond.saturating_sub(self.keyspace.idle_memory())
     }
 
-    /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by expire time,
-    /// the store's index, and the records of the keys. A hot key counts with the average size of a cold record.
+    /// The bytes that spilling cannot free, because keys stay in memory: the tables of all keys, the index by
+    /// expire time, the store's index, and the records of the keys. A hot key counts with the average size of
+    /// a cold record.
     #[must_use]
     pub fn memory_of_keys(&self) -> u64 {
         let stores = self.keyspace.iter().map(|db| db.store());
@@ -113,8 +117,9 @@ impl Ctx<'_> {
         this.import_mode || (this.replica_ignore_maxmemory && self.replication.is_replica())
     }
 
-    /// The refusal of the store for cold values, if this is a replica that must take no more data from its primary
-    /// because of it. A replica cannot refuse a change, so it can only stay near `maxmemory` by falling behind.
+    /// `Some` if this server is a replica that must stop reading from its primary, because memory is full and the store
+    /// for cold values refuses values. A replica cannot refuse a change, so it stays near `maxmemory` by
+    /// falling behind.
     #[must_use]
     #[inline]
     pub fn reason_to_stop_replica(&mut self) -> Option<Refusal> {

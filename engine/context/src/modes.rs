@@ -36,6 +36,15 @@ pub fn set_of(subs: &mut Subscriptions, topic: Topic) -> &mut Set<Bytes> {
     }
 }
 
+/// The channels or patterns of one kind that the connection has subscribed to, in sorted order.
+pub fn subscribed_names(ctx: &mut Ctx<'_>, topic: Topic) -> Vec<Bytes> {
+    let subs = ctx.session().subscriptions.as_mut();
+    let names = subs.map(|subs| set_of(subs, topic).iter().cloned().collect());
+    let mut names: Vec<Bytes> = names.unwrap_or_default();
+    names.sort_unstable();
+    names
+}
+
 /// Removes one subscription of the connection, if it exists.
 pub fn unsubscribe(ctx: &mut Ctx<'_>, topic: Topic, name: &[u8]) {
     let conn = ctx.conn;
@@ -80,12 +89,7 @@ pub fn update_subscribed(ctx: &mut Ctx<'_>) {
 /// Removes all subscriptions without a reply for each, as RESET does.
 pub fn unsubscribe_all(ctx: &mut Ctx<'_>) {
     for topic in [Topic::Channel, Topic::Pattern, Topic::Shard] {
-        let subs = ctx.session().subscriptions.as_mut();
-        let mut names: Vec<Bytes> = subs
-            .map(|subs| set_of(subs, topic).iter().cloned().collect())
-            .unwrap_or_default();
-        names.sort_unstable();
-        for name in names {
+        for name in subscribed_names(ctx, topic) {
             unsubscribe(ctx, topic, &name);
         }
     }

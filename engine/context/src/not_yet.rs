@@ -5,7 +5,8 @@
 
 const NAMES: &[&str] = &["backup", "sentinel"];
 
-/// Commands of later versions that are left out on purpose: each would need a new data type or mechanism.
+/// Commands of later versions of Redis and Valkey that are left out on purpose: each would need a new data
+/// type or mechanism.
 const LEFT_OUT: &[&str] = &[
     "arcount",
     "ardel",

@@ -67,6 +67,14 @@ impl<'a> Options<'a> {
         self.next += words;
     }
 
+    /// Checks that all words have been read.
+    ///
+    /// # Errors
+    /// [`CmdError::Syntax`] when a word is left.
+    pub fn end(&self) -> Result<(), CmdError> {
+        self.peek().map_or(Ok(()), |_| Err(CmdError::Syntax))
+    }
+
     /// Reads the value of an option.
     ///
     /// # Errors
@@ -89,6 +97,28 @@ impl<'a> Options<'a> {
 #[inline]
 pub fn is(word: &[u8], keyword: &str) -> bool {
     word.eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+/// The value that `table` has for the keyword `word`, ignoring case.
+#[must_use]
+#[inline]
+pub fn choice<T: Copy>(word: &[u8], table: &[(&str, T)]) -> Option<T> {
+    let found = table.iter().find(|(name, _)| is(word, name));
+    found.map(|(_, value)| *value)
+}
+
+/// `word` as an integer of the type `T`. `None` if it is not a signed 64-bit integer, or does not fit into `T`.
+#[must_use]
+#[inline]
+pub fn parse_as<T: TryFrom<i64>>(word: &[u8]) -> Option<T> {
+    T::try_from(parse_i64(word)?).ok()
+}
+
+/// `word` as an integer above 0.
+#[must_use]
+#[inline]
+pub fn parse_positive(word: &[u8]) -> Option<usize> {
+    parse_as(word).filter(|number| *number > 0)
 }
 
 /// `word` as an integer.
@@ -120,9 +150,14 @@ pub fn integer_within(word: &[u8], low: i64, high: i64) -> Result<i64, CmdError>
 /// When `word` is not a 32-bit integer, or there is no such database.
 pub fn db_index(ctx: &Ctx<'_>, word: &[u8]) -> Result<DbIndex, CmdError> {
     let number = integer_within(word, i32::MIN.into(), i32::MAX.into())?;
+    existing_db(ctx, number).ok_or(CmdError::DbOutOfRange)
+}
+
+/// The database with this `number`, if there is one.
+#[must_use]
+pub fn existing_db(ctx: &Ctx<'_>, number: i64) -> Option<DbIndex> {
     let index = u32::try_from(number).map(DbIndex).ok();
-    let index = index.filter(|index| index.index() < ctx.keyspace.count());
-    index.ok_or(CmdError::DbOutOfRange)
+    index.filter(|index| index.index() < ctx.keyspace.count())
 }
 
 /// `word` as a double.

@@ -2,13 +2,13 @@
 //!
 //! The command's row says which keys, channels and databases a request uses, and how. The rules are in `acl`.
 
-use super::keys::{KeyWord, Occurrence, find_key, find_option, resolved_flags};
-use super::spec::{Channels, Databases, Flags, KeyFlags, Traits};
+use super::keys::{KeyWord, find_key, find_option, resolved_flags};
+use super::options::parse_as;
+use super::spec::{Channels, Databases, Flags, KeyFlags, Keys, Traits};
 use super::table::Row;
 use super::{CmdError, CommandId, Ctx, client_info};
 use dovetail_acl::{Denied, DeniedFor, DeniedIn, KeyAccess, Selector, User};
 use dovetail_base::DbIndex;
-use dovetail_base::number::parse_i64;
 use dovetail_resp::Args;
 use std::rc::Rc;
 
@@ -25,8 +25,8 @@ pub struct Request<'a> {
     pub db: DbIndex,
 }
 
-/// Why a user may not run a request. If all ACL selectors refuse it, the denial that sorts last is reported: it
-/// comes from the selector that allowed most of the request.
+/// Why a user may not run a request. If all ACL selectors of the user refuse it, the greatest denial is reported,
+/// because it comes from the selector that allowed the largest part of the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Denial {
     /// The command, key, channel or database that the rules of the user do not allow.
@@ -105,9 +105,8 @@ impl Request<'_> {
     /// The index of an argument that names a database which the selector forbids; 0 if it forbids the selected one.
     fn forbidden_database(&self, selector: &Selector) -> Option<usize> {
         let is_forbidden = |word: &usize| {
-            let number = self.args.try_get(*word).and_then(parse_i64);
             // An invalid database number needs no check: the command itself refuses it.
-            let number = number.and_then(|number| u32::try_from(number).ok());
+            let number = self.args.try_get(*word).and_then(parse_as);
             number.is_some_and(|number| !selector.allows_database(DbIndex(number)))
         };
         let named = match self.row.spec.databases {
@@ -118,7 +117,7 @@ impl Request<'_> {
             Databases::Selected | Databases::SelectedAlways => None,
             Databases::SelectedAnd(word) => Some(usize::from(word)).filter(is_forbidden),
             Databases::SelectedAndAfter(keyword) => {
-                let at = find_option(self.row.spec, keyword, Occurrence::Last, self.args);
+                let at = find_option(self.row.spec, keyword, false, self.args);
                 at.map(|at| at + 1).filter(is_forbidden)
             }
         };
@@ -129,12 +128,11 @@ impl Request<'_> {
     /// Whether the command reads or writes a database.
     fn uses_database(&self) -> bool {
         let spec = self.row.spec;
-        let mut keys = spec.keys.iter();
         let has_conditions = spec.traits.intersects(Traits::RUNS_QUEUE) && self.args.len() > 1;
         let uses_data = Flags::READONLY.union(Flags::WRITE);
         self.row.flags.intersects(uses_data)
             || spec.databases == Databases::SelectedAlways
-            || keys.any(|keys| !keys.flags.intersects(KeyFlags::NOT_KEY))
+            || spec.keys.iter().any(Keys::are_real)
             || has_conditions
     }
 
@@ -149,22 +147,14 @@ impl Request<'_> {
     /// The error for a request that `user` has sent.
     #[must_use]
     pub fn error(&self, denial: Denial, user: &User) -> CmdError {
-        CmdError::Bytes(
-            [b"NOPERM ".as_slice(), &self.reason(denial, user)]
-                .concat()
-                .into(),
-        )
+        CmdError::quoting("NOPERM ", &self.reason(denial, user), "")
     }
 
     /// The error for a command that a script of `user` has called.
     #[must_use]
     pub fn script_error(&self, denial: Denial, user: &User) -> CmdError {
         let reason = self.reason(denial, user);
-        CmdError::Bytes(
-            [b"ERR ACL failure in script: ".as_slice(), &reason]
-                .concat()
-                .into(),
-        )
+        CmdError::quoting("ERR ACL failure in script: ", &reason, "")
     }
 
     /// The text of the denial, without the names of keys and channels: these may be secrets.
@@ -277,24 +267,16 @@ impl Ctx<'_> {
     /// GET, where the stored data decide which keys are read.
     #[must_use]
     pub fn may_read_all_keys(&self, args: &Args<'_>) -> bool {
-        let request = self.request(args);
+        let request = Request {
+            command: self.command,
+            row: self.commands.row(self.command),
+            args,
+            db: self.db,
+        };
         self.user().is_none_or(|user| {
             let mut selectors = user.selectors().iter();
             selectors
                 .any(|selector| selector.reads_all_keys() && request.denial_by(selector).is_none())
         })
-    }
-
-    /// Describes the running command with `args` for a permission check.
-    fn request<'r>(&self, args: &'r Args<'r>) -> Request<'r>
-    where
-        Self: 'r,
-    {
-        Request {
-            command: self.command,
-            row: self.commands.row(self.command),
-            args,
-            db: self.db,
-        }
     }
 }

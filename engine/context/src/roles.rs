@@ -6,10 +6,10 @@
 //! [`Effects::close_primaries`]: super::Effects::close_primaries
 
 use super::{CmdError, Ctx};
+use crate::refuse;
 use dovetail_base::Micros;
 use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
-use dovetail_connections::WritePause;
-use dovetail_connections::{Clients, SessionFlags};
+use dovetail_connections::{Clients, SessionFlags, WritePause};
 use dovetail_replication::{
     Fence, History, PendingShutdown, Primary, PrimaryConn, Replica, ReplicationId, RestartCheck,
     Sacrifice,
@@ -32,7 +32,7 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
         && ctx.clients.pause.is_some()
         && stream.pending_bytes() > 0
     {
-        // Only warn: the operator may have paused this replica on purpose, to keep a harmful command from its data.
+        // Only warn. The operator may have paused this replica on purpose, so that it never runs a harmful command.
         let line = format!(
             "CLIENT PAUSE has held back {} bytes of the former master. Their changes are not executed",
             stream.pending_bytes()
@@ -61,8 +61,8 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     finish_role_change(ctx, Some(primary));
 }
 
-/// Makes this server a replica of `host`, with a partial resync if possible. `sacrifice` says how much of its own
-/// data the sync may discard.
+/// Makes this server a replica of `host`, with a partial resync if possible. `sacrifice` says how much of this
+/// server's own data a full resync may discard.
 pub fn become_replica_of(ctx: &mut Ctx<'_>, host: Text, port: u16, sacrifice: Sacrifice) {
     ctx.flush_propagation();
     let mut primary = Primary::new(host.clone(), port, ctx.now.monotonic);
@@ -114,14 +114,15 @@ pub fn fence(ctx: &mut Ctx<'_>, epoch: u64) -> Result<(), CmdError> {
     let now = ctx.now.monotonic;
     if let Some(primary) = &mut ctx.replication.primary {
         if !primary.was_online {
-            let text = "NOTSYNCED This replica has not been in sync with its master, and may lack \
-                        acknowledged writes";
-            return Err(CmdError::fixed(text));
+            return refuse(
+                "NOTSYNCED This replica has not been in sync with its master, and may lack \
+                 acknowledged writes",
+            );
         }
         let connection = primary.disconnect(now, Micros::NEVER);
         ctx.effects().close_primaries.push(connection);
     }
-    // A failover that this server began must not promote a replica any more.
+    // If this server has begun a FAILOVER of its own, cancel it: Sentinel chooses the new primary now.
     ctx.effects().abort_failover = ctx.replication.handover.is_some();
     ctx.replication.fence = Fence {
         epoch,
@@ -203,7 +204,7 @@ fn finish_role_change(ctx: &mut Ctx<'_>, left: Option<Box<Primary>>) {
     }
 }
 
-/// The address of a replica for clients; `None` when it has disconnected.
+/// The address at which clients can reach a replica; `None` when it has disconnected.
 #[must_use]
 pub fn replica_address(replica: &Replica, clients: &Clients) -> Option<String> {
     if !replica.address.is_empty() {

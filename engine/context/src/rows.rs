@@ -1,6 +1,6 @@
 //! The flags, tips and rows that several families of commands use in their tables.
 
-use super::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs};
+use super::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs};
 use dovetail_resp::Args;
 
 /// A read that takes constant or logarithmic time.
@@ -11,8 +11,14 @@ pub const FAST_WRITE: Flags = Flags::WRITE.union(Flags::FAST);
 pub const GROW: Flags = Flags::WRITE.union(Flags::DENYOOM);
 /// A write that takes constant or logarithmic time, and may need more memory.
 pub const FAST_GROW: Flags = GROW.union(Flags::FAST);
+/// A write that may block the client.
+pub const BLOCKING_WRITE: Flags = Flags::WRITE.union(Flags::BLOCKING);
+/// A write that may block the client, and may need more memory.
+pub const BLOCKING_GROW: Flags = GROW.union(Flags::BLOCKING);
 /// The command also runs while the dataset is loading or stale.
 pub const ANY_STATE: Flags = Flags::LOADING.union(Flags::STALE);
+/// The command takes constant or logarithmic time, and also runs while the dataset is loading or stale.
+pub const FAST_ANY_STATE: Flags = ANY_STATE.union(Flags::FAST);
 /// The command runs in any state of the server, but scripts cannot call it.
 pub const CLIENTS_ONLY: Flags = ANY_STATE.union(Flags::NOSCRIPT);
 /// The flags of an administrative command: [`CLIENTS_ONLY`] plus the flag `admin`.
@@ -77,16 +83,11 @@ pub const fn help(group: Group, since: &'static str) -> Spec {
 }
 
 fn missing_subcommand(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    Err(CmdError::Arity(ctx.command_name().into()))
+    Err(ctx.arity_error())
 }
 
 fn reply_help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    let container = ctx
-        .command_name()
-        .split('|')
-        .next()
-        .unwrap_or_default()
-        .to_owned();
+    let container = ctx.command_name().trim_end_matches("|help").to_owned();
     docs::help(ctx, &container);
     Ok(())
 }

@@ -3,6 +3,7 @@
 use super::collections::notify_key_miss;
 use super::options::{integer_within, is};
 use super::{CmdError, Ctx, Outcome};
+use crate::refuse;
 use dovetail_base::rng::Rng;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
@@ -51,7 +52,7 @@ impl SampleRequest {
             .count
             .is_none_or(|count| (-most..=most).contains(&count));
         if wanted.is_paired && !is_in_range {
-            return Err(CmdError::fixed("ERR value is out of range"));
+            return refuse("ERR value is out of range");
         }
         Ok(wanted)
     }

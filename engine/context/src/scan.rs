@@ -1,7 +1,8 @@
 //! Shared code of SCAN, HSCAN, SSCAN and ZSCAN: the cursor, the options and the reply.
 
-use super::options::{integer, is};
+use super::options::is;
 use super::{CmdError, Options};
+use crate::refuse;
 use dovetail_base::double::after_space;
 use dovetail_base::glob::{CaseFold, matches};
 use dovetail_base::number::{Digits, parse_u64};
@@ -57,33 +58,25 @@ impl<'a> ScanOptions<'a> {
         };
         let mut options = Options::from(args, from);
         while let Some(word) = options.next() {
-            if is(word, "count") && options.left() > 0 {
-                let count = u64::try_from(integer(options.value()?)?).unwrap_or(0);
-                if count == 0 {
+            if is(word, "count") {
+                found.count = u64::try_from(options.integer()?).unwrap_or(0);
+                if found.count == 0 {
                     return Err(CmdError::Syntax);
                 }
-                found.count = count;
-            } else if is(word, "match") && options.left() > 0 {
+            } else if is(word, "match") {
                 found.pattern = Some(options.value()?).filter(|pattern| *pattern != b"*");
-            } else if matches!(of, ScanCommand::Keys | ScanCommand::Slots)
-                && is(word, "type")
-                && options.left() > 0
-            {
+            } else if is(word, "type") && matches!(of, ScanCommand::Keys | ScanCommand::Slots) {
                 found.kind = Some(options.value()?);
-            } else if of == ScanCommand::Slots && is(word, "slot") && options.left() > 0 {
+            } else if is(word, "slot") && of == ScanCommand::Slots {
                 found.slot = Some(options.value()?);
             } else if is(word, "novalues") {
                 if of != ScanCommand::Fields {
-                    return Err(CmdError::fixed(
-                        "ERR NOVALUES option can only be used in HSCAN",
-                    ));
+                    return refuse("ERR NOVALUES option can only be used in HSCAN");
                 }
                 found.names_only = true;
             } else if is(word, "noscores") {
                 if of != ScanCommand::Scores {
-                    return Err(CmdError::fixed(
-                        "ERR NOSCORES option can only be used in ZSCAN",
-                    ));
+                    return refuse("ERR NOSCORES option can only be used in ZSCAN");
                 }
                 found.names_only = true;
             } else {
@@ -133,14 +126,8 @@ pub fn reply_scan_at(reply: &mut Reply<'_>, start: usize, cursor: &[u8], shown: 
         start <= reply.position(),
         "the elements begin after the end of the reply"
     );
-    let head = [
-        b"*2\r\n$",
-        digits_of(cursor.len()).as_bytes(),
-        b"\r\n",
-        cursor,
-        b"\r\n",
-    ]
-    .concat();
+    let len = Digits::of_u64(cursor.len() as u64);
+    let head = [b"*2\r\n$", len.as_bytes(), b"\r\n", cursor, b"\r\n"].concat();
     reply.array_since(start, shown);
     reply.insert(start, &head);
 }
@@ -151,10 +138,6 @@ pub fn reply_empty_scan(reply: &mut Reply<'_>) {
     reply_scan(reply, start, 0, 0);
 }
 
-fn digits_of(number: usize) -> Digits {
-    Digits::of_u64(number as u64)
-}
-
 /// Parses a cursor: a number, with optional spaces and a plus sign in front.
 ///
 /// # Errors
@@ -162,11 +145,8 @@ fn digits_of(number: usize) -> Digits {
 pub fn parse_cursor(word: &[u8]) -> Result<u64, CmdError> {
     let digits = after_space(word);
     let digits = digits.strip_prefix(b"+").unwrap_or(digits);
-    let significant = digits
-        .iter()
-        .position(|byte| *byte != b'0')
-        .unwrap_or(digits.len());
-    match (&digits[significant..], digits) {
+    let zeros = digits.iter().take_while(|byte| **byte == b'0').count();
+    match (&digits[zeros..], digits) {
         (_, []) => Err(CmdError::InvalidCursor),
         ([], _) => Ok(0),
         (number, _) => parse_u64(number).ok_or(CmdError::InvalidCursor),

@@ -2,6 +2,7 @@
 
 use super::collections::{has_elements, notify_write, remove_if_exists};
 use super::{CmdError, Ctx, Outcome};
+use crate::refuse;
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::zset::{self, Limits, Zset, ZsetRef};
@@ -13,7 +14,7 @@ use dovetail_memory::{EntryMut, Lookup};
 /// When the key holds another type.
 #[inline]
 pub fn zset_of(entry: Entry<'_>) -> Result<ZsetRef<'_>, CmdError> {
-    let zset = ZsetRef::of(entry).ok_or(CmdError::WrongType)?;
+    let zset = CmdError::unless_wrong_type(ZsetRef::of(entry))?;
     debug_assert!(!zset.is_empty(), "a key holds an empty sorted set");
     Ok(zset)
 }
@@ -70,14 +71,13 @@ impl AddOptions {
         if self.only_new {
             return Ok(None);
         }
-        let score = if self.is_increment {
-            old + given
-        } else {
-            given
+        let score = match self.is_increment {
+            true => old + given,
+            false => given,
         };
         if score.is_nan() {
             debug_assert!(self.is_increment, "the given score was not checked");
-            return Err(CmdError::fixed("ERR resulting score is not a number (NaN)"));
+            return refuse("ERR resulting score is not a number (NaN)");
         }
         let is_kept = self.only_greater && score <= old || self.only_less && score >= old;
         Ok((!is_kept).then_some(score))
@@ -154,13 +154,9 @@ pub fn add_members<'m>(
     );
     if tally.added + tally.changed > 0 {
         db.changed(key.bytes);
-        if !ctx.keyspace.notifies().is_empty() {
-            let event = match add_options.is_increment {
-                true => "zincr",
-                false => "zadd",
-            };
-            notify_write(ctx, key, stored, EventClasses::ZSET, event);
-        }
+        let is_increment = add_options.is_increment;
+        let event = if is_increment { "zincr" } else { "zadd" };
+        notify_write(ctx, key, stored, EventClasses::ZSET, event);
     }
     Ok(tally)
 }

@@ -160,33 +160,39 @@ impl Group {
     /// The name that COMMAND DOCS reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
+        self.facts().0
+    }
+
+    /// The name, and the ACL category of the group's commands.
+    const fn facts(self) -> (&'static str, Categories) {
         match self {
-            Self::Bitmap => "bitmap",
-            Self::Cluster => "cluster",
-            Self::Connection => "connection",
-            Self::Generic => "generic",
-            Self::Geo => "geo",
-            Self::Hash => "hash",
-            Self::Hyperloglog => "hyperloglog",
-            Self::List => "list",
-            Self::Pubsub => "pubsub",
-            Self::Scripting => "scripting",
-            Self::Sentinel => "sentinel",
-            Self::Server => "server",
-            Self::Set => "set",
-            Self::SortedSet => "sorted-set",
-            Self::Stream => "stream",
-            Self::String => "string",
-            Self::Transactions => "transactions",
-            Self::Json => "json",
-            Self::Bloom => "bf",
-            Self::Cuckoo => "cf",
-            Self::CountMin => "cms",
-            Self::TopK => "topk",
-            Self::Tdigest => "tdigest",
-            Self::TimeSeries => "timeseries",
-            Self::Search => "search",
-            Self::Module => "module",
+            Self::Bitmap => ("bitmap", Categories::BITMAP),
+            Self::Cluster => ("cluster", Categories::none()),
+            Self::Connection => ("connection", Categories::CONNECTION),
+            Self::Generic => ("generic", Categories::KEYSPACE),
+            Self::Geo => ("geo", Categories::GEO),
+            Self::Hash => ("hash", Categories::HASH),
+            Self::Hyperloglog => ("hyperloglog", Categories::HYPERLOGLOG),
+            Self::List => ("list", Categories::LIST),
+            // These commands get the category `@pubsub` from their flag PUBSUB.
+            Self::Pubsub => ("pubsub", Categories::none()),
+            Self::Scripting => ("scripting", Categories::SCRIPTING),
+            Self::Sentinel => ("sentinel", Categories::none()),
+            Self::Server => ("server", Categories::none()),
+            Self::Set => ("set", Categories::SET),
+            Self::SortedSet => ("sorted-set", Categories::SORTEDSET),
+            Self::Stream => ("stream", Categories::STREAM),
+            Self::String => ("string", Categories::STRING),
+            Self::Transactions => ("transactions", Categories::TRANSACTION),
+            Self::Json => ("json", Categories::JSON),
+            Self::Bloom => ("bf", Categories::BLOOM),
+            Self::Cuckoo => ("cf", Categories::CUCKOO),
+            Self::CountMin => ("cms", Categories::CMS),
+            Self::TopK => ("topk", Categories::TOPK),
+            Self::Tdigest => ("tdigest", Categories::TDIGEST),
+            Self::TimeSeries => ("timeseries", Categories::TIMESERIES),
+            Self::Search => ("search", Categories::SEARCH),
+            Self::Module => ("module", Categories::none()),
         }
     }
 }
@@ -243,6 +249,30 @@ pub struct Keys {
 }
 
 impl Keys {
+    const fn new(begin: Begin, find: Find, flags: KeyFlags) -> Self {
+        Self {
+            flags,
+            begin,
+            find,
+            notes: "",
+        }
+    }
+
+    /// Whether the words are keys. Others only decide the hash slot, such as the channel of SPUBLISH.
+    #[must_use]
+    pub const fn are_real(&self) -> bool {
+        !self.flags.intersects(KeyFlags::NOT_KEY)
+    }
+
+    /// The words after `keyword` are keys: all of them if `limit` is 0, the first half if it is 2. The search for the
+    /// keyword starts at word `from`.
+    #[must_use]
+    pub const fn all_after(keyword: &'static str, from: i16, limit: u16, flags: KeyFlags) -> Self {
+        let (last, step) = (-1, 1);
+        let find = Find::Range { last, step, limit };
+        Self::new(Begin::Keyword(keyword, from), find, flags)
+    }
+
     /// One key at word 1.
     #[must_use]
     pub const fn first(flags: KeyFlags) -> Self {
@@ -272,12 +302,7 @@ impl Keys {
             step,
             limit: 0,
         };
-        Self {
-            flags,
-            begin: Begin::Index(index),
-            find,
-            notes: "",
-        }
+        Self::new(Begin::Index(index), find, flags)
     }
 
     /// A count at word `index`, followed by that many keys.
@@ -296,12 +321,7 @@ impl Keys {
             first: 1,
             step,
         };
-        Self {
-            flags,
-            begin: Begin::Index(index),
-            find,
-            notes: "",
-        }
+        Self::new(Begin::Index(index), find, flags)
     }
 
     /// One key after `keyword`. The search starts at word `from`.
@@ -309,37 +329,24 @@ impl Keys {
     pub const fn after(keyword: &'static str, from: i16, flags: KeyFlags) -> Self {
         debug_assert!(!keyword.is_empty(), "an empty word is no keyword");
         debug_assert!(from != 0, "the search would find the name of the command");
-        let find = Find::Range {
-            last: 0,
-            step: 1,
-            limit: 0,
-        };
-        Self {
+        Self::new(
+            Begin::Keyword(keyword, from),
+            Self::first(flags).find,
             flags,
-            begin: Begin::Keyword(keyword, from),
-            find,
-            notes: "",
-        }
+        )
     }
 
     /// One key after `keyword`. COMMAND reports its position as unknown.
     #[must_use]
     pub const fn hidden_keyword(keyword: &'static str, flags: KeyFlags) -> Self {
-        Self {
-            begin: Begin::HiddenKeyword(keyword, 2),
-            ..Self::after(keyword, 2, flags)
-        }
+        let find = Self::after(keyword, 2, flags).find;
+        Self::new(Begin::HiddenKeyword(keyword, 2), find, flags)
     }
 
     /// Keys at unknown positions.
     #[must_use]
     pub const fn unknown(flags: KeyFlags) -> Self {
-        Self {
-            flags,
-            begin: Begin::Unknown,
-            find: Find::Unknown,
-            notes: "",
-        }
+        Self::new(Begin::Unknown, Find::Unknown, flags)
     }
 
     /// Adds a note.
@@ -367,7 +374,7 @@ pub enum Channels {
 pub enum Databases {
     /// The selected database, if the command reads or writes, or names keys.
     Selected,
-    /// The selected database, although the flags do not show that the command reads it.
+    /// The selected database, for a command that reads it without the flag READONLY, such as CLUSTER COUNTKEYSINSLOT.
     SelectedAlways,
     /// The databases whose numbers are the arguments in this range of indexes, both ends included.
     Named(u16, u16),
@@ -465,7 +472,27 @@ impl Spec {
         }
     }
 
-    /// Lets the command accept exactly one optional argument: the keyword `last_word` at the end.
+    /// Sets the time complexity.
+    #[must_use]
+    pub const fn cost(self, cost: &'static str) -> Self {
+        Self { cost, ..self }
+    }
+
+    /// Sets the Redis version that introduced the command.
+    #[must_use]
+    pub const fn since(self, since: &'static str) -> Self {
+        Self { since, ..self }
+    }
+
+    /// Marks the command as one that only servers and tests use.
+    #[must_use]
+    pub const fn internal(mut self) -> Self {
+        self.internal = true;
+        self
+    }
+
+    /// Lets the command accept exactly one optional argument: the keyword `last_word` at the end, as in MOVE
+    /// ... REPLACE.
     #[must_use]
     pub const fn may_end_with(self, last_word: &'static str) -> Self {
         debug_assert!(self.arity < 0, "the number of words is fixed");
@@ -582,7 +609,7 @@ impl Spec {
         // declare `@connection` and `@sortedset` themselves.
         let elsewhere = Categories::CONNECTION.union(Categories::SORTEDSET);
         if self.subcommands.is_empty() && !self.categories.intersects(elsewhere) {
-            all = all.union(group_category(self.group));
+            all = all.union(self.group.facts().1);
         }
         let implied = [
             (Flags::WRITE, Categories::WRITE),
@@ -618,33 +645,4 @@ const fn is_lower_case(name: &str) -> bool {
         at += 1;
     }
     at > 0
-}
-
-const fn group_category(group: Group) -> Categories {
-    match group {
-        Group::Bitmap => Categories::BITMAP,
-        Group::Connection => Categories::CONNECTION,
-        Group::Generic => Categories::KEYSPACE,
-        Group::Geo => Categories::GEO,
-        Group::Hash => Categories::HASH,
-        Group::Hyperloglog => Categories::HYPERLOGLOG,
-        Group::List => Categories::LIST,
-        Group::Scripting => Categories::SCRIPTING,
-        Group::Set => Categories::SET,
-        Group::SortedSet => Categories::SORTEDSET,
-        Group::Stream => Categories::STREAM,
-        Group::String => Categories::STRING,
-        Group::Transactions => Categories::TRANSACTION,
-        Group::Json => Categories::JSON,
-        Group::Bloom => Categories::BLOOM,
-        Group::Cuckoo => Categories::CUCKOO,
-        Group::CountMin => Categories::CMS,
-        Group::TopK => Categories::TOPK,
-        Group::Tdigest => Categories::TDIGEST,
-        Group::TimeSeries => Categories::TIMESERIES,
-        Group::Search => Categories::SEARCH,
-        // The flag PUBSUB adds this category.
-        Group::Pubsub => Categories::none(),
-        Group::Cluster | Group::Sentinel | Group::Server | Group::Module => Categories::none(),
-    }
 }

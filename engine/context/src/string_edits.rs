@@ -18,7 +18,7 @@ const TRIED_BYTES: usize = 64 << 20;
 /// When the key holds another type.
 #[inline]
 pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
-    StringRef::of(entry).ok_or(CmdError::WrongType)
+    CmdError::unless_wrong_type(StringRef::of(entry))
 }
 
 /// How long a string may become.
@@ -60,25 +60,18 @@ impl LengthLimit {
 pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u8]) -> Stored {
     static ZEROES: [u8; INLINE_BYTES_MAX] = [0; INLINE_BYTES_MAX];
     debug_assert!(!value.is_empty(), "an edit of nothing creates no key");
-    let db = ctx.keyspace.db(ctx.db);
     let len = offset + value.len();
-    if len <= INLINE_BYTES_MAX {
-        let parts = [&ZEROES[..offset], value];
-        return db.put(
-            key,
-            TAG_STRING_EDITED,
-            body_of_parts(&parts),
-            Deadline::Clear,
-        );
-    }
-    let mut bytes = vec![0; len];
-    bytes[offset..].copy_from_slice(value);
-    db.put(
-        key,
-        TAG_STRING_EDITED,
-        body_of_shared(Bytes::from(bytes)),
-        Deadline::Clear,
-    )
+    let parts;
+    let body = if len <= INLINE_BYTES_MAX {
+        parts = [&ZEROES[..offset], value];
+        body_of_parts(&parts)
+    } else {
+        let mut bytes = vec![0; len];
+        bytes[offset..].copy_from_slice(value);
+        body_of_shared(Bytes::from(bytes))
+    };
+    let db = ctx.keyspace.db(ctx.db);
+    db.put(key, TAG_STRING_EDITED, body, Deadline::Clear)
 }
 
 /// The positions from `start` to `end`, both included, in a string of `len` bytes or bits. Negative positions
@@ -86,13 +79,7 @@ pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u
 #[must_use]
 pub fn clip(start: i64, end: i64, len: usize) -> Range<usize> {
     let signed_len = i64::try_from(len).unwrap_or(i64::MAX);
-    let from_start = |at: i64| {
-        if at < 0 {
-            at.saturating_add(signed_len).max(0)
-        } else {
-            at
-        }
-    };
+    let from_start = |at: i64| if at < 0 { (at + signed_len).max(0) } else { at };
     let (start, end) = (from_start(start), from_start(end).min(signed_len - 1));
     if start > end {
         return 0..0;

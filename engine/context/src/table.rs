@@ -3,6 +3,7 @@
 //! Shape: a vector of rows, where subcommands follow their container, and an open-addressed hash index
 //! over lower-case names.
 
+use super::options::is;
 use super::spec::{Flags, Spec};
 use super::{Module, is_not_yet_here};
 use dovetail_acl::{Catalog, CommandFacts};
@@ -23,7 +24,7 @@ pub struct Row {
     pub current_name: Box<str>,
     /// Whether `rename-command` has changed the name.
     pub is_renamed: bool,
-    /// Whether the command came to Redis after 7.0. Commands of modules do not count.
+    /// Whether Redis got the command after version 7.0. Always false for the commands of modules.
     pub is_newer: bool,
     /// The module that adds the command.
     pub module: Option<&'static Module>,
@@ -64,7 +65,6 @@ pub struct CommandTable {
 
 const FREE: u16 = u16::MAX;
 
-/// One slot of the hash index.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     folded: u64,
@@ -72,15 +72,11 @@ struct Slot {
     row: CommandId,
 }
 
-impl Default for Slot {
-    fn default() -> Self {
-        Self {
-            folded: 0,
-            len: 0,
-            row: FREE,
-        }
-    }
-}
+const EMPTY: Slot = Slot {
+    folded: 0,
+    len: 0,
+    row: FREE,
+};
 
 impl CommandTable {
     /// A table of the commands of these families, with their original names.
@@ -144,11 +140,7 @@ impl CommandTable {
             spec.name
         );
         let full_name = match container {
-            Some(container) => format!(
-                "{}|{}",
-                self.rows[usize::from(container)].full_name,
-                spec.name
-            ),
+            Some(container) => format!("{}|{}", self.row(container).full_name, spec.name),
             None => spec.name.to_owned(),
         };
         self.rows.push(Row {
@@ -170,9 +162,8 @@ impl CommandTable {
 
     fn reindex(&mut self) {
         let size = (self.top_level * 8).next_power_of_two();
-        self.index = vec![Slot::default(); size];
-        for id in 0..self.rows.len() {
-            let row = &self.rows[id];
+        self.index = vec![EMPTY; size];
+        for (id, row) in (0..FREE).zip(&self.rows) {
             if row.container.is_some() || row.current_name.is_empty() {
                 continue;
             }
@@ -186,19 +177,19 @@ impl CommandTable {
             while self.index[at].row != FREE {
                 at = (at + 1) & (size - 1);
             }
-            let row = CommandId::try_from(id).unwrap_or(FREE);
-            debug_assert_ne!(row, FREE, "the slot of a command would stay free");
+            let len = u16::try_from(len).unwrap_or(u16::MAX);
             self.index[at] = Slot {
                 folded,
-                len: u16::try_from(len).unwrap_or(u16::MAX),
-                row,
+                len,
+                row: id,
             };
         }
     }
 
     #[inline]
     fn start_of(&self, folded: u64, len: usize) -> usize {
-        usize::try_from(spread(folded, len) >> 40).unwrap_or(0) & (self.index.len() - 1)
+        let hash = (folded ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        usize::try_from(hash >> 40).unwrap_or(0) & (self.index.len() - 1)
     }
 
     /// Finds a top-level command by its current name, ignoring case.
@@ -235,20 +226,13 @@ impl CommandTable {
     }
 
     /// Finds a subcommand of `container`, ignoring case.
-    #[must_use]
-    pub fn find_sub(&self, container: CommandId, name: &[u8]) -> Option<CommandId> {
+    fn find_sub(&self, container: CommandId, name: &[u8]) -> Option<CommandId> {
         debug_assert!(
             self.row(container).container.is_none(),
             "a subcommand has no subcommands"
         );
-        let subs = &self.row(container).subcommands;
-        subs.iter().copied().find(|id| {
-            self.row(*id)
-                .spec
-                .name
-                .as_bytes()
-                .eq_ignore_ascii_case(name)
-        })
+        let mut subs = self.row(container).subcommands.iter().copied();
+        subs.find(|id| is(name, self.row(*id).spec.name))
     }
 
     /// Finds the command of a request. For a container without a subcommand this is the container
@@ -270,10 +254,7 @@ impl CommandTable {
     /// As [`Self::resolve`].
     pub fn resolve_record(&self, args: &Args<'_>) -> Result<CommandId, LookupError> {
         let name = args.get(0);
-        let is_original = |id: &CommandId| {
-            let original = self.row(*id).spec.name.as_bytes();
-            original.eq_ignore_ascii_case(name)
-        };
+        let is_original = |id: &CommandId| is(name, self.row(*id).spec.name);
         let original = self.renamed.iter().copied().find(is_original);
         let id = original.or_else(|| self.find(name));
         self.resolve_sub(id.ok_or(LookupError::Command)?, args)
@@ -308,10 +289,7 @@ impl CommandTable {
 
     /// All rows with their ids; subcommands follow their container.
     pub fn rows(&self) -> impl Iterator<Item = (CommandId, &Row)> {
-        self.rows
-            .iter()
-            .enumerate()
-            .map(|(id, row)| (CommandId::try_from(id).unwrap_or(FREE), row))
+        (0..FREE).zip(&self.rows)
     }
 
     /// All top-level commands that are not removed, with their ids.
@@ -348,9 +326,8 @@ impl CommandTable {
     /// command, or a Redis command that this server does not have yet.
     #[must_use]
     pub fn nearest(&self, name: &[u8]) -> Option<&str> {
-        let mut renamed = self.renamed.iter().map(|id| &self.rows[usize::from(*id)]);
-        let is_meant = |row: &Row| row.spec.name.as_bytes().eq_ignore_ascii_case(name);
-        if is_not_yet_here(name) || renamed.any(is_meant) {
+        let is_meant = |id: &CommandId| is(name, self.row(*id).spec.name);
+        if is_not_yet_here(name) || self.renamed.iter().any(is_meant) {
             return None;
         }
         let rows = self.rows.iter();
@@ -412,10 +389,4 @@ fn fold(name: &[u8]) -> u64 {
         }
     };
     word | CASE
-}
-
-/// The hash of a command name for the index, from its packed form (see `fold`) and its length.
-#[inline]
-fn spread(folded: u64, len: usize) -> u64 {
-    (folded ^ len as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }

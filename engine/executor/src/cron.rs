@@ -60,12 +60,11 @@ impl Cron {
     }
 
     fn sample_rates(&mut self, world: &mut World) {
-        let now = world.now;
-        if now.monotonic < self.next_sample {
+        let now = world.now.monotonic;
+        if now < self.next_sample {
             return;
         }
         age_hot_keys(world);
-        let now = now.monotonic;
         self.next_sample = now.plus(SAMPLE_PERIOD);
         let stats = &mut world.observed.stats;
         stats.ops_rate.sample(stats.commands, now);
@@ -74,9 +73,7 @@ impl Cron {
         stats.repl_in_rate.sample(stats.repl_bytes_in, now);
         stats.repl_out_rate.sample(stats.repl_bytes_out, now);
         stats.turn_rate.sample(stats.turns, now);
-        stats
-            .turn_time_rate
-            .sample_against(stats.turn_us, stats.turns, 1);
+        (stats.turn_time_rate).sample_against(stats.turn_us, stats.turns, 1);
         if self.cycles % 64 == 1 {
             (stats.recent_max_input, stats.recent_max_output) = (0, 0);
         }
@@ -86,23 +83,18 @@ impl Cron {
     /// over their output limits.
     fn check_some_clients(&mut self, world: &mut World) {
         let slots = world.clients.slots();
-        let hz = usize::try_from(world.config.network.hz)
-            .unwrap_or(10)
-            .max(1);
+        let hz = usize::try_from(world.config.network.hz).map_or(10, |hz| hz.max(1));
         let share = (slots / hz).max(CLIENTS_PER_CYCLE_MIN).min(slots);
         for _ in 0..share {
             self.client_slot = (self.client_slot + 1) % slots.max(1);
             let Some(conn) = world.clients.at(self.client_slot) else {
                 continue;
             };
-            let (id, idles) = (conn.id, is_idle(world, conn.id));
-            if idles {
-                world.log_and_close(
-                    id,
-                    log_event::CLIENT_IDLE,
-                    "idle for longer than the timeout",
-                );
-            } else if world.clients.get(id).is_some_and(|conn| conn.unsent > 0) {
+            let id = conn.id;
+            if is_idle(world, id) {
+                let reason = "idle for longer than the timeout";
+                world.log_and_close(id, log_event::CLIENT_IDLE, reason);
+            } else if conn.unsent > 0 {
                 check_output_limit(world, id);
             }
         }

@@ -147,19 +147,12 @@ pub(crate) fn begin_last_save(world: &mut World) {
     let _logged = start_save(&mut world.ctx(), SaveKind::Snapshot);
 }
 
-/// Whether the snapshot begun by [`begin_last_save`] has, or will have, all changes.
-fn has_last_save(world: &World) -> bool {
-    let ending = world.replication.pending_shutdown.as_ref();
-    let saved_at = ending.and_then(|ending| ending.saved_at);
-    saved_at == Some(world.replication.backlog.end())
-}
-
 /// Whether the final snapshot of a shutdown is being written, and will have all changes.
 fn is_saving_for_shutdown(world: &World) -> bool {
     let running = world.persist.running_save();
     let is_file =
         |save: &RunningSave| save.purpose() == SaveKind::Snapshot && !save.is_for_replicas();
-    has_last_save(world) && running.is_some_and(is_file)
+    world.replication.has_last_save() && running.is_some_and(is_file)
 }
 
 /// Ends the process if all replicas have all changes or the time is up. In a cluster, a replica takes over first.
@@ -173,10 +166,8 @@ pub(crate) fn continue_shutdown(world: &mut World, requests: &mut Requests) {
     }
     let bus = world.cluster.as_deref();
     let is_handing_over = bus.is_some_and(ClusterBus::is_handing_over);
-    let (Some(ending), Some(offset)) = (
-        world.replication.pending_shutdown,
-        world.replication.sealed_offset,
-    ) else {
+    let replication = &world.replication;
+    let Some((ending, offset)) = replication.pending_shutdown.zip(replication.sealed_offset) else {
         return;
     };
     debug_assert!(
@@ -192,27 +183,21 @@ pub(crate) fn continue_shutdown(world: &mut World, requests: &mut Requests) {
     if !lagging.is_empty() && now.monotonic < ending.deadline || is_saving_for_shutdown(world) {
         return;
     }
-    let mut lines: Vec<_> = (lagging.iter())
-            .map(|row| {
-                let address = replica_address(row, &world.clients).unwrap_or_default();
-                let (port, behind) = (row.port, offset - row.acked_offset);
-                let (lag, state) = (row.lag_secs(now.monotonic), row.stage.word());
-                format!(
-                    "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, \
-                     state={}.",
-                    state.unwrap_or_default()
-                )
-            })
-            .collect();
-    let good = count - lagging.len();
-    lines.push(format!(
-        "{good} of {count} replicas are in sync when shutting down."
-    ));
-    for line in lines {
+    for row in &lagging {
+        let address = replica_address(row, &world.clients).unwrap_or_default();
+        let (port, behind) = (row.port, offset - row.acked_offset);
+        let lag = row.lag_secs(now.monotonic);
+        let state = row.stage.word().unwrap_or_default();
+        let line = format!(
+            "Lagging replica {address}:{port} reported offset {behind} behind master, lag={lag}, state={state}."
+        );
         world.host.log(log_event::STOP_WAITS, &line);
     }
+    let good = count - lagging.len();
+    let line = format!("{good} of {count} replicas are in sync when shutting down.");
+    world.host.log(log_event::STOP_WAITS, &line);
     let mut options = ending.options;
-    if has_last_save(world) && world.persist.has_saved(world.keyspace.change_count()) {
+    if world.replication.has_last_save() && world.persist.has_saved(world.keyspace.change_count()) {
         (options.save, options.nosave) = (false, true);
     }
     shut_down_now(world, options);

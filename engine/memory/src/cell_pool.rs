@@ -41,7 +41,7 @@ pub(crate) struct CellPool {
     chunks: BTreeMap<usize, Chunk>,
     /// The chunks that have a free cell, as (age, address), so that the oldest comes first.
     open: BTreeSet<(u64, usize)>,
-    /// Age and address of the chunks that a compaction is emptying and that have a free cell.
+    /// Age and address of the chunks that a compaction is emptying.
     leaving: BTreeSet<(u64, usize)>,
     /// The address of the one empty chunk that is kept, so that alternating allocations and frees do not acquire and
     /// release a chunk each time.

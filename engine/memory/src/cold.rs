@@ -28,12 +28,12 @@ pub struct ColdCounts {
     pub movable: usize,
 }
 
-/// [`Unchecked::records`] may hold this many records, and one more for each so many records of the store. Beyond that, a
-/// new scan costs little for each change since the last one.
+/// [`Unchecked::records`] may hold 64 records plus 1/64 of the records of the store. Beyond that, the list is dropped
+/// and the owner scans the whole store again, which visits at most about 64 records for each change.
 const UNCHECKED_SHARE: usize = 64;
 
-/// The records that the owner has not looked at since they last changed. With it, the owner finds the few bodies that
-/// it can move out among many that must stay, and never looks twice at one that is as it was.
+/// The records that the owner has not examined since they last changed. When few bodies can be moved out of memory, the
+/// owner finds them here, and need not examine an unchanged record twice.
 #[derive(Debug)]
 pub struct Unchecked {
     /// The cursor of the owner's scan, which has not reached the records after it. `None` when the scan has ended.

@@ -62,11 +62,8 @@ impl DeadlineQueues {
     /// A lower bound of the deadlines of all items; `None` if there are none.
     #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
-        self.old
-            .earliest()
-            .into_iter()
-            .chain(self.present.earliest())
-            .min()
+        let bounds = self.old.earliest().into_iter();
+        bounds.chain(self.present.earliest()).min()
     }
 
     /// Frees up to `budget` blocks; returns whether all are freed.

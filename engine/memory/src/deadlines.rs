@@ -16,7 +16,7 @@ use std::ptr::NonNull;
 
 use crate::deadline_queues::{DeadlineQueues, REBUILT_PER_CHANGE, STEPS_PER_LOOK, Search};
 use crate::entry_ref::EntryRef;
-use crate::hash::mix;
+use crate::hash::{mix, scaled};
 use crate::prefetch;
 use crate::radix_queue::Locator;
 use crate::record::DEADLINE_MARK;
@@ -40,7 +40,7 @@ pub(crate) enum Drawn {
 pub(crate) struct Deadlines {
     /// Number of records with a deadline.
     count: usize,
-    queues: DeadlineQueues,
+    pub(crate) queues: DeadlineQueues,
     /// The value of the top bit of the stored deadline for keys in the current queue. Keys that a rebuild has not
     /// moved yet have the opposite value.
     mark: u64,
@@ -52,10 +52,6 @@ impl Deadlines {
     #[inline]
     pub(crate) fn count(&self) -> usize {
         self.count
-    }
-
-    pub(crate) fn memory(&self) -> usize {
-        self.queues.memory()
     }
 
     /// Encodes `deadline` for storing in a record. The top bit marks the key as being in the current expiry queue,
@@ -70,11 +66,6 @@ impl Deadlines {
     #[inline]
     pub(crate) fn forget(&mut self, had_deadline: bool) {
         self.count -= usize::from(had_deadline);
-    }
-
-    /// Frees up to `budget` blocks of the queues; returns whether all are freed.
-    pub(crate) fn drain(&mut self, budget: &mut u32) -> bool {
-        self.queues.drain(budget)
     }
 
     /// Updates the index when the deadline of the record at `locator` changes. `old_word` is the deadline word that
@@ -288,7 +279,7 @@ impl Deadlines {
 
     fn sample_item(&self, random: u64) -> Option<Locator> {
         let items = self.queues.len() + self.prefetched.len();
-        let nth = usize::try_from((u128::from(random) * items as u128) >> 64).unwrap_or(0);
+        let nth = scaled(random, items);
         if nth < self.prefetched.len() {
             self.prefetched.get(nth).copied()
         } else if nth - self.prefetched.len() < self.queues.present.len() {

@@ -117,7 +117,7 @@ impl Directory {
     /// The segment that holds keys with the hash `probe`; `None` in an empty directory.
     #[inline]
     pub(crate) fn segment(&self, probe: Probe) -> Option<&Segment> {
-        // SAFETY: segments named by the directory are live; all their fields are cells.
+        // SAFETY: the directory points only to live segments; all their fields are cells.
         self.pointer(probe)
             .map(|segment| unsafe { segment.as_ref() })
     }
@@ -364,7 +364,7 @@ impl Directory {
             let mut slot = 0;
             while slot < node.len() {
                 let pointer = self.slots(at)[slot];
-                // SAFETY: segments named by the directory are live.
+                // SAFETY: the directory points only to live segments.
                 let depth = unsafe { pointer.as_ref() }.depth();
                 assert!(
                     depth >= node.root_depth() && depth <= node.depth(),

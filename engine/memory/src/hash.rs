@@ -22,8 +22,8 @@ const GROUP_BITS: u32 = 14;
 const GROUP_SHIFT: u32 = 16;
 const GROUP_MASK: u64 = (GROUPS as u64 - 1) << GROUP_SHIFT;
 
-const HANDLE_BITS: u32 = EntryId::BITS;
-const HANDLE_MASK: u64 = (1 << HANDLE_BITS) - 1;
+const ID_BITS: u32 = EntryId::BITS;
+const ID_MASK: u64 = (1 << ID_BITS) - 1;
 const HOME_BITS: u32 = 6;
 const HOME_MASK: u64 = (1 << HOME_BITS) - 1;
 const _: () = assert!(PREFIX_BITS + HOME_BITS == Locator::BITS);
@@ -141,10 +141,10 @@ impl Slot {
     #[inline]
     pub(crate) fn new(probe: Probe, id: EntryId) -> Self {
         debug_assert!(
-            (1..=HANDLE_MASK).contains(&id.get()),
+            (1..=ID_MASK).contains(&id.get()),
             "a record id fits into a slot and is not 0"
         );
-        Self((probe.check() << HANDLE_BITS) | id.get())
+        Self((probe.check() << ID_BITS) | id.get())
     }
 
     #[inline]
@@ -155,18 +155,18 @@ impl Slot {
     #[inline]
     pub(crate) fn id(self) -> EntryId {
         debug_assert!(!self.is_empty(), "an empty slot has no record");
-        EntryId::from_bits(self.0 & HANDLE_MASK)
+        EntryId::from_bits(self.0 & ID_MASK)
     }
 
     /// Whether the slot is in use and may hold the wanted key: its stored hash bits equal `check`.
     #[inline]
     pub(crate) fn agrees(self, check: u64) -> bool {
-        self.0 >> HANDLE_BITS == check && self.0 & HANDLE_MASK != 0
+        self.0 >> ID_BITS == check && self.0 & ID_MASK != 0
     }
 
     #[inline]
     pub(crate) fn home(self) -> usize {
-        index((self.0 >> HANDLE_BITS) & HOME_MASK)
+        index((self.0 >> ID_BITS) & HOME_MASK)
     }
 
     /// The 28-bit hash prefix of the key: 20 bits from the slot, followed by the fingerprint `tag` from the bucket.
@@ -184,8 +184,8 @@ impl Slot {
     #[inline]
     pub(crate) fn with_id(self, id: EntryId) -> Self {
         debug_assert!(!self.is_empty(), "an empty slot has no record");
-        debug_assert!(id.get() <= HANDLE_MASK, "a record id fits into a slot");
-        Self((self.0 & !HANDLE_MASK) | id.get())
+        debug_assert!(id.get() <= ID_MASK, "a record id fits into a slot");
+        Self((self.0 & !ID_MASK) | id.get())
     }
 }
 
@@ -267,6 +267,13 @@ fn unspread(prefix: u32) -> u64 {
 /// Multiplies `keys` by `share`, a fraction in 32-bit fixed point.
 pub(crate) fn scale(keys: usize, share: u64) -> usize {
     usize::try_from((keys as u128 * u128::from(share)) >> 32).unwrap_or(usize::MAX)
+}
+
+/// Scales a random number to `0..len`.
+#[inline]
+pub(crate) fn scaled(random: u64, len: usize) -> usize {
+    let wide = (u128::from(random) * len as u128) >> 64;
+    usize::try_from(wide).unwrap_or(0)
 }
 
 /// The `draw`th number of the pseudo-random sequence for `seed` (`SplitMix64`).

@@ -28,7 +28,7 @@ pub type Earliest<T> = fn(EntryRef<'_, T>) -> Option<u64>;
 /// The index of those entries of a store whose values have deadlines inside, such as hash fields.
 #[derive(Debug, Default)]
 pub(crate) struct InnerDeadlines {
-    queues: DeadlineQueues,
+    pub(crate) queues: DeadlineQueues,
     /// The lowest tag bit of entries in the current queue. Entries that a rebuild has not moved yet have the
     /// opposite.
     mark: u8,
@@ -52,21 +52,6 @@ impl InnerDeadlines {
     #[inline]
     pub(crate) const fn entries(&self) -> usize {
         self.entries
-    }
-
-    pub(crate) fn memory(&self) -> usize {
-        self.queues.memory()
-    }
-
-    /// Frees up to `budget` blocks of the queues; returns whether all are freed.
-    pub(crate) fn drain(&mut self, budget: &mut u32) -> bool {
-        self.queues.drain(budget)
-    }
-
-    /// A lower bound of all deadlines inside entries; `None` if there are no items.
-    #[inline]
-    pub(crate) fn lower_bound(&self) -> Option<u64> {
-        self.queues.lower_bound()
     }
 
     /// Returns `tag` with its lowest bit adjusted to say that the entry is in the current queue, not the old one.

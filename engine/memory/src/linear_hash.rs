@@ -10,6 +10,7 @@
 //! which buckets are split or joined between two calls.
 
 use crate::chunked_vec::ChunkedVec;
+use crate::hash::scaled;
 
 /// The table grows when its buckets have more elements than this on average.
 pub(crate) const GROW: usize = 9;
@@ -257,8 +258,7 @@ impl<B: Default> LinearHash<B> {
             // Draw several positions at once, so that their cache misses overlap. The first position that has
             // an element wins.
             let drawn = [(); DRAWN].map(|()| {
-                let place = (u128::from(random()) * places as u128) >> 64;
-                let place = usize::try_from(place).expect("the position fits");
+                let place = scaled(random(), places);
                 (self.at(place / self.bound), place % self.bound)
             });
             drawn.iter().for_each(|(bucket, _)| ask(bucket));

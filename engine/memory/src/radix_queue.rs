@@ -16,7 +16,7 @@
 use std::fmt;
 use std::mem;
 
-use crate::hash::{index, low_u32};
+use crate::hash::{index, low_u32, scaled};
 
 const DIGIT_BITS: u32 = 6;
 const BUCKETS: usize = 1 << DIGIT_BITS;
@@ -94,6 +94,11 @@ impl Bucket {
             }
         }
         Some((item, is_empty))
+    }
+
+    fn locators(&self) -> impl Iterator<Item = Locator> {
+        let items = self.blocks.iter().flat_map(|it| &it.items[..it.len]);
+        items.map(|&item| locator(item))
     }
 
     /// Adds all items of another bucket. Copies the shorter list of blocks.
@@ -254,14 +259,16 @@ impl RadixQueue {
     #[inline]
     fn nearest(&self) -> Option<(BucketPosition, u64)> {
         let level = self.levels.iter().position(|level| level.len > 0)?;
-        let bucket = self.levels[level].occupied.trailing_zeros();
+        let bucket = index(u64::from(self.levels[level].occupied.trailing_zeros()));
+        Some((BucketPosition { level, bucket }, self.start(level, bucket)))
+    }
+
+    /// The number at which the range of a bucket starts.
+    #[inline]
+    fn start(&self, level: usize, bucket: usize) -> u64 {
         let shift = low_u32(level as u64) * DIGIT_BITS;
         let above = self.base >> shift >> DIGIT_BITS << DIGIT_BITS;
-        let at = BucketPosition {
-            level,
-            bucket: index(u64::from(bucket)),
-        };
-        Some((at, (above | u64::from(bucket)) << shift))
+        (above | bucket as u64) << shift
     }
 
     /// A lower bound of all numbers; `None` if the queue is empty.
@@ -280,15 +287,13 @@ impl RadixQueue {
     pub fn due_len(&self, limit: u64) -> usize {
         let mut len = 0;
         for (depth, level) in self.levels.iter().enumerate() {
-            let shift = low_u32(depth as u64) * DIGIT_BITS;
-            let above = self.base >> shift >> DIGIT_BITS << DIGIT_BITS;
             let mut bits = level.occupied;
             while bits != 0 {
-                let bucket = u64::from(bits.trailing_zeros());
-                if (above | bucket) << shift > limit {
+                let bucket = index(u64::from(bits.trailing_zeros()));
+                if self.start(depth, bucket) > limit {
                     return len;
                 }
-                len += level.buckets[index(bucket)].len;
+                len += level.buckets[bucket].len;
                 bits &= bits - 1;
             }
         }
@@ -353,7 +358,7 @@ impl RadixQueue {
     }
 
     /// Removes the item that [`Self::sample`] would return for `random`.
-    pub fn take_sample(&mut self, random: u64) -> Option<Locator> {
+    pub(crate) fn take_sample(&mut self, random: u64) -> Option<Locator> {
         let (at, block, item) = self.draw(random)?;
         let bucket = &mut self.levels[at.level].buckets[at.bucket];
         let taken = bucket.blocks[block].items[item];
@@ -418,27 +423,16 @@ impl RadixQueue {
 
     /// Whether `is_wanted` returns true for the locator of any item. Stops at the first match.
     pub(crate) fn any_locator(&self, is_wanted: &mut dyn FnMut(Locator) -> bool) -> bool {
-        let mut buckets = self.levels.iter().flat_map(|level| level.buckets.iter());
-        buckets.any(|held| {
-            let mut blocks = held.blocks.iter();
-            blocks.any(|block| {
-                let mut items = block.items[..block.len].iter();
-                items.any(|&item| is_wanted(locator(item)))
-            })
-        })
+        let buckets = self.levels.iter().flat_map(|level| &level.buckets);
+        buckets.flat_map(Bucket::locators).any(is_wanted)
     }
 
     /// Calls `visit` with a lower bound of the number and the locator of each item.
     pub(crate) fn each(&self, visit: &mut dyn FnMut(u64, Locator)) {
         for (depth, level) in self.levels.iter().enumerate() {
-            let shift = low_u32(depth as u64) * DIGIT_BITS;
-            let above = self.base >> shift >> DIGIT_BITS << DIGIT_BITS;
             for (bucket, held) in level.buckets.iter().enumerate() {
-                let start = (above | bucket as u64) << shift;
-                for block in &held.blocks {
-                    let items = &block.items[..block.len];
-                    items.iter().for_each(|&item| visit(start, locator(item)));
-                }
+                let start = self.start(depth, bucket);
+                held.locators().for_each(|locator| visit(start, locator));
             }
         }
     }
@@ -453,11 +447,8 @@ impl RadixQueue {
             let shift = low_u32(depth as u64) * DIGIT_BITS;
             let own = self.base >> shift & DIGIT_MASK;
             for (bucket, held) in level.buckets.iter().enumerate() {
-                let is_redistributed = self.redistributing
-                    == Some(BucketPosition {
-                        level: depth,
-                        bucket,
-                    });
+                let redistributed = self.redistributing.map(|at| (at.level, at.bucket));
+                let is_redistributed = redistributed == Some((depth, bucket));
                 let is_above = bucket as u64 > own || depth == 0 && bucket as u64 == own;
                 assert!(
                     held.len == 0 || is_above || is_redistributed,
@@ -509,12 +500,6 @@ fn word(number: u64, locator: Locator) -> u64 {
 #[inline]
 fn locator(item: u64) -> Locator {
     Locator(item >> NUMBER_BITS)
-}
-
-/// Scales a random number to `0..len`.
-fn scaled(random: u64, len: usize) -> usize {
-    let wide = (u128::from(random) * len as u128) >> 64;
-    usize::try_from(wide).unwrap_or(0)
 }
 
 /// Returns true if item number `nth` is among the next `len` items. Otherwise subtracts `len` from `nth`.

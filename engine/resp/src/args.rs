@@ -52,7 +52,7 @@ impl Span {
     /// The span of the same word after the first `by` bytes were removed from the input buffer.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "`by` is at most the start")]
-    pub fn shifted_back(self, by: usize) -> Self {
+    pub(super) fn shifted_back(self, by: usize) -> Self {
         if self.start == LARGE {
             self
         } else {

@@ -295,7 +295,6 @@ impl Parser {
             }
             let len = match self.awaiting {
                 Some(len) => len,
-
                 None => match self.length_line(bytes, limits) {
                     Ok(Some(len)) => len,
                     Ok(None) => return Stop::NeedMore,
@@ -347,10 +346,7 @@ impl Parser {
             return Ok(Some(count as u64));
         }
         let Some((number, after)) = number_line(&bytes[self.pos + 1..]) else {
-            if bytes.len() - self.pos > LINE_BYTES_MAX {
-                return Err(ProtocolError::CountLineTooBig);
-            }
-            return Ok(None);
+            return incomplete(&bytes[self.pos..], ProtocolError::CountLineTooBig);
         };
         let count = number.filter(|n| *n <= i64::from(i32::MAX));
         let count = count.ok_or(ProtocolError::InvalidCount)?;
@@ -374,20 +370,12 @@ impl Parser {
             // As Redis does, report the wrong byte only when its line is complete.
             let line_end = memchr(b'\r', &bytes[self.pos..]);
             if line_end.is_none_or(|end| self.pos + end + 1 >= bytes.len()) {
-                let too_big = bytes.len() - self.pos > LINE_BYTES_MAX;
-                return if too_big {
-                    Err(ProtocolError::LengthLineTooBig)
-                } else {
-                    Ok(None)
-                };
+                return incomplete(&bytes[self.pos..], ProtocolError::LengthLineTooBig);
             }
             return Err(ProtocolError::ExpectedDollar(*first));
         }
         let Some((number, after)) = number_line(&bytes[self.pos + 1..]) else {
-            if bytes.len() - self.pos > LINE_BYTES_MAX {
-                return Err(ProtocolError::LengthLineTooBig);
-            }
-            return Ok(None);
+            return incomplete(&bytes[self.pos..], ProtocolError::LengthLineTooBig);
         };
         let len = number.and_then(|n| u64::try_from(n).ok());
         let len = len.filter(|len| *len <= limits.word_bytes_max);
@@ -409,19 +397,12 @@ impl Parser {
             return Err(ProtocolError::Encrypted);
         }
         let Some(end) = memchr(b'\n', rest) else {
-            if rest.len() > LINE_BYTES_MAX {
-                return Err(ProtocolError::InlineTooBig);
-            }
-            return Ok(None);
+            return incomplete(rest, ProtocolError::InlineTooBig);
         };
         if end > LINE_BYTES_MAX {
             return Err(ProtocolError::InlineTooBig);
         }
-        let line = if end > 0 && rest[end - 1] == b'\r' {
-            end - 1
-        } else {
-            end
-        };
+        let line = end - usize::from(rest[..end].ends_with(b"\r"));
         let pos = self.pos;
         super::words::split_in_place(&mut rest[..line], &mut |start, len| {
             self.spans.push(Span::inline(pos + start, len));
@@ -429,6 +410,14 @@ impl Parser {
         .map_err(|_| ProtocolError::UnbalancedQuotes)?;
         self.pos = pos + end + 1;
         Ok(Some(()))
+    }
+}
+
+/// The result for a `line` whose end has not arrived: wait for more input, or fail with `error` if it is too long.
+fn incomplete<T>(line: &[u8], error: ProtocolError) -> Result<Option<T>, ProtocolError> {
+    match line.len() > LINE_BYTES_MAX {
+        true => Err(error),
+        false => Ok(None),
     }
 }
 

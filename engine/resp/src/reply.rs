@@ -192,8 +192,8 @@ impl Reply<'_> {
     }
 
     /// Writes a short bulk string, the common case. Extends the buffer by a fixed size, fills it and truncates it,
-    /// which needs neither a loop nor a call of `memcpy`.
-    #[inline]
+    /// which needs neither a loop nor a call of `memcpy`. It is compiled here, where its helpers are inlined for sure.
+    #[inline(never)]
     fn short_bulk(&mut self, value: &[u8]) {
         let Some(out) = self.buf.room(SHORT_ROOM) else {
             return;
@@ -340,36 +340,28 @@ impl Reply<'_> {
     /// Inserts the header of an array at `at`, before its elements. For callers that know the number of
     /// elements only at the end.
     pub fn array_since(&mut self, at: usize, len: usize) {
-        let mut head = vec![b'*'];
-        write_i64(&mut head, i64::try_from(len).unwrap_or(i64::MAX));
-        head.extend_from_slice(b"\r\n");
-        self.buf.insert(at, &head);
+        self.insert_header(at, b'*', len);
     }
 
     /// Inserts the header of a set, as [`Self::array_since`] does that of an array. RESP2: an array.
     pub fn set_since(&mut self, at: usize, len: usize) {
-        self.array_since(at, len);
-        self.set_kind(at, b'~');
+        self.insert_header(at, if self.is_resp3() { b'~' } else { b'*' }, len);
     }
 
     /// Inserts the header of a map of `len` pairs, as [`Self::array_since`] does that of an array. RESP2: an array of
     /// names and values.
     pub fn map_since(&mut self, at: usize, len: usize) {
-        if self.is_resp3() {
-            self.array_since(at, len);
-            self.set_kind(at, b'%');
-        } else {
-            self.array_since(at, 2 * len);
+        match self.protocol {
+            Protocol::Resp2 => self.array_since(at, 2 * len),
+            Protocol::Resp3 => self.insert_header(at, b'%', len),
         }
     }
 
-    /// In RESP3, replaces the type byte of the array header at `at` by `kind`. Does nothing in RESP2.
-    fn set_kind(&mut self, at: usize, kind: u8) {
-        if self.is_resp3()
-            && let Some(byte) = self.buf.tail().get_mut(at)
-        {
-            *byte = kind;
-        }
+    fn insert_header(&mut self, at: usize, kind: u8, len: usize) {
+        let mut head = vec![kind];
+        write_i64(&mut head, i64::try_from(len).unwrap_or(i64::MAX));
+        head.extend_from_slice(b"\r\n");
+        self.buf.insert(at, &head);
     }
 
     /// Inserts a part of a reply at `at`.

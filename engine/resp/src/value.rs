@@ -77,28 +77,9 @@ impl fmt::Display for BadReply {
 
 impl std::error::Error for BadReply {}
 
-/// The type of a collection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shape {
-    Array,
-    Set,
-    Map,
-    Push,
-    /// A RESP3 attribute: metadata about the next value. The reader discards it.
-    Attribute,
-}
-
-impl Shape {
-    fn close(self, items: Vec<Value>) -> Option<Value> {
-        match self {
-            Self::Array => Some(Value::Array(items)),
-            Self::Set => Some(Value::Set(items)),
-            Self::Map => Some(Value::Map(items)),
-            Self::Push => Some(Value::Push(items)),
-            Self::Attribute => None,
-        }
-    }
-}
+/// Makes the value of a collection from its elements. `None` for a RESP3 attribute (metadata about the next value),
+/// which the reader discards.
+type Shape = Option<fn(Vec<Value>) -> Value>;
 
 /// An array, map or other collection whose elements have not all arrived yet.
 #[derive(Debug)]
@@ -186,7 +167,7 @@ impl ValueReader {
             };
             let value = match element {
                 Element::Leaf(value) => self.place(Some(value)),
-                Element::Open(shape, 0) => self.place(shape.close(Vec::new())),
+                Element::Open(shape, 0) => self.place(shape.map(|close| close(Vec::new()))),
                 Element::Open(shape, left) => {
                     self.begin(shape, left)?;
                     None
@@ -232,7 +213,7 @@ impl ValueReader {
             if open.left == 0
                 && let Some(Open { shape, items, .. }) = self.open.pop()
             {
-                value = shape.close(items);
+                value = shape.map(|close| close(items));
             }
         }
         None
@@ -296,7 +277,7 @@ fn element(kind: u8, rest: &[u8]) -> Result<Element, BadReply> {
             None => Element::Leaf(Value::Null),
         })
     };
-    let open = |shape, of_each: u64| {
+    let open = |shape: Shape, of_each: u64| {
         Ok(match length(rest)? {
             Some(count) => {
                 let values = count.checked_mul(of_each).ok_or(BadReply::Number)?;
@@ -312,11 +293,11 @@ fn element(kind: u8, rest: &[u8]) -> Result<Element, BadReply> {
         b'$' => text(Text::Bulk),
         b'!' => text(Text::Error),
         b'=' => text(Text::Verbatim),
-        b'*' => open(Shape::Array, 1),
-        b'~' => open(Shape::Set, 1),
-        b'%' => open(Shape::Map, 2),
-        b'>' => open(Shape::Push, 1),
-        b'|' => open(Shape::Attribute, 2),
+        b'*' => open(Some(Value::Array), 1),
+        b'~' => open(Some(Value::Set), 1),
+        b'%' => open(Some(Value::Map), 2),
+        b'>' => open(Some(Value::Push), 1),
+        b'|' => open(None, 2),
         b'_' if rest.is_empty() => leaf(Value::Null),
         b'#' if matches!(rest, b"t" | b"f") => leaf(Value::Bool(rest == b"t")),
         b',' => leaf(Value::Double(double(rest).ok_or(BadReply::Number)?)),

@@ -12,7 +12,7 @@ pub struct UnbalancedQuotes;
 ///
 /// # Errors
 /// When quotes are unbalanced. A part of the line has changed then.
-pub fn split_in_place(
+pub(super) fn split_in_place(
     line: &mut [u8],
     word: &mut dyn FnMut(usize, usize),
 ) -> Result<(), UnbalancedQuotes> {
@@ -43,95 +43,58 @@ pub fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, UnbalancedQuotes> {
     let mut copy = line.to_vec();
     let mut places = Vec::new();
     split_in_place(&mut copy, &mut |start, len| places.push((start, len)))?;
-    Ok(places
-        .into_iter()
-        .map(|(start, len)| copy[start..start + len].to_vec())
-        .collect())
+    let word = |(start, len): (usize, usize)| copy[start..start + len].to_vec();
+    Ok(places.into_iter().map(word).collect())
 }
 
 const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0)
 }
 
-enum Mode {
-    Bare,
-    Double,
-    Single,
-}
-
 /// Removes quotes and escapes from the word at `start`, in place. Returns the position after it, and the
 /// length of the result.
 fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
-    let (mut read, mut write, mut mode) = (start, start, Mode::Bare);
+    let (mut read, mut write) = (start, start);
+    // The quote that is open at `read`.
+    let mut quote = None;
     loop {
-        let Some(&byte) = line.get(read) else {
-            return match mode {
-                Mode::Bare => Ok((read, write - start)),
-                Mode::Double | Mode::Single => Err(UnbalancedQuotes),
-            };
-        };
-        let (out, used) = match mode {
-            Mode::Bare if is_space(byte) => return Ok((read, write - start)),
-            Mode::Bare => match byte {
-                b'"' => (None, 1),
-                b'\'' => (None, 1),
-                _ => (Some(byte), 1),
-            },
-            Mode::Double if byte == b'"' => return closed(line, read, write - start),
-            Mode::Single if byte == b'\'' => return closed(line, read, write - start),
-            Mode::Double if byte == b'\\' => escape(&line[read..]),
-            Mode::Single if line[read..].starts_with(b"\\'") => (Some(b'\''), 2),
-            Mode::Double | Mode::Single => (Some(byte), 1),
+        let rest = &line[read..];
+        let (out, used) = match (quote, rest) {
+            (None, []) => return Ok((read, write - start)),
+            (Some(_), []) => return Err(UnbalancedQuotes),
+            (None, [byte, ..]) if is_space(*byte) => return Ok((read, write - start)),
+            (None, [byte @ (b'"' | b'\''), ..]) => {
+                (quote, read) = (Some(*byte), read + 1);
+                continue;
+            }
+            (Some(quote), [byte, after @ ..]) if *byte == quote => {
+                return match after.first() {
+                    Some(next) if !is_space(*next) => Err(UnbalancedQuotes),
+                    _ => Ok((read + 1, write - start)),
+                };
+            }
+            (Some(b'"'), [b'\\', code, after @ ..]) => escape(*code, after),
+            (Some(b'\''), [b'\\', b'\'', ..]) => (b'\'', 2),
+            (_, [byte, ..]) => (*byte, 1),
         };
         read += used;
-        match out {
-            Some(out) => {
-                debug_assert!(write < read, "no byte is overwritten before it was read");
-                line[write] = out;
-                write += 1;
-            }
-            None => {
-                mode = if byte == b'"' {
-                    Mode::Double
-                } else {
-                    Mode::Single
-                }
-            }
-        }
+        debug_assert!(write < read, "no byte is overwritten before it was read");
+        line[write] = out;
+        write += 1;
     }
 }
 
-fn closed(line: &[u8], quote: usize, len: usize) -> Result<(usize, usize), UnbalancedQuotes> {
-    match line.get(quote + 1) {
-        Some(&next) if !is_space(next) => Err(UnbalancedQuotes),
-        _ => Ok((quote + 1, len)),
-    }
-}
-
-/// Decodes an escape in double quotes. Returns its byte and its length.
-fn escape(rest: &[u8]) -> (Option<u8>, usize) {
-    let hex = |byte: u8| {
-        char::from(byte)
-            .to_digit(16)
-            .and_then(|d| u8::try_from(d).ok())
-    };
-    match rest {
-        [b'\\', b'x', high, low, ..] if hex(*high).is_some() && hex(*low).is_some() => {
-            let value = hex(*high).unwrap_or(0) * 16 + hex(*low).unwrap_or(0);
-            (Some(value), 4)
-        }
-        [b'\\', code, ..] => {
-            let byte = match code {
-                b'n' => b'\n',
-                b'r' => b'\r',
-                b't' => b'\t',
-                b'b' => 0x08,
-                b'a' => 0x07,
-                other => *other,
-            };
-            (Some(byte), 2)
-        }
-        _ => (Some(b'\\'), 1),
+/// Decodes the escape of a backslash and `code`, which `after` follows. Returns its byte and its length.
+fn escape(code: u8, after: &[u8]) -> (u8, usize) {
+    let hex = |at: usize| u8::try_from(char::from(*after.get(at)?).to_digit(16)?).ok();
+    match (code, hex(0), hex(1)) {
+        (b'x', Some(high), Some(low)) => (high * 16 + low, 4),
+        (b'n', ..) => (b'\n', 2),
+        (b'r', ..) => (b'\r', 2),
+        (b't', ..) => (b'\t', 2),
+        (b'b', ..) => (0x08, 2),
+        (b'a', ..) => (0x07, 2),
+        _ => (code, 2),
     }
 }
 

@@ -6,15 +6,6 @@ use super::host::LoopHost;
 use super::machine::{Action, LoopCounters, Machine, Outbox};
 use super::poller::{Event, Poller, SystemError};
 
-/// The state with which an event loop starts.
-#[derive(Debug)]
-pub enum LoopStart<Sockets> {
-    /// The first start: there are no connections yet.
-    Fresh,
-    /// A start after a switch of the poller, with all sockets and the counters of the previous one.
-    Adopted(Sockets, LoopCounters),
-}
-
 /// Why an event loop has ended.
 #[derive(Debug)]
 pub enum LoopEnd<Sockets> {
@@ -51,25 +42,23 @@ pub enum TurnOutcome {
     Switch(&'static str),
 }
 
-/// Runs `machine` over the poller `P` until it is finished or asks for another poller. Then the caller,
-/// `backends::poller::run_machine`, starts the next loop.
+/// Runs `machine` over the poller `P`, opened under `name`, until the machine is finished or asks for another poller.
+/// The caller, `backends::poller::run_machine`, then starts the next loop. `sockets` and `counters` are those of the
+/// previous loop.
 ///
 /// # Errors
-/// When the poller cannot be opened, cannot adopt a socket, or can no longer wait.
+/// When the poller cannot adopt a socket, or can no longer wait.
 pub fn run_event_loop<P: Poller>(
-    start: LoopStart<P::Sockets>,
+    name: &'static str,
+    sockets: P::Sockets,
+    counters: LoopCounters,
     expected: usize,
     machine: &mut dyn Machine,
     host: &mut dyn LoopHost<P::ListenSocket>,
 ) -> Result<LoopEnd<P::Sockets>, SystemError> {
-    let (mut poller, counters) = match (P::open(expected), start) {
-        (Ok(poller), LoopStart::Fresh) => (poller, LoopCounters::default()),
-        (Ok(mut poller), LoopStart::Adopted(sockets, counters)) => {
-            poller.adopt(sockets)?;
-            (poller, counters)
-        }
-        (Err(error), LoopStart::Fresh) => return Err(error),
-        (Err(error), LoopStart::Adopted(sockets, counters)) => {
+    let mut poller = match P::open_as(name, expected) {
+        Ok(poller) => poller,
+        Err(error) => {
             return Ok(LoopEnd::OpenFailed {
                 sockets,
                 counters,
@@ -77,7 +66,8 @@ pub fn run_event_loop<P: Poller>(
             });
         }
     };
-    let mut event_loop = EventLoop::begin(counters, machine, host, P::NAME);
+    poller.adopt(sockets)?;
+    let mut event_loop = EventLoop::begin(counters, machine, host, name);
     loop {
         match event_loop.turn(&mut poller, machine, host)? {
             TurnOutcome::Again => {}
@@ -103,6 +93,7 @@ pub fn run_event_loop<P: Poller>(
 pub struct EventLoop {
     out: Outbox,
     counters: LoopCounters,
+    poller_name: &'static str,
 }
 
 impl EventLoop {
@@ -116,7 +107,11 @@ impl EventLoop {
         let mut out = Outbox::default();
         machine.start(host.now(), name, &mut out);
         out.listeners_changed = true;
-        Self { out, counters }
+        Self {
+            out,
+            counters,
+            poller_name: name,
+        }
     }
 
     /// Waits once, handles every event that arrived, and sends the replies.
@@ -129,14 +124,14 @@ impl EventLoop {
         machine: &mut dyn Machine,
         host: &mut dyn LoopHost<P::ListenSocket>,
     ) -> Result<TurnOutcome, SystemError> {
-        let Self { out, counters } = self;
+        let (out, counters) = (&mut self.out, &mut self.counters);
         apply_actions(poller, machine, out);
         if std::mem::take(&mut out.listeners_changed) {
             let lacks_encryption = !P::ENCRYPTS && host.needs_encryption();
             if lacks_encryption || P::HAS_THREADS != out.wants_threads {
                 // Restart the same poller, to add TLS or to add or remove I/O threads. The next loop takes the new
                 // listeners.
-                return Ok(TurnOutcome::Switch(P::NAME));
+                return Ok(TurnOutcome::Switch(self.poller_name));
             }
             take_listeners(poller, host);
         }
@@ -186,18 +181,21 @@ impl EventLoop {
             poller.unsent(conn)
         });
         apply_actions(poller, machine, out);
+        Ok(self.outcome(machine))
+    }
+
+    /// Decides at the end of a turn whether the loop goes on.
+    fn outcome(&mut self, machine: &mut dyn Machine) -> TurnOutcome {
         if machine.is_finished() {
-            return Ok(TurnOutcome::Finished);
+            return TurnOutcome::Finished;
         }
+        let to = self.out.switch_to.take();
         debug_assert_ne!(
-            out.switch_to,
-            Some(P::NAME),
+            to,
+            Some(self.poller_name),
             "all sockets would move to the same poller"
         );
-        Ok(out
-            .switch_to
-            .take()
-            .map_or(TurnOutcome::Again, TurnOutcome::Switch))
+        to.map_or(TurnOutcome::Again, TurnOutcome::Switch)
     }
 
     /// Applies the machine's last actions before the poller releases its sockets, and returns the counters. New

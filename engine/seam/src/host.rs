@@ -345,7 +345,7 @@ pub trait Host {
     fn write_acl_file(&mut self, _path: &[u8], _text: &[u8]) -> Result<(), HostError> {
         Err(HostError("there are no files here".to_owned()))
     }
-    /// Fills `bytes` with random bits that nobody can guess, for a password.
+    /// Fills `bytes` with unpredictable random bits, for a password.
     ///
     /// # Errors
     /// When there is no source of such bits.
@@ -460,17 +460,14 @@ pub trait Host {
     }
     /// The options that `config` sets for new connections.
     fn socket_options(&self, config: &Config) -> SocketOptions {
+        let io_threads = config.network.io_threads.0;
         SocketOptions {
             keepalive_secs: config.network.tcp_keepalive_secs,
             accepts_per_turn: config.network.max_new_connections_per_cycle,
             handshakes_per_turn: config.network.max_new_tls_connections_per_cycle,
             connections_max: config.limits.maxclients as usize,
             source: config.network.bind_source_addr.0,
-            io_threads: config
-                .network
-                .io_threads
-                .0
-                .unwrap_or_else(|| self.processors().min(AUTO_IO_THREADS_MAX)),
+            io_threads: io_threads.unwrap_or_else(|| self.processors().min(AUTO_IO_THREADS_MAX)),
             io_threads_always: config.test_aids.io_threads_always_active,
         }
     }

@@ -339,7 +339,7 @@ pub struct VectorSettings {
     pub metric: Metric,
     /// `M`: the links of a node in a graph.
     pub links: usize,
-    /// `EF_CONSTRUCTION`: the candidates among which the links of a new node are chosen.
+    /// `EF_CONSTRUCTION`: the number of candidates among which the links of a new node are chosen.
     pub ef_construction: usize,
     /// `EF_RUNTIME`: see [`Nearest::effort`].
     pub ef_runtime: usize,

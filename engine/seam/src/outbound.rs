@@ -251,18 +251,14 @@ impl<T> OutboundConnections<T> {
     /// # Panics
     /// When an invariant is broken.
     pub fn check(&self) {
-        let named =
-            self.connections
-                .iter()
-                .filter_map(|(ticket, connection)| match connection.stage {
-                    Stage::Connecting(conn) | Stage::Open(conn) => Some((conn, *ticket)),
-                    Stage::Requested => None,
-                });
-        assert_eq!(
-            self.tickets_by_conn,
-            named.collect(),
-            "the poller's names of all connections"
-        );
+        let mut named = 0;
+        for (ticket, connection) in &self.connections {
+            if let Stage::Connecting(conn) | Stage::Open(conn) = connection.stage {
+                assert_eq!(self.ticket_of(conn), Some(*ticket), "the owner of {conn:?}");
+                named += 1;
+            }
+        }
+        assert_eq!(self.tickets_by_conn.len(), named, "the number of ids");
         let named_last = self.last_output.iter().map(|(conn, _)| conn);
         for conn in named_last.chain(self.unwanted.iter().map(|(conn, _)| conn)) {
             assert!(

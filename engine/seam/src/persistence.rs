@@ -387,8 +387,8 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// When some changes may be lost.
     fn close(&mut self, now: Now) -> PersistResult<()>;
-    /// After [`Self::close`] has succeeded: the end of the log, as loading it would find it. Without it, the next
-    /// start must read the log even if the store for cold values could keep them.
+    /// After [`Self::close`] has succeeded: the end of the log, as loading it would find it. If this returns `None`,
+    /// the next start must read the log, even if the store for cold values has kept its values.
     fn log_end(&self) -> Option<LogEnd> {
         None
     }

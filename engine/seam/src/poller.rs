@@ -42,13 +42,16 @@ pub struct SystemError {
 }
 
 impl SystemError {
+    /// The error `errno` of the system call `op`.
+    #[must_use]
+    pub const fn new(op: &'static str, errno: i32) -> Self {
+        Self { op, errno }
+    }
+
     /// An error that is only a text, because it does not come from a system call.
     #[must_use]
     pub const fn described(what_and_why: &'static str) -> Self {
-        Self {
-            op: what_and_why,
-            errno: 0,
-        }
+        Self::new(what_and_why, 0)
     }
 
     /// The description of the error, for example "Connection refused".
@@ -181,6 +184,21 @@ pub struct WaitOptions {
     pub max_delay: Micros,
 }
 
+impl WaitOptions {
+    /// A wait that does not sleep.
+    pub const AT_ONCE: Self = Self::until_first_event(Some(Micros(0)));
+
+    /// A wait that ends with the first event, or after `timeout`.
+    #[must_use]
+    pub const fn until_first_event(timeout: Option<Micros>) -> Self {
+        Self {
+            timeout,
+            min_events: 0,
+            max_delay: Micros(0),
+        }
+    }
+}
+
 /// Selects whether closing a connection first sends its unsent bytes, or drops them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Close {
@@ -291,6 +309,12 @@ pub trait Wake: Send + Sync {
     }
 }
 
+impl fmt::Debug for dyn Wake {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str("Wake")
+    }
+}
+
 /// Waits for events on sockets. The poller owns every socket; the engine knows only [`ConnId`]s.
 pub trait Poller: Sized {
     /// The name of the poller in the directive `poller` and in INFO.
@@ -309,6 +333,13 @@ pub trait Poller: Sized {
     /// # Errors
     /// When the kernel does not support the poller, or refuses its resources.
     fn open(expected: usize) -> Result<Self, SystemError>;
+    /// Like [`Self::open`]. A type that contains several pollers opens the one that is called `name`.
+    ///
+    /// # Errors
+    /// Those of [`Self::open`].
+    fn open_as(_name: &'static str, expected: usize) -> Result<Self, SystemError> {
+        Self::open(expected)
+    }
     /// Takes over all sockets of another poller, with their unread and unsent bytes, and with every
     /// `pause`, `fill` and `close` that is not finished.
     ///

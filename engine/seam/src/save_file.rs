@@ -209,8 +209,8 @@ pub trait Packer: fmt::Debug + Send {
     fn pack(&mut self, piece: &[u8]) -> &[u8];
     /// Returns the bytes that end the file, after the last piece.
     fn end(&mut self) -> &[u8];
-    /// The most memory that the packer has from now until it has packed `raw`, in bytes. Nobody can ask it meanwhile,
-    /// because another thread has it.
+    /// The most memory that the packer has from now until it has packed `raw`, in bytes. The engine asks in advance,
+    /// because another thread owns the packer while it packs.
     fn memory_for(&self, raw: &RawData) -> usize;
 }
 

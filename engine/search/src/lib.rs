@@ -3,6 +3,7 @@
 //! | module | task |
 //! | --- | --- |
 //! | `text` | splits text into words, and finds their stems |
+//! | `arguments` | reads the arguments that several commands have in common |
 //! | `expression` | values and formulas, for aggregation and for the `FILTER` of an index |
 //! | `schema` | the definition of an index: its words in `FT.CREATE`, and its form in snapshots |
 //! | `query` | the query language |
@@ -17,6 +18,7 @@
 #![forbid(unsafe_code)]
 
 mod aggregate;
+mod arguments;
 mod catalog;
 mod commands;
 mod expression;

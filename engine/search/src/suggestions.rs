@@ -1,7 +1,7 @@
 //! The value type of `FT.SUGADD`: texts with scores, which are found by their beginning.
 //!
-//! The saved form is that of Redis: the number of suggestions, and for each one its text, its score and its payload. Both
-//! strings end with a NUL.
+//! The saved form is that of Redis: the number of suggestions, and for each one its text, its score and its payload.
+//! Both strings end with a NUL.
 
 use crate::text::lower;
 use dovetail_seam::value_type::{
@@ -94,8 +94,8 @@ fn common(one: &[u8], other: &[u8]) -> usize {
     one.iter().zip(other).take_while(|(a, b)| a == b).count()
 }
 
-/// Whether `key` begins with `prefix` only after one character is replaced, added or left out. If it does not begin with
-/// it at all, the error is the number of its bytes that show this.
+/// Returns `Ok(false)` if `key` begins with `prefix`, and `Ok(true)` if it does after one character is replaced, added
+/// or left out. Otherwise returns the number of bytes at the start of `key` that rule out a match.
 fn needs_edit(key: &[u8], prefix: &[u8]) -> Result<bool, usize> {
     let mut at = common(key, prefix);
     if at == prefix.len() {
@@ -110,11 +110,8 @@ fn needs_edit(key: &[u8], prefix: &[u8]) -> Result<bool, usize> {
             .min(at + 1 + rest.take_while(|it| continues(**it)).count())
     };
     let mut seen = 0;
-    for (in_key, in_prefix) in [
-        (after(key), after(prefix)),
-        (at, after(prefix)),
-        (after(key), at),
-    ] {
+    let (key_next, prefix_next) = (after(key), after(prefix));
+    for (in_key, in_prefix) in [(key_next, prefix_next), (at, prefix_next), (key_next, at)] {
         let same = common(&key[in_key..], &prefix[in_prefix..]);
         // A match must not reach over the NUL into the second half of the key.
         if in_prefix + same == prefix.len() && (key.get(at) != Some(&0) || in_key + same <= at + 1)
@@ -177,13 +174,10 @@ impl Suggestions {
         true
     }
 
-    /// Calls `visit` with each suggestion that begins with `prefix` in any case, and with whether it needs an edit for that.
+    /// Calls `visit` with each suggestion that begins with `prefix` in any case, and with whether it needs an edit for
+    /// that.
     fn each(&self, prefix: &[u8], is_fuzzy: bool, mut visit: impl FnMut(usize, bool)) {
-        let mut from = if is_fuzzy {
-            Vec::new()
-        } else {
-            prefix.to_vec()
-        };
+        let mut from = Vec::from(if is_fuzzy { &[] } else { prefix });
         'seek: loop {
             let rest = (Bound::Included(from.as_slice()), Bound::Unbounded);
             for (key, at) in self.order.range::<[u8], _>(rest) {
@@ -257,7 +251,7 @@ impl ModuleValue for Suggestions {
         const { ModuleId::new(NAME, 1) }
     }
 
-    /// A position is that of a suggestion, and the next byte of its payload.
+    /// A `Position` is the index of a suggestion, and the offset of the next byte of its payload.
     fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
         if from == Position::START {
             out.unsigned(self.all.len() as u64);

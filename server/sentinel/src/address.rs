@@ -12,24 +12,10 @@ const HOST_BYTES_MAX: usize = 255;
 /// The number of hostnames whose last known IP address is kept.
 const NAMES_MAX: usize = 4096;
 
-/// Why a host and a port were refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BadAddress {
-    Host,
-    PortNotNumber,
-    PortOutOfRange,
-}
-
-impl BadAddress {
-    /// The error text for clients.
-    pub(crate) const fn text(self) -> &'static str {
-        match self {
-            Self::Host => "Invalid IP address or hostname specified",
-            Self::PortNotNumber => "Invalid port",
-            Self::PortOutOfRange => "Invalid port number.",
-        }
-    }
-}
+/// The error text for a word that cannot be a host.
+pub(crate) const BAD_HOST: &str = "Invalid IP address or hostname specified";
+const PORT_NOT_NUMBER: &str = "Invalid port";
+const PORT_OUT_OF_RANGE: &str = "Invalid port number.";
 
 /// Host and port of a server.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,14 +26,14 @@ pub(crate) struct Address {
 }
 
 impl Address {
-    /// Parses host and port.
-    pub(crate) fn read(host: &[u8], port: &[u8]) -> Result<Self, BadAddress> {
-        let host = read_host(host).ok_or(BadAddress::Host)?;
+    /// Parses host and port. The error is the text for clients.
+    pub(crate) fn read(host: &[u8], port: &[u8]) -> Result<Self, &'static str> {
+        let host = read_host(host).ok_or(BAD_HOST)?;
         let port = std::str::from_utf8(port).unwrap_or("");
-        let port: i64 = port.parse().map_err(|_| BadAddress::PortNotNumber)?;
+        let port: i64 = port.parse().map_err(|_| PORT_NOT_NUMBER)?;
         match u16::try_from(port) {
             Ok(port) if port > 0 => Ok(Self { host, port }),
-            _ => Err(BadAddress::PortOutOfRange),
+            _ => Err(PORT_OUT_OF_RANGE),
         }
     }
 
@@ -99,11 +85,11 @@ impl HostCache {
 
     /// Whether two addresses name the same server. Hostnames are compared by their cached IP addresses.
     pub(crate) fn are_same(&self, one: &Address, other: &Address) -> bool {
-        let hosts = || match (self.ip(&one.host), self.ip(&other.host)) {
-            (Some(one), Some(other)) => one == other,
-            _ => false,
+        let have_same_ip = || {
+            self.ip(&one.host)
+                .is_some_and(|ip| self.ip(&other.host) == Some(ip))
         };
-        one.port == other.port && (one.host.eq_ignore_ascii_case(&other.host) || hosts())
+        one.port == other.port && (one.host.eq_ignore_ascii_case(&other.host) || have_same_ip())
     }
 }
 
@@ -118,12 +104,12 @@ mod tests {
     #[test]
     fn addresses_with_spaces_commas_or_bad_ports_are_refused() {
         let read = |host: &str, port: &str| Address::read(host.as_bytes(), port.as_bytes());
-        assert_eq!(read("a b", "1"), Err(BadAddress::Host));
-        assert_eq!(read("a,b", "1"), Err(BadAddress::Host));
-        assert_eq!(read("", "1"), Err(BadAddress::Host));
-        assert_eq!(read("a", "x"), Err(BadAddress::PortNotNumber));
-        assert_eq!(read("a", "0"), Err(BadAddress::PortOutOfRange));
-        assert_eq!(read("a", "65536"), Err(BadAddress::PortOutOfRange));
+        assert_eq!(read("a b", "1"), Err(BAD_HOST));
+        assert_eq!(read("a,b", "1"), Err(BAD_HOST));
+        assert_eq!(read("", "1"), Err(BAD_HOST));
+        assert_eq!(read("a", "x"), Err(PORT_NOT_NUMBER));
+        assert_eq!(read("a", "0"), Err(PORT_OUT_OF_RANGE));
+        assert_eq!(read("a", "65536"), Err(PORT_OUT_OF_RANGE));
         assert_eq!(address("0:0::1", 7).to_string(), "::1 7");
         assert!(address("db-1.example", 7).is_name() && !address("10.0.0.1", 7).is_name());
     }

@@ -4,10 +4,10 @@
 
 use crate::ids::{NodeId, PrimaryId};
 use dovetail_base::{ConnId, Micros};
-use dovetail_resp::{BadReply, ReplyBuf, Value, ValueReader};
+use dovetail_resp::{BadReply, Protocol, Reply, Value, ValueReader};
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::{OutboundConnections, Target};
-use dovetail_seam::poller::{Close, Endpoint, SystemError};
+use dovetail_seam::poller::{Close, Endpoint};
 use std::collections::VecDeque;
 use std::net::IpAddr;
 
@@ -67,18 +67,19 @@ pub(crate) struct NodeConnection {
     pending: VecDeque<PendingRequest>,
 }
 
-/// Something that has arrived on a connection.
+/// A reply or a pub/sub message that has arrived on a connection.
 #[derive(Debug)]
-pub(crate) enum ConnectionEvent {
-    Reply(PendingRequest, Value),
-    /// A pub/sub message, or any other value that is not the reply to a pending command.
-    Message(Value),
+pub(crate) struct Arrival {
+    pub(crate) from: NodeId,
+    /// The command that `value` answers. `None` if no command is pending, which is always so on a pub/sub connection.
+    pub(crate) request: Option<PendingRequest>,
+    pub(crate) value: Value,
 }
 
 /// The connections to all nodes.
 #[derive(Debug)]
 pub(crate) struct NodeConnections {
-    outbound: OutboundConnections<NodeConnection>,
+    pub(crate) outbound: OutboundConnections<NodeConnection>,
     /// Actions that the event loop has yet to perform on these connections.
     actions: Vec<Action>,
     /// Whether the connections are encrypted.
@@ -144,10 +145,11 @@ impl NodeConnections {
         if self.pending_requests(ticket) >= PENDING_MAX {
             return false;
         }
-        let Some(output) = ticket.and_then(|ticket| self.outbound.output(ticket)) else {
+        let Some(buf) = ticket.and_then(|ticket| self.outbound.output(ticket)) else {
             return false;
         };
-        write(output.tail(), command, rest);
+        let protocol = Protocol::Resp2;
+        Reply { buf, protocol }.bulks([&[command.as_bytes()], rest].concat());
         if let Some(connection) = ticket.and_then(|ticket| self.outbound.get_mut(ticket))
             && connection.kind == ConnectionKind::Commands
         {
@@ -171,25 +173,6 @@ impl NodeConnections {
         }
     }
 
-    /// The ticket for the poller's connection `conn`; `None` if this sentinel did not open that connection.
-    pub(crate) fn ticket_of(&self, conn: ConnId) -> Option<ConnectTicket> {
-        self.outbound.ticket_of(conn)
-    }
-
-    /// Records whether the poller could start to connect for `ticket`.
-    pub(crate) fn on_connect_started(
-        &mut self,
-        ticket: ConnectTicket,
-        result: Result<ConnId, SystemError>,
-    ) {
-        self.outbound.on_connect_started(ticket, result);
-    }
-
-    /// Removes the connections that the poller could not start.
-    pub(crate) fn forget_failed(&mut self) {
-        while self.outbound.next_failed().is_some() {}
-    }
-
     /// Records that a connection has opened. Returns its node and its purpose; `None` if it was closed meanwhile.
     pub(crate) fn note_open(
         &mut self,
@@ -201,28 +184,13 @@ impl NodeConnections {
         Some((connection.node_id, connection.kind))
     }
 
-    /// Forgets a connection that the other side has closed, or that could not be opened.
-    pub(crate) fn on_closed(&mut self, conn: ConnId) {
-        self.outbound.on_closed(conn);
-    }
-
-    /// Hands the commands of this turn to the poller.
-    pub(crate) fn send_output(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        self.outbound.send_output(send);
-    }
-
-    /// Asserts that the tickets and the poller's connection ids map to each other consistently.
-    pub(crate) fn check(&self) {
-        self.outbound.check();
-    }
-
     /// Moves all pending actions for the event loop into `actions`.
     pub(crate) fn move_actions(&mut self, actions: &mut Vec<Action>) {
         self.outbound.close_unwanted(actions);
         actions.append(&mut self.actions);
     }
 
-    /// Stores received bytes for `next_event`.
+    /// Stores received bytes for `next_arrival`.
     pub(crate) fn on_bytes(&mut self, ticket: ConnectTicket, bytes: &[u8], now: Micros) {
         if let Some(connection) = self.outbound.get_mut(ticket) {
             connection.received_at = now;
@@ -230,37 +198,18 @@ impl NodeConnections {
         }
     }
 
-    /// The next complete reply or message of a connection, if there is one.
-    ///
-    /// # Errors
-    /// When the bytes are not valid RESP.
-    pub(crate) fn next_event(
+    /// The next complete reply or message of a connection, if there is one. Fails if the bytes are not valid RESP.
+    pub(crate) fn next_arrival(
         &mut self,
         ticket: ConnectTicket,
-    ) -> Result<Option<(NodeId, ConnectionEvent)>, BadReply> {
+    ) -> Result<Option<Arrival>, BadReply> {
         let Some(connection) = self.outbound.get_mut(ticket) else {
             return Ok(None);
         };
-        let value = connection.reader.pull()?;
-        let to_event = |value| match connection.kind {
-            ConnectionKind::Commands => match connection.pending.pop_front() {
-                Some(request) => ConnectionEvent::Reply(request, value),
-                None => ConnectionEvent::Message(value),
-            },
-            // On a pub/sub connection every value counts as a message, even the replies to AUTH, CLIENT SETNAME and
-            // SUBSCRIBE.
-            ConnectionKind::PubSub => ConnectionEvent::Message(value),
-        };
-        Ok(value.map(to_event).map(|event| (connection.node_id, event)))
-    }
-}
-
-/// Appends a command in RESP.
-fn write(out: &mut Vec<u8>, command: &str, rest: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", 1 + rest.len()).as_bytes());
-    for word in [command.as_bytes()].iter().chain(rest) {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
+        Ok(connection.reader.pull()?.map(|value| Arrival {
+            from: connection.node_id,
+            request: connection.pending.pop_front(),
+            value,
+        }))
     }
 }

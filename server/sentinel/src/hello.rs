@@ -4,13 +4,13 @@
 //! port and configuration epoch of one primary.
 
 use crate::address::Address;
-use crate::config::is_id;
+use crate::config::{is_id, number};
 use std::fmt;
 
 /// The channel on which sentinels publish their hellos.
-pub(crate) const HELLO_CHANNEL: &[u8] = b"__sentinel__:hello";
+pub(crate) const HELLO_CHANNEL: &str = "__sentinel__:hello";
 /// The highest accepted epoch. It leaves room to count up, so that a bad epoch cannot block all further elections.
-pub(crate) const EPOCH_MAX: u64 = 1 << 62;
+const EPOCH_MAX: u64 = 1 << 62;
 
 /// The fields of a hello message that describe a primary.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,46 +32,36 @@ pub(crate) struct Hello<'a> {
 impl<'a> Hello<'a> {
     /// Parses a hello; `None` if it is malformed.
     pub(crate) fn read(text: &'a [u8]) -> Option<Self> {
-        let text = std::str::from_utf8(text).ok()?;
-        let words: Vec<&str> = text.split(',').collect();
-        let [
-            ip,
-            port,
-            run_id,
-            epoch,
-            primary,
-            primary_ip,
-            primary_port,
-            config_epoch,
-        ] = words[..]
-        else {
+        let fields: Vec<&str> = str::from_utf8(text).ok()?.split(',').collect();
+        let (&[ip, port, run_id, epoch], primary) = fields.split_first_chunk::<4>()?;
+        let &[name, primary_ip, primary_port, config_epoch] = primary else {
             return None;
         };
         let address = |ip: &str, port: &str| Address::read(ip.as_bytes(), port.as_bytes()).ok();
-        let epoch_of = |word: &str| word.parse().ok().filter(|epoch| *epoch <= EPOCH_MAX);
         Some(Self {
             run_id: Some(run_id).filter(|id| is_id(id.as_bytes()))?,
             address: address(ip, port)?,
-            epoch: epoch_of(epoch)?,
+            epoch: read_epoch(epoch.as_bytes())?,
             primary: Announcement {
-                name: primary,
+                name,
                 address: address(primary_ip, primary_port)?,
-                config_epoch: epoch_of(config_epoch)?,
+                config_epoch: read_epoch(config_epoch.as_bytes())?,
             },
         })
     }
+}
+
+/// Parses an epoch that another sentinel has sent.
+pub(crate) fn read_epoch(word: &[u8]) -> Option<u64> {
+    number(word).filter(|epoch| *epoch <= EPOCH_MAX)
 }
 
 impl fmt::Display for Hello<'_> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (Address { host, port }, primary) = (&self.address, &self.primary);
         write!(out, "{host},{port},{},{},", self.run_id, self.epoch)?;
-        let Address { host, port } = &primary.address;
-        write!(
-            out,
-            "{},{host},{port},{}",
-            primary.name, primary.config_epoch
-        )
+        let (name, Address { host, port }) = (primary.name, &primary.address);
+        write!(out, "{name},{host},{port},{}", primary.config_epoch)
     }
 }
 

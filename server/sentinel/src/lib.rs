@@ -8,7 +8,7 @@
 //! | `sentinel` | the `Machine` that the event loop drives: the watcher, and an `Engine` that serves the clients |
 //! | `commands`, `engine_host` | the command table of that engine, and the process as the engine sees it |
 //! | `watcher` | all watches and the other sentinels; decides when the configuration file is saved |
-//! | `watch` | one primary: the order in which the next three parts act, and the repair of misconfigured replicas |
+//! | `watch` | one primary: drives the next three parts, begins failovers, and repairs misconfigured replicas |
 //! | `failover` | the failover, stage by stage, with the fence and the handover |
 //! | `election` | what the sentinels agree on: that the primary is down, and who leads |
 //! | `group` | the primary and its replicas: which are down, and which replica is the best |

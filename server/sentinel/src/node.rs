@@ -1,13 +1,11 @@
 //! One watched process, whether primary, replica or sentinel. A node keeps its connections open, sends PING and INFO
 //! when they are due, and remembers the replies.
-//!
-//! Methods that send take the `settings` of the node's primary, which may rename commands. Another sentinel has none.
 
 use crate::address::Address;
 use crate::config::Settings;
 use crate::connections::{ConnectionKind, PendingRequest};
 use crate::hello::{Announcement, HELLO_CHANNEL, Hello};
-use crate::ids::NodeId;
+use crate::ids::{NodeId, ServerId};
 use crate::server_info::{Role, ServerInfo};
 use crate::world::World;
 use dovetail_base::Micros;
@@ -15,6 +13,7 @@ use dovetail_resp::Value;
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::machine::ConnectTicket;
+use std::rc::Rc;
 
 /// The timing for monitoring a node: how often it is polled, and when it counts as down.
 #[derive(Clone, Copy, Debug)]
@@ -30,6 +29,8 @@ pub(crate) struct Periods {
 pub(crate) struct Node {
     id: NodeId,
     pub(crate) address: Address,
+    /// The settings of the server's group, which have its password and may rename commands. `None` for a sentinel.
+    pub(crate) settings: Option<Rc<Settings>>,
     /// The tickets that identify the latest connections to the node. A ticket stays here after its connection has
     /// ended.
     command_connection: Option<ConnectTicket>,
@@ -76,11 +77,17 @@ pub(crate) struct InfoChanges {
 }
 
 impl Node {
-    /// A node of which only the address and the expected role are known.
-    pub(crate) fn new(id: NodeId, address: Address, role: Role, now: Micros) -> Self {
+    /// A node that has not answered yet.
+    pub(crate) fn new(
+        id: NodeId,
+        address: Address,
+        settings: Option<Rc<Settings>>,
+        now: Micros,
+    ) -> Self {
         Self {
             id,
             address,
+            settings,
             command_connection: None,
             pubsub_connection: None,
             connect_attempted_at: None,
@@ -93,7 +100,10 @@ impl Node {
             server_info: ServerInfo::default(),
             info_received_at: None,
             info_text: Vec::new(),
-            role,
+            role: match id {
+                NodeId::Server(_, ServerId::Replica(_)) => Role::Replica,
+                _ => Role::Primary,
+            },
             role_since: now,
             unchanged_since: now,
             sdown_since: None,
@@ -140,15 +150,10 @@ impl Node {
 
     /// Reopens connections that are silent or missing, and sends PING and INFO when due. Returns an event for each
     /// connection that was silent.
-    pub(crate) fn keep_contact(
-        &mut self,
-        periods: Periods,
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) -> Vec<LogEvent> {
+    pub(crate) fn keep_contact(&mut self, periods: Periods, world: &mut World) -> Vec<LogEvent> {
         let events = self.close_silent_connections(periods.down_after, world);
         self.connect(periods.down_after.min(world.timers.ping_period), world);
-        self.send_due_requests(periods, settings, world);
+        self.send_due_requests(periods, world);
         events
     }
 
@@ -162,9 +167,9 @@ impl Node {
         let is_reply_late = self.unanswered_for(world).0 > down_after.0 / 2;
         let is_command_silent = is_reply_late && old(self.command_connection).is_some();
         // A silent pub/sub connection is broken: at least this sentinel's own hellos must arrive on it.
-        let silence_max = world.timers.publish_period.0.saturating_mul(3);
-        let is_pubsub_silent = old(self.pubsub_connection)
-            .is_some_and(|it| world.since(it.received_at).0 > silence_max);
+        let silence_max = world.timers.publish_period.times(3);
+        let is_pubsub_silent =
+            old(self.pubsub_connection).is_some_and(|it| world.since(it.received_at) > silence_max);
         let mut events = Vec::new();
         if is_command_silent {
             world.connections.close_now(self.command_connection);
@@ -212,25 +217,19 @@ impl Node {
     }
 
     /// Sets up a connection that has just opened: authenticates, sets the client name, and sends the first commands.
-    pub(crate) fn greet(
-        &mut self,
-        kind: ConnectionKind,
-        periods: Periods,
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) {
+    pub(crate) fn greet(&mut self, kind: ConnectionKind, periods: Periods, world: &mut World) {
         let (ticket, kind_name) = match kind {
             ConnectionKind::Commands => (self.command_connection, "cmd"),
             ConnectionKind::PubSub => (self.pubsub_connection, "pubsub"),
         };
         let options = &world.options;
-        let (user, password): (&[u8], &[u8]) = match settings {
+        let (user, password): (&[u8], &[u8]) = match &self.settings {
             Some(settings) => (&settings.user, &settings.password),
             None if options.peer_password.is_empty() => (b"", &world.network.password),
             None => (&options.peer_user, &options.peer_password),
         };
         let mut send = |request, command, rest: &[&[u8]]| {
-            let name = name_of(command, settings);
+            let name = self.name_of(command);
             world.connections.send(ticket, request, name, rest)
         };
         match (user, password) {
@@ -243,10 +242,10 @@ impl Node {
         let ignored = PendingRequest::ReplyIgnored;
         send(ignored, "CLIENT", &[b"SETNAME", name.as_bytes()]);
         if kind == ConnectionKind::PubSub {
-            send(ignored, "SUBSCRIBE", &[HELLO_CHANNEL]);
+            send(ignored, "SUBSCRIBE", &[HELLO_CHANNEL.as_bytes()]);
         } else {
-            self.ping(settings, world);
-            self.send_due_requests(periods, settings, world);
+            self.ping(world);
+            self.send_due_requests(periods, world);
         }
     }
 
@@ -268,26 +267,22 @@ impl Node {
         }
     }
 
-    /// Sends a command; `false` if the node is not connected or too many replies are pending.
-    pub(crate) fn send_command(
-        &self,
-        request: PendingRequest,
-        command: &str,
-        rest: &[&[u8]],
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) -> bool {
-        let (ticket, name) = (self.command_connection, name_of(command, settings));
-        world.connections.send(ticket, request, name, rest)
+    /// Sends a command, whose name is the first word; `false` if the node is not connected or too many replies are
+    /// pending.
+    pub(crate) fn send(&self, request: PendingRequest, words: &[&str], world: &mut World) -> bool {
+        let (ticket, name) = (self.command_connection, self.name_of(words[0]));
+        let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
+        world.connections.send(ticket, request, name, &rest)
+    }
+
+    /// The name under which the node knows `command`, after `sentinel rename-command`.
+    fn name_of<'a>(&'a self, command: &'a str) -> &'a str {
+        let settings = self.settings.as_ref();
+        settings.map_or(command, |settings| settings.name_of(command))
     }
 
     /// Publishes a hello about a primary; `false` if that is not possible now.
-    pub(crate) fn publish_hello(
-        &self,
-        about: &Announcement<'_>,
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) -> bool {
+    pub(crate) fn publish_hello(&self, about: &Announcement<'_>, world: &mut World) -> bool {
         let connection = world.connections.connection(self.command_connection);
         let own_ip = connection.and_then(|connection| connection.own_ip);
         let own_ip = own_ip.map(|ip| ip.to_string());
@@ -301,48 +296,35 @@ impl Node {
             epoch: world.epoch(),
             primary: about.clone(),
         };
-        let text = hello.to_string();
-        let words = [HELLO_CHANNEL, text.as_bytes()];
-        let request = PendingRequest::ReplyIgnored;
-        self.send_command(request, "PUBLISH", &words, settings, world)
+        let words = ["PUBLISH", HELLO_CHANNEL, &hello.to_string()];
+        self.send(PendingRequest::ReplyIgnored, &words, world)
     }
 
     /// Sends INFO and PING if they are due.
-    fn send_due_requests(
-        &mut self,
-        periods: Periods,
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) {
+    fn send_due_requests(&mut self, periods: Periods, world: &mut World) {
         if periods.info.is_some_and(|age| self.needs_info(age, world)) {
-            self.send_info(settings, world);
+            self.send_info(world);
         }
         let period = periods.down_after.min(world.timers.ping_period);
         if world.since(self.last_reply_at) > period && world.since(self.pinged_at).0 > period.0 / 2
         {
-            self.ping(settings, world);
+            self.ping(world);
         }
     }
 
-    fn ping(&mut self, settings: Option<&Settings>, world: &mut World) {
-        if self.send_command(PendingRequest::Ping, "PING", &[], settings, world) {
+    fn ping(&mut self, world: &mut World) {
+        if self.send(PendingRequest::Ping, &["PING"], world) {
             self.pinged_at = world.time();
             self.unanswered_since.get_or_insert(world.time());
         }
     }
 
-    /// Sends INFO.
-    pub(crate) fn send_info(&mut self, settings: Option<&Settings>, world: &mut World) {
-        self.awaits_info |= self.send_command(PendingRequest::Info, "INFO", &[], settings, world);
+    pub(crate) fn send_info(&mut self, world: &mut World) {
+        self.awaits_info |= self.send(PendingRequest::Info, &["INFO"], world);
     }
 
     /// Notes the reply to PING. Returns whether it is PONG.
-    pub(crate) fn on_pong(
-        &mut self,
-        value: &Value,
-        settings: Option<&Settings>,
-        world: &mut World,
-    ) -> bool {
+    pub(crate) fn on_pong(&mut self, value: &Value, world: &mut World) -> bool {
         let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
         let is_pong = matches!(value, Value::Status(word) if word == b"PONG");
         self.last_reply_at = world.time();
@@ -352,8 +334,7 @@ impl Node {
         }
         if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
             self.is_script_kill_sent = true;
-            let request = PendingRequest::ReplyIgnored;
-            self.send_command(request, "SCRIPT", &[b"KILL"], settings, world);
+            self.send(PendingRequest::ReplyIgnored, &["SCRIPT", "KILL"], world);
         }
         is_pong
     }
@@ -393,11 +374,6 @@ impl Node {
             world.host.log(log_event::INSTANCE_REFUSES, &line);
         }
     }
-}
-
-/// The name under which a node knows `command`, after `sentinel rename-command`.
-fn name_of<'a>(command: &'a str, settings: Option<&'a Settings>) -> &'a str {
-    settings.map_or(command, |settings| settings.name_of(command))
 }
 
 /// Marks a node as subjectively down or as up again. Returns `+sdown` or `-sdown` if the state has changed.

@@ -3,7 +3,6 @@
 use crate::address::Address;
 use crate::ids::{NodeId, PeerId};
 use crate::node::Node;
-use crate::server_info::Role;
 use crate::world::World;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,7 +49,7 @@ impl Peers {
     pub(crate) fn find_or_add(&mut self, run_id: &str, at: &Address, world: &mut World) -> PeerId {
         self.with_run_id(run_id).unwrap_or_else(|| {
             let id = PeerId(world.next_id());
-            let node = Node::new(NodeId::Peer(id), at.clone(), Role::Primary, world.time());
+            let node = Node::new(NodeId::Peer(id), at.clone(), None, world.time());
             let run_id = run_id.to_owned();
             self.0.insert(id, Peer { run_id, node });
             id

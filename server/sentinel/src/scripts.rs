@@ -31,18 +31,13 @@ pub(crate) struct Job {
 /// The scripts that are running or waiting, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Scripts {
-    jobs: VecDeque<Job>,
+    pub(crate) jobs: VecDeque<Job>,
 }
 
 /// A list of events about scripts for the caller to emit, each with its message text.
 type Events = Vec<(LogEvent, String)>;
 
 impl Scripts {
-    /// The scripts that run or wait.
-    pub(crate) const fn jobs(&self) -> &VecDeque<Job> {
-        &self.jobs
-    }
-
     /// The number of running scripts.
     pub(crate) fn running(&self) -> usize {
         self.jobs.iter().filter(|job| job.running.is_some()).count()
@@ -119,10 +114,8 @@ impl Scripts {
             ScriptEnd::Exit(code) => (code, 0),
             ScriptEnd::Signal(signal) => (0, signal),
         };
-        events.push((
-            log_event::MINUS_SCRIPT_CHILD,
-            format!("{pid} {code} {signal}"),
-        ));
+        let text = format!("{pid} {code} {signal}");
+        events.push((log_event::MINUS_SCRIPT_CHILD, text));
         let has_pid = |job: &Job| job.running.is_some_and(|(running, _)| running == pid);
         let Some(at) = self.jobs.iter().position(has_pid) else {
             return;
@@ -141,8 +134,7 @@ impl Scripts {
         let job = &mut self.jobs[at];
         job.running = None;
         job.runs += 1;
-        let delay = timers.script_retry.0.saturating_mul(1 << (job.runs - 1));
-        job.due_at = now.plus(Micros(delay));
+        job.due_at = now.plus(timers.script_retry.times(1 << (job.runs - 1)));
         if job.runs >= RUNS_MAX {
             self.jobs.remove(at);
         }

@@ -67,7 +67,7 @@ impl Sentinel {
     fn pass_on(&mut self, out: &mut Outbox) {
         let mut watcher = self.watcher.borrow_mut();
         watcher.world.connections.move_actions(&mut out.actions);
-        let messages = watcher.world.take_messages();
+        let messages = std::mem::take(&mut watcher.world.messages);
         // End the borrow: the engine needs the watcher to write log lines.
         drop(watcher);
         for (channel, text) in messages {
@@ -125,7 +125,7 @@ impl Machine for Sentinel {
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
         let connections = &mut self.watcher.borrow_mut().world.connections;
-        connections.on_connect_started(ticket, result);
+        connections.outbound.on_connect_started(ticket, result);
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
@@ -138,17 +138,15 @@ impl Machine for Sentinel {
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
-        self.watcher
-            .borrow_mut()
-            .world
-            .connections
-            .send_output(send);
+        let mut watcher = self.watcher.borrow_mut();
+        watcher.world.connections.outbound.send_output(send);
+        drop(watcher);
         self.engine.drain_replies(send);
     }
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {
         let options = self.engine.wait_options(now);
-        let tick = self.watcher.borrow().next_tick_at().minus(now.monotonic);
+        let tick = self.watcher.borrow().next_tick_at.minus(now.monotonic);
         WaitOptions {
             timeout: Some(options.timeout.map_or(tick, |timeout| timeout.min(tick))),
             ..options
@@ -156,7 +154,7 @@ impl Machine for Sentinel {
     }
 
     fn is_finished(&self) -> bool {
-        self.watcher.borrow().has_stopped()
+        self.watcher.borrow().has_stopped
     }
 
     fn check(&self) {

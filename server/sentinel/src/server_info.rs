@@ -7,9 +7,8 @@ use dovetail_base::Micros;
 const REPLICAS_MAX: usize = 1024;
 
 /// The role that a server reports.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    #[default]
     Primary,
     Replica,
 }
@@ -89,58 +88,54 @@ impl Default for ServerInfo {
 }
 
 impl ServerInfo {
-    /// Parses the text of INFO. Ignores unknown and malformed fields.
-    pub(crate) fn read(info: &str) -> Self {
-        let mut server_info = Self::default();
+    /// Parses the text of INFO. Ignores unknown and malformed fields; missing ones get the defaults of Redis.
+    pub(crate) fn read(text: &str) -> Self {
+        let mut info = Self::default();
         let (mut host, mut port) = ("", "");
         let (mut mode, mut copies) = ("", 0);
-        for (field, value) in info.lines().filter_map(|line| line.split_once(':')) {
+        for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
+            let id = || value.chars().take(64).collect();
             match field {
-                "run_id" => server_info.run_id = value.chars().take(64).collect(),
-                "master_replid" => {
-                    server_info.replication_ids[0] = value.chars().take(64).collect()
-                }
-                "master_replid2" => {
-                    server_info.replication_ids[1] = value.chars().take(64).collect()
-                }
+                "run_id" => info.run_id = id(),
+                "master_replid" => info.replication_ids[0] = id(),
+                "master_replid2" => info.replication_ids[1] = id(),
                 // The value is the first offset after the end of the previous replication id; -1 if there is no
                 // previous id.
                 "second_repl_offset" => {
                     let first = value.parse::<i64>().unwrap_or(0);
-                    server_info.shared_offset = first.saturating_sub(1).max(0);
+                    info.shared_offset = first.saturating_sub(1).max(0);
                 }
-                "role" if value == "master" => server_info.role = Some(Role::Primary),
-                "role" if value == "slave" => server_info.role = Some(Role::Replica),
-                "master_failover_state" => server_info.is_handing_over = value != "no-failover",
+                "role" if value == "master" => info.role = Some(Role::Primary),
+                "role" if value == "slave" => info.role = Some(Role::Replica),
+                "master_failover_state" => info.is_handing_over = value != "no-failover",
                 "master_host" => host = value,
                 "master_port" => port = value,
-                "master_link_status" => server_info.is_primary_link_up = value == "up",
+                "master_link_status" => info.is_primary_link_up = value == "up",
                 "master_link_down_since_seconds" => {
                     // -1 means that the link has never been up.
                     let secs = value.parse::<i64>().unwrap_or(0);
-                    server_info.has_data |= secs >= 0;
-                    server_info.primary_link_down_for =
-                        Some(Micros::from_secs(secs.unsigned_abs()));
+                    info.has_data |= secs >= 0;
+                    info.primary_link_down_for = Some(Micros::from_secs(secs.unsigned_abs()));
                 }
-                "slave_priority" => server_info.priority = value.parse().unwrap_or(100),
-                "slave_repl_offset" => server_info.offset = value.parse().unwrap_or(0),
-                "replica_announced" => server_info.is_announced = value != "0",
+                "slave_priority" => info.priority = value.parse().unwrap_or(100),
+                "slave_repl_offset" => info.offset = value.parse().unwrap_or(0),
+                "replica_announced" => info.is_announced = value != "0",
                 "replication_mode" => mode = value,
                 "replication_copies" => copies = value.parse().unwrap_or(0),
-                "replication_fenced" => server_info.fenced_epoch = value.parse().ok(),
-                _ if value.starts_with("keys=") => server_info.has_data = true,
-                _ => server_info.replicas.extend(replica(field, value)),
+                "replication_fenced" => info.fenced_epoch = value.parse().ok(),
+                _ if value.starts_with("keys=") => info.has_data = true,
+                _ => info.replicas.extend(replica(field, value)),
             }
         }
-        server_info.has_data |= server_info.offset > 0;
-        server_info.replicas.truncate(REPLICAS_MAX);
-        server_info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
-        server_info.copies = match mode {
+        info.has_data |= info.offset > 0;
+        info.replicas.truncate(REPLICAS_MAX);
+        info.primary_address = Address::read(host.as_bytes(), port.as_bytes()).ok();
+        info.copies = match mode {
             "quorum" => Some(Copies::Majority(copies)),
             "all" => Some(Copies::All),
             _ => None,
         };
-        server_info
+        info
     }
 
     /// Whether this server, at `offset`, has all changes that `other` has at `other_offset`. That requires that both
@@ -159,17 +154,10 @@ fn replica(field: &str, value: &str) -> Option<Address> {
     if number.is_empty() || !number.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let named = |name: &str| {
-        let mut parts = value.split(',');
-        parts.find_map(|part| part.strip_prefix(name)?.strip_prefix('='))
-    };
-    let (host, port) = match (named("ip"), named("port")) {
-        (Some(host), Some(port)) => (host, port),
-        _ => {
-            let mut parts = value.split(',');
-            (parts.next()?, parts.next()?)
-        }
-    };
+    let parts = || value.split(',');
+    let named = |prefix: &str| parts().find_map(|part| part.strip_prefix(prefix));
+    let by_position = parts().next().zip(parts().nth(1));
+    let (host, port) = named("ip=").zip(named("port=")).or(by_position)?;
     Address::read(host.as_bytes(), port.as_bytes()).ok()
 }
 

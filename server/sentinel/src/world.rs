@@ -16,6 +16,9 @@ use dovetail_base::{Endpoint, Micros, Now};
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event::{self, LogEvent, LogLevel, LogValue};
 
+/// The longest random delay of a failover. It keeps the sentinels from all beginning their attempts at one moment.
+const RANDOM_DELAY_MAX: Micros = Micros::from_secs(1);
+
 /// Crashes that a client has requested with SENTINEL SIMULATE-FAILURE.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SimulatedFailures {
@@ -50,11 +53,11 @@ pub(crate) struct World {
     pub(crate) tilt: Tilt,
     now: Micros,
     epoch: u64,
-    rng: Rng,
+    pub(crate) rng: Rng,
     last_id: u64,
     host_cache: HostCache,
     /// The events that are not yet published to subscribers, as channel and text.
-    messages: Vec<(&'static str, String)>,
+    pub(crate) messages: Vec<(&'static str, String)>,
 }
 
 impl World {
@@ -124,9 +127,9 @@ impl World {
         self.last_id
     }
 
-    /// A random number below `bound`.
-    pub(crate) fn random_below(&mut self, bound: u64) -> u64 {
-        self.rng.below(bound)
+    /// The present time plus a random delay.
+    pub(crate) fn soon(&mut self) -> Micros {
+        self.now.plus(Micros(self.rng.below(RANDOM_DELAY_MAX.0)))
     }
 
     /// Emits an event that concerns no single primary.
@@ -153,11 +156,6 @@ impl World {
             self.scripts.queue(path, arguments, self.now);
         }
         self.messages.push((event.name, text));
-    }
-
-    /// Takes the events that are not yet published to subscribers, as channel and text.
-    pub(crate) fn take_messages(&mut self) -> Vec<(&'static str, String)> {
-        std::mem::take(&mut self.messages)
     }
 
     /// Starts and ends scripts, and emits the events about them.
@@ -218,9 +216,6 @@ impl World {
 
 /// A random id of 40 hexadecimal digits.
 fn new_id(rng: &mut Rng) -> String {
-    let mut id = String::with_capacity(ID_DIGITS);
-    while id.len() < ID_DIGITS {
-        id.push_str(&format!("{:08x}", rng.below(1 << 32)));
-    }
-    id
+    let eight_digits = |_| format!("{:08x}", rng.below(1 << 32));
+    (0..ID_DIGITS / 8).map(eight_digits).collect()
 }

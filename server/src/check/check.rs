@@ -1,38 +1,22 @@
 //! Detects whether a path on the command line is a snapshot, a log, a manifest or a folder, and checks its files.
 
 use super::folder;
-use super::log::{self, Reading};
+use super::log;
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::snapshot;
 use super::source::SourceFile;
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
 use dovetail_context::carried::module_of_command;
-use dovetail_dataset::rdb::{RdbError, RdbErrorKind, Source as _};
+use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
 use dovetail_engine::MODULES;
 use dovetail_resp::words;
+use dovetail_server::command_line::check::Arguments;
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// The keywords that can start a line of a manifest.
 const MANIFEST_KEYS: [&[u8]; 5] = [b"file", b"seq", b"type", b"startoffset", b"endoffset"];
-
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct CheckOptions {
-    /// How many of the largest keys to report.
-    pub(crate) top: usize,
-    /// Longest allowed argument of a command, in bytes.
-    pub(crate) word_bytes: u64,
-    /// A time in unix seconds. If set, find the offset at which to truncate a log to remove all later commands.
-    pub(crate) until: Option<i64>,
-}
-
-/// The position of a file in a multi-part log. Only the last file may have an incomplete end.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Position {
-    Last,
-    NotLast,
-}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FileType {
@@ -42,15 +26,15 @@ pub(crate) enum FileType {
     Log,
     /// A manifest, which lists the files of a multi-part log.
     Manifest,
-    /// An empty file whose name says that it should be a snapshot.
+    /// An empty file with the suffix `.rdb`.
     EmptySnapshot,
 }
 
 /// Checks the file, manifest or folder at `path`.
-pub(crate) fn check(path: &Path, options: &CheckOptions) -> Checked {
+pub(crate) fn check(path: &Path, args: &Arguments) -> Checked {
     let file = match manifest_at(path) {
-        Ok(Some(manifest)) => return check_manifest(path, manifest, options),
-        Ok(None) => check_file(path.to_owned(), Role::Alone, Position::Last, options),
+        Ok(Some(manifest)) => return check_manifest(path, manifest, args),
+        Ok(None) => check_file(path.to_owned(), Role::Alone, true, args),
         Err(why) => FileReport::new(path.to_owned(), Role::Alone, Verdict::Unreadable(why)),
     };
     Checked {
@@ -71,10 +55,6 @@ pub(crate) fn manifest_at(path: &Path) -> Result<Option<PathBuf>, Unreadable> {
     Ok(is_manifest.then(|| path.to_owned()))
 }
 
-fn reading(error: io::Error) -> Unreadable {
-    Unreadable::Io("read", error)
-}
-
 fn has_suffix(path: &Path, suffix: &str) -> bool {
     path.extension().is_some_and(|own| own == suffix)
 }
@@ -87,36 +67,22 @@ pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
     // Skip lines with `#`: they can be comments of a manifest or annotations of a log.
     let telling = lines.find(|line| !line.starts_with(b"#"));
+    let is_key = |word: &[u8]| MANIFEST_KEYS.iter().any(|it| word.eq_ignore_ascii_case(it));
     let is_manifest_line = |line: &[u8]| {
         let words = words::split(line).unwrap_or_default();
-        let first = words.first();
-        first.is_some_and(|word| {
-            MANIFEST_KEYS
-                .iter()
-                .any(|key| word.eq_ignore_ascii_case(key))
-        })
+        words.first().is_some_and(|word| is_key(word))
     };
     match telling {
-        Some([b'*', ..]) => return Some(FileType::Log),
-        Some(line) if is_manifest_line(line) => return Some(FileType::Manifest),
-        _ => {}
-    }
-    if has_suffix(path, "manifest") {
-        Some(FileType::Manifest)
-    } else if has_suffix(path, "rdb") {
-        Some(if head.is_empty() {
-            FileType::EmptySnapshot
-        } else {
-            FileType::Snapshot
-        })
-    } else if has_suffix(path, "aof") || telling.is_none() {
-        Some(FileType::Log)
-    } else {
-        None
+        Some([b'*', ..]) => Some(FileType::Log),
+        Some(line) if is_manifest_line(line) => Some(FileType::Manifest),
+        _ if has_suffix(path, "manifest") => Some(FileType::Manifest),
+        _ if has_suffix(path, "rdb") && head.is_empty() => Some(FileType::EmptySnapshot),
+        _ if has_suffix(path, "rdb") => Some(FileType::Snapshot),
+        _ => (has_suffix(path, "aof") || telling.is_none()).then_some(FileType::Log),
     }
 }
 
-fn check_manifest(path: &Path, manifest: PathBuf, options: &CheckOptions) -> Checked {
+fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
     let mut report = FileReport::new(manifest, Role::Manifest, Verdict::Whole);
     let listed = match folder::read_manifest(&report.path) {
         Ok(text) => {
@@ -135,22 +101,12 @@ fn check_manifest(path: &Path, manifest: PathBuf, options: &CheckOptions) -> Che
     let mut files = vec![report];
     let count = listed.loaded().count();
     for (index, entry) in listed.loaded().enumerate() {
-        let role = if index == 0 && listed.base.is_some() {
-            Role::Base
-        } else {
-            Role::Increment
+        let role = match index == 0 && listed.base.is_some() {
+            true => Role::Base,
+            false => Role::Increment,
         };
-        let position = if index + 1 == count {
-            Position::Last
-        } else {
-            Position::NotLast
-        };
-        files.push(check_file(
-            beside.join(&entry.name),
-            role,
-            position,
-            options,
-        ));
+        let is_last = index + 1 == count;
+        files.push(check_file(beside.join(&entry.name), role, is_last, args));
     }
     Checked {
         path: path.to_owned(),
@@ -159,9 +115,10 @@ fn check_manifest(path: &Path, manifest: PathBuf, options: &CheckOptions) -> Che
     }
 }
 
-fn check_file(path: PathBuf, role: Role, position: Position, options: &CheckOptions) -> FileReport {
+/// `is_last` says that no other file of the same log follows. Only such a file may have an incomplete end.
+fn check_file(path: PathBuf, role: Role, is_last: bool, args: &Arguments) -> FileReport {
     let mut report = FileReport::new(path, role, Verdict::Whole);
-    let verdict = read_file(&mut report, position, options).unwrap_or_else(|why| match why {
+    let verdict = read_file(&mut report, is_last, args).unwrap_or_else(|why| match why {
         Unreadable::Io(_, error)
             if role != Role::Alone && error.kind() == io::ErrorKind::NotFound =>
         {
@@ -175,8 +132,8 @@ fn check_file(path: PathBuf, role: Role, position: Position, options: &CheckOpti
 
 fn read_file(
     report: &mut FileReport,
-    position: Position,
-    options: &CheckOptions,
+    is_last: bool,
+    args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
     let source = SourceFile::open(&report.path)?;
     report.bytes = source.len();
@@ -189,26 +146,25 @@ fn read_file(
             Some(file_type) => file_type,
         },
         Role::Alone | Role::Manifest => {
-            detect_type(head, &report.path).ok_or(Unreadable::Unknown)?
+            detect_type(head, &report.path).ok_or(Unreadable::UNKNOWN_TYPE)?
         }
     };
     match file_type {
         FileType::EmptySnapshot => Ok(Verdict::Damaged(Damage::Empty)),
-        FileType::Snapshot => check_snapshot(report, source, position, options),
-        FileType::Log => check_log(report, source, LogStart::default(), position, options),
+        FileType::Snapshot => check_snapshot(report, source, is_last, args),
+        FileType::Log => check_log(report, source, 0, is_last, args),
         // The file was replaced by a manifest after its type was first checked.
-        FileType::Manifest => Err(Unreadable::Unknown),
+        FileType::Manifest => Err(Unreadable::UNKNOWN_TYPE),
     }
 }
 
 fn check_snapshot(
     report: &mut FileReport,
     source: SourceFile,
-    position: Position,
-    options: &CheckOptions,
+    is_last: bool,
+    args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let snapshot::Outcome { snapshot, rest } =
-        snapshot::read(source, options.top).map_err(reading)?;
+    let (snapshot, rest) = snapshot::read(source, args.top).map_err(Unreadable::reading)?;
     let end = snapshot.end;
     let is_base = snapshot.is_base();
     let is_none = matches!(&rest, Err(error) if error.reason == RdbErrorKind::NotRdb);
@@ -221,23 +177,16 @@ fn check_snapshot(
     if report.unused == 0 {
         return Ok(Verdict::Whole);
     }
-    let mut next = vec![0];
-    source.fill(&mut next).map_err(reading)?;
+    let next = source.peek().map_err(Unreadable::reading)?;
     let is_log = report.role == Role::Base
         || is_base
-        || matches!(next[0], b'*' | b'#')
+        || matches!(next, Some(b'*' | b'#'))
         || has_suffix(&report.path, "aof");
     if !is_log {
         return Ok(Verdict::Whole);
     }
     report.unused = 0;
-    check_log(
-        report,
-        source,
-        LogStart { at: end, next },
-        position,
-        options,
-    )
+    check_log(report, source, end, is_last, args)
 }
 
 /// Decides whether a snapshot that could not be read to its end is damaged, or only unsupported by this version. If
@@ -249,7 +198,7 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     );
     if is_telling {
         let again = SourceFile::open(&report.path)?;
-        let is_right = snapshot::is_checksum_right(again).map_err(reading)?;
+        let is_right = snapshot::is_checksum_right(again).map_err(Unreadable::reading)?;
         // In a file that is not named `*.rdb`, a log may follow the snapshot. The last bytes are then not a
         // checksum, so a mismatch means nothing.
         let is_all = has_suffix(&report.path, "rdb");
@@ -270,47 +219,34 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     })
 }
 
-/// The offset in a file at which the commands begin, and their first bytes if those were read already.
-#[derive(Debug, Default)]
-struct LogStart {
-    at: u64,
-    next: Vec<u8>,
-}
-
+/// Checks the commands that begin at the offset `from`, which is the position of `source`.
 fn check_log(
     report: &mut FileReport,
     source: SourceFile,
-    start: LogStart,
-    position: Position,
-    options: &CheckOptions,
+    from: u64,
+    is_last: bool,
+    args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let how = Reading {
-        from: start.at,
-        word_bytes: options.word_bytes,
-        file_len: report.bytes,
-        until: options.until,
-    };
-    let outcome = log::read(source, start.next, how).map_err(reading)?;
+    let outcome = log::read(source, from, args).map_err(Unreadable::reading)?;
     let of_module = (outcome.log.names.rows()).find_map(|(name, _)| verdict_on_command(name));
     report.log = Some(outcome.log);
     let tail = match outcome.end {
         Ok(tail) => tail,
         Err(error) => return Ok(Verdict::Damaged(Damage::Log(error))),
     };
-    Ok(match (tail, position) {
-        (Tail::Complete, _) => of_module.unwrap_or(Verdict::Whole),
-        (tail, Position::NotLast) => Verdict::Damaged(Damage::TornInMiddle(tail)),
-        (tail, Position::Last) => {
-            let enclosed = match tail {
-                Tail::Record { .. } => {
-                    let (at, len) = (outcome.unfinished, report.bytes);
-                    log::find_enclosed_commands(&report.path, at, len, options.word_bytes)
-                        .map_err(reading)?
-                }
-                _ => None,
-            };
+    Ok(match tail {
+        Tail::Complete => of_module.unwrap_or(Verdict::Whole),
+        _ if !is_last => Verdict::Damaged(Damage::TornInMiddle(tail)),
+        Tail::Record { .. } => {
+            let (at, word_bytes) = (outcome.unfinished, args.proto_max_bulk_len);
+            let found = log::find_enclosed_commands(&report.path, at, report.bytes, word_bytes);
+            let enclosed = found.map_err(Unreadable::reading)?;
             Verdict::Torn { tail, enclosed }
         }
+        _ => Verdict::Torn {
+            tail,
+            enclosed: None,
+        },
     })
 }
 

@@ -23,7 +23,6 @@ impl Count {
         self.bytes += bytes;
     }
 
-    /// Adds another counter.
     pub(crate) fn merge(&mut self, other: Self) {
         self.number += other.number;
         self.bytes += other.bytes;
@@ -38,7 +37,6 @@ pub(crate) struct Tally<K> {
 }
 
 impl<K: Ord> Tally<K> {
-    /// Adds to the counter of `key`.
     #[inline]
     pub(crate) fn add<Q>(&mut self, key: &Q, count: Count)
     where
@@ -74,7 +72,6 @@ pub(crate) struct Biggest<T> {
 }
 
 impl<T> Biggest<T> {
-    /// Keeps the `wanted` largest items.
     pub(crate) fn new(wanted: usize) -> Self {
         Self {
             wanted,

@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-/// The name of every manifest ends with `SUFFIX`. The name of an unfinished one also has a prefix.
+/// The name of every manifest ends with `SUFFIX`. The name of an unfinished one also begins with `TEMPORARY`.
 const SUFFIX: &str = ".manifest";
 const TEMPORARY: &str = "temp-";
 /// Largest size of a manifest. A real one is far smaller: one line per file, of at most 1024 bytes.
@@ -16,9 +16,14 @@ const BYTES_MAX: u64 = 1 << 20;
 pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     let mut names = manifests_in(folder)?;
     match names.len() {
-        0 => Err(Unreadable::NoManifest),
+        0 => Err(Unreadable::because("there is no manifest in this folder")),
         1 => Ok(folder.join(names.remove(0))),
-        _ => Err(Unreadable::Manifests(names)),
+        _ => {
+            let why = "there are several manifests in this folder; check one of them";
+            Err(Unreadable::Other(
+                format!("{why}: {}", names.join(", ")).into(),
+            ))
+        }
     }
 }
 
@@ -41,18 +46,16 @@ fn is_manifest_name(name: &str) -> bool {
 
 /// The text of a manifest.
 pub(crate) fn read_manifest(path: &Path) -> Result<Vec<u8>, Unreadable> {
-    let failed = |error| Unreadable::Io("read", error);
+    let failed = Unreadable::reading;
     // Check first: opening a named pipe would block.
     if !fs::metadata(path).map_err(failed)?.is_file() {
-        return Err(Unreadable::NoFile);
+        return Err(Unreadable::NO_FILE);
     }
     let mut text = Vec::new();
-    let file = File::open(path).map_err(failed)?;
-    file.take(BYTES_MAX + 1)
-        .read_to_end(&mut text)
-        .map_err(failed)?;
+    let mut file = File::open(path).map_err(failed)?.take(BYTES_MAX + 1);
+    file.read_to_end(&mut text).map_err(failed)?;
     if text.len() as u64 > BYTES_MAX {
-        return Err(Unreadable::LongManifest);
+        return Err(Unreadable::because("it is too long to be a manifest"));
     }
     Ok(text)
 }

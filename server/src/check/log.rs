@@ -5,6 +5,7 @@ use super::source::SourceFile;
 use dovetail_aof::{LogError, LogItem, Reader, Tail};
 use dovetail_dataset::rdb::Source as _;
 use dovetail_resp::Args;
+use dovetail_server::command_line::check::Arguments;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -19,12 +20,12 @@ const BEGINNING_BYTES: usize = 32;
 /// The maximum number of offsets that are tried as the start of a record.
 const TRIED_MAX: usize = 16;
 
+/// The longest command of a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Largest {
     pub(crate) name: Vec<u8>,
     /// The offset of the command in the file.
     pub(crate) at: u64,
-    /// The length of the command in bytes.
     pub(crate) bytes: u64,
 }
 
@@ -42,19 +43,17 @@ pub(crate) struct Later {
 pub(crate) struct Log {
     /// Offset of the first command.
     pub(crate) from: u64,
-    /// All commands.
     pub(crate) commands: Count,
     /// Commands by name.
     pub(crate) names: Tally<Vec<u8>>,
     /// Commands by database.
     pub(crate) databases: Tally<u64>,
-    /// Complete transactions.
+    /// The number of complete transactions.
     pub(crate) transactions: u64,
-    /// Number of timestamps.
     pub(crate) timestamps: u64,
     /// The earliest and the latest timestamp.
     pub(crate) time_range: Option<(i64, i64)>,
-    /// The first timestamp after the requested time.
+    /// The first timestamp after the time of `--truncate-to-timestamp`.
     pub(crate) later: Option<Later>,
     /// The number of annotations other than timestamps.
     pub(crate) notes: u64,
@@ -77,21 +76,8 @@ pub(crate) struct EnclosedCommands {
     pub(crate) commands: u64,
 }
 
-/// Options for reading a log.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Reading {
-    /// Offset where the log starts in the file.
-    pub(crate) from: u64,
-    /// Longest allowed argument, in bytes.
-    pub(crate) word_bytes: u64,
-    pub(crate) file_len: u64,
-    /// Find the first timestamp after this time.
-    pub(crate) until: Option<i64>,
-}
-
 /// The result of reading a log.
 pub(crate) struct Outcome {
-    /// The contents of the log.
     pub(crate) log: Log,
     /// How the log ends, or why it could not be read to its end.
     pub(crate) end: Result<Tail, LogError>,
@@ -99,18 +85,15 @@ pub(crate) struct Outcome {
     pub(crate) unfinished: u64,
 }
 
-/// Reads the commands of a log. `begun` are its first bytes, which were taken from `source` already.
-pub(crate) fn read(
-    mut source: SourceFile,
-    begun: Vec<u8>,
-    reading: Reading,
-) -> io::Result<Outcome> {
-    let mut reader = Reader::new(reading.from)
-        .with_word_limit(reading.word_bytes)
-        .with_file_len(reading.file_len);
-    let mut counter = Counter::new(reading);
-    reader.room()[..begun.len()].copy_from_slice(&begun);
-    reader.mark_filled(begun.len());
+/// Reads the commands of a log. They begin at the offset `from`, which is the position of `source`.
+pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::Result<Outcome> {
+    let mut reader = Reader::new(from)
+        .with_word_limit(args.proto_max_bulk_len)
+        .with_file_len(source.len());
+    let mut counter = Counter {
+        until: args.truncate_to_timestamp,
+        ..Counter::default()
+    };
     let end = loop {
         let cut = reader.cut_at();
         match reader.next_item() {
@@ -128,7 +111,7 @@ pub(crate) fn read(
     counter.leave_database();
     let mut log = counter.log;
     log.seals.number = reader.seals();
-    log.whole_to = reader.cut_at();
+    (log.from, log.whole_to) = (from, reader.cut_at());
     Ok(Outcome {
         log,
         end,
@@ -136,8 +119,10 @@ pub(crate) fn read(
     })
 }
 
+#[derive(Default)]
 struct Counter {
     log: Log,
+    /// The time of `--truncate-to-timestamp`.
     until: Option<i64>,
     db: u64,
     /// Counters of the current database.
@@ -146,20 +131,6 @@ struct Counter {
 }
 
 impl Counter {
-    fn new(reading: Reading) -> Self {
-        Self {
-            log: Log {
-                from: reading.from,
-                whole_to: reading.from,
-                ..Log::default()
-            },
-            until: reading.until,
-            db: 0,
-            database: Count::default(),
-            is_in_transaction: false,
-        }
-    }
-
     /// Counts an item. `cut` is the length of the log without this item and everything after it.
     #[inline]
     fn take(&mut self, item: LogItem<'_>, cut: u64) {

@@ -32,13 +32,12 @@ mod snapshot;
 mod source;
 mod text_report;
 
-use check::CheckOptions;
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
 use dovetail_dataset::rdb::Format;
 use dovetail_server::command_line::check::Arguments;
 use json_report::Entry;
-use repair::{Consent, CutRequest, Outcome};
+use repair::{CutRequest, Outcome};
 use report::{Checked, Status};
 use std::io::{self, Write};
 use std::path::Path;
@@ -83,8 +82,8 @@ fn convert(format: Format, args: &Arguments) -> Option<Status> {
         }
         Err(error) => {
             // Nothing can be done if standard error is closed.
-            let _ignored = writeln!(io::stderr(), "Nothing was converted: {error}");
-            error.status()
+            let _ignored = writeln!(io::stderr(), "Nothing was converted: {}", error.why);
+            error.status
         }
     }
 }
@@ -112,12 +111,7 @@ fn run(args: &Arguments) -> Status {
 
 /// Checks one path of the command line, and truncates the log if requested.
 fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
-    let options = CheckOptions {
-        top: args.top,
-        word_bytes: args.proto_max_bulk_len,
-        until: args.truncate_to_timestamp,
-    };
-    let checked = check::check(path, &options);
+    let checked = check::check(path, args);
     if !args.json {
         print(&text_report::whole_text(&checked));
     }
@@ -129,31 +123,17 @@ fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
             return (Entry::new(checked), status);
         }
     };
-    cut_if_allowed(checked, request, args, &options)
+    cut_if_allowed(checked, request, args)
 }
 
-fn cut_if_allowed(
-    checked: Checked,
-    request: CutRequest,
-    args: &Arguments,
-    options: &CheckOptions,
-) -> (Entry, Status) {
-    let consent = if args.yes {
-        Consent::Given
-    } else {
-        Consent::Ask
-    };
+fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (Entry, Status) {
     let (mut out, mut err) = (io::stdout(), io::stderr());
     let talk: &mut dyn Write = if args.json { &mut err } else { &mut out };
-    let outcome = repair::repair(&checked, request, consent, &mut io::stdin().lock(), talk);
+    let outcome = repair::repair(&checked, request, args.yes, talk);
     let mut entry = Entry::new(checked);
     let remark = match outcome {
         Ok(Outcome::Done(cut)) => {
-            let again = CheckOptions {
-                until: None,
-                ..*options
-            };
-            entry.checked = check::check(&entry.checked.path, &again);
+            entry.checked = check::check(&entry.checked.path, args);
             let remark = format!(
                 "Cut to {} bytes and synced to the disk. Checked again:\n{}",
                 text_report::grouped(cut.to),
@@ -177,11 +157,9 @@ fn cut_if_allowed(
     }
     // `--truncate-to-timestamp` has failed if later commands are still in the log, even if the log is intact.
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
-    let least = if is_left {
-        Status::Unreadable
-    } else {
-        Status::Whole
+    let status = match is_left {
+        true => Status::Unreadable,
+        false => entry.checked.status(),
     };
-    let status = entry.checked.status().max(least);
     (entry, status)
 }

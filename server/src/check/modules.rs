@@ -9,7 +9,8 @@ use dovetail_engine::MODULES;
 use dovetail_seam::value_type::ModuleValue as _;
 use std::collections::BTreeMap;
 
-/// The maximum number of rows. A hostile file could have another type for each key.
+/// The maximum number of entries in [`ModuleCounts`]. Without a limit, a hostile file could use up the memory by giving
+/// every key a different type.
 const ROWS_MAX: usize = 1024;
 
 /// The types whose values this program reads and checks.
@@ -20,7 +21,6 @@ pub(crate) fn known_types() -> ModuleTypes {
 /// The values of one type, or the blocks of one type at one place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ModuleData {
-    /// The type.
     pub(crate) of: StoredType,
     /// The place of the blocks; `None` for values.
     pub(crate) place: Option<BlockPlace>,

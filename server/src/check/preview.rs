@@ -48,10 +48,7 @@ fn first_line(bytes: &[u8]) -> (String, &[u8]) {
         let text = format!("{}{more} zeros", grouped(zeros as u64));
         return (text, &bytes[zeros..]);
     }
-    match record(bytes) {
-        Some(found) => found,
-        None => (other(bytes), &[]),
-    }
+    record(bytes).unwrap_or_else(|| (other(bytes), &[]))
 }
 
 /// Shows the first bytes of data that is not a record, escaped.
@@ -65,24 +62,19 @@ fn other(bytes: &[u8]) -> String {
 fn record(bytes: &[u8]) -> Option<(String, &[u8])> {
     let (count, mut rest) = header(bytes, b'*')?;
     let mut words = Vec::new();
-    let mut index = 0;
-    while index < count {
+    for _ in 0..count {
         let Some((len, text)) = header(rest, b'$') else {
             rest = &[];
             break;
         };
-        let here = usize::try_from(len).unwrap_or(usize::MAX).min(text.len());
+        let len = usize::try_from(len).unwrap_or(usize::MAX);
+        let here = len.min(text.len());
         if words.len() < WORDS_MAX {
-            words.push(word(
-                &text[..here],
-                usize::try_from(len).unwrap_or(usize::MAX),
-            ));
+            words.push(word(&text[..here], len));
         }
         rest = text[here..].strip_prefix(b"\r\n").unwrap_or(&[]);
-        index += 1;
     }
-    let more = count.saturating_sub(words.len() as u64);
-    if more > 0 {
+    if count > words.len() as u64 {
         words.push(format!("... ({} of {} words)", words.len(), grouped(count)));
     }
     Some((words.join(" "), rest))

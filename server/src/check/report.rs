@@ -5,6 +5,7 @@ use super::snapshot::Snapshot;
 use dovetail_aof::{LogError, ManifestError, Tail};
 use dovetail_context::carried::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
+use std::borrow::Cow;
 use std::fmt;
 use std::io;
 use std::path::PathBuf;
@@ -12,9 +13,7 @@ use std::path::PathBuf;
 /// The overall status, which becomes the exit code. With several files, the highest status wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Status {
-    /// Everything can be read.
     Whole,
-    /// Something is damaged.
     Damaged,
     /// A file cannot be read, or a requested change was not made.
     Unreadable,
@@ -36,46 +35,37 @@ impl Status {
 pub(crate) enum Unreadable {
     /// A system call failed. The text names the action.
     Io(&'static str, io::Error),
-    /// The path is neither a regular file nor a folder.
-    NoFile,
-    /// The type of the file is unknown.
-    Unknown,
-    /// The folder has no manifest.
-    NoManifest,
-    /// The folder has several manifests, with these names.
-    Manifests(Vec<String>),
-    /// The file is too long for a manifest.
-    LongManifest,
+    /// Any other reason, as a sentence about the file.
+    Other(Cow<'static, str>),
+}
+
+impl Unreadable {
+    pub(crate) const NO_FILE: Self = Self::because("it is not a regular file");
+    pub(crate) const UNKNOWN_TYPE: Self = Self::because(
+        "neither its content nor its name is that of a snapshot, a log or a manifest",
+    );
+
+    pub(crate) const fn because(why: &'static str) -> Self {
+        Self::Other(Cow::Borrowed(why))
+    }
+
+    pub(crate) fn reading(error: io::Error) -> Self {
+        Self::Io("read", error)
+    }
 }
 
 impl fmt::Display for Unreadable {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(match self {
-            Self::Io(doing, error) => return write!(out, "cannot {doing} it: {error}"),
-            Self::NoFile => "it is not a regular file",
-            Self::Unknown => {
-                "neither its content nor its name is that of a snapshot, a log or a manifest"
-            }
-            Self::NoManifest => "there is no manifest in this folder",
-            Self::Manifests(names) => {
-                let names = names.join(", ");
-                return write!(
-                    out,
-                    "there are several manifests in this folder; check one of them: {names}"
-                );
-            }
-            Self::LongManifest => "it is too long to be a manifest",
-        })
+        match self {
+            Self::Io(doing, error) => write!(out, "cannot {doing} it: {error}"),
+            Self::Other(why) => out.write_str(why),
+        }
     }
 }
 
-impl std::error::Error for Unreadable {}
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// The snapshot is damaged.
     Snapshot(RdbError),
-    /// The commands are damaged.
     Log(LogError),
     /// The file has an incomplete end, although it is not the last file of its log.
     TornInMiddle(Tail),
@@ -83,7 +73,6 @@ pub(crate) enum Damage {
     Missing,
     /// The file is empty, although its name says that it should be a snapshot.
     Empty,
-    /// The manifest is damaged.
     Manifest(ManifestError),
 }
 
@@ -105,7 +94,7 @@ impl fmt::Display for Damage {
 }
 
 /// Describes the end of a log for a message, such as "ends within a record".
-pub(crate) fn tail_text(tail: Tail) -> String {
+fn tail_text(tail: Tail) -> String {
     match tail {
         Tail::Complete => "ends after a complete record".to_owned(),
         Tail::Record { cut } => {
@@ -121,14 +110,11 @@ pub(crate) fn tail_text(tail: Tail) -> String {
     }
 }
 
-/// The verdict on a file.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// The file is intact.
     Whole,
     /// The file is the last one of a log and has an incomplete end, which can be removed.
     Torn {
-        /// How the log ends.
         tail: Tail,
         /// Complete commands inside the incomplete record: a sign of other damage.
         enclosed: Option<EnclosedCommands>,
@@ -138,17 +124,14 @@ pub(crate) enum Verdict {
     Unsupported(RdbError),
     /// The log contains a command of a module that Dovetail does not have.
     Module {
-        /// The name of the command.
         command: String,
-        /// A description of the module.
+        /// A description of the module that has the command.
         module: String,
     },
-    /// The file could not be read.
     Unreadable(Unreadable),
 }
 
 impl Verdict {
-    /// The status that follows from this verdict.
     pub(crate) const fn status(&self) -> Status {
         match self {
             Self::Whole => Status::Whole,
@@ -209,13 +192,10 @@ impl Role {
     }
 }
 
-/// The results for one file.
 #[derive(Debug)]
 pub(crate) struct FileReport {
     pub(crate) path: PathBuf,
-    /// The role of the file in the log.
     pub(crate) role: Role,
-    /// The length of the file in bytes.
     pub(crate) bytes: u64,
     /// The snapshot in the file, as far as it was read.
     pub(crate) snapshot: Option<Snapshot>,
@@ -245,7 +225,6 @@ impl FileReport {
     }
 }
 
-/// The results for one path of the command line.
 #[derive(Debug)]
 pub(crate) struct Checked {
     pub(crate) path: PathBuf,
@@ -256,7 +235,6 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
-    /// The highest status of all files.
     pub(crate) fn status(&self) -> Status {
         let all = self.files.iter().map(|file| file.verdict.status());
         all.max().unwrap_or(Status::Whole)

@@ -31,9 +31,7 @@ const SUM_BYTES: u64 = 8;
 /// One of the largest keys, as the report shows it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Key {
-    /// The start of the key's name.
     pub(crate) name: Excerpt,
-    /// The database of the key.
     pub(crate) db: u64,
     /// The type byte of the value in the file.
     pub(crate) kind: u8,
@@ -44,7 +42,6 @@ pub(crate) struct Key {
 }
 
 impl Key {
-    /// The name that TYPE returns for this key.
     pub(crate) fn type_name(&self) -> &str {
         let of_module = self.module_type.as_ref();
         of_module.map_or(type_name(self.kind), TypeName::as_str)
@@ -54,14 +51,11 @@ impl Key {
 /// The start of a text, and its full length.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Excerpt {
-    /// The start of the text.
     pub(crate) text: Box<[u8]>,
-    /// Length of the full text in bytes.
     pub(crate) len: usize,
 }
 
 impl Excerpt {
-    /// Keeps the start of `text`.
     pub(crate) fn of(text: &[u8]) -> Self {
         Self {
             text: text[..text.len().min(SHOWN_BYTES)].into(),
@@ -70,14 +64,11 @@ impl Excerpt {
     }
 }
 
-/// Counters of a database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Database {
-    /// All keys.
     pub(crate) keys: Count,
-    /// Keys with a deadline.
     pub(crate) with_deadline: u64,
-    /// Expired keys.
+    /// The number of keys whose deadline has passed.
     pub(crate) past: u64,
 }
 
@@ -89,7 +80,6 @@ impl Database {
     }
 }
 
-/// The contents of a snapshot.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Snapshot {
     /// Magic and version, as in the file.
@@ -98,19 +88,16 @@ pub(crate) struct Snapshot {
     pub(crate) aux: Vec<(Excerpt, Excerpt)>,
     /// Names of the function libraries, in the order of the file.
     pub(crate) libraries: Vec<Excerpt>,
-    /// Number and bytes of the function libraries.
     pub(crate) functions: Count,
     /// Counters by database number.
     pub(crate) databases: BTreeMap<u64, Database>,
     /// Sum of all databases.
     pub(crate) total: Database,
-    /// The number and size of the keys, for each RDB type byte.
-    pub(crate) kinds: BTreeMap<u8, Count>,
-    /// The values and blocks of modules.
+    /// The number and size of the keys, for each RDB type byte that occurs, in ascending order of that byte.
+    pub(crate) kinds: Vec<(u8, Count)>,
     pub(crate) modules: ModuleCounts,
     /// Keys with an empty collection, which a server does not load.
     pub(crate) skipped: u64,
-    /// The largest keys.
     pub(crate) biggest: Biggest<Key>,
     /// Offset where the snapshot ends, or where reading stopped.
     pub(crate) end: u64,
@@ -119,7 +106,6 @@ pub(crate) struct Snapshot {
 }
 
 impl Snapshot {
-    /// The value of a metadata field.
     pub(crate) fn aux(&self, name: &str) -> Option<&[u8]> {
         let mut aux = self.aux.iter();
         let found = aux.find(|(known, _)| *known.text == *name.as_bytes());
@@ -145,14 +131,6 @@ pub(crate) const fn type_name(kind: u8) -> &'static str {
     }
 }
 
-/// The result of reading a snapshot.
-pub(crate) struct Outcome {
-    /// The contents of the snapshot.
-    pub(crate) snapshot: Snapshot,
-    /// The file, positioned after the snapshot, or the error that stopped the reading.
-    pub(crate) rest: Result<SourceFile, RdbError>,
-}
-
 /// Options for reading a snapshot, `batch` keys at a time.
 pub(crate) fn read_options(batch: usize) -> ReadOptions {
     // An attacker who knows the seed could choose keys that make reading slow.
@@ -165,8 +143,12 @@ pub(crate) fn read_options(batch: usize) -> ReadOptions {
     }
 }
 
-/// Reads the snapshot at the start of a file.
-pub(crate) fn read(source: SourceFile, top: usize) -> io::Result<Outcome> {
+/// Reads the snapshot at the start of a file. Returns its contents, and either the file, positioned after the snapshot,
+/// or the error that stopped the reading.
+pub(crate) fn read(
+    source: SourceFile,
+    top: usize,
+) -> io::Result<(Snapshot, Result<SourceFile, RdbError>)> {
     let head = source.head();
     let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
     let mut counter = Counter::new(magic.to_string(), top);
@@ -188,12 +170,11 @@ pub(crate) fn read(source: SourceFile, top: usize) -> io::Result<Outcome> {
     let mut snapshot = counter.snapshot;
     snapshot.skipped = reader.empty_keys_skipped().count;
     snapshot.end = reader.offset();
+    let kinds = (0..=u8::MAX).zip(*counter.kinds);
+    snapshot.kinds = kinds.filter(|(_, count)| count.number > 0).collect();
     let (mut source, rest) = reader.into_rest();
     source.give_back(rest);
-    Ok(Outcome {
-        snapshot,
-        rest: result.map(|()| source),
-    })
+    Ok((snapshot, result.map(|()| source)))
 }
 
 /// Counts keys and other contents while the snapshot is read.
@@ -307,9 +288,6 @@ impl Counter {
         {
             databases.entry(self.db).or_default().merge(left);
         }
-        let counted = (0..=u8::MAX).zip(&*self.kinds);
-        let some = counted.filter(|(_, count)| count.number > 0);
-        self.snapshot.kinds = some.map(|(kind, count)| (kind, *count)).collect();
     }
 }
 

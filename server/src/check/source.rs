@@ -26,19 +26,18 @@ pub(crate) struct SourceFile {
 }
 
 impl SourceFile {
-    /// Opens a regular file.
     pub(crate) fn open(path: &Path) -> Result<Self, Unreadable> {
         let failed = |error| Unreadable::Io("open", error);
         // Check first: opening a named pipe would block.
         if !fs::metadata(path).map_err(failed)?.is_file() {
-            return Err(Unreadable::NoFile);
+            return Err(Unreadable::NO_FILE);
         }
         let file = File::open(path).map_err(failed)?;
         let len = file.metadata().map_err(failed)?.len();
         let mut file = file.take(len);
         let mut head = Vec::new();
         let read = file.by_ref().take(HEAD_BYTES).read_to_end(&mut head);
-        read.map_err(|error| Unreadable::Io("read", error))?;
+        read.map_err(Unreadable::reading)?;
         Ok(Self {
             file,
             back: head,
@@ -48,7 +47,6 @@ impl SourceFile {
         })
     }
 
-    /// Length of the file in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.len
     }
@@ -66,6 +64,16 @@ impl SourceFile {
             "earlier bytes were read first"
         );
         (self.back, self.taken) = (bytes, 0);
+    }
+
+    /// Returns the next byte without consuming it; `None` at the end of the file.
+    pub(crate) fn peek(&mut self) -> io::Result<Option<u8>> {
+        if self.taken == self.back.len() {
+            let mut next = [0];
+            let got = self.fill(&mut next)?;
+            self.give_back(next[..got].to_vec());
+        }
+        Ok(self.back.get(self.taken).copied())
     }
 }
 

@@ -4,7 +4,7 @@ use super::counts::{Count, Tally};
 use super::log::Log;
 use super::report::{Checked, FileReport, Role, Verdict};
 use super::snapshot::{Excerpt, Snapshot, type_name};
-use dovetail_backends::sys::clock::{LocalTime, local_time};
+use dovetail_backends::sys::clock::local_time;
 use dovetail_config::text::quote_if_needed;
 use dovetail_dataset::rdb::{ChecksumStatus, value_types};
 use std::cmp::Reverse;
@@ -25,6 +25,8 @@ macro_rules! put {
         let _infallible = writeln!($($arguments)+);
     }};
 }
+
+pub(crate) use put;
 
 /// The full report for one path of the command line.
 pub(crate) fn whole_text(checked: &Checked) -> String {
@@ -128,12 +130,8 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     let aux = snapshot.aux.iter().map(|(name, value)| {
         let date = (*name.text == *b"ctime").then(|| seconds_of(&value.text));
         let date = date.flatten().map(|at| format!(" ({})", date_text(at)));
-        format!(
-            "{} {}{}",
-            shown(name),
-            shown(value),
-            date.unwrap_or_default()
-        )
+        let (name, value) = (shown(name), shown(value));
+        format!("{name} {value}{}", date.unwrap_or_default())
     });
     let aux: Vec<String> = aux.collect();
     if !aux.is_empty() {
@@ -142,85 +140,61 @@ fn describe_snapshot(out: &mut String, snapshot: &Snapshot, bytes: u64) {
     if snapshot.functions.number > 0 {
         let names = listed(snapshot.libraries.iter().map(shown));
         let Count { number, bytes } = snapshot.functions;
-        let text = format!(
-            "{} with {} bytes",
-            plural(number, "library"),
-            grouped(bytes)
-        );
-        put!(out, "  functions: {text}: {names}");
+        let (libraries, bytes) = (plural(number, "library"), grouped(bytes));
+        put!(out, "  functions: {libraries} with {bytes} bytes: {names}");
     }
-    let total = &snapshot.total;
     if snapshot.skipped > 0 {
         let skipped = plural(snapshot.skipped, "key");
         put!(out, "  left out: {skipped} with an empty collection");
     }
-    if !snapshot.modules.0.is_empty() {
-        out.push_str(&modules_table(snapshot).print());
-    }
-    if total.keys.number == 0 {
+    out.push_str(&modules_table(snapshot).print());
+    if snapshot.total.keys.number == 0 {
         return put!(out, "  no keys");
     }
-    for table in [
-        kinds_table(snapshot),
-        databases_table(snapshot),
-        keys_table(snapshot),
-    ] {
-        out.push_str(&table.print());
+    for table in [kinds_table, databases_table, keys_table] {
+        out.push_str(&table(snapshot).print());
     }
 }
 
 fn kinds_table(snapshot: &Snapshot) -> Table {
-    let mut rows: Vec<_> = snapshot.kinds.iter().collect();
-    rows.sort_by_key(|(kind, count)| (type_name(**kind), Reverse(count.bytes)));
+    let mut rows = snapshot.kinds.clone();
+    rows.sort_by_key(|(kind, count)| (type_name(*kind), Reverse(count.bytes)));
     let mut table = Table::new(&["type", "encoding in the file", "", ">keys", ">bytes"]);
     for (kind, count) in rows {
-        table.row(vec![
-            type_name(*kind).to_owned(),
-            value_types::name(*kind).to_owned(),
-            format!("({kind})"),
-            grouped(count.number),
-            grouped(count.bytes),
-        ]);
+        let texts = [
+            type_name(kind),
+            value_types::name(kind),
+            &format!("({kind})"),
+        ];
+        table.row(&texts, &[count.number, count.bytes]);
     }
     let total = snapshot.total.keys;
-    table.row(vec![
-        "all".to_owned(),
-        String::new(),
-        String::new(),
-        grouped(total.number),
-        grouped(total.bytes),
-    ]);
+    table.row(&["all", "", ""], &[total.number, total.bytes]);
     table
 }
 
 fn modules_table(snapshot: &Snapshot) -> Table {
     let mut table = Table::new(&["type", "module", "place", "checked", ">count", ">bytes"]);
     for (data, count) in &snapshot.modules.0 {
-        table.row(vec![
-            data.of.name.to_string(),
-            data.module().unwrap_or("unknown").to_owned(),
-            data.place_name().replace('_', " "),
-            match data.of.carried_version {
-                Some(version) => format!("no: version {version} is kept as it is"),
-                None => "yes".to_owned(),
-            },
-            grouped(count.number),
-            grouped(count.bytes),
-        ]);
+        let checked = match data.of.carried_version {
+            Some(version) => format!("no: version {version} is kept as it is"),
+            None => "yes".to_owned(),
+        };
+        let (name, module) = (data.of.name.to_string(), data.module().unwrap_or("unknown"));
+        let place = data.place_name().replace('_', " ");
+        table.row(
+            &[&name, module, &place, &checked],
+            &[count.number, count.bytes],
+        );
     }
     table
 }
 
 fn databases_table(snapshot: &Snapshot) -> Table {
     let mut table = Table::new(&["database", ">keys", ">with deadline", ">past", ">bytes"]);
-    for (db, database) in &snapshot.databases {
-        table.row(vec![
-            db.to_string(),
-            grouped(database.keys.number),
-            grouped(database.with_deadline),
-            grouped(database.past),
-            grouped(database.keys.bytes),
-        ]);
+    for (db, it) in &snapshot.databases {
+        let numbers = [it.keys.number, it.with_deadline, it.past, it.keys.bytes];
+        table.row(&[&db.to_string()], &numbers);
     }
     table
 }
@@ -235,15 +209,10 @@ fn keys_table(snapshot: &Snapshot) -> Table {
         ">at byte",
     ]);
     for (bytes, at, key) in snapshot.biggest.iter() {
-        table.row(vec![
-            shown(&key.name),
-            key.db.to_string(),
-            key.type_name().to_owned(),
-            grouped(bytes),
-            key.elements
-                .map_or("-".to_owned(), |elements| grouped(elements as u64)),
-            at.to_string(),
-        ]);
+        let (name, db) = (shown(&key.name), key.db.to_string());
+        let elements = key.elements.map_or("-".to_owned(), |it| grouped(it as u64));
+        let (bytes, at) = (grouped(bytes), at.to_string());
+        table.row(&[&name, &db, key.type_name(), &bytes, &elements, &at], &[]);
     }
     table
 }
@@ -261,12 +230,8 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     put!(out, "{head}");
     if let Some((first, last)) = log.time_range {
         let timestamps = plural(log.timestamps, "annotation");
-        let range = format!(
-            "{first} to {last} ({} to {})",
-            date_text(first),
-            date_text(last)
-        );
-        put!(out, "  times: {range}, {timestamps}");
+        let dates = format!("{} to {}", date_text(first), date_text(last));
+        put!(out, "  times: {first} to {last} ({dates}), {timestamps}");
     }
     if log.seals.number > 0 {
         let seals = plural(log.seals.number, "seal");
@@ -284,17 +249,12 @@ fn describe_log(out: &mut String, log: &Log, bytes: u64) {
     }
     let largest = &log.largest;
     let name = String::from_utf8_lossy(&quote_if_needed(&largest.name)).into_owned();
-    let bytes = grouped(largest.bytes);
-    put!(
-        out,
-        "  largest: {name} of {bytes} bytes at byte {}",
-        largest.at
-    );
+    let (bytes, at) = (grouped(largest.bytes), largest.at);
+    put!(out, "  largest: {name} of {bytes} bytes at byte {at}");
     out.push_str(&commands_table(&log.names).print());
     let mut table = Table::new(&["database", ">commands", ">bytes"]);
     for (db, count) in log.databases.rows() {
-        let (number, bytes) = (grouped(count.number), grouped(count.bytes));
-        table.row(vec![db.to_string(), number, bytes]);
+        table.row(&[&db.to_string()], &[count.number, count.bytes]);
     }
     out.push_str(&table.print());
 }
@@ -311,7 +271,7 @@ fn commands_table(names: &Tally<Vec<u8>>) -> Table {
     let named = shown.map(|(name, count)| (word(name, name.len()), *count));
     let others = (rest.number > 0).then(|| ("others".to_owned(), rest));
     for (name, count) in named.chain(others) {
-        table.row(vec![name, grouped(count.number), grouped(count.bytes)]);
+        table.row(&[&name], &[count.number, count.bytes]);
     }
     table
 }
@@ -367,7 +327,8 @@ pub(crate) fn grouped(number: u64) -> String {
     out
 }
 
-fn seconds_of(text: &[u8]) -> Option<i64> {
+/// Parses unix seconds, as the field `ctime` of a snapshot has them.
+pub(crate) fn seconds_of(text: &[u8]) -> Option<i64> {
     str::from_utf8(text).ok()?.parse().ok()
 }
 
@@ -377,25 +338,10 @@ pub(crate) fn date_text(unix_secs: i64) -> String {
     let Some(secs) = secs.filter(|_| unix_secs <= LAST_SECOND) else {
         return "no date".to_owned();
     };
-    let LocalTime {
-        year,
-        month,
-        day,
-        hour,
-        minute,
-        second,
-        offset_secs,
-    } = local_time(secs);
-    let sign = if offset_secs < 0 { '-' } else { '+' };
-    let minutes = offset_secs.unsigned_abs() / 60;
-    format!(
-        "{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} {sign}{:02}:{:02}",
-        minutes / 60,
-        minutes % 60
-    )
+    let local = local_time(secs);
+    format!("{} {} {}", local.date(), local.time_of_day(), local.zone())
 }
 
-/// A table with aligned columns.
 struct Table {
     /// Which columns are aligned to the right.
     is_right: Vec<bool>,
@@ -412,8 +358,11 @@ impl Table {
         }
     }
 
-    fn row(&mut self, cells: Vec<String>) {
-        self.rows.push(cells);
+    /// Adds a row whose first cells are `texts`, and whose other cells are `numbers`.
+    fn row(&mut self, texts: &[&str], numbers: &[u64]) {
+        let texts = texts.iter().map(|text| (*text).to_owned());
+        let numbers = numbers.iter().map(|number| grouped(*number));
+        self.rows.push(texts.chain(numbers).collect());
     }
 
     /// Formats the table as text that starts with a blank line. Returns an empty string if it has no data rows.
@@ -479,8 +428,8 @@ mod tests {
     #[test]
     fn columns_are_as_wide_as_their_longest_cell() {
         let mut table = Table::new(&["name", ">n"]);
-        table.row(vec!["a".to_owned(), "100".to_owned()]);
-        table.row(vec!["longer".to_owned(), "7".to_owned()]);
+        table.row(&["a"], &[100]);
+        table.row(&["longer"], &[7]);
         let expected = "\n  name      n\n  a       100\n  longer    7\n";
         assert_eq!(table.print(), expected);
     }

@@ -1,6 +1,7 @@
 //! The files of a node: `nodes.conf`, and the journal beside it. `dovetail_cluster::Journal` says what they contain.
 
 use crate::config_file::{self, reason, sync_folder};
+use crate::lock;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::clock;
 use dovetail_base::Micros;
@@ -9,7 +10,7 @@ use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 /// How many times the server tries to lock the file at startup, and the pause between tries. The children of a
 /// killed server hold the lock until the kernel has ended them, too.
@@ -69,10 +70,6 @@ impl Files {
     }
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// The result of a background write to `nodes.conf` or its journal.
 #[derive(Debug)]
 pub(super) struct Done {
@@ -81,7 +78,6 @@ pub(super) struct Done {
     pub(super) present: Option<VersionId>,
 }
 
-/// The file `nodes.conf` of this process.
 #[derive(Debug)]
 pub(super) struct NodeFile {
     /// Absolute, because the working directory may change.
@@ -98,28 +94,24 @@ impl NodeFile {
     /// # Errors
     /// When another process has locked it, or the system refuses it.
     pub(super) fn open(name: &Path) -> Result<Self> {
-        let refuse = |error: &io::Error| {
-            let (name, why) = (name.display(), reason(error));
+        let refuse = |error: io::Error| {
+            let (name, why) = (name.display(), reason(&error));
             anyhow!(
                 "Can't open the cluster configuration file '{name}': {why}. Let the server read and write it, or \
                  change cluster-config-file"
             )
         };
-        let path = std::path::absolute(name).map_err(|error| refuse(&error))?;
+        let path = std::path::absolute(name).map_err(refuse)?;
         for _ in 0..LOCK_ATTEMPTS {
             let mut options = OpenOptions::new();
             let options = options.read(true).write(true).create(true).truncate(false);
-            let file = options.open(&path).map_err(|error| refuse(&error))?;
-            let is_locked = match file.try_lock() {
-                Ok(()) => true,
-                Err(TryLockError::WouldBlock) => false,
-                // Some file systems do not support locks: continue without one.
-                Err(TryLockError::Error(_)) => true,
-            };
+            let file = options.open(&path).map_err(refuse)?;
+            // Some file systems do not support locks: after any other error, continue without one.
+            let is_locked = !matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             // The former owner of the lock may have replaced the file meanwhile.
-            if is_locked && is_at(&file, &path).map_err(|error| refuse(&error))? {
+            if is_locked && is_at(&file, &path).map_err(refuse)? {
                 // If the path is a symbolic link, its target is replaced, not the link.
-                let path = fs::canonicalize(&path).map_err(|error| refuse(&error))?;
+                let path = fs::canonicalize(&path).map_err(refuse)?;
                 return Ok(Self {
                     path,
                     locked: file,

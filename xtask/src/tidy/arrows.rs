@@ -2,41 +2,32 @@
 //!
 //! Not here: the tables with the allowed imports, which are in `layers.rs`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
-use super::modules::Reached;
-use super::tokens::tokens;
-use super::uses::{PathUse, contents};
+use super::modules::Reach;
 use super::{Finding, Tree};
 use crate::layers::{LAYERS, NEVER, SHARED};
 
-/// The crates that the rules about imports mention.
-const CRATES: [&str; 2] = ["dovetail_seam", "dovetail_context"];
-
 /// Checks every module of the engine.
-pub(super) fn check(tree: &Tree, reached: &BTreeMap<String, Reached>, findings: &mut Vec<Finding>) {
-    let places = reached.values();
-    let modules = places.filter_map(|place| Some((place.package, place.module.first()?)));
-    let modules: BTreeSet<_> = modules.collect();
-    for (name, place) in reached {
+pub(super) fn check(tree: &Tree, reached: &Reach<'_>, findings: &mut Vec<Finding>) {
+    let has_module = |package: usize, name: &str| {
+        let mut places = reached.values();
+        places.any(|place| place.package == package && place.module.first() == Some(&name))
+    };
+    for (&name, place) in reached {
         let folder = tree.packages[place.package].dir.as_str();
-        let Some(file) = tree.file(name).filter(|_| folder.starts_with("engine/")) else {
+        if !folder.starts_with("engine/") {
             continue;
-        };
-        for path in contents(&tokens(&file.text), &place.module, &CRATES).paths {
-            let mut refuse = |what| findings.push(file.finding(path.line, "layer", what));
-            if let (Some(from), [root, to, ..]) = (place.module.first(), &path.segments[..])
-                && root == "crate"
-                && modules.contains(&(place.package, to))
+        }
+        for (path, line) in &place.paths {
+            let mut refuse = |what| findings.push(Finding::new(name, *line, "layer", what));
+            if let (Some(from), ["crate", to, ..]) = (place.module.first(), &path[..])
                 && !may_import(folder, from, to)
+                && has_module(place.package, to)
             {
                 refuse(format!("`{from}` may not import `{to}`"));
             }
             let never = NEVER.iter().filter(|(files, _)| name.starts_with(files));
-            if let Some(import) = never
-                .flat_map(|(_, imports)| *imports)
-                .find(|it| leads(&path, it))
-            {
+            let leads_into = |import: &&&str| path.starts_with(&Vec::from_iter(import.split("::")));
+            if let Some(import) = never.flat_map(|(_, imports)| *imports).find(leads_into) {
                 refuse(format!("this part never imports `{import}`"));
             }
         }
@@ -50,20 +41,11 @@ fn may_import(folder: &str, from: &str, to: &str) -> bool {
     };
     let find = |module| layers.iter().position(|layer| layer.contains(&module));
     let level = |module| find(module).or_else(|| find("*"));
-    from == to
-        || SHARED.contains(&(folder, from))
-        || SHARED.contains(&(folder, to))
-        || level(to)
-            .zip(level(from))
-            .is_some_and(|(to, from)| to < from)
-}
-
-/// Whether `path` is the module path `place`, or leads into it.
-fn leads(path: &PathUse, place: &str) -> bool {
-    let mut segments = path.segments.iter();
-    place
-        .split("::")
-        .all(|part| segments.next().is_some_and(|it| it == part))
+    let is_shared = |module| SHARED.contains(&(folder, module));
+    let is_downward = level(to)
+        .zip(level(from))
+        .is_some_and(|(to, from)| to < from);
+    from == to || is_shared(from) || is_shared(to) || is_downward
 }
 
 #[cfg(test)]
@@ -82,7 +64,7 @@ mod tests {
             (&path(one), &format!("//! One.\n{text}\n")),
             (&path(other), "//! Other.\n"),
         ]);
-        tree.packages = vec![package("package", folder)];
+        tree.packages = vec![package(folder)];
         let why = |line: &String| line.split_once("] ").unwrap().1.to_string();
         broken(&tree).iter().map(why).collect()
     }

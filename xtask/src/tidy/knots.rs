@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::tokens::{Kind, Token, tokens};
+use super::tokens::{Token, tokens};
 use super::{Finding, SourceFile, Tree};
 use crate::layers::{FILES_OF_CIRCLE_MAX, FILES_OF_TYPE_MAX};
 
@@ -41,17 +41,8 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     }
 }
 
-fn finding(path: &str, line: usize, rule: &'static str, what: String) -> Finding {
-    let path = path.to_string();
-    Finding {
-        path,
-        line,
-        rule,
-        what,
-    }
-}
-
 fn check_types(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>) {
+    let manifest = format!("{folder}/Cargo.toml");
     let names: BTreeSet<_> = files.iter().flat_map(|file| &file.implemented).collect();
     for &name in names {
         let homes = files.iter().filter(|file| file.implemented.contains(name));
@@ -63,18 +54,17 @@ fn check_types(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>)
             let what = format!(
                 "`{name}` has methods in {count} files, and may have them in {FILES_OF_TYPE_MAX}: make a part with a state of its own"
             );
-            findings.push(finding(&format!("{folder}/Cargo.toml"), 0, "knot", what));
+            findings.push(Finding::new(&manifest, 0, "knot", what));
         }
     }
 }
 
 fn check_circles(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding>) {
     let short = |file: usize| &files[file].path[folder.len() + "/src/".len()..];
-    let arrows = arrows(files);
-    for circle in circles(&arrows)
-        .into_iter()
-        .filter(|it| it.len() > FILES_OF_CIRCLE_MAX)
-    {
+    let (arrows, manifest) = (arrows(files), format!("{folder}/Cargo.toml"));
+    let mut circles = circles(&arrows);
+    circles.retain(|circle| circle.len() > FILES_OF_CIRCLE_MAX);
+    for circle in circles {
         let order = callers_first(circle, &arrows);
         let names: Vec<_> = order.iter().map(|&file| short(file)).collect();
         let what = format!(
@@ -83,17 +73,14 @@ fn check_circles(folder: &str, files: &[Outline<'_>], findings: &mut Vec<Finding
             order.len(),
             names.join(", ")
         );
-        findings.push(finding(&format!("{folder}/Cargo.toml"), 0, "circle", what));
+        findings.push(Finding::new(&manifest, 0, "circle", what));
         for (rank, &from) in order.iter().enumerate() {
             let is_backward = |(to, _): &(&usize, _)| order[..rank].contains(to);
             for (&to, called) in arrows[from].iter().filter(is_backward) {
-                let what = format!(
-                    "calls `{}` of {}, against the order of the circle",
-                    called.join("`, `"),
-                    short(to)
-                );
                 let line = files[from].calls[called[0]];
-                findings.push(finding(files[from].path, line, "circle", what));
+                let (names, to) = (called.join("`, `"), short(to));
+                let what = format!("calls `{names}` of {to}, against the order of the circle");
+                findings.push(Finding::new(files[from].path, line, "circle", what));
             }
         }
     }
@@ -109,10 +96,10 @@ fn arrows<'a>(files: &[Outline<'a>]) -> Arrows<'a> {
     let mut arrows: Arrows<'a> = vec![BTreeMap::new(); files.len()];
     for (from, file) in files.iter().enumerate() {
         for &name in file.calls.keys() {
+            // The caller of a method of a trait does not know the file that implements it.
             if let Some(&[to]) = homes.get(name).map(Vec::as_slice)
                 && to != from
-// The caller of a method of a trait does not know the file that implements it.
- && !files[to].methods[name]
+                && !files[to].methods[name]
             {
                 arrows[from].entry(to).or_default().push(name);
             }
@@ -194,7 +181,7 @@ fn implemented<'a>(head: &[Token<'a>]) -> Option<&'a str> {
             "{" | "where" => break,
             "<" => depth += 1,
             ">" if head[at - 1].text != "-" => depth -= 1,
-            word if depth == 0 && token.kind == Kind::Word => name = Some(word),
+            word if depth == 0 && token.is_word() => name = Some(word),
             _ => {}
         }
     }

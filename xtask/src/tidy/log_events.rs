@@ -14,17 +14,11 @@ pub(super) fn check(tree: &Tree, findings: &mut Vec<Finding>) {
     let rows = table.text.lines().enumerate();
     for (index, constant) in rows.filter_map(|(index, line)| Some((index, event_of(line)?))) {
         let mention = format!("log_event::{constant}");
-        let is_used = |text: &str| {
-            let mut ends = text
-                .match_indices(&mention)
-                .map(|(at, _)| at + mention.len());
-            ends.any(|end| {
-                !text[end..].starts_with(|next: char| next == '_' || next.is_alphanumeric())
-            })
-        };
+        let goes_on = |rest: &str| rest.starts_with(|it: char| it == '_' || it.is_alphanumeric());
+        let is_used = |text: &str| text.split(&mention).skip(1).any(|rest| !goes_on(rest));
         if !tree.rust().any(|file| is_used(&file.text)) {
             let what = format!("no line of the log has the event {constant}");
-            findings.push(table.finding(index + 1, "log-event", what));
+            findings.push(Finding::new(TABLE, index + 1, "log-event", what));
         }
     }
 }
@@ -39,23 +33,13 @@ fn event_of(line: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::SourceFile;
+    use super::super::tests::tree;
     use super::*;
 
     #[test]
     fn an_event_that_no_line_has_is_found() {
-        let file = |path: &str, text: &str| SourceFile {
-            path: path.to_owned(),
-            text: text.to_owned(),
-        };
         let table = "    // Events.\n    READY Notice \"ready\" \"x\";\n    READY_SOON Notice \"soon\" \"x\";\n";
-        let tree = Tree {
-            packages: Vec::new(),
-            files: vec![
-                file(TABLE, table),
-                file("a.rs", "log(log_event::READY_SOON, line)"),
-            ],
-        };
+        let tree = tree(&[(TABLE, table), ("a.rs", "log(log_event::READY_SOON, line)")]);
         let mut findings = Vec::new();
         check(&tree, &mut findings);
         let lines: Vec<_> = findings.iter().map(|finding| finding.line).collect();

@@ -11,7 +11,6 @@ mod text;
 mod tokens;
 mod uses;
 
-use std::fmt;
 use std::fs;
 use std::path::Path;
 
@@ -21,58 +20,48 @@ use crate::workspace::{Package, Workspace};
 
 /// A place that breaks a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Finding {
+struct Finding {
     /// The path of the file, relative to the root.
-    pub(crate) path: String,
+    path: String,
     /// The line, counted from 1. 0 stands for the whole file.
-    pub(crate) line: usize,
-    /// The rule's name.
-    pub(crate) rule: &'static str,
-    /// The broken rule, and how to mend it if that is not obvious.
-    pub(crate) what: String,
+    line: usize,
+    rule: &'static str,
+    /// What is wrong, and how to mend it if that is not obvious.
+    what: String,
 }
 
-impl fmt::Display for Finding {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            out,
-            "{}:{}: [{}] {}",
-            self.path, self.line, self.rule, self.what
-        )
+impl Finding {
+    fn new(path: &str, line: usize, rule: &'static str, what: impl Into<String>) -> Self {
+        Self {
+            path: path.to_owned(),
+            line,
+            rule,
+            what: what.into(),
+        }
+    }
+
+    fn text(&self) -> String {
+        format!("{}:{}: [{}] {}", self.path, self.line, self.rule, self.what)
     }
 }
 
-/// A file of the repository.
-#[derive(Clone, Debug)]
-pub(crate) struct SourceFile {
+struct SourceFile {
     /// The path of the file relative to the root, with `/`.
-    pub(crate) path: String,
+    path: String,
     /// The content of the file. Bytes that are not UTF-8 are replaced.
-    pub(crate) text: String,
+    text: String,
 }
 
 impl SourceFile {
     fn is_rust(&self) -> bool {
         has_extension(&self.path, &["rs"])
     }
-
-    fn finding(&self, line: usize, rule: &'static str, what: impl Into<String>) -> Finding {
-        Finding {
-            path: self.path.clone(),
-            line,
-            rule,
-            what: what.into(),
-        }
-    }
 }
 
-/// The input of the rules.
-#[derive(Clone, Debug)]
-pub(crate) struct Tree {
-    /// The packages of the workspace.
-    pub(crate) packages: Vec<Package>,
-    /// Every text file, sorted by path.
-    pub(crate) files: Vec<SourceFile>,
+/// The input of the rules: the packages of the workspace, and every text file.
+struct Tree {
+    packages: Vec<Package>,
+    files: Vec<SourceFile>,
 }
 
 impl Tree {
@@ -94,10 +83,8 @@ const TEXTS: &[&str] = &[
 const CODE: &[&str] = &["rs", "toml", "sh", "py", "js", "mjs", "lua"];
 
 fn has_extension(path: &str, among: &[&str]) -> bool {
-    Path::new(path)
-        .extension()
-        .and_then(|extension| extension.to_str())
-        .is_some_and(|extension| among.contains(&extension))
+    let extension = Path::new(path).extension();
+    extension.is_some_and(|extension| among.iter().any(|&known| extension == known))
 }
 
 /// Checks all files and prints every finding.
@@ -109,22 +96,17 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
         packages: workspace.packages.clone(),
         files,
     };
-    let findings = check(&tree);
+    let (findings, files) = (check(&tree), tree.files.len());
     for finding in &findings {
-        println!("{finding}");
+        println!("{}", finding.text());
     }
     if !findings.is_empty() {
-        bail!(
-            "tidy: {} findings in {} files",
-            findings.len(),
-            tree.files.len()
-        );
+        bail!("tidy: {} findings in {files} files", findings.len());
     }
-    println!("tidy: {} files, no findings", tree.files.len());
+    println!("tidy: {files} files, no findings");
     Ok(())
 }
 
-/// Applies every rule.
 fn check(tree: &Tree) -> Vec<Finding> {
     let reached = modules::reach(tree);
     let mut findings = Vec::new();
@@ -149,11 +131,7 @@ fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<
         let Ok(name) = entry.file_name().into_string() else {
             continue;
         };
-        let path = if below.is_empty() {
-            name.clone()
-        } else {
-            format!("{below}/{name}")
-        };
+        let path = Path::new(below).join(&name).display().to_string();
         let kind = entry.file_type()?;
         if kind.is_dir() {
             let is_hidden = name.starts_with('.') && name != ".cargo" && name != ".ci";
@@ -161,11 +139,8 @@ fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<
                 read_folder(root, &path, files)?;
             }
         } else if kind.is_file() && (has_extension(&name, TEXTS) || path == ".ci/run") {
-            let bytes = fs::read(entry.path())?;
-            files.push(SourceFile {
-                path,
-                text: String::from_utf8_lossy(&bytes).into_owned(),
-            });
+            let text = String::from_utf8_lossy(&fs::read(entry.path())?).into_owned();
+            files.push(SourceFile { path, text });
         }
     }
     Ok(())
@@ -173,7 +148,7 @@ fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<
 
 #[cfg(test)]
 mod tests {
-    use super::{SourceFile, Tree, check};
+    use super::{Finding, SourceFile, Tree, check};
     use crate::workspace::Package;
 
     /// A workspace with one package in `engine/` and these files.
@@ -183,15 +158,14 @@ mod tests {
             text: (*text).to_string(),
         });
         Tree {
-            packages: vec![package("dovetail-engine", "engine")],
+            packages: vec![package("engine")],
             files: files.collect(),
         }
     }
 
     /// A package with a library.
-    pub(super) fn package(name: &str, dir: &str) -> Package {
+    pub(super) fn package(dir: &str) -> Package {
         Package {
-            name: name.to_string(),
             dir: dir.to_string(),
             roots: vec![format!("{dir}/src/lib.rs")],
         }
@@ -199,7 +173,7 @@ mod tests {
 
     /// The rules that this tree breaks, in the order of the findings.
     pub(super) fn broken(tree: &Tree) -> Vec<String> {
-        check(tree).iter().map(ToString::to_string).collect()
+        check(tree).iter().map(Finding::text).collect()
     }
 
     #[test]

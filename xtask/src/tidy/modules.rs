@@ -3,81 +3,65 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use super::tokens::tokens;
-use super::uses::{ModLine, contents};
-use super::{Finding, SourceFile, Tree};
+use super::uses::{Contents, PathUse, contents};
+use super::{Finding, Tree};
 use crate::layers::SEPARATE_CRATES;
 
 /// A source file that belongs to a crate.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Reached {
+pub(super) struct Reached<'a> {
     /// The index of the file's package in the tree.
     pub(super) package: usize,
     /// The module path of the file in the crate; empty for the root.
-    pub(super) module: Vec<String>,
+    pub(super) module: Vec<&'a str>,
+    /// The paths in the file that the rules about imports look at.
+    pub(super) paths: Vec<PathUse<'a>>,
 }
+
+/// The source files that belong to a crate, by their paths.
+pub(super) type Reach<'a> = BTreeMap<&'a str, Reached<'a>>;
+
+/// The other crates that the rules about imports mention.
+const CRATES: [&str; 2] = ["dovetail_seam", "dovetail_context"];
 
 /// Follows the `mod` lines from the root of every crate. A file that belongs to two crates is
 /// counted for the first.
-pub(super) fn reach(tree: &Tree) -> BTreeMap<String, Reached> {
-    let mut reached = BTreeMap::new();
-    let mut open = VecDeque::new();
+pub(super) fn reach(tree: &Tree) -> Reach<'_> {
+    let (mut reached, mut open) = (BTreeMap::new(), VecDeque::new());
     for (package, described) in tree.packages.iter().enumerate() {
-        for root in &described.roots {
-            open.push_back((
-                root.clone(),
-                Reached {
-                    package,
-                    module: Vec::new(),
-                },
-            ));
-        }
+        let roots = described.roots.iter().cloned();
+        open.extend(roots.map(|root| (root, package, Vec::new())));
     }
-    while let Some((path, place)) = open.pop_front() {
-        let Some(file) = tree.file(&path) else {
+    while let Some((path, package, module)) = open.pop_front() {
+        let Some(file) = tree.file(&path).filter(|_| !reached.contains_key(&*path)) else {
             continue;
         };
-        if reached.contains_key(&path) {
-            continue;
-        }
-        let folder = children_folder(&path, &place);
-        for line in contents(&tokens(&file.text), &place.module, &[]).mods {
-            let mut module = place.module.clone();
-            module.extend(line.path.iter().cloned());
-            for child in candidates(&path, &folder, &line) {
-                if tree.file(&child).is_some() {
-                    let place = Reached {
-                        package: place.package,
-                        module: module.clone(),
-                    };
-                    open.push_back((child, place));
-                }
+        let (beside, name) = path.rsplit_once('/').unwrap_or(("", &path));
+        // The folder of the modules that the file declares.
+        let folder = match module.is_empty() || name == "mod.rs" {
+            true => beside,
+            false => path.trim_end_matches(".rs"),
+        };
+        let Contents { mods, paths } = contents(&tokens(&file.text), &module, &CRATES);
+        for (names, attribute) in mods {
+            let below = format!("{folder}/{}", names.join("/"));
+            let candidates = match attribute {
+                Some(named) => vec![format!("{beside}/{named}")],
+                None => vec![format!("{below}.rs"), format!("{below}/mod.rs")],
+            };
+            for child in candidates {
+                open.push_back((resolved(&child), package, [&module[..], &names].concat()));
             }
         }
-        reached.insert(path, place);
+        reached.insert(
+            file.path.as_str(),
+            Reached {
+                package,
+                module,
+                paths,
+            },
+        );
     }
     reached
-}
-
-/// The folder that contains the modules declared in the file at `path`.
-fn children_folder(path: &str, place: &Reached) -> String {
-    let (folder, name) = path.rsplit_once('/').unwrap_or(("", path));
-    if place.module.is_empty() || name == "mod.rs" {
-        folder.to_string()
-    } else {
-        path.trim_end_matches(".rs").to_string()
-    }
-}
-
-fn candidates(path: &str, folder: &str, line: &ModLine) -> Vec<String> {
-    if let Some(file) = &line.file {
-        let beside = path.rsplit_once('/').map_or("", |(beside, _)| beside);
-        return vec![resolved(&format!("{beside}/{file}"))];
-    }
-    let below = line.path.join("/");
-    vec![
-        resolved(&format!("{folder}/{below}.rs")),
-        resolved(&format!("{folder}/{below}/mod.rs")),
-    ]
 }
 
 /// Resolves `.` and `..` in a path.
@@ -94,13 +78,11 @@ fn resolved(path: &str) -> String {
 }
 
 /// Reports source files that belong to no crate.
-pub(super) fn check(tree: &Tree, reached: &BTreeMap<String, Reached>, findings: &mut Vec<Finding>) {
-    let lost = |file: &&SourceFile| {
-        !reached.contains_key(&file.path) && !SEPARATE_CRATES.contains(&file.path.as_str())
-    };
-    for file in tree.rust().filter(lost) {
+pub(super) fn check(tree: &Tree, reached: &Reach<'_>, findings: &mut Vec<Finding>) {
+    let is_lost = |path: &&str| !reached.contains_key(path) && !SEPARATE_CRATES.contains(path);
+    for path in tree.rust().map(|file| file.path.as_str()).filter(is_lost) {
         let what = "no crate contains this file: declare it with `mod`, or remove it";
-        findings.push(file.finding(0, "unreached", what));
+        findings.push(Finding::new(path, 0, "unreached", what));
     }
 }
 

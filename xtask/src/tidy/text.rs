@@ -33,120 +33,76 @@ const UNSAFE: &[&str] = &[
     "backends/libraries/src/lmdb.rs",
 ];
 
-/// Checks one file.
 pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
-    if file.is_rust() {
-        length(file, findings);
-        first_line(file, findings);
-        ignored_tests(file, findings);
-        unsafe_exceptions(file, findings);
+    let mut report =
+        |line, rule, what: String| findings.push(Finding::new(&file.path, line, rule, what));
+    let (is_rust, is_code) = (file.is_rust(), has_extension(&file.path, CODE));
+    let may_be_unsafe = UNSAFE.iter().any(|place| file.path.starts_with(place));
+    let lines: Vec<&str> = file.text.lines().collect();
+    if is_rust && lines.len() > LINES_MAX {
+        let what = format!(
+            "{} lines, at most {LINES_MAX} are allowed: split it",
+            lines.len()
+        );
+        report(0, "length", what);
     }
-    if has_extension(&file.path, CODE) {
-        ascii(file, findings);
-        leftovers(file, findings);
+    // Attributes come after the module comment, so they need no exception.
+    let sentence = lines.first().and_then(|line| line.strip_prefix("//! "));
+    if is_rust && sentence.is_none_or(|sentence| sentence.trim().is_empty()) {
+        let what = "the first line is not `//! One sentence.`";
+        report(1, "first-line", what.to_owned());
     }
-    places(file, findings);
-}
-
-fn length(file: &SourceFile, findings: &mut Vec<Finding>) {
-    let lines = file.text.lines().count();
-    if lines > LINES_MAX {
-        let what = format!("{lines} lines, at most {LINES_MAX} are allowed: split it");
-        findings.push(file.finding(0, "length", what));
-    }
-}
-
-/// Checks that a file begins with its module comment. Attributes come after that comment, so they need no exception.
-fn first_line(file: &SourceFile, findings: &mut Vec<Finding>) {
-    let says_something = file
-        .text
-        .lines()
-        .next()
-        .and_then(|line| line.strip_prefix("//! "))
-        .is_some_and(|sentence| !sentence.trim().is_empty());
-    if !says_something {
-        findings.push(file.finding(1, "first-line", "the first line is not `//! One sentence.`"));
-    }
-}
-
-fn ascii(file: &SourceFile, findings: &mut Vec<Finding>) {
-    for (index, line) in file.text.lines().enumerate() {
-        if let Some(found) = line.chars().find(|character| !character.is_ascii()) {
-            let code = u32::from(found);
-            findings.push(file.finding(index + 1, "ascii", format!("U+{code:04X} in a source")));
+    for (number, line) in (1..).zip(lines) {
+        if is_rust && ignores_test(line) {
+            let what = "an ignored test never runs: enable it, or name the suite that runs it";
+            report(number, "ignored-test", what.to_owned());
         }
-    }
-}
-
-fn leftovers(file: &SourceFile, findings: &mut Vec<Finding>) {
-    for (index, line) in file.text.lines().enumerate() {
+        if is_rust && !may_be_unsafe && lifts_unsafe_lint(line) {
+            let what = "unsafe code belongs into engine/memory or backends/src/sys";
+            report(number, "unsafe", what.to_owned());
+        }
+        if is_code && let Some(code) = line.chars().find(|it| !it.is_ascii()).map(u32::from) {
+            report(number, "ascii", format!("U+{code:04X} in a source"));
+        }
         let mut words = line.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        if let Some(word) = words.find(|word| LEFTOVERS.contains(word)) {
-            findings.push(file.finding(index + 1, "leftover", format!("{word}: unfinished")));
+        if is_code && let Some(word) = words.find(|word| LEFTOVERS.contains(word)) {
+            report(number, "leftover", format!("{word}: unfinished"));
+        }
+        for place in PLACES.iter().filter(|place| has_absolute_path(line, place)) {
+            let what = format!("`{place}` is a path of one machine");
+            report(number, "machine-path", what);
         }
     }
 }
 
 /// A test may be ignored only if its reason names a suite that runs ignored tests.
-fn ignored_tests(file: &SourceFile, findings: &mut Vec<Finding>) {
-    for (index, line) in file.text.lines().enumerate() {
-        let mut suites = SUITES.iter().filter(|suite| suite.runs_ignored());
-        if line.trim_start().starts_with("#[ignore")
-            && !suites.any(|suite| line.contains(&format!("the suite {},", suite.name)))
-        {
-            let what = "an ignored test never runs: enable it, or name the suite that runs it";
-            findings.push(file.finding(index + 1, "ignored-test", what));
-        }
-    }
+fn ignores_test(line: &str) -> bool {
+    let mut suites = SUITES.iter().filter(|suite| suite.runs_ignored());
+    line.trim_start().starts_with("#[ignore")
+        && !suites.any(|suite| line.contains(&format!("the suite {},", suite.name)))
 }
 
 /// The compiler refuses unsafe code unless an attribute lifts its lint. This finds such attributes.
-fn unsafe_exceptions(file: &SourceFile, findings: &mut Vec<Finding>) {
-    if UNSAFE.iter().any(|place| file.path.starts_with(place)) {
-        return;
-    }
+fn lifts_unsafe_lint(line: &str) -> bool {
     let lint = concat!("unsafe", "_code");
-    for (index, line) in file.text.lines().enumerate() {
-        if line.contains(lint) && !line.contains("forbid(") && !line.contains("deny(") {
-            let what = "unsafe code belongs into engine/memory or backends/src/sys";
-            findings.push(file.finding(index + 1, "unsafe", what));
-        }
-    }
+    line.contains(lint) && !line.contains("forbid(") && !line.contains("deny(")
 }
 
-fn places(file: &SourceFile, findings: &mut Vec<Finding>) {
-    for (index, line) in file.text.lines().enumerate() {
-        for place in PLACES {
-            let is_start = |at: usize| {
-                let before = line[..at].bytes().next_back();
-                before
-                    .is_none_or(|byte| !byte.is_ascii_alphanumeric() && !b"_-.$~}/".contains(&byte))
-            };
-            if line.match_indices(place).any(|(at, _)| is_start(at)) {
-                let what = format!("`{place}` is a path of one machine");
-                findings.push(file.finding(index + 1, "machine-path", what));
-            }
-        }
-    }
+/// Whether `place` occurs in `line` at the start of a path, and not in the middle of a longer one.
+fn has_absolute_path(line: &str, place: &str) -> bool {
+    let is_in_path = |c: char| c.is_ascii_alphanumeric() || "_-.$~}/".contains(c);
+    let mut starts = line.match_indices(place);
+    starts.any(|(at, _)| !line[..at].ends_with(is_in_path))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Finding, SourceFile};
+    use super::super::tests::tree;
 
     fn findings(path: &str, text: &str) -> Vec<(usize, &'static str)> {
-        let mut findings: Vec<Finding> = Vec::new();
-        super::check(
-            &SourceFile {
-                path: path.to_string(),
-                text: text.to_string(),
-            },
-            &mut findings,
-        );
-        findings
-            .iter()
-            .map(|finding| (finding.line, finding.rule))
-            .collect()
+        let mut findings = Vec::new();
+        super::check(&tree(&[(path, text)]).files[0], &mut findings);
+        findings.iter().map(|it| (it.line, it.rule)).collect()
     }
 
     #[test]

@@ -20,7 +20,7 @@ const SEAL_AFTER: Micros = Micros::from_millis(250);
 /// The number of writes in flight. More would make reads wait longer for the disk.
 const WRITES_MAX: usize = 2;
 
-/// The source of records. Values that have outlived a file tend to live on, so they get files of their own.
+/// The source of records. A value that compaction has moved is likely to live long, so such values get their own files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stream {
     /// Values from the engine.
@@ -31,11 +31,11 @@ pub(super) enum Stream {
 
 const STREAMS: [Stream; 2] = [Stream::Puts, Stream::Copies];
 
-/// The end of a stream.
+/// The file to which a [`Stream`] appends, and the buffer that collects its next records.
 #[derive(Debug, Default)]
 struct Head {
     file: Option<FileId>,
-    /// The last records of `file`. It is never empty.
+    /// The buffer with the last records of `file`. It has at least one record.
     open: Option<Buffer>,
     /// When `open` is sealed at the latest. It is set in the first turn that sees the buffer.
     seal_at: Option<Micros>,
@@ -62,16 +62,16 @@ struct Sealed {
     failure: Option<ColdError>,
 }
 
-/// The bytes that are not on the disk yet.
+/// Holds the records that are not on the disk yet, and writes them.
 #[derive(Debug)]
 pub(super) struct Appender {
     sizes: LogSizes,
-    /// The length at which a file is closed at present.
+    /// A file is closed when it has this length. The store adapts the number to its size.
     file_bytes: usize,
     heads: [Head; 2],
     queue: VecDeque<Sealed>,
     writes_in_flight: usize,
-    /// The first failure in `queue`.
+    /// The error of a buffer in `queue` whose write has failed.
     failure: Option<ColdError>,
     /// The earliest time for the next write, after one has failed.
     write_from: Micros,
@@ -116,7 +116,8 @@ impl Appender {
         self.queue.len()
     }
 
-    /// Whether `stream` must wait for the disk. Each stream has its own share of the memory, so neither starves.
+    /// Whether `stream` must wait for the disk. Each stream has its own share of the memory, so that one stream cannot
+    /// hold up the other.
     pub(super) fn is_busy(&self, stream: Stream) -> bool {
         let quarter = self.sizes.waiting_bytes_max / 4;
         let share = match stream {
@@ -126,12 +127,14 @@ impl Appender {
         self.heads[stream as usize].sealed_bytes + self.sizes.buffer_bytes > share
     }
 
-    /// Appends a record of `size` bytes, which `write` pushes to a buffer. An id for a new file must be free.
+    /// Appends a record of `size` bytes, which `write` pushes to a buffer. This may need a new file, so the caller must
+    /// have checked that a file id is free.
     pub(super) fn append(
         &mut self,
         stream: Stream,
         size: usize,
-        (files, device): (&mut Files, &mut Device),
+        files: &mut Files,
+        device: &mut Device,
         write: impl FnOnce(&mut Buffer),
     ) -> Place {
         let open = self.heads[stream as usize].open.as_ref();
@@ -196,12 +199,12 @@ impl Appender {
         }
     }
 
-    /// Queues the open buffers that are old. Returns when the next one will be.
+    /// Queues the open buffers that have reached the age [`SEAL_AFTER`]. Returns when the next buffer reaches that age.
     pub(super) fn seal_old(&mut self, files: &mut Files, now: Micros) -> Micros {
         let mut due = Micros::NEVER;
         for stream in STREAMS {
             let head = &mut self.heads[stream as usize];
-            // While the disk is behind, the buffer may as well go on filling.
+            // While earlier buffers of the stream wait for the disk, this one could not be written yet: let it fill.
             if head.open.is_none() || head.sealed_bytes > 0 {
                 continue;
             }
@@ -277,7 +280,8 @@ impl Appender {
         &mut self,
         file: FileId,
         result: IoResult,
-        (files, device): (&mut Files, &Device),
+        files: &mut Files,
+        device: &Device,
     ) {
         files[file].users -= 1;
         files[file].creation = result.map_or(Creation::Needed, |()| Creation::Done);

@@ -6,8 +6,9 @@ use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// The number of unused buffers that a pool keeps: of the usual capacity, and of one block.
+/// The number of unused buffers of the usual capacity that a pool keeps.
 const SPARE_MAX: usize = 8;
+/// The number of unused buffers of one block that a pool keeps.
 const SPARE_BLOCKS_MAX: usize = 128;
 
 /// Bytes that begin at a block boundary in memory. They never move, and share no block with other data.
@@ -70,7 +71,7 @@ impl Drop for Buffer {
 pub(super) struct Pool {
     usual_capacity: usize,
     spare: Vec<Buffer>,
-    /// Most reads of single values need one block.
+    /// Unused buffers of one block, which is enough for most reads of single values.
     spare_blocks: Vec<Buffer>,
     bytes: Arc<AtomicUsize>,
 }

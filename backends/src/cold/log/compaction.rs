@@ -1,9 +1,10 @@
 //! Reclaims the space of dead records: copies the live ones out of the emptiest file, a part at a time.
 //!
-//! The file is then obsolete, and `files` removes it. A file with records that cannot be read stays, and is tried
-//! again after a pause that doubles each time.
+//! The emptied file is then obsolete, and the module `files` removes it. If some records of a file cannot be read, the
+//! file stays, and is tried again after a pause that doubles each time.
 
 use super::appender::Stream;
+use super::buffer::Buffer;
 use super::device::Device;
 use super::files::{DataFile, FILES_MAX, Files};
 use super::io::{BLOCK_BYTES, FileId};
@@ -16,11 +17,11 @@ use dovetail_base::Micros;
 const LIVE_PERCENT_MAX: u64 = 90;
 /// The bytes that one step passes.
 const STEP_BYTES: usize = 128 << 10;
-/// The rest after a step, unless puts need more speed. A file in one burst would take all that the disk and the
-/// processors have, and a container or virtual machine with a quota would be stopped for it.
+/// The pause after a step, unless compaction is behind the puts. Without pauses, compaction would use the whole speed
+/// of the disk and the processors, and a container or virtual machine with a quota would be throttled for that.
 const REST: Micros = Micros::from_millis(4);
-/// The bytes that compaction must pass for each byte that is put meanwhile. That frees more than the puts take as
-/// long as the files are less than three quarters live.
+/// For each byte that is put while it runs, compaction must go through this many bytes of a file. It then frees more
+/// space than the puts take, as long as less than three quarters of the bytes in the files are live.
 const DEBT_PER_BYTE: usize = 4;
 /// The pause after the first failure with a file, and how often it is doubled at most.
 const FIRST_PAUSE: Micros = Micros::from_secs(1);
@@ -29,7 +30,7 @@ const DOUBLINGS_MAX: u32 = 10;
 /// The state of compaction.
 #[derive(Debug, Default)]
 pub(super) struct Compaction {
-    /// The file that is being compacted. It counts as a user of that file.
+    /// The file that is being compacted. Compaction counts as one of the `users` of that file.
     running: Option<(FileId, Walk)>,
     /// How far the file is read ahead.
     ahead_bytes: usize,
@@ -37,7 +38,8 @@ pub(super) struct Compaction {
     debt: usize,
     /// When the rest after the last step ends.
     rests_until: Micros,
-    /// After a search without a result: the next one waits for this value of [`Files::changed_bytes`], or this time.
+    /// After a search has found no file to compact, the next search waits until [`Files::changed_bytes`] has reached
+    /// the first value, or until the time in the second one.
     search_from: (u64, Micros),
     copied_bytes: u64,
 }
@@ -86,7 +88,7 @@ impl Compaction {
         self.debt = 0;
     }
 
-    /// Begins with the emptiest file, if one is worth it. Otherwise returns when a file's pause ends.
+    /// Begins to compact the emptiest file. If no file is worth that now, returns when the pause of a failed file ends.
     pub(super) fn begin(&mut self, token: u64, contents: &mut Contents, now: Micros) -> Micros {
         let files = &mut contents.files;
         if files.changed_bytes() < self.search_from.0 && now < self.search_from.1 {
@@ -127,12 +129,12 @@ impl Compaction {
             }
             match walk.step(contents, device) {
                 Step::Live(record, old) => {
-                    let disk = (&mut contents.files, &mut *device);
-                    let new =
-                        (contents.appender).append(Stream::Copies, record.size(), disk, |to| {
-                            to.push(record.bytes);
-                            to.pad_to(ALIGNMENT);
-                        });
+                    let copy = |to: &mut Buffer| {
+                        to.push(record.bytes);
+                        to.pad_to(ALIGNMENT);
+                    };
+                    let (appender, files) = (&mut contents.appender, &mut contents.files);
+                    let new = appender.append(Stream::Copies, record.size(), files, device, copy);
                     contents.places.set(record.handle, new);
                     contents.files.remove_record(old);
                     self.copied_bytes += record.size() as u64;
@@ -154,7 +156,7 @@ impl Compaction {
         has_moved || is_over
     }
 
-    /// Stops with the current file. If values are left in it, it gets a pause.
+    /// Stops compacting the current file. If the file still has values, it is not tried again before a pause has passed.
     pub(super) fn end(&mut self, files: &mut Files, now: Micros) {
         let Some((id, _)) = self.running.take() else {
             return;
@@ -172,9 +174,10 @@ impl Compaction {
 /// The files that are worth compacting.
 fn candidates(files: &Files) -> impl Iterator<Item = (FileId, &DataFile)> {
     files.iter().filter(|(_, file)| {
-        // A little padding is no reason: the copy might need as much of it, and be copied again and again.
+        // Do not count padding as dead bytes: the copy might need as much padding, and be copied again and again.
         let has_dead_bytes = file.live_bytes() * 100 <= file.record_bytes * LIVE_PERCENT_MAX;
-        // Records that fit badly into the buffers take up to three times their bytes, also in a copy.
+        // Even in a copy, records that fit badly into the buffers can take three times their size. A file that takes
+        // more than four times the size of its records gets smaller by a copy.
         let is_mostly_padding = file.record_bytes * 4 < file.len as u64 && file.len > BLOCK_BYTES;
         file.is_closed && file.values > 0 && (has_dead_bytes || is_mostly_padding)
     })

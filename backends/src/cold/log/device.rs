@@ -1,4 +1,4 @@
-//! The disk as the parts of the log see it: it counts their requests, and gives them buffers and error texts.
+//! Access to the disk for the other modules of the log: counts their requests, and provides buffers and error texts.
 
 use super::buffer::Pool;
 use super::io::{BlockIo, Completion, FileId, Operation, Request};

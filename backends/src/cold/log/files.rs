@@ -35,7 +35,7 @@ pub(super) struct DataFile {
     pub(super) values: u32,
     /// The sizes of all records, live or dead.
     pub(super) record_bytes: u64,
-    /// The same, but each size is rounded as in a [`Place`].
+    /// Like `record_bytes`, but each size is rounded as in a [`Place`].
     pub(super) rounded_bytes: u64,
     /// The rounded sizes of the live records.
     pub(super) rounded_live_bytes: u64,
@@ -51,7 +51,8 @@ pub(super) struct DataFile {
 }
 
 impl DataFile {
-    /// The sizes of the live records. The table has only rounded sizes, so this takes out the file's average rounding.
+    /// The sizes of the live records. A [`Place`] has only a rounded size, so this scales the sum of the rounded sizes
+    /// down by the average rounding in this file.
     pub(super) fn live_bytes(&self) -> u64 {
         (self.rounded_live_bytes * self.record_bytes)
             .checked_div(self.rounded_bytes)

@@ -21,7 +21,8 @@ const MAGIC: [u8; 8] = *b"DVTCOLD1";
 /// Writes the index of `places` and of those `files` that have values, and makes it durable.
 pub(super) fn write(
     stamp: u64,
-    (places, files): (&Places, &Files),
+    places: &Places,
+    files: &Files,
     buffer_bytes: usize,
     device: &mut Device,
 ) -> ColdResult<()> {
@@ -85,7 +86,7 @@ impl Output<'_> {
     }
 }
 
-/// Loads the index, if it is intact, has `stamp`, and fits the files that were `found`, which come with their lengths.
+/// Loads the index, if it is intact, has `stamp`, and matches the files on the disk. `found` has their lengths.
 pub(super) fn load(
     stamp: u64,
     found: &BTreeMap<FileId, u64>,

@@ -13,9 +13,10 @@ use std::collections::VecDeque;
 /// The number of reads in flight.
 const READS_MAX: usize = 256;
 /// One turn of the event loop starts at most this many reads, and takes at most as many results. Each costs some
-/// microseconds, for which the requests of hot values wait.
+/// microseconds, and requests for values in memory wait meanwhile.
 const READS_PER_TURN: usize = 32;
-/// Marks the tokens of these reads. Below it are the record's start in the buffer, and 32 bits for the handle.
+/// Marks the token of the read of a single value. Bits 32 to 47 of such a token have the start of the record in the
+/// buffer, and the lowest 32 bits have the handle.
 const VALUE_TOKEN: u64 = 1 << 63;
 
 /// The parts of the log that say where the bytes of a value are.
@@ -26,7 +27,7 @@ pub(super) struct Contents {
     pub(super) appender: Appender,
 }
 
-/// A buffer for the bytes around a record.
+/// A buffer with one record. A read covers whole sectors, so the buffer may have other bytes before and after it.
 #[derive(Debug)]
 struct Window {
     file: FileId,
@@ -40,7 +41,8 @@ struct Window {
 impl Window {
     /// The window for a value, and whether it is filled already because the record is still in memory.
     fn of(
-        (handle, place): (Handle, Option<Place>),
+        handle: Handle,
+        place: Option<Place>,
         contents: &Contents,
         device: &mut Device,
     ) -> ColdResult<(Self, bool)> {
@@ -84,7 +86,7 @@ pub(super) fn read_now(
     device: &mut Device,
 ) -> ColdResult<()> {
     let place = contents.places.get(handle);
-    let (mut window, is_filled) = Window::of((handle, place), contents, device)?;
+    let (mut window, is_filled) = Window::of(handle, place, contents, device)?;
     if !is_filled {
         let read = (device.io).read_now(window.file, window.offset as u64, &mut window.buffer);
         read.map_err(|fault| device.error(window.file, fault))?;
@@ -95,7 +97,7 @@ pub(super) fn read_now(
 }
 
 /// The reads that the engine has asked for.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Reads {
     queued: VecDeque<Handle>,
     in_flight: usize,
@@ -108,11 +110,8 @@ pub(super) struct Reads {
 impl Reads {
     pub(super) fn new(bytes_max: usize) -> Self {
         Self {
-            queued: VecDeque::new(),
-            in_flight: 0,
-            ended: VecDeque::new(),
-            bytes: 0,
             bytes_max,
+            ..Self::default()
         }
     }
 
@@ -146,7 +145,7 @@ impl Reads {
             let Some(handle) = self.queued.pop_front_if(|_| has_room) else {
                 break;
             };
-            let window = Window::of((handle, place), contents, device);
+            let window = Window::of(handle, place, contents, device);
             self.bytes += window.as_ref().map_or(0, |(it, _)| it.buffer.capacity());
             let Ok((window, false)) = window else {
                 self.ended
@@ -197,7 +196,7 @@ impl Reads {
     }
 }
 
-/// A completion of [`Operation::Read`], taken apart.
+/// A read that has ended, with the fields of its [`Request`] and of its [`Operation::Read`].
 #[derive(Debug)]
 pub(super) struct EndedRead {
     pub(super) token: u64,
@@ -208,7 +207,7 @@ pub(super) struct EndedRead {
 }
 
 impl EndedRead {
-    /// Takes `request` apart. Returns `None` if it is no read.
+    /// Returns `None` if `request` is not a read.
     pub(super) fn of(request: Request, result: IoResult) -> Option<Self> {
         let Operation::Read(offset, buffer) = request.operation else {
             return None;

@@ -42,8 +42,8 @@ impl Reserve {
         self.ask_from = Micros(0);
     }
 
-    /// Starts a request if the file is not about `wanted` bytes long, or must make room for writes that fail. Returns
-    /// when to call this again if no request ends before.
+    /// Starts a request that resizes the file to `wanted` bytes, unless it has about that size. On a full disk, the
+    /// request removes the file instead. Returns when to call this again if no request ends before.
     pub(super) fn adjust(
         &mut self,
         wanted: u64,

@@ -16,14 +16,14 @@ pub(super) struct Scan {
     pub(super) walk: Walk,
     /// The number of values that each remaining file had when the scan began.
     expected: VecDeque<u32>,
-    /// Why a value was not found. It is reported last, because the caller may not need that value.
+    /// Why a value was not found. The scan reports this only at its end, because the caller may not need that value.
     failure: Option<ColdError>,
     /// The reader of a forked child, once the child has asked for one.
     child_reader: Option<Option<Box<dyn BlockIo>>>,
 }
 
 impl Scan {
-    /// Begins a scan, but starts no read: a child may run it.
+    /// Begins a scan. It starts no read yet, because a forked child may run the scan.
     pub(super) fn begin(token: u64, ahead_bytes: usize, contents: &mut Contents) -> Self {
         contents.appender.seal_all(&mut contents.files);
         let files = || contents.files.iter().filter(|(_, file)| file.values > 0);
@@ -58,7 +58,7 @@ impl Scan {
         }
     }
 
-    /// Shows the next values, as far as they are read.
+    /// Calls `visit` with the next values, as far as they are read from the disk.
     pub(super) fn step(
         &mut self,
         contents: &Contents,

@@ -24,7 +24,8 @@ use std::collections::BTreeMap;
 const DISK_PERCENT: u64 = 143;
 /// The store is full when the live bytes are this share of the limit, in percent.
 const LIVE_PERCENT_OF_LIMIT: u64 = 65;
-/// A file is at most these fractions of the live bytes and of the limit, so that one file more or less matters little.
+/// A file has at most `1 / FILES_IN_LIVE_BYTES` of the live bytes and `1 / FILES_IN_LIMIT` of the limit, so that one
+/// file more or less matters little.
 const FILES_IN_LIVE_BYTES: u64 = 128;
 const FILES_IN_LIMIT: u64 = 64;
 /// The number of file ids that only compaction may use.
@@ -76,22 +77,26 @@ impl LogStore {
         self.contents.files.bytes() + self.reserve.bytes()
     }
 
+    /// The length at which a file is closed.
+    fn file_bytes(&self) -> u64 {
+        self.contents.appender.file_bytes() as u64
+    }
+
     /// Adapts the length of new files to the live bytes and to the limit.
     fn adapt_file_bytes(&mut self) {
-        let Contents {
-            files, appender, ..
-        } = &mut self.contents;
+        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
         let most = self.sizes.file_bytes as u64;
         let bytes = (files.live_bytes() / FILES_IN_LIVE_BYTES).clamp(most / 16, most);
         let bytes = usize::try_from(bytes.min(self.limit / FILES_IN_LIMIT));
         appender.set_file_bytes(bytes.unwrap_or(0).max(BLOCK_BYTES), files);
     }
 
-    /// The room that is needed to write what waits, and to compact one file. A store of less than one file needs none.
+    /// The size that the reserve file should have: room to write the waiting buffers, and to compact one file. A store
+    /// that is smaller than one file needs no reserve.
     fn wanted_reserve(&self) -> u64 {
-        let file_bytes = self.contents.appender.file_bytes() as u64;
+        let file_bytes = self.file_bytes();
         let waiting = (self.sizes.waiting_bytes_max as u64).min(self.limit / FILES_IN_LIMIT);
-        // Between one file and two, a reserve stays as it is, so that it does not come and go all the time.
+        // Create the reserve at the size of two files and remove it below one, so that it does not come and go.
         let files_needed = if self.reserve.bytes() > 0 { 1 } else { 2 };
         match self.contents.files.bytes() < files_needed * file_bytes {
             true => 0,
@@ -101,10 +106,7 @@ impl LogStore {
 
     fn wants_compaction(&self) -> bool {
         let files = &self.contents.files;
-        let (live, file_bytes) = (
-            files.live_bytes(),
-            self.contents.appender.file_bytes() as u64,
-        );
+        let (live, file_bytes) = (files.live_bytes(), self.file_bytes());
         let disk = self.disk_bytes() - files.obsolete_bytes();
         let dead = files.bytes() - files.obsolete_bytes() - live;
         // In a small store, the reserve and the open files alone would exceed the percentage.
@@ -115,15 +117,15 @@ impl LogStore {
     /// Whether the files are near their limit, or the disk is full.
     fn lacks_space(&self) -> bool {
         let disk = self.disk_bytes() - self.contents.files.obsolete_bytes();
-        let file_bytes = self.contents.appender.file_bytes() as u64;
-        disk + 2 * file_bytes > self.limit || self.reserve.shortage().is_some()
+        disk + 2 * self.file_bytes() > self.limit || self.reserve.shortage().is_some()
     }
 
     /// Whether puts must wait until space is reclaimed.
     fn waits_for_space(&self) -> bool {
         let is_reclaiming = self.compaction.is_running() || self.contents.files.is_removing();
         let is_at_limit = is_reclaiming && self.disk_bytes() >= self.limit;
-        // A scan stops compaction, but no value dies meanwhile. So the files grow by live bytes only.
+        // Puts never wait during a scan: it stops compaction, but no value is removed meanwhile, so the files grow by
+        // live bytes only.
         self.scan.is_none()
             && (is_at_limit || self.compaction.is_behind(self.sizes.waiting_bytes_max))
     }
@@ -141,9 +143,7 @@ impl LogStore {
     }
 
     fn on_completion(&mut self, Completion { request, result }: Completion) {
-        let Contents {
-            files, appender, ..
-        } = &mut self.contents;
+        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
         let (file, device) = (request.file, &self.device);
         match &request.operation {
             Operation::Read(..) => {
@@ -153,7 +153,7 @@ impl LogStore {
             operation if file == FileId::RESERVE => {
                 self.reserve.on_ended(operation, result, device)
             }
-            Operation::Create => appender.on_created(file, result, (files, device)),
+            Operation::Create => appender.on_created(file, result, files, device),
             Operation::Write(offset, _) => appender.on_written(file, *offset, result, device),
             Operation::Remove => files.on_removed(file, result, device.now),
             Operation::Allocate(_) | Operation::Sync | Operation::SyncFolder => {}
@@ -209,8 +209,8 @@ impl LogStore {
         (self.compaction).begin(self.next_token, &mut self.contents, self.device.now)
     }
 
-    /// Takes the requests that have ended, starts new ones, and does a step of compaction. Returns whether there was
-    /// such a step, and else when to call this again if no request ends before.
+    /// Takes the requests that have ended, starts new ones, and does a step of compaction if one is due. Returns whether
+    /// compaction has made progress, and when to call this again if no request ends before.
     fn work(&mut self) -> (bool, Micros) {
         self.take_completions();
         let due = self.start_requests();
@@ -227,17 +227,13 @@ impl LogStore {
 
     /// Writes all buffers, and waits until no request is in flight.
     fn flush(&mut self) -> ColdResult<()> {
-        let Contents {
-            files, appender, ..
-        } = &mut self.contents;
+        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
         self.scan = None;
         self.compaction.end(files, self.device.now);
         appender.seal_all(files);
         appender.end_pause();
         loop {
-            let Contents {
-                files, appender, ..
-            } = &mut self.contents;
+            let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
             appender.start_writes(files, &mut self.device);
             files.start_removal(&mut self.device);
             self.reserve.adjust(0, false, &mut self.device);
@@ -256,11 +252,12 @@ impl LogStore {
 
 impl ColdStore for LogStore {
     fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool> {
-        let mut found: BTreeMap<FileId, u64> = self.device.io.open()?.into_iter().collect();
+        let mut found = BTreeMap::new();
+        found.extend(self.device.io.open()?);
         let (buffer_bytes, device) = (self.sizes.buffer_bytes, &mut self.device);
         let loaded = stamp.and_then(|stamp| index::load(stamp, &found, buffer_bytes, device));
         if found.remove(&FileId::INDEX).is_some() {
-            // The index must be gone for good before a data file changes.
+            // The removal of the index must be durable before a data file changes.
             device.run(FileId::INDEX, Operation::Remove)?;
             device.run(FileId::INDEX, Operation::SyncFolder)?;
         }
@@ -294,21 +291,17 @@ impl ColdStore for LogStore {
             let why = format!("a value of {len} bytes cannot be stored");
             return Err(Refusal::Failed(ColdError(why)));
         };
-        let Contents {
-            places,
-            files,
-            appender,
-        } = &mut self.contents;
+        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
         let size = record::size_for(len);
         if files.live_bytes() + size as u64 > self.limit {
             return Err(Refusal::Full);
         }
-        let handle = places.next_handle().ok_or(Refusal::Full)?;
+        let handle = self.contents.places.next_handle().ok_or(Refusal::Full)?;
         let queued = appender.queued();
-        let disk = (files, &mut self.device);
-        places.add(appender.append(Stream::Puts, size, disk, |buffer| {
+        let place = appender.append(Stream::Puts, size, files, &mut self.device, |buffer| {
             record::append(buffer, handle, parts, value_len);
-        }));
+        });
+        self.contents.places.add(place);
         self.compaction.on_put(size);
         // The disk gets a full buffer at once: loading a snapshot puts many values in one turn.
         if appender.queued() > queued {
@@ -342,9 +335,7 @@ impl ColdStore for LogStore {
         self.reads
             .start_queued(&mut self.contents, &mut self.device);
         let (has_moved, mut due) = self.work();
-        let Contents {
-            files, appender, ..
-        } = &mut self.contents;
+        let (files, appender) = (&mut self.contents.files, &mut self.contents.appender);
         let queued = appender.queued();
         due = due.min(appender.seal_old(files, now));
         if appender.queued() > queued {
@@ -357,17 +348,13 @@ impl ColdStore for LogStore {
     }
 
     fn refusal(&self) -> Option<Refusal> {
-        let Contents {
-            places,
-            files,
-            appender,
-        } = &self.contents;
+        let (files, appender) = (&self.contents.files, &self.contents.appender);
         if let Some(failure) = appender.failure().or(self.reserve.shortage()) {
             return Some(Refusal::Failed(failure.clone()));
         }
         let is_full = files.live_bytes() * 100 / LIVE_PERCENT_OF_LIMIT >= self.limit
             || files.count() + SPARE_FILES >= FILES_MAX
-            || places.next_handle().is_none();
+            || self.contents.places.next_handle().is_none();
         if is_full {
             return Some(Refusal::Full);
         }
@@ -388,11 +375,8 @@ impl ColdStore for LogStore {
     fn begin_scan(&mut self) {
         self.next_token += 1;
         let ahead_bytes = 8 * self.sizes.buffer_bytes;
-        self.scan = Some(Scan::begin(
-            self.next_token,
-            ahead_bytes,
-            &mut self.contents,
-        ));
+        let scan = Scan::begin(self.next_token, ahead_bytes, &mut self.contents);
+        self.scan = Some(scan);
     }
 
     fn scan(&mut self, by: Scanner, visit: &mut dyn FnMut(Handle, &[u8])) -> ColdResult<Scanned> {
@@ -433,12 +417,8 @@ impl ColdStore for LogStore {
         }
         self.device.finish_all()?;
         self.device.run(FileId::INDEX, Operation::SyncFolder)?;
-        index::write(
-            stamp,
-            (places, files),
-            self.sizes.buffer_bytes,
-            &mut self.device,
-        )?;
+        let buffer_bytes = self.sizes.buffer_bytes;
+        index::write(stamp, places, files, buffer_bytes, &mut self.device)?;
         self.owns_files = false;
         Ok(())
     }

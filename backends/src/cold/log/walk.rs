@@ -1,8 +1,9 @@
 //! Reads files from front to back, and finds their live records. Scans and compaction use it.
 //!
-//! A record is live if the table has its place. A dead record is skipped by its length only if its checksum is right.
-//! After anything else (padding or damage), the walk tries each aligned offset until the table confirms a record
-//! there. So damage hides no other record, and bytes inside a value are never taken for a record.
+//! A record is live if [`Places`](super::places::Places) has its position for its handle. The walk skips a dead record
+//! by its length only if its checksum is right. After anything else (padding or damage), the walk tries each aligned
+//! offset until it finds a live record. So damage hides no other record, and bytes inside a value are never mistaken
+//! for a record.
 
 use super::buffer::Buffer;
 use super::device::Device;
@@ -75,7 +76,7 @@ enum Trouble {
 }
 
 impl Walk {
-    /// A walk over `files`, each up to a length that is sealed. It reads about `ahead_bytes` ahead.
+    /// A walk over `files`, each with the length up to which its buffers are sealed. It reads about `ahead_bytes` ahead.
     pub(super) fn new(
         token: u64,
         files: impl IntoIterator<Item = (FileId, usize)>,
@@ -172,7 +173,7 @@ impl Walk {
         self.chunks.front().is_some_and(|it| it.bytes.is_none())
     }
 
-    /// Goes on by one record, or by a few bytes.
+    /// Passes one record, or a few bytes that are not a record.
     pub(super) fn step(&mut self, contents: &Contents, device: &mut Device) -> Step<'_> {
         let Some(chunk) = self.chunks.front() else {
             return match self.unread.is_empty() {
@@ -226,7 +227,7 @@ impl Walk {
         }
     }
 
-    /// Checks after [`Step::FileEnd`] that no record is `missing` from `file`.
+    /// Call this after [`Step::FileEnd`]. If records are `missing` from `file`, returns an error that says why.
     pub(super) fn check_file(
         &mut self,
         file: FileId,

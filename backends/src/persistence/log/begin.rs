@@ -67,10 +67,8 @@ impl Opener<'_> {
                 part.path.display()
             ));
         }
-        Ok(StoredFiles {
-            files: snapshot.into_iter().collect(),
-            notes,
-        })
+        let files = Vec::from_iter(snapshot);
+        Ok(StoredFiles { files, notes })
     }
 
     /// Opens the log for appending after the files `loaded` were read. `end` describes the end of the last one.
@@ -167,22 +165,14 @@ impl Opener<'_> {
         self.folder.make()?;
         self.folder.ensure_manifest()?;
         self.folder.remove_leftovers(self.settings.keeps_history);
-        let format = match snapshot {
-            Some(_) => Format::Rdb,
-            None => self.settings.base_format,
-        };
+        let format = snapshot.map_or(self.settings.base_format, |_| Format::Rdb);
         let base = self.folder.next_base(format)?;
         let path = self.folder.at(&base.name);
+        let make = |bytes: &[u8]| self.files.make(&path, bytes).map(|()| bytes.len() as u64);
         let base_len = match (snapshot, format) {
             (Some(part), _) => copy_snapshot(&self.files, part, &path)?,
-            (None, format) => {
-                let bytes = match format {
-                    Format::Rdb => empty_snapshot,
-                    Format::Commands => &[],
-                };
-                self.files.make(&path, bytes)?;
-                bytes.len() as u64
-            }
+            (None, Format::Rdb) => make(empty_snapshot)?,
+            (None, Format::Commands) => make(&[])?,
         };
         let mut manifest = Manifest {
             base: Some(base),

@@ -8,7 +8,7 @@ use super::super::files::Files;
 use super::super::folder::{Folder, InstalledBase, KeptIncrement};
 use super::super::jobs::Jobs;
 use super::begin::Opened;
-use super::rewrite::{FolderChange, NextIncrement, Rotated, Rotation};
+use super::rewrite::{FolderChange, NextIncrement, Rotation};
 use super::syncs::Syncs;
 use super::writer::Writer;
 use dovetail_base::{Micros, Now};
@@ -71,6 +71,7 @@ pub(super) struct OpenLog {
     /// Set after `appendonly` was switched on at run time, until the first base file is durable. Meanwhile this
     /// offset, where the log began, is reported as the durable offset.
     durable_limit: Option<u64>,
+    /// Replies to changes before this offset may be sent.
     released: u64,
     /// The total size of the AOF files that come before the current incremental file.
     earlier_bytes: u64,
@@ -360,7 +361,7 @@ impl OpenLog {
             is_intact: self.listing == Listing::Listed && !self.syncs.is_file_lost(),
         };
         self.is_rotating = true;
-        self.change_folder(|folder| FolderChange::Rotated(rotation.run(folder)));
+        self.change_folder(|folder| rotation.run(folder));
         true
     }
 
@@ -380,7 +381,7 @@ impl OpenLog {
 
     fn on_folder_change(&mut self, change: FolderChange) {
         match change {
-            FolderChange::Rotated(Rotated { synced, next }) => {
+            FolderChange::Rotated { synced, next } => {
                 let offset = self.writer.written();
                 if let Some(result) = synced {
                     self.syncs.on_blocking_sync(result, offset);

@@ -12,7 +12,12 @@ use dovetail_seam::persistence::PersistResult;
 /// The result of a job on the folder.
 #[derive(Debug)]
 pub(super) enum FolderChange {
-    Rotated(Rotated),
+    Rotated {
+        /// The result of syncing the old incremental file. `None` if it was not synced.
+        synced: Option<DiskResult<()>>,
+        /// The new incremental file. After an error, the AOF continues in the old one.
+        next: DiskResult<NextIncrement>,
+    },
     Installed(PersistResult<InstalledBase>),
     RemovedHistory,
 }
@@ -29,15 +34,6 @@ pub(super) struct Rotation {
     pub(super) is_intact: bool,
 }
 
-/// The result of a [`Rotation`].
-#[derive(Debug)]
-pub(super) struct Rotated {
-    /// The result of syncing the old incremental file. `None` if it was not synced.
-    pub(super) synced: Option<DiskResult<()>>,
-    /// The new incremental file. After an error, the AOF continues in the old one.
-    pub(super) next: DiskResult<NextIncrement>,
-}
-
 /// The new incremental file in which the AOF continues.
 #[derive(Debug)]
 pub(super) struct NextIncrement {
@@ -47,7 +43,7 @@ pub(super) struct NextIncrement {
 }
 
 impl Rotation {
-    pub(super) fn run(self, folder: &mut Folder) -> Rotated {
+    pub(super) fn run(self, folder: &mut Folder) -> FolderChange {
         // Sync first: only the last file of a log may have a torn end.
         let synced = (self.is_intact).then(|| self.files.sync(self.file, Sync::All));
         let next = match synced {
@@ -63,7 +59,7 @@ impl Rotation {
         if next.is_ok() {
             self.files.close(self.file);
         }
-        Rotated { synced, next }
+        FolderChange::Rotated { synced, next }
     }
 
     /// Creates the next incremental file, and lists it in the manifest.

@@ -44,8 +44,9 @@ pub(super) struct Syncs {
     failure: Option<Failure>,
     /// A sync of the current file has failed. The file may have lost data, so it is not synced again.
     is_file_lost: bool,
-    /// The earliest start of the next sync under `appendfsync everysec`. The next field is the same for `always`.
+    /// The earliest start of the next sync under `appendfsync everysec`.
     next_everysec: Micros,
+    /// The earliest start of the next sync under `appendfsync always`.
     next_always: Micros,
     /// The duration of the slowest sync since the last call of [`Self::take_slowest`].
     slowest: Micros,
@@ -97,7 +98,7 @@ impl Syncs {
 
     /// Starts a sync of the current file, which has all changes before `offset`.
     pub(super) fn start(&mut self, now: Micros, files: &Files, file: FileId, offset: u64) {
-        files.start_sync(file, Sync::Data);
+        files.disk().start_sync(file, Sync::Data);
         self.next_everysec = now.plus(SYNC_EVERY);
         self.running = Some(RunningSync {
             file,

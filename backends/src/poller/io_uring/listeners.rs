@@ -1,9 +1,8 @@
 //! Accepts clients on the listeners of the ring.
 
-use super::{ACCEPT_PAUSE, Choice, NO_CONN_SLOT, Uring};
-use crate::poller::sockets::PendingEvent;
+use super::{NO_CONN_SLOT, Uring};
 use crate::sys::ring::Outcome;
-use crate::sys::{Fd, clock, is_out_of_resources, socket};
+use crate::sys::{Fd, is_out_of_resources, socket};
 use dovetail_base::{ConnId, ListenerId};
 use dovetail_seam::poller::SystemError;
 use std::os::fd::AsFd;
@@ -17,35 +16,29 @@ pub(super) fn listener_token(listener: ListenerId) -> u64 {
     .to_bits()
 }
 
-impl<C: Choice> Uring<C> {
+impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Processes a completion of a listener: a new client, or a failure.
     pub(super) fn on_accept(&mut self, number: u32, outcome: Outcome, has_more: bool) {
         let Some((at, listener)) = self.sockets.find_listener(number) else {
             // The listener was closed meanwhile: drop the client.
             return;
         };
-        let is_released = self.is_releasing;
         match outcome {
             Outcome::Accepted(fd) => {
                 self.add_accepted(listener, fd);
-                if !has_more && !is_released {
+                if !has_more && !self.is_releasing {
                     self.accept_waiting(at, listener);
                     self.arm_listener(at);
                 }
             }
-            Outcome::Result(_) if is_released => {}
+            Outcome::Result(_) if self.is_releasing => {}
             Outcome::Result(result) => {
-                let fault = SystemError {
-                    op: "accept",
-                    errno: -result,
-                };
+                let fault = SystemError::new("accept", -result);
                 let is_broken = matches!(fault.errno, libc::EBADF | libc::EINVAL | libc::ENOTSOCK);
                 if is_out_of_resources(fault) || is_broken {
-                    self.sockets.listeners[at].is_paused = true;
-                    self.accept_paused_until = Some(clock::monotonic().plus(ACCEPT_PAUSE));
-                    self.sockets
-                        .pending
-                        .push_back(PendingEvent::AcceptFailed { listener, fault });
+                    let failed = &mut self.sockets.listeners[at];
+                    let event = self.accept_pause.begin(failed, fault);
+                    self.sockets.report(event);
                 } else if !has_more {
                     // This client disconnected before it was accepted.
                     self.arm_listener(at);
@@ -75,34 +68,23 @@ impl<C: Choice> Uring<C> {
             return;
         };
         self.ring.count_call();
-        let (conn, socket_info) = self.sockets.add_accepted(fd, peer);
-        self.sockets.pending.push_back(PendingEvent::Accepted {
-            conn,
-            listener,
-            socket_info,
-            certificate_users: None,
-        });
+        let (conn, event) = self.sockets.add_accepted(listener, fd, peer);
+        self.sockets.report(event);
         self.receive(conn);
     }
 
     pub(super) fn arm_listener(&mut self, at: usize) {
         let listen_socket = &mut self.sockets.listeners[at];
         listen_socket.is_paused = false;
-        let result = self
-            .ring
+        self.ring
             .accept(listen_socket.fd.as_fd(), listener_token(listen_socket.id));
-        self.record_failure(result);
     }
 
     /// Resumes the paused listeners when their pause is over.
     pub(super) fn resume_listeners(&mut self) {
-        if self
-            .accept_paused_until
-            .is_none_or(|until| until > clock::monotonic())
-        {
+        if !self.accept_pause.end_if_over() {
             return;
         }
-        self.accept_paused_until = None;
         for at in 0..self.sockets.listeners.len() {
             if self.sockets.listeners[at].is_paused {
                 self.arm_listener(at);

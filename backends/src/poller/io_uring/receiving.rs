@@ -1,7 +1,7 @@
 //! Receives bytes of connections through the ring.
 
-use super::{Choice, DIRECT_BYTES, Processed, Uring, unsent};
-use crate::poller::sockets::{Conn, Kept, PendingEvent, Phase};
+use super::{DIRECT_BYTES, Processed, Uring};
+use crate::poller::sockets::Phase;
 use crate::sys::poll;
 use crate::sys::ring::{Filled, Lease, Shots};
 use dovetail_base::ConnId;
@@ -11,7 +11,7 @@ use std::os::fd::AsFd;
 /// A client that is limited to one receive buffer per turn stays limited while its receives have this many bytes.
 const FLOOD_BYTES: usize = 16 * 1024;
 
-impl<C: Choice> Uring<C> {
+impl<const MINIMAL: bool> Uring<MINIMAL> {
     /// Starts the next receive request of a connection, unless one is active.
     pub(super) fn receive(&mut self, id: ConnId) {
         let Some(conn) = self.sockets.table.get_mut(id) else {
@@ -22,12 +22,12 @@ impl<C: Choice> Uring<C> {
         if !is_read || is_busy || conn.has_kept() || conn.is_at_end || self.is_releasing {
             return;
         }
-        let result = match &mut conn.fill {
+        match &mut conn.fill {
             Some(fill) if fill.missing() >= DIRECT_BYTES => {
                 conn.requests.is_filling = true;
                 let (buffer, missing) = (std::mem::take(&mut fill.buffer), fill.missing());
                 self.ring
-                    .fill(conn.fd.as_fd(), id.to_bits(), buffer, missing)
+                    .fill(conn.fd.as_fd(), id.to_bits(), buffer, missing);
             }
             _ => {
                 conn.requests.is_receiving = true;
@@ -37,10 +37,9 @@ impl<C: Choice> Uring<C> {
                     Shots::Multi
                 };
                 conn.small_receives = conn.small_receives.saturating_sub(1);
-                self.ring.receive(conn.fd.as_fd(), id.to_bits(), shots)
+                self.ring.receive(conn.fd.as_fd(), id.to_bits(), shots);
             }
-        };
-        self.record_failure(result);
+        }
     }
 
     /// Cancels the connection's request to receive into the shared buffer pool.
@@ -50,8 +49,7 @@ impl<C: Choice> Uring<C> {
             && !conn.requests.is_cancelling
         {
             conn.requests.is_cancelling = true;
-            let result = self.ring.cancel(id.to_bits());
-            self.record_failure(result);
+            self.ring.cancel(id.to_bits());
         }
     }
 
@@ -81,17 +79,8 @@ impl<C: Choice> Uring<C> {
         if let Some(fill) = &mut conn.fill {
             fill.take_from(&mut conn.undelivered);
         }
-        self.report_kept(id);
+        self.sockets.report_kept(id);
         Processed::Nothing
-    }
-
-    /// Queues an event for the connection's buffered input. Returns false if it has none.
-    fn report_kept(&mut self, id: ConnId) -> bool {
-        let has_kept = self.sockets.table.get(id).is_some_and(Conn::has_kept);
-        if has_kept {
-            self.sockets.pending.push_back(PendingEvent::Kept(id));
-        }
-        has_kept
     }
 
     /// Handles the final completion of a receive into the buffer pool. Returns whether a new receive must be
@@ -139,7 +128,7 @@ impl<C: Choice> Uring<C> {
             return;
         };
         // A reset looks like a normal end of input if a send has already consumed its error. So check for one.
-        if unsent(conn) > 0 && !self.is_releasing && poll::is_over(conn.fd.as_fd()) {
+        if conn.unsent() > 0 && !self.is_releasing && poll::is_over(conn.fd.as_fd()) {
             let errno = libc::ECONNRESET;
             return self.fail(id, SystemError { op: "recv", errno });
         }
@@ -164,31 +153,17 @@ impl<C: Choice> Uring<C> {
         match filled.errno {
             None if filled.got == 0 => self.on_end_of_input(id),
             None | Some(libc::ECANCELED | libc::EAGAIN | libc::EINTR) => {
-                self.report_kept(id);
+                self.sockets.report_kept(id);
                 self.to_receive.push(id);
             }
             Some(errno) => self.fail(id, SystemError { op: "recv", errno }),
         }
     }
 
-    /// Takes the next part of the connection's buffered input, and resumes receiving.
-    pub(super) fn take_kept(&mut self, id: ConnId) -> Option<Kept> {
-        let kept = self.sockets.table.get_mut(id)?.take_kept()?;
-        self.resume_receiving(id);
-        Some(kept)
-    }
-
     /// Reports the connection's buffered input, or else the end of its stream, or else starts a new receive.
     pub(super) fn resume_receiving(&mut self, id: ConnId) {
-        if self.report_kept(id) {
-            return;
-        }
-        match self.sockets.table.get(id) {
-            Some(conn) if conn.is_at_end => {
-                self.sockets.report_end_of_input(id);
-            }
-            Some(_) => self.receive(id),
-            None => {}
+        if !self.sockets.report_kept_or_end(id) {
+            self.receive(id);
         }
     }
 }

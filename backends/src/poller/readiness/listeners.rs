@@ -1,10 +1,11 @@
 //! Accepts clients on listeners that are ready.
 
-use super::{ACCEPT_PAUSE, NO_CONN_SLOT, Readiness, ReadySource};
+use super::{NO_CONN_SLOT, Readiness, ReadySource};
+use crate::poller::sockets::OpenListener;
 use crate::sys::epoll::Interest;
-use crate::sys::{clock, is_out_of_resources, socket, would_block};
+use crate::sys::{is_out_of_resources, socket, would_block};
 use dovetail_base::{ConnId, ListenerId};
-use dovetail_seam::poller::{Event, SystemError};
+use dovetail_seam::poller::{CallCounts, Event, SystemError};
 use std::os::fd::AsFd;
 
 /// Whether an accept error is a failure of the listener itself, not of one client.
@@ -15,12 +16,23 @@ fn is_broken(fault: SystemError) -> bool {
     )
 }
 
-pub(super) fn listener_token(listener: ListenerId) -> u64 {
+fn listener_token(listener: ListenerId) -> u64 {
     ConnId {
         slot: NO_CONN_SLOT,
         generation: listener.number,
     }
     .to_bits()
+}
+
+/// Stops watching a listener that is registered. That cannot fail.
+pub(super) fn unregister(
+    source: &mut impl ReadySource,
+    listener: &OpenListener,
+    calls: &mut CallCounts,
+) {
+    calls.syscalls += 1;
+    let (fd, token) = (listener.fd.as_fd(), listener_token(listener.id));
+    let _ = source.change(fd, token, Interest::READ, Interest::NONE);
 }
 
 impl<S: ReadySource> Readiness<S> {
@@ -31,80 +43,49 @@ impl<S: ReadySource> Readiness<S> {
             .accepts_left
             .unwrap_or(self.sockets.options.accepts_per_turn.max(1));
         self.accepts_left = Some(left.checked_sub(1)?);
-        loop {
+        let fault = loop {
             self.calls.syscalls += 1;
             match socket::accept(self.sockets.listeners[at].fd.as_fd()) {
-                Ok((fd, _)) if !S::has_room_for(fd.as_fd()) => {
-                    return Some(self.pause_listener(
-                        at,
-                        SystemError {
-                            op: "accept",
-                            errno: libc::EMFILE,
-                        },
-                    ));
+                Ok((fd, _)) if self.source.admit(fd.as_fd()).is_err() => {
+                    break SystemError::new("accept", libc::EMFILE);
                 }
                 Ok((fd, peer)) => {
                     self.calls.syscalls += 1;
-                    let (conn, socket_info) = self.sockets.add_accepted(fd, peer);
+                    let (conn, event) = self.sockets.add_accepted(listener, fd, peer);
                     self.update_interest(conn);
-                    return Some(Event::Accepted {
-                        conn,
-                        listener,
-                        socket_info,
-                        certificate_users: None,
-                    });
+                    return Some(event);
                 }
                 Err(fault) if would_block(fault) => return None,
-                Err(fault) if is_out_of_resources(fault) => {
-                    return Some(self.pause_listener(at, fault));
-                }
-                Err(fault) if is_broken(fault) => return Some(self.pause_listener(at, fault)),
+                Err(fault) if is_out_of_resources(fault) || is_broken(fault) => break fault,
                 // This client disconnected before it was accepted: try the next one.
                 Err(_) => {}
             }
-        }
-    }
-
-    /// Stops accepting clients on a listener for a while.
-    fn pause_listener(&mut self, at: usize, fault: SystemError) -> Event<'static> {
+        };
         self.accepts_left = Some(0);
-        let listen_socket = &mut self.sockets.listeners[at];
-        listen_socket.is_paused = true;
-        self.calls.syscalls += 1;
-        let token = listener_token(listen_socket.id);
-        // The listener was registered, so this cannot fail.
-        let _ = self.source.change(
-            listen_socket.fd.as_fd(),
-            token,
-            Interest::READ,
-            Interest::NONE,
-        );
-        self.accept_paused_until = Some(clock::monotonic().plus(ACCEPT_PAUSE));
-        Event::AcceptFailed {
-            listener: listen_socket.id,
-            error: fault,
-        }
+        let listener = &mut self.sockets.listeners[at];
+        unregister(&mut self.source, listener, &mut self.calls);
+        Some(self.accept_pause.begin(listener, fault))
     }
 
     /// Resumes the paused listeners when their pause is over.
     pub(super) fn resume_listeners(&mut self) {
-        let now = || clock::monotonic();
-        if self.accept_paused_until.is_none_or(|until| until > now()) {
+        if !self.accept_pause.end_if_over() {
             return;
         }
-        self.accept_paused_until = None;
         for at in 0..self.sockets.listeners.len() {
-            if self.sockets.listeners[at].is_paused && self.arm_listener(at).is_err() {
-                // Registering the listener has failed: try again after another pause.
-                self.sockets.listeners[at].is_paused = true;
-                self.accept_paused_until = Some(now().plus(ACCEPT_PAUSE));
+            if self.sockets.listeners[at].is_paused
+                && let Err(fault) = self.arm_listener(at)
+            {
+                // Try again after another pause. The engine has learned of the first failure, which is enough.
+                self.accept_pause
+                    .begin(&mut self.sockets.listeners[at], fault);
             }
         }
     }
 
     pub(super) fn arm_listener(&mut self, at: usize) -> Result<(), SystemError> {
         let listen_socket = &mut self.sockets.listeners[at];
-        Self::lower_descriptor(&mut listen_socket.fd)?;
+        Self::lower_descriptor(&self.source, &mut listen_socket.fd)?;
         self.calls.syscalls += 1;
         let (fd, token) = (listen_socket.fd.as_fd(), listener_token(listen_socket.id));
         self.source

@@ -9,8 +9,9 @@ use dovetail_base::Micros;
 
 /// The length of a window: the time for which the load is measured before a decision.
 const WINDOW: Micros = Micros::from_millis(20);
-/// After I/O threads start or stop, this many measuring windows are ignored. `COUNTED_WINDOWS` are then measured.
+/// After I/O threads start or stop, this many windows are ignored.
 const SETTLING_WINDOWS: u32 = 1;
+/// The input rate is the average of this many windows.
 const COUNTED_WINDOWS: u32 = 3;
 /// The event loop counts as busy if it sleeps for less than this percentage of the time.
 const IDLE_PERCENT: u64 = 15;

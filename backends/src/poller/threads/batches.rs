@@ -1,11 +1,11 @@
 //! The batches of messages between the event loop and an I/O thread. Their memory is reused.
 
 use super::exchange::Batch;
-use crate::poller::sockets::{Conn, Fill, PendingEvent, REPLY_KEPT_BYTES};
+use crate::poller::sockets::{Conn, Fill, REPLY_KEPT_BYTES};
 use crate::poller::tls::Session;
 use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{CallCounts, Close, Reading};
+use dovetail_seam::poller::{CallCounts, Close, Event, Reading};
 
 /// The most capacity that a batch's byte buffer keeps when it is emptied for reuse.
 const KEPT_BYTES: usize = 256 * 1024;
@@ -96,8 +96,8 @@ impl Batch for Orders {
     }
 }
 
-/// A report of an I/O thread about one of its connections. It is small, because the event loop waits for each cache
-/// line that another processor has written.
+/// A report of an I/O thread about one of its connections. It is small, because each cache line that another
+/// processor has written is a cache miss for the event loop.
 #[derive(Debug)]
 pub(super) enum Note {
     /// The connection has received this many bytes. They come next in [`Notes::received`].
@@ -105,7 +105,7 @@ pub(super) enum Note {
     /// The thread has stopped receiving from the connection until it gets [`Order::GoOn`].
     Held(ConnId),
     Stalled(Box<Stalled>),
-    Event(Box<PendingEvent>),
+    Event(Box<Event<'static>>),
     /// A placeholder for a report that the event loop has processed already.
     Done,
 }
@@ -138,6 +138,20 @@ impl Notes {
         self.received.extend_from_slice(bytes);
         let len = u32::try_from(bytes.len()).expect("pollers have smaller buffers");
         self.list.push(Note::Received(conn, len));
+    }
+
+    pub(super) fn add_event(&mut self, event: Event<'static>) {
+        self.list.push(Note::Event(Box::new(event)));
+    }
+
+    /// Reports that `unsent` bytes of `conn` wait for the kernel, after the thread has got `taken` bytes in total.
+    pub(super) fn add_stalled(&mut self, conn: ConnId, unsent: usize, taken: u64) {
+        let stalled = Stalled {
+            conn,
+            unsent,
+            taken,
+        };
+        self.list.push(Note::Stalled(Box::new(stalled)));
     }
 
     /// Empties the batch, and keeps its memory.

@@ -1,8 +1,8 @@
 //! The connections of an I/O thread: their ids in the engine and in the poller, and whether input is paused.
 
-use crate::poller::sockets::{PendingEvent, SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
+use crate::poller::sockets::{SMALL_RECEIVE_BYTES, SMALL_RECEIVES};
 use dovetail_base::ConnId;
-use dovetail_seam::poller::Reading;
+use dovetail_seam::poller::{Event, Reading};
 
 /// Maps between the connection ids of the engine and those of this thread's poller.
 #[derive(Debug, Default)]
@@ -124,23 +124,22 @@ impl ConnIds {
         !served.is_held
     }
 
-    /// Translates the connection id in `event` to the engine's id. Drops an event for buffered input, because that
-    /// input stays with its connection.
-    pub(super) fn with_machine_id(&self, event: PendingEvent) -> Option<PendingEvent> {
-        let mut event = event;
+    /// Replaces the poller's connection id in `event` by the engine's id.
+    pub(super) fn with_machine_id(&self, mut event: Event<'static>) -> Event<'static> {
         match &mut event {
-            PendingEvent::Kept(_) => return None,
-            PendingEvent::Filled { conn, .. }
-            | PendingEvent::EndOfInput { conn }
-            | PendingEvent::Stalled { conn, .. }
-            | PendingEvent::Drained { conn }
-            | PendingEvent::Closed { conn, .. } => *conn = self.machine_id(*conn),
-            PendingEvent::Accepted { .. }
-            | PendingEvent::AcceptFailed { .. }
-            | PendingEvent::Connected { .. } => {
+            // In an I/O thread, `Accepted` means that a client has completed its TLS handshake.
+            Event::Accepted { conn, .. }
+            | Event::Received { conn, .. }
+            | Event::Filled { conn, .. }
+            | Event::EndOfInput { conn }
+            | Event::Stalled { conn, .. }
+            | Event::Drained { conn }
+            | Event::Closed { conn, .. } => *conn = self.machine_id(*conn),
+            Event::Woken => {}
+            Event::AcceptFailed { .. } | Event::Connected { .. } => {
                 unreachable!("connections begin in the event loop")
             }
         }
-        Some(event)
+        event
     }
 }

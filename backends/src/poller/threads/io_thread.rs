@@ -1,16 +1,14 @@
 //! The event loop's side of an I/O thread: it sends orders to the thread, and processes the thread's reports.
 
-use super::SystemPoller;
 use super::batches::{Note, Notes, Order, Orders};
-use super::exchange::{Batch as _, Sleeper};
+use super::exchange::Batch as _;
 use super::meter::Meter;
-use super::worker::{self, Queues, Thread, WAITING_BYTES_MAX};
-use crate::poller::sockets::{Fill, PendingEvent};
-use crate::poller::tls::TlsState;
+use super::worker::{Queues, Thread, WAITING_BYTES_MAX};
+use crate::poller::sockets::{Fill, conn_of};
 use crate::sys::clock::ThreadClock;
 use crate::sys::eventfd::Waker;
 use dovetail_base::{ConnId, Micros};
-use dovetail_seam::poller::{CallCounts, SystemError, ThreadLoad};
+use dovetail_seam::poller::{CallCounts, Event, ThreadLoad};
 use std::sync::Arc;
 
 /// A thread counts as hung if it has not taken its orders for this many windows of the load measurement. That is at
@@ -29,7 +27,7 @@ const AHEAD: usize = 6;
 pub(super) struct IoThread {
     /// The handle for joining the thread. `None` once the thread has ended or hangs.
     pub(super) thread: Option<Thread>,
-    pub(super) waker: Arc<Waker>,
+    waker: Arc<Waker>,
     pub(super) queues: Arc<Queues>,
     /// The orders collected in this turn. `hand_over` sends them to the thread.
     pub(super) orders: Orders,
@@ -45,10 +43,11 @@ pub(super) struct IoThread {
     pub(super) connections: usize,
     /// The system calls of the thread so far.
     pub(super) calls: CallCounts,
-    /// The number of input events that the thread has reported. The next field counts the replies that it was given.
-    pub(super) reads: u64,
+    /// The number of input events that the thread has reported.
+    reads: u64,
+    /// The number of replies that the thread was given.
     pub(super) writes: u64,
-    pub(super) meter: Meter,
+    meter: Meter,
     /// How many checks in a row have found that the thread did not take its orders. Detects a hung thread.
     left: u32,
 }
@@ -73,18 +72,7 @@ pub(super) struct Place {
 }
 
 impl IoThread {
-    pub(super) fn start<P: SystemPoller>(
-        number: usize,
-        expected: usize,
-        tls: Option<Box<TlsState>>,
-        event_loop: &Arc<(Sleeper, Arc<Waker>)>,
-    ) -> Result<Self, SystemError> {
-        let queues = Queues::new(event_loop);
-        let (thread, waker) = worker::start::<P>(number, expected, tls, Arc::clone(&queues))?;
-        Ok(Self::of(thread, waker, queues))
-    }
-
-    fn of(thread: Thread, waker: Arc<Waker>, queues: Arc<Queues>) -> Self {
+    pub(super) fn new(thread: Thread, waker: Arc<Waker>, queues: Arc<Queues>) -> Self {
         Self {
             thread: Some(thread),
             waker,
@@ -101,6 +89,17 @@ impl IoThread {
             meter: Meter::default(),
             left: 0,
         }
+    }
+
+    /// Adds an order to those of this turn.
+    pub(super) fn order(&mut self, order: Order) {
+        self.orders.list.push(order);
+    }
+
+    /// Takes the next `len` received bytes of the batch.
+    pub(super) fn take_bytes(&mut self, len: usize) -> &mut [u8] {
+        self.from += len;
+        &mut self.notes.received[self.from - len..self.from]
     }
 
     /// Gives the thread the orders of this turn.
@@ -180,7 +179,7 @@ pub(super) fn served(places: &mut [Place], id: ConnId) -> Option<&mut Place> {
 
 /// The result of processing one report (`Note`) of an I/O thread.
 pub(super) enum Noted {
-    Event(PendingEvent),
+    Event(Event<'static>),
     /// The connection has input: this many bytes, next in the I/O thread's batch.
     Bytes(ConnId, usize),
     /// A connection has ended before the engine learned of it, during its TLS handshake.
@@ -221,7 +220,7 @@ impl IoThread {
                 Note::Stalled(stalled) => served(places, stalled.conn).map(|place| {
                     place.unsent = place.unsent_after(stalled.unsent, stalled.taken);
                     let (conn, unsent) = (stalled.conn, place.unsent);
-                    Noted::Event(PendingEvent::Stalled { conn, unsent })
+                    Noted::Event(Event::Stalled { conn, unsent })
                 }),
                 Note::Event(event) => self.on_event(*event, places),
             };
@@ -245,9 +244,7 @@ impl IoThread {
             return Some(Noted::Bytes(conn, len));
         };
         let took = fill.missing().min(len);
-        let bytes = &self.notes.received[self.from..self.from + took];
-        fill.buffer.extend_from_slice(bytes);
-        self.from += took;
+        fill.buffer.extend_from_slice(self.take_bytes(took));
         if took < len {
             // The large value is complete. Put the remaining bytes back as a report, to deliver them next.
             self.at -= 1;
@@ -256,7 +253,7 @@ impl IoThread {
         }
         let fill = place.fill.take_if(|fill| fill.missing() == 0)?;
         let buffer = fill.buffer;
-        Some(Noted::Event(PendingEvent::Filled { conn, buffer }))
+        Some(Noted::Event(Event::Filled { conn, buffer }))
     }
 
     /// Handles the note that the thread has stopped receiving from `conn`. The event loop now has all earlier input,
@@ -265,24 +262,24 @@ impl IoThread {
         let place = served(places, conn).filter(|place| !place.has_input_ended);
         if let Some(place) = place {
             let fill = place.fill.take_if(|fill| fill.missing() >= DIRECT_BYTES);
-            self.orders.list.push(Order::GoOn(conn, fill));
+            self.order(Order::GoOn(conn, fill));
         }
     }
 
     /// Updates the record of the event's connection. Returns the event to pass on, or `None` to drop it.
-    fn on_event(&mut self, event: PendingEvent, places: &mut [Place]) -> Option<Noted> {
-        let place = served(places, event.conn()?)?;
+    fn on_event(&mut self, event: Event<'static>, places: &mut [Place]) -> Option<Noted> {
+        let place = served(places, conn_of(&event)?)?;
         match &event {
-            PendingEvent::Accepted { .. } => place.is_unknown = false,
-            PendingEvent::Filled { .. } if place.has_input_ended => return None,
-            PendingEvent::EndOfInput { .. } => {
+            Event::Accepted { .. } => place.is_unknown = false,
+            Event::Filled { .. } if place.has_input_ended => return None,
+            Event::EndOfInput { .. } => {
                 place.fill = None;
                 if std::mem::replace(&mut place.has_input_ended, true) {
                     return None;
                 }
             }
-            PendingEvent::Drained { .. } => place.unsent = 0,
-            PendingEvent::Closed { conn, .. } => {
+            Event::Drained { .. } => place.unsent = 0,
+            Event::Closed { conn, .. } => {
                 self.connections -= 1;
                 if std::mem::take(place).is_unknown {
                     return Some(Noted::UnknownEnd(*conn));
@@ -296,8 +293,9 @@ impl IoThread {
 
 #[cfg(test)]
 mod tests {
+    use super::super::exchange::Sleeper;
+    use super::super::worker;
     use super::*;
-    use crate::sys::eventfd::Waker;
     use std::sync::mpsc::channel;
 
     /// A thread that takes its orders each time that it is told to go on.
@@ -315,7 +313,7 @@ mod tests {
             }
             Ok(worker::Returned::default())
         });
-        let io_thread = IoThread::of(thread, waker(), queues);
+        let io_thread = IoThread::new(thread, waker(), queues);
         (io_thread, move || {
             go_on.send(()).expect("the thread listens");
             reports.recv().expect("the thread answers");

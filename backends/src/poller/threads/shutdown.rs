@@ -1,15 +1,15 @@
 //! Ends the I/O threads, and moves their connections and undelivered input back into one table.
 
 use super::batches::{Ending, Note, Notes};
+use super::crew::Crew;
 use super::io_thread::{IoThread, Place};
 use super::worker::{FAILED, Returned};
-use crate::poller::sockets::{PendingEvent, Phase, Sockets};
+use crate::poller::sockets::{Pending, Phase, Sockets, conn_of};
 use dovetail_base::ConnId;
-use dovetail_seam::poller::SystemError;
-use std::collections::{BTreeMap, VecDeque};
+use dovetail_seam::poller::{Event, SystemError};
 
-/// Input that I/O threads have received and the engine has not seen yet, by connection slot.
-type Early = BTreeMap<u32, Vec<u8>>;
+/// Input that I/O threads have received and the engine has not seen yet, indexed by the slot of its connection.
+type Early = [Vec<u8>];
 
 impl IoThread {
     /// Orders the thread to end once it has carried out all earlier orders.
@@ -38,22 +38,16 @@ impl Drop for IoThread {
     }
 }
 
-/// The threads that are to end, and everything that the event loop knows of their connections.
-#[derive(Debug)]
-pub(super) struct Shutdown {
-    pub(super) io_threads: Vec<IoThread>,
-    pub(super) places: Vec<Place>,
-    pub(super) pending: VecDeque<PendingEvent>,
-}
-
-impl Shutdown {
+impl Crew {
     /// Ends all threads, and puts their connections and events into `sockets`.
     pub(super) fn put_into(mut self, sockets: &mut Sockets) -> Result<(), SystemError> {
         for io_thread in &mut self.io_threads {
             io_thread.order_end(Ending::Return);
         }
-        sockets.pending.extend(self.pending);
-        let mut early = Early::new();
+        sockets
+            .pending
+            .extend(self.pending.into_iter().map(Pending::Event));
+        let mut early = vec![Vec::new(); self.places.len()];
         for mut io_thread in self.io_threads {
             let returned = io_thread.wait_for_end()?;
             for (conn, session) in returned.conns {
@@ -72,11 +66,9 @@ impl Shutdown {
                 keep_notes(notes, &self.places, sockets, &mut early);
             }
         }
-        for (slot, place) in (0..).zip(self.places) {
+        for ((slot, place), early) in (0..).zip(self.places).zip(early) {
             if let Some(generation) = place.served {
-                let id = ConnId { slot, generation };
-                let early = early.remove(&slot).unwrap_or_default();
-                keep_input(id, place, early, sockets);
+                keep_input(ConnId { slot, generation }, place, early, sockets);
             }
         }
         sockets.give_clients_away(false);
@@ -94,10 +86,10 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
             Note::Received(conn, len) => {
                 let bytes = &notes.received[from..from + len as usize];
                 from += len as usize;
-                early.entry(conn.slot).or_default().extend_from_slice(bytes);
+                early[conn.index()].extend_from_slice(bytes);
                 continue;
             }
-            Note::Stalled(stalled) => PendingEvent::Stalled {
+            Note::Stalled(stalled) => Event::Stalled {
                 conn: stalled.conn,
                 unsent: places[stalled.conn.index()].unsent_after(stalled.unsent, stalled.taken),
             },
@@ -108,12 +100,12 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
 }
 
 /// Queues an event that the engine has not seen yet in `sockets`.
-fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
-    let session = event.conn().zip(sockets.tls.as_mut());
+fn keep_event(event: Event<'static>, places: &[Place], sockets: &mut Sockets) {
+    let session = conn_of(&event).zip(sockets.tls.as_mut());
     let session = session.and_then(|(conn, tls)| tls.session(conn));
     match event {
         // Only mark the end of input: the next poller reports it after the connection's buffered bytes.
-        PendingEvent::EndOfInput { conn } => match (session, sockets.table.get_mut(conn)) {
+        Event::EndOfInput { conn } => match (session, sockets.table.get_mut(conn)) {
             (Some(session), _) => session.return_end(),
             (None, Some(conn)) if conn.phase == Phase::EndOfInput => {
                 conn.phase = Phase::Open;
@@ -122,8 +114,8 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
             _ => {}
         },
         // The TLS connection has ended since it was accepted, so the engine need not learn of it.
-        PendingEvent::Accepted { .. } if session.is_none() => {}
-        PendingEvent::Closed { conn, .. } if places[conn.index()].is_unknown => {
+        Event::Accepted { .. } if session.is_none() => {}
+        Event::Closed { conn, .. } if places[conn.index()].is_unknown => {
             sockets.table.remove(conn);
         }
         event if session.is_some() => {
@@ -132,7 +124,7 @@ fn keep_event(event: PendingEvent, places: &[Place], sockets: &mut Sockets) {
                 tls.report(event);
             }
         }
-        event => sockets.pending.push_back(event),
+        event => sockets.report(event),
     }
 }
 

@@ -8,19 +8,18 @@
 //! the kernel. The thread carries out orders even then.
 
 use super::SystemPoller;
-use super::batches::{Ending, Note, Notes, Order, Orders, Stalled};
+use super::batches::{Ending, Note, Notes, Order, Orders};
 use super::exchange::{Batch as _, Mailbox, Sleeper};
 use super::ids::ConnIds;
-use crate::poller::sockets::{Conn, Fill, PendingEvent, Sockets};
+use crate::poller::sockets::{Conn, Fill, Pending, Sockets, detach};
 use crate::poller::tls::{Session, TlsState};
 use crate::sys::alloc::Account;
 use crate::sys::eventfd::Waker;
-use crate::sys::process;
-use dovetail_base::{ConnId, Micros};
+use crate::sys::{process, system_error};
+use dovetail_base::ConnId;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, Reading, SystemError, WaitOptions};
-use std::sync::Arc;
-use std::sync::mpsc::{Sender, channel};
+use std::sync::{Arc, OnceLock};
 use std::thread::{Builder, JoinHandle};
 
 /// A batch is handed to the event loop at the latest when it has this many bytes.
@@ -36,7 +35,9 @@ pub(super) struct Queues {
     /// The I/O thread's sleep flag, which tells the event loop when it must wake the thread.
     pub(super) thread: Sleeper,
     /// The event loop's sleep flag and waker, with which all I/O threads wake it.
-    pub(super) event_loop: Arc<(Sleeper, Arc<Waker>)>,
+    event_loop: Arc<(Sleeper, Arc<Waker>)>,
+    /// The I/O thread's waker once its poller is open, or the reason why the poller could not be opened.
+    opened: OnceLock<Result<Arc<Waker>, SystemError>>,
 }
 
 impl Queues {
@@ -46,6 +47,7 @@ impl Queues {
             notes: Mailbox::default(),
             thread: Sleeper::default(),
             event_loop: Arc::clone(event_loop),
+            opened: OnceLock::new(),
         })
     }
 
@@ -65,32 +67,42 @@ pub(super) struct Returned {
     pub(super) notes: Notes,
     /// Events of encrypted sockets that the thread has taken from its poller and not decrypted yet. The event loop
     /// processes them.
-    pub(super) socket_events: Vec<PendingEvent>,
+    pub(super) socket_events: Vec<Pending>,
 }
 
 /// A thread that serves connections.
 pub(super) type Thread = JoinHandle<Result<Returned, SystemError>>;
 
-/// Starts a thread with a poller for about `expected` connections. `tls` has the certificates, if the poller encrypts.
-pub(super) fn start<P: SystemPoller>(
+/// The code of an I/O thread: [`serve`] for one type of poller.
+type Serve = fn(Setup, Option<Box<TlsState>>, Arc<Queues>) -> Result<Returned, SystemError>;
+
+/// Says which poller an I/O thread opens.
+#[derive(Clone, Copy)]
+pub(super) struct Setup {
+    /// The name of the poller.
+    pub(super) poller: &'static str,
+    /// The expected number of connections.
+    pub(super) expected: usize,
+    pub(super) serve: Serve,
+}
+
+/// Starts a thread, and waits until it has opened its poller. `tls` has the certificates, if the poller encrypts.
+pub(super) fn start(
     number: usize,
-    expected: usize,
+    setup: Setup,
     tls: Option<Box<TlsState>>,
     queues: Arc<Queues>,
 ) -> Result<(Thread, Arc<Waker>), SystemError> {
-    let (ready, is_ready) = channel();
-    let account = Account::current();
-    let thread = Builder::new()
-        .name(format!("io-{number}"))
-        .spawn(move || {
-            let _entered = account.enter();
-            serve::<P>(expected, tls, queues, &ready)
-        })
-        .map_err(|error| SystemError {
-            op: "pthread_create",
-            errno: error.raw_os_error().unwrap_or(libc::EAGAIN),
-        })?;
-    let waker = is_ready.recv().unwrap_or(Err(FAILED))?;
+    let (account, shared) = (Account::current(), Arc::clone(&queues));
+    let work = move || {
+        let _entered = account.enter();
+        let _exit_guard = ExitGuard(Arc::clone(&shared));
+        process::set_patient(true);
+        (setup.serve)(setup, tls, shared)
+    };
+    let thread = Builder::new().name(format!("io-{number}")).spawn(work);
+    let thread = thread.map_err(|error| system_error("pthread_create", &error))?;
+    let waker = queues.opened.wait().clone()?;
     Ok((thread, waker))
 }
 
@@ -102,25 +114,16 @@ pub(super) const FAILED: SystemError =
 pub(super) const HANGS: SystemError =
     SystemError::described("a thread that serves connections does not answer");
 
-fn serve<P: SystemPoller>(
-    expected: usize,
+/// Opens a poller, and serves connections with it until the event loop orders the thread to end.
+pub(super) fn serve<P: SystemPoller>(
+    setup: Setup,
     tls: Option<Box<TlsState>>,
     queues: Arc<Queues>,
-    ready: &Sender<Result<Arc<Waker>, SystemError>>,
 ) -> Result<Returned, SystemError> {
-    let _exit_guard = ExitGuard(Arc::clone(&queues));
-    process::set_patient(true);
-    let opened = open::<P>(expected, tls).map(|mut poller| {
-        let waker = poller.sockets().waker();
-        (poller, waker)
-    });
-    let told = match &opened {
-        Ok((_, waker)) => Ok(Arc::clone(waker)),
-        Err(error) => Err(*error),
-    };
-    // The send cannot fail: the event loop is waiting for this result.
-    let _ignored = ready.send(told);
-    let (poller, waker) = opened?;
+    let mut opened = open::<P>(setup, tls);
+    let waker = opened.as_mut().map(|poller| poller.sockets().waker());
+    let waker = queues.opened.get_or_init(|| waker.map_err(|error| *error));
+    let (poller, waker) = (opened?, waker.clone()?);
     Worker {
         poller,
         waker,
@@ -134,8 +137,8 @@ fn serve<P: SystemPoller>(
     .run()
 }
 
-fn open<P: SystemPoller>(expected: usize, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
-    let mut poller = P::open(expected)?;
+fn open<P: SystemPoller>(setup: Setup, tls: Option<Box<TlsState>>) -> Result<P, SystemError> {
+    let mut poller = P::open_as(setup.poller, setup.expected)?;
     if tls.is_some() {
         let mut sockets = Sockets::new()?;
         sockets.tls = tls;
@@ -149,6 +152,7 @@ struct ExitGuard(Arc<Queues>);
 
 impl Drop for ExitGuard {
     fn drop(&mut self) {
+        self.0.opened.get_or_init(|| Err(FAILED));
         self.0.notes.put(&mut Notes {
             is_last: true,
             ..Notes::default()
@@ -168,17 +172,6 @@ struct Worker<P> {
     ending: Option<Ending>,
 }
 
-/// Options for a wait that returns at once, without sleeping.
-pub(super) const AT_ONCE: WaitOptions = WaitOptions {
-    timeout: Some(Micros(0)),
-    min_events: 0,
-    max_delay: Micros(0),
-};
-const UNTIL_AN_EVENT: WaitOptions = WaitOptions {
-    timeout: None,
-    ..AT_ONCE
-};
-
 impl<P: SystemPoller> Worker<P> {
     fn run(mut self) -> Result<Returned, SystemError> {
         let mut is_busy = false;
@@ -193,12 +186,12 @@ impl<P: SystemPoller> Worker<P> {
                 Some(Ending::Close) => return Ok(Returned::default()),
             }
             if is_busy {
-                self.poller.wait(AT_ONCE)?;
+                self.poller.wait(WaitOptions::AT_ONCE)?;
             } else {
                 self.queues.thread.begin_sleep();
                 let has_orders = self.queues.orders.take_surely(&mut self.orders);
                 if !has_orders {
-                    self.poller.wait(UNTIL_AN_EVENT)?;
+                    self.poller.wait(WaitOptions::until_first_event(None))?;
                 }
                 self.queues.thread.end_sleep();
                 if has_orders {
@@ -226,7 +219,7 @@ impl<P: SystemPoller> Worker<P> {
             match order {
                 Order::Serve(conn, session) => {
                     let (machine_id, reading) = (conn.id, conn.reading);
-                    let id = poller.sockets().table.insert_conn(*conn);
+                    let id = poller.sockets().table.insert(*conn);
                     ids.add(machine_id, id, reading);
                     if let (Some(session), Some(tls)) = (session, poller.encryption()) {
                         tls.put(id, session);
@@ -323,36 +316,41 @@ impl<P: SystemPoller> Worker<P> {
 
     /// Returns all connections and undelivered events to the event loop.
     fn end(mut self) -> Returned {
-        let mut returned = Returned::default();
         for id in self.ids.held() {
             go_on(&mut self.poller, &mut self.ids, id, None);
         }
-        let mut sockets = self.poller.release();
-        let mut tls = sockets.tls.take();
-        for event in tls.iter_mut().flat_map(|tls| tls.take_events()) {
-            note(event, &mut self.ids, &mut self.notes);
-        }
-        for event in sockets.pending.drain(..) {
-            let conn = event.conn();
-            let is_encrypted = conn
-                .zip(tls.as_mut())
-                .is_some_and(|(id, tls)| tls.session(id).is_some());
-            match self.ids.with_machine_id(event) {
-                Some(event) if is_encrypted => returned.socket_events.push(event),
-                Some(event) => self.notes.list.push(Note::Event(Box::new(event))),
-                None => {}
-            }
-        }
-        for id in sockets.table.ids() {
-            if let Some(mut conn) = sockets.table.remove(id) {
-                conn.id = self.ids.machine_id(id);
-                let session = tls.as_mut().and_then(|tls| tls.take(id));
-                returned.conns.push((conn, session));
-            }
-        }
-        returned.notes = self.notes;
-        returned
+        gather(self.poller.release(), self.ids, self.notes)
     }
+}
+
+/// Collects the connections and events in the `sockets` of an ending thread, under the ids that the engine uses.
+fn gather(mut sockets: Sockets, mut ids: ConnIds, mut notes: Notes) -> Returned {
+    let mut returned = Returned::default();
+    let mut tls = sockets.tls.take();
+    for event in tls.iter_mut().flat_map(|tls| tls.take_events()) {
+        note(event, &mut ids, &mut notes);
+    }
+    for pending in sockets.pending.drain(..) {
+        let conn = pending.event_conn().zip(tls.as_mut());
+        let is_encrypted = conn.is_some_and(|(id, tls)| tls.session(id).is_some());
+        // `Pending::Resume` is not needed: buffered input stays with its connection.
+        if let Pending::Event(event) = pending {
+            let event = ids.with_machine_id(event);
+            match is_encrypted {
+                true => returned.socket_events.push(Pending::Event(event)),
+                false => notes.add_event(event),
+            }
+        }
+    }
+    for id in sockets.table.ids() {
+        if let Some(mut conn) = sockets.table.remove(id) {
+            conn.id = ids.machine_id(id);
+            let session = tls.as_mut().and_then(|tls| tls.take(id));
+            returned.conns.push((conn, session));
+        }
+    }
+    returned.notes = notes;
+    returned
 }
 
 /// Sends a reply. If the kernel does not accept all of it, adds a report for the event loop to `notes`.
@@ -371,13 +369,7 @@ fn send<P: SystemPoller>(
     poller.send(id, reply);
     let unsent = poller.unsent(id);
     if before == 0 && unsent > 0 {
-        let conn = machine_id;
-        let stalled = Stalled {
-            conn,
-            unsent,
-            taken,
-        };
-        notes.list.push(Note::Stalled(Box::new(stalled)));
+        notes.add_stalled(machine_id, unsent, taken);
     }
 }
 
@@ -401,52 +393,17 @@ fn go_on<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, id: ConnId, fill: O
 
 /// Adds a poller event to the reports for the event loop. Returns the connection if a large value seems to begin.
 fn note(event: Event<'_>, ids: &mut ConnIds, notes: &mut Notes) -> Option<ConnId> {
-    let event = match event {
-        Event::Received { conn, bytes } => {
+    match detach(event) {
+        Err((conn, bytes)) => {
             let (machine_id, is_large) = ids.on_received(conn, bytes.len());
             notes.add_received(machine_id, bytes);
             return is_large.then_some(conn);
         }
-        Event::Stalled { conn, unsent } => {
-            let stalled = Stalled {
-                conn: ids.machine_id(conn),
-                unsent,
-                taken: ids.taken(conn),
-            };
-            notes.list.push(Note::Stalled(Box::new(stalled)));
-            return None;
+        Ok(Event::Stalled { conn, unsent }) => {
+            notes.add_stalled(ids.machine_id(conn), unsent, ids.taken(conn));
         }
-        Event::Filled { conn, buffer } => PendingEvent::Filled {
-            conn: ids.machine_id(conn),
-            buffer,
-        },
-        Event::EndOfInput { conn } => PendingEvent::EndOfInput {
-            conn: ids.machine_id(conn),
-        },
-        Event::Drained { conn } => PendingEvent::Drained {
-            conn: ids.machine_id(conn),
-        },
-        Event::Closed { conn, result } => PendingEvent::Closed {
-            conn: ids.machine_id(conn),
-            result,
-        },
-        Event::Woken => return None,
-        // In an I/O thread, `Accepted` means that a client has completed its TLS handshake.
-        Event::Accepted {
-            conn,
-            listener,
-            socket_info,
-            certificate_users,
-        } => PendingEvent::Accepted {
-            conn: ids.machine_id(conn),
-            listener,
-            socket_info,
-            certificate_users,
-        },
-        Event::AcceptFailed { .. } | Event::Connected { .. } => {
-            unreachable!("connections begin in the event loop")
-        }
-    };
-    notes.list.push(Note::Event(Box::new(event)));
+        Ok(Event::Woken) => {}
+        Ok(event) => notes.add_event(ids.with_machine_id(event)),
+    }
     None
 }

@@ -4,8 +4,8 @@
 //! have for the connection, and the new thread's state adds its own.
 
 use super::session::{Phase, Session};
-use super::state::{Pending, TlsState};
-use crate::poller::sockets::Fill;
+use super::state::TlsState;
+use crate::poller::sockets::{Fill, Pending};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::Event;
 use std::sync::Arc;
@@ -57,10 +57,7 @@ impl TlsState {
 
     /// The connections that have pending events for the engine.
     pub(in crate::poller) fn with_events(&self) -> impl Iterator<Item = ConnId> + '_ {
-        self.pending.iter().filter_map(|pending| match pending {
-            Pending::Event(event) => conn_of(event),
-            Pending::Resume(_) => None,
-        })
+        self.pending.iter().filter_map(Pending::event_conn)
     }
 
     /// Whether a connection without pending events can move to another thread now. If not, it stays on this thread
@@ -129,20 +126,5 @@ impl TlsState {
             Pending::Resume(_) => None,
         });
         events.collect()
-    }
-}
-
-/// The connection of an event.
-fn conn_of(event: &Event<'static>) -> Option<ConnId> {
-    match event {
-        Event::Accepted { conn, .. }
-        | Event::Connected { conn, .. }
-        | Event::Received { conn, .. }
-        | Event::Filled { conn, .. }
-        | Event::EndOfInput { conn }
-        | Event::Stalled { conn, .. }
-        | Event::Drained { conn }
-        | Event::Closed { conn, .. } => Some(*conn),
-        Event::AcceptFailed { .. } | Event::Woken => None,
     }
 }

@@ -3,6 +3,7 @@
 //! it.
 
 use super::session::{Origin, Phase, Session, Sessions};
+use crate::poller::sockets::Pending;
 use crate::sys::clock;
 use crate::tls::codec::Codec;
 use crate::tls::reason::{CANCELLED, GONE, NO_AUTHORITY, NO_ROOM, NOT_TLS, TOO_SLOW, reason};
@@ -34,13 +35,6 @@ pub(super) enum Step {
     End,
 }
 
-/// An event that the next call of `next` delivers.
-pub(super) enum Pending {
-    Event(Event<'static>),
-    /// Check the connection for buffered input, or for an end of input that is not reported yet.
-    Resume(ConnId),
-}
-
 /// All encrypted connections. They move to the next poller together with the sockets.
 pub struct TlsState {
     pub(super) host: Arc<dyn TlsHost>,
@@ -67,8 +61,9 @@ pub struct TlsState {
     pub(super) connections_max: usize,
     /// The start time of the last wait. A handshake times out only if its deadline is before this time.
     last_wait: Micros,
-    /// Set if I/O threads do the handshakes of new clients. Until then, those clients wait in `for_others`.
+    /// Set if I/O threads do the handshakes of new clients.
     pub(super) gives_clients_away: bool,
+    /// The new clients that are not assigned to an I/O thread yet.
     pub(super) for_others: Vec<ConnId>,
     /// Set in an I/O thread: it reports every closed connection to the event loop, even one whose handshake never
     /// finished.

@@ -12,18 +12,18 @@ const PIECES: usize = 64;
 
 /// A decoded entry of the completion queue: the kernel's result for one request.
 #[derive(Debug)]
-pub struct Completion {
+pub(crate) struct Completion {
     /// The token of the request.
-    pub token: u64,
+    pub(crate) token: u64,
     /// The request stays active and will complete again.
-    pub has_more: bool,
+    pub(crate) has_more: bool,
     /// The result.
-    pub outcome: Outcome,
+    pub(crate) outcome: Outcome,
 }
 
 /// The result of a request.
 #[derive(Debug)]
-pub enum Outcome {
+pub(crate) enum Outcome {
     /// The kernel's result code; a negative one is an error number.
     Result(i32),
     /// A client was accepted.
@@ -36,28 +36,28 @@ pub enum Outcome {
 
 /// A completed send, which returns the reply to the caller. A try-send that has sent everything produces none.
 #[derive(Debug)]
-pub struct FinishedSend {
+pub(crate) struct FinishedSend {
     /// The token of the request.
-    pub token: u64,
+    pub(crate) token: u64,
     /// The reply.
-    pub reply: ReplyBuf,
+    pub(crate) reply: ReplyBuf,
     /// Bytes of the reply that were sent, by this and earlier sends.
-    pub sent: usize,
+    pub(crate) sent: usize,
     /// The error number, if the send failed.
-    pub errno: Option<i32>,
+    pub(crate) errno: Option<i32>,
     /// Whether this was a try-send: a non-blocking send that completes only if it could not send everything.
-    pub was_try_send: bool,
+    pub(crate) was_try_send: bool,
 }
 
 /// A receive into the caller's buffer that has ended.
 #[derive(Debug)]
-pub struct Filled {
+pub(crate) struct Filled {
     /// The buffer, with the received bytes appended.
-    pub buffer: Vec<u8>,
+    pub(crate) buffer: Vec<u8>,
     /// Number of received bytes; 0 without an error is the end of the stream.
-    pub got: usize,
+    pub(crate) got: usize,
     /// The error number, if the receive failed.
-    pub errno: Option<i32>,
+    pub(crate) errno: Option<i32>,
 }
 
 /// The message header of a vectored send, at a fixed address for the kernel.
@@ -95,10 +95,10 @@ impl Header {
 
 /// A non-blocking send in the current submission batch, with the memory that the kernel reads for it.
 pub(super) struct TrySend {
-    token: u64,
+    pub(super) token: u64,
     pub(super) reply: ReplyBuf,
     /// The message header of a vectored send. It is stored only to keep it alive while the kernel reads it.
-    _header: Option<Box<Header>>,
+    pub(super) _header: Option<Box<Header>>,
 }
 
 /// The buffer of a send or receive request, kept alive until the kernel completes that request.
@@ -123,11 +123,10 @@ pub(super) struct InFlight {
     free: Vec<u32>,
     /// Number of requests whose last completion is still to come.
     pub(super) requests_in_flight: usize,
-    is_incremental: bool,
 }
 
 impl InFlight {
-    pub(super) fn new(pool: Pool, is_incremental: bool) -> Self {
+    pub(super) fn new(pool: Pool) -> Self {
         let (try_sends, held, free) = (Vec::new(), Vec::new(), Vec::new());
         Self {
             pool,
@@ -135,23 +134,7 @@ impl InFlight {
             held,
             free,
             requests_in_flight: 0,
-            is_incremental,
         }
-    }
-
-    /// Keeps the reply of a non-blocking send alive until its submission batch has ended. Returns its index.
-    pub(super) fn keep_try_send(
-        &mut self,
-        token: u64,
-        reply: ReplyBuf,
-        header: Option<Box<Header>>,
-    ) -> u64 {
-        self.try_sends.push(TrySend {
-            token,
-            reply,
-            _header: header,
-        });
-        self.try_sends.len() as u64 - 1
     }
 
     /// Keeps memory until its request completes; returns its index.
@@ -166,17 +149,13 @@ impl InFlight {
 
     /// The indexes of the memory that requests with this token use.
     pub(super) fn held_for(&self, token: u64) -> Vec<u32> {
-        let is_it = |held: &Option<KernelMemory>| match held {
+        let has_token = |at: &u32| match &self.held[*at as usize] {
             Some(KernelMemory::Send { token: of, .. } | KernelMemory::Fill { token: of, .. }) => {
                 *of == token
             }
             None => false,
         };
-        (0..)
-            .zip(&self.held)
-            .filter(|(_, held)| is_it(held))
-            .map(|(at, _)| at)
-            .collect()
+        (0..).take(self.held.len()).filter(has_token).collect()
     }
 
     /// Decodes a completion. Sends go to `sent`; cancellations are ignored.
@@ -205,10 +184,10 @@ impl InFlight {
             _ if data & ACCEPT != 0 && result >= 0 => {
                 Outcome::Accepted(socket::adopt_accepted(result))
             }
-            Some(buffer) if result > 0 || (result == 0 && !self.is_incremental) => {
+            Some(buffer) if result > 0 || (result == 0 && !self.pool.is_incremental) => {
                 // At the end of a stream (result 0), the kernel consumes the buffer in plain mode, but not in
                 // incremental mode.
-                let is_used_up = !self.is_incremental || !cqueue::buffer_more(entry.flags());
+                let is_used_up = !self.pool.is_incremental || !cqueue::buffer_more(entry.flags());
                 let lease = self.pool.lease(buffer, result.cast_unsigned(), is_used_up);
                 if result == 0 {
                     self.pool.give_back(lease);

@@ -5,26 +5,27 @@
 //! write is owned here until the completion of its request was read. That makes the functions safe.
 //! Invariants: `in_flight` counts the requests whose last completion is still to come. A try-send is finished
 //! once its batch was submitted and all completions were read.
+//! Errors: queuing a request fails only if the ring is broken. The ring remembers that, and [`Ring::check`] returns it.
 //! Units: a token is a number of the caller, below 2^61, which comes back with the completion.
 
 mod in_flight;
 mod pool;
 mod probe;
 
-pub use in_flight::{Completion, Filled, FinishedSend, Outcome};
-pub use pool::Lease;
-pub use probe::features;
+pub(crate) use in_flight::{Completion, Filled, FinishedSend, Outcome};
+pub(crate) use pool::Lease;
+pub(crate) use probe::features;
 
 use super::epoll::timespec;
-use super::last_error;
+use super::{last_error, system_error};
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::{CallCounts, SystemError};
-use in_flight::{Header, InFlight, KernelMemory};
+use dovetail_seam::poller::{CallCounts, SystemError, WaitOptions};
+use in_flight::{Header, InFlight, KernelMemory, TrySend};
 use io_uring::squeue::{Entry, Flags};
 use io_uring::types::CancelBuilder;
 use io_uring::{EnterFlags, IoUring, opcode, types};
-use pool::{BufferMode, Pool};
+use pool::Pool;
 use std::collections::VecDeque;
 use std::mem::ManuallyDrop;
 use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
@@ -56,42 +57,31 @@ const CANCELLATION: u64 = TRY_SEND - 1;
 
 /// Features of the kernel, found out by trying them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Features {
+pub(crate) struct Features {
     /// Incremental buffers: several messages share one (6.12).
-    pub is_incremental: bool,
+    pub(crate) is_incremental: bool,
     /// Multishot receive: one request serves many messages (6.0).
-    pub is_multishot: bool,
+    pub(crate) is_multishot: bool,
     /// Try-sends: non-blocking sends that complete only if they could not send everything.
-    pub has_try_sends: bool,
+    pub(crate) has_try_sends: bool,
     /// A wait can have a minimum time, during which it collects several completions (6.12).
-    pub has_min_wait: bool,
+    pub(crate) has_min_wait: bool,
     /// Deferred task work: the kernel processes completions only during a wait (6.1).
-    pub is_deferred: bool,
+    pub(crate) is_deferred: bool,
 }
 
 impl Features {
     /// All features.
-    pub const ALL: Self = Self {
+    pub(crate) const ALL: Self = Self {
         is_incremental: true,
         is_multishot: true,
         has_try_sends: true,
         has_min_wait: true,
         is_deferred: true,
     };
-    /// The features that are in both sets.
-    #[must_use]
-    pub const fn intersection(self, other: Self) -> Self {
-        Self {
-            is_incremental: self.is_incremental && other.is_incremental,
-            is_multishot: self.is_multishot && other.is_multishot,
-            has_try_sends: self.has_try_sends && other.has_try_sends,
-            has_min_wait: self.has_min_wait && other.has_min_wait,
-            is_deferred: self.is_deferred && other.is_deferred,
-        }
-    }
 
     /// No optional feature.
-    pub const MINIMUM: Self = Self {
+    pub(crate) const MINIMUM: Self = Self {
         is_incremental: false,
         is_multishot: false,
         has_try_sends: false,
@@ -102,26 +92,15 @@ impl Features {
 
 /// Selects a single-shot or a multishot request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Shots {
+pub(crate) enum Shots {
     /// The request completes once. A receive brings at most 16 KiB.
     Single,
     /// The request completes repeatedly until it is cancelled, if the kernel supports multishot.
     Multi,
 }
 
-/// The conditions on which a wait for completions ends.
-#[derive(Clone, Copy, Debug)]
-pub struct Wait {
-    /// The wait ends at this number of completions; 0 does not wait.
-    pub min_completions: u32,
-    /// After this time, the wait ends as soon as there is one completion, even below `min_completions`.
-    pub max_delay: Micros,
-    /// After this time, the wait ends without completions.
-    pub timeout: Option<Micros>,
-}
-
 /// A ring with the memory of its requests.
-pub struct Ring {
+pub(crate) struct Ring {
     ring: ManuallyDrop<IoUring>,
     in_flight: ManuallyDrop<InFlight>,
     features: Features,
@@ -131,14 +110,13 @@ pub struct Ring {
     wait_flags: EnterFlags,
     spare: Vec<ReplyBuf>,
     calls: CallCounts,
+    /// The first error while a request was queued.
+    failure: Option<SystemError>,
 }
 
 impl std::fmt::Debug for Ring {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Ring")
-            .field("features", &self.features)
-            .field("requests_in_flight", &self.in_flight.requests_in_flight)
-            .finish_non_exhaustive()
+        write!(out, "Ring({} in flight)", self.requests_in_flight())
     }
 }
 
@@ -157,13 +135,6 @@ struct Registration {
     offset: u32,
     reserved: u32,
     data: u64,
-}
-
-fn system_error(op: &'static str, error: &std::io::Error) -> SystemError {
-    SystemError {
-        op,
-        errno: error.raw_os_error().unwrap_or(libc::EIO),
-    }
 }
 
 /// Creates a ring with the best flags that the kernel supports. Returns whether task work is deferred.
@@ -195,20 +166,21 @@ impl Ring {
     ///
     /// # Errors
     /// When the kernel has no io_uring, forbids it, or does not support provided buffer rings.
-    pub fn open(wanted: Features) -> Result<Self, SystemError> {
+    pub(crate) fn open(wanted: Features) -> Result<Self, SystemError> {
         let (ring, is_deferred) = set_up(wanted.is_deferred)?;
         let parameters = ring.params();
         if !parameters.is_feature_nodrop() || !parameters.is_feature_ext_arg() {
-            return Err(SystemError {
-                op: "io_uring_setup",
-                errno: libc::ENOSYS,
-            });
+            return Err(SystemError::new("io_uring_setup", libc::ENOSYS));
         }
         let has_min_wait = wanted.has_min_wait && parameters.is_feature_min_timeout();
-        let (pool, is_incremental) = Self::open_pool(&ring, wanted.is_incremental)?;
+        let pool = match Self::open_pool(&ring, wanted.is_incremental) {
+            Err(_) if wanted.is_incremental => Self::open_pool(&ring, false)?,
+            opened => opened?,
+        };
+        let is_incremental = pool.is_incremental;
         let mut this = Self {
             ring: ManuallyDrop::new(ring),
-            in_flight: ManuallyDrop::new(InFlight::new(pool, is_incremental)),
+            in_flight: ManuallyDrop::new(InFlight::new(pool)),
             features: Features {
                 is_incremental,
                 has_min_wait,
@@ -219,32 +191,22 @@ impl Ring {
             wait_flags: EnterFlags::GETEVENTS | EnterFlags::EXT_ARG,
             spare: Vec::new(),
             calls: CallCounts::default(),
+            failure: None,
         };
         this.register();
         Ok(this)
     }
 
-    fn open_pool(ring: &IoUring, is_incremental: bool) -> Result<(Pool, bool), SystemError> {
+    fn open_pool(ring: &IoUring, is_incremental: bool) -> Result<Pool, SystemError> {
         const INCREMENTAL: u16 = 2;
-        let try_with = |mode, flags| {
-            let pool = Pool::new(mode)?;
-            // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
-            // it is registered with: `Ring` drops it last.
-            let done = unsafe {
-                ring.submitter().register_buf_ring_with_flags(
-                    pool.address(),
-                    pool.count(),
-                    GROUP,
-                    flags,
-                )
-            };
-            done.map(|()| pool)
-                .map_err(|error| system_error("io_uring_register", &error))
-        };
-        if is_incremental && let Ok(pool) = try_with(BufferMode::Incremental, INCREMENTAL) {
-            return Ok((pool, true));
-        }
-        Ok((try_with(BufferMode::Plain, 0)?, false))
+        let pool = Pool::new(is_incremental)?;
+        let (at, submitter) = (pool.address(), ring.submitter());
+        let flags = if is_incremental { INCREMENTAL } else { 0 };
+        // SAFETY: the pool starts with a ring of that many entries and outlives the ring that
+        // it is registered with: `Ring` drops it last.
+        let done = unsafe { submitter.register_buf_ring_with_flags(at, pool.count, GROUP, flags) };
+        done.map_err(|error| system_error("io_uring_register", &error))?;
+        Ok(pool)
     }
 
     /// Registers the ring with this thread, which makes each system call cheaper. Also sets the flag that
@@ -269,32 +231,23 @@ impl Ring {
         }
     }
 
-    /// The features that this ring uses.
-    #[must_use]
-    pub fn features(&self) -> Features {
-        self.features
-    }
-
     /// Counters of system calls, submissions and completions.
-    #[must_use]
-    pub fn calls(&self) -> CallCounts {
+    pub(crate) fn calls(&self) -> CallCounts {
         self.calls
     }
 
     /// Counts a system call that was made without the ring.
-    pub fn count_call(&mut self) {
+    pub(crate) fn count_call(&mut self) {
         self.calls.syscalls += 1;
     }
 
     /// Number of requests whose last completion is still to come.
-    #[must_use]
-    pub fn requests_in_flight(&self) -> usize {
+    pub(crate) fn requests_in_flight(&self) -> usize {
         self.in_flight.requests_in_flight
     }
 
     /// Whether all queued requests were submitted.
-    #[must_use]
-    pub fn is_submitted(&mut self) -> bool {
+    pub(crate) fn is_submitted(&mut self) -> bool {
         self.ring.submission().is_empty()
     }
 
@@ -310,18 +263,26 @@ impl Ring {
         }
     }
 
+    /// Fails if a request could not be queued.
+    pub(crate) fn check(&self) -> Result<(), SystemError> {
+        self.failure.map_or(Ok(()), Err)
+    }
+
+    fn record_failure(&mut self, result: Result<(), SystemError>) {
+        if let Err(fault) = result {
+            self.failure.get_or_insert(fault);
+        }
+    }
+
     /// Queues a request that always completes, and counts it as in flight.
-    fn start_request(&mut self, entry: &Entry) -> Result<(), SystemError> {
-        self.in_flight.requests_in_flight += 1;
-        self.push(entry)
-            .inspect_err(|_| self.in_flight.requests_in_flight -= 1)
+    fn start_request(&mut self, entry: &Entry) {
+        let pushed = self.push(entry);
+        self.in_flight.requests_in_flight += usize::from(pushed.is_ok());
+        self.record_failure(pushed);
     }
 
     /// Accepts clients of a listener: all of them with multishot, otherwise one.
-    ///
-    /// # Errors
-    /// When the ring is broken. The same holds for all requests below.
-    pub fn accept(&mut self, listener: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
+    pub(crate) fn accept(&mut self, listener: BorrowedFd<'_>, token: u64) {
         let fd = types::Fd(listener.as_raw_fd());
         let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
         let entry = if self.features.is_multishot {
@@ -332,79 +293,56 @@ impl Ring {
                 .flags(flags)
                 .build()
         };
-        self.start_request(&entry.user_data(ACCEPT | token))
+        self.start_request(&entry.user_data(ACCEPT | token));
     }
 
     /// Receives bytes into the pool.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn receive(
-        &mut self,
-        socket: BorrowedFd<'_>,
-        token: u64,
-        shots: Shots,
-    ) -> Result<(), SystemError> {
+    pub(crate) fn receive(&mut self, socket: BorrowedFd<'_>, token: u64, shots: Shots) {
         let fd = types::Fd(socket.as_raw_fd());
-        let entry = if self.features.is_multishot && shots == Shots::Multi {
-            opcode::RecvMulti::new(fd, GROUP).build()
-        } else {
-            let most = if shots == Shots::Single {
-                ONCE_BYTES
-            } else {
-                0
-            };
-            opcode::Recv::new(fd, std::ptr::null_mut(), most)
-                .buf_group(GROUP)
-                .build()
-                .flags(Flags::BUFFER_SELECT)
+        let once = |most| {
+            let recv = opcode::Recv::new(fd, std::ptr::null_mut(), most);
+            recv.buf_group(GROUP).build().flags(Flags::BUFFER_SELECT)
         };
-        self.start_request(&entry.user_data(token))
+        let entry = match shots {
+            Shots::Single => once(ONCE_BYTES),
+            Shots::Multi if self.features.is_multishot => opcode::RecvMulti::new(fd, GROUP).build(),
+            Shots::Multi => once(0),
+        };
+        self.start_request(&entry.user_data(token));
     }
 
     /// Completes once when `socket` is writable, which means that its connection attempt has ended.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn watch_writable(
-        &mut self,
-        socket: BorrowedFd<'_>,
-        token: u64,
-    ) -> Result<(), SystemError> {
+    pub(crate) fn watch_writable(&mut self, socket: BorrowedFd<'_>, token: u64) {
         let fd = types::Fd(socket.as_raw_fd());
         let events = libc::POLLOUT.cast_unsigned();
-        self.start_request(
-            &opcode::PollAdd::new(fd, events.into())
-                .build()
-                .user_data(token),
-        )
+        let entry = opcode::PollAdd::new(fd, events.into()).build();
+        self.start_request(&entry.user_data(token));
     }
 
     /// Completes whenever something is written to `fd`, even if `fd` is never read.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn watch_readable(&mut self, fd: BorrowedFd<'_>, token: u64) -> Result<(), SystemError> {
+    pub(crate) fn watch_readable(&mut self, fd: BorrowedFd<'_>, token: u64) {
         let events = libc::POLLIN.cast_unsigned();
         let poll = opcode::PollAdd::new(types::Fd(fd.as_raw_fd()), events.into());
         // Every kernel with buffer rings has multishot poll, even if it lacks other multishot requests.
         let entry = poll.multi(true).build();
-        self.start_request(&entry.user_data(token))
+        self.start_request(&entry.user_data(token));
     }
 
     /// Cancels the request with this token. The request still completes one last time.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn cancel(&mut self, token: u64) -> Result<(), SystemError> {
-        self.cancel_by(CancelBuilder::user_data(token))
+    pub(crate) fn cancel(&mut self, token: u64) {
+        let pushed = self.cancel_by(CancelBuilder::user_data(token));
+        self.record_failure(pushed);
+    }
+
+    /// Cancels the request of [`Self::accept`] with this token, and submits all queued requests at once.
+    pub(crate) fn cancel_accept(&mut self, token: u64) {
+        let pushed = self.cancel_by(CancelBuilder::user_data(ACCEPT | token));
+        let submitted = pushed.and_then(|()| self.submit());
+        self.record_failure(submitted);
     }
 
     /// Cancels all requests.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn cancel_all(&mut self) -> Result<(), SystemError> {
+    pub(crate) fn cancel_all(&mut self) -> Result<(), SystemError> {
         self.cancel_by(CancelBuilder::any().all())
     }
 
@@ -416,7 +354,7 @@ impl Ring {
     }
 
     /// Keeps the buffer of a sent reply for reuse.
-    pub fn recycle(&mut self, mut reply: ReplyBuf) {
+    pub(crate) fn recycle(&mut self, mut reply: ReplyBuf) {
         reply.clear(REPLY_KEPT_BYTES_MAX);
         if self.spare.len() < SPARE_MAX && reply.capacity() > 0 {
             self.spare.push(reply);
@@ -428,43 +366,42 @@ impl Ring {
     /// part of the first.
     ///
     /// Returns false, and does not take the reply, if the reply is too long or has too many parts.
-    ///
-    /// # Errors
-    /// See [`Self::accept`]; the reply is lost then.
-    pub fn try_send(
+    pub(crate) fn try_send(
         &mut self,
         socket: BorrowedFd<'_>,
         token: u64,
         reply: &mut ReplyBuf,
-    ) -> Result<bool, SystemError> {
+    ) -> bool {
         if !self.features.has_try_sends || reply.len() > TRANSFER_MAX {
-            return Ok(false);
+            return false;
         }
         let flags = libc::MSG_WAITALL | libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL;
         let (entry, header, described) = send_request(socket, reply, 0, flags);
         if described != reply.len() {
-            return Ok(false);
+            return false;
         }
         let spare = self.spare.pop().unwrap_or_default();
-        let at = self
-            .in_flight
-            .keep_try_send(token, std::mem::replace(reply, spare), header);
-        self.push(&entry.user_data(TRY_SEND | at).flags(Flags::SKIP_SUCCESS))?;
-        Ok(true)
+        let reply = std::mem::replace(reply, spare);
+        let at = self.in_flight.try_sends.len() as u64;
+        self.in_flight.try_sends.push(TrySend {
+            token,
+            reply,
+            _header: header,
+        });
+        let pushed = self.push(&entry.user_data(TRY_SEND | at).flags(Flags::SKIP_SUCCESS));
+        self.record_failure(pushed);
+        true
     }
 
     /// Sends `reply` from byte `sent` on, however long that takes, and completes as a [`FinishedSend`].
     /// Allowed once per socket at a time.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn send(
+    pub(crate) fn send(
         &mut self,
         socket: BorrowedFd<'_>,
         token: u64,
         reply: ReplyBuf,
         sent: usize,
-    ) -> Result<(), SystemError> {
+    ) {
         let flags = libc::MSG_WAITALL | libc::MSG_NOSIGNAL;
         let (entry, header, _) = send_request(socket, &reply, sent, flags);
         let at = self.in_flight.hold(KernelMemory::Send {
@@ -473,24 +410,21 @@ impl Ring {
             sent,
             _header: header,
         });
-        self.start_request(&entry.user_data(HELD | u64::from(at)))
+        self.start_request(&entry.user_data(HELD | u64::from(at)));
     }
 
     /// Receives `most` bytes and appends them to `buffer`, fewer only if the stream ends. Completes as
     /// [`Outcome::Filled`].
     ///
-    /// # Errors
-    /// See [`Self::accept`].
-    ///
     /// # Panics
     /// When the buffer has no spare capacity.
-    pub fn fill(
+    pub(crate) fn fill(
         &mut self,
         socket: BorrowedFd<'_>,
         token: u64,
         mut buffer: Vec<u8>,
         most: usize,
-    ) -> Result<(), SystemError> {
+    ) {
         let spare = buffer.spare_capacity_mut();
         let len = spare.len().min(most).min(TRANSFER_MAX);
         assert!(len > 0, "nothing can be received into a full buffer");
@@ -499,34 +433,30 @@ impl Ring {
         let recv = opcode::Recv::new(types::Fd(socket.as_raw_fd()), at, len);
         let entry = recv.flags(libc::MSG_WAITALL).build();
         let at = self.in_flight.hold(KernelMemory::Fill { token, buffer });
-        self.start_request(&entry.user_data(HELD | u64::from(at)))
+        self.start_request(&entry.user_data(HELD | u64::from(at)));
     }
 
     /// Cancels the requests with this token that `send` and `fill` have started.
-    ///
-    /// # Errors
-    /// See [`Self::accept`].
-    pub fn cancel_held(&mut self, token: u64) -> Result<(), SystemError> {
+    pub(crate) fn cancel_held(&mut self, token: u64) {
         for at in self.in_flight.held_for(token) {
-            self.cancel(HELD | u64::from(at))?;
+            self.cancel(HELD | u64::from(at));
         }
-        Ok(())
     }
 
     /// Submits the queued requests without waiting.
-    ///
-    /// # Errors
-    /// When the ring is broken.
-    pub fn submit(&mut self) -> Result<(), SystemError> {
+    fn submit(&mut self) -> Result<(), SystemError> {
         self.enter(0, Micros(0), Some(Micros(0)))
     }
 
-    /// Submits the queued requests and waits.
+    /// Submits the queued requests and waits. Each completion counts as an event.
     ///
     /// # Errors
     /// When the ring is broken; a wait that ends early is no error.
-    pub fn wait(&mut self, wait: Wait) -> Result<(), SystemError> {
-        let min_completions = wait.min_completions.min(WANT_MAX);
+    pub(crate) fn wait(&mut self, wait: WaitOptions) -> Result<(), SystemError> {
+        let min_completions = match wait.timeout {
+            Some(Micros(0)) => 0,
+            _ => wait.min_events.clamp(1, WANT_MAX),
+        };
         if min_completions > 1 && !self.features.has_min_wait {
             let max_delay = wait
                 .timeout
@@ -584,10 +514,7 @@ impl Ring {
 
     /// Moves the completions of sends to `sent`, and all others to `done`, in order. A non-blocking send of this
     /// batch that has no completion has sent everything, so its buffer is reused.
-    ///
-    /// # Errors
-    /// When the ring is broken.
-    pub fn reap(
+    pub(crate) fn reap(
         &mut self,
         done: &mut VecDeque<Completion>,
         sent: &mut Vec<FinishedSend>,
@@ -615,12 +542,12 @@ impl Ring {
     }
 
     /// The received bytes in the buffer pool that `lease` refers to.
-    pub fn bytes(&mut self, lease: &Lease) -> &mut [u8] {
+    pub(crate) fn bytes(&mut self, lease: &Lease) -> &mut [u8] {
         self.in_flight.pool.bytes(lease)
     }
 
     /// Returns leased bytes to the pool.
-    pub fn give_back(&mut self, lease: Lease) {
+    pub(crate) fn give_back(&mut self, lease: Lease) {
         self.in_flight.pool.give_back(lease);
     }
 
@@ -636,10 +563,7 @@ impl Ring {
                 return Ok(());
             }
         }
-        Err(SystemError {
-            op: "io_uring_enter",
-            errno: libc::ETIMEDOUT,
-        })
+        Err(SystemError::new("io_uring_enter", libc::ETIMEDOUT))
     }
 }
 

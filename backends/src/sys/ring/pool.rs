@@ -6,40 +6,15 @@
 //! Invariants: `lent` counts the leases of a buffer. A buffer goes back to the kernel's ring when the kernel
 //! has used it up and no lease is left.
 
-use crate::sys::last_error;
+use crate::sys::{last_error, memory};
 use dovetail_seam::poller::SystemError;
 use io_uring::types::BufRingEntry;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU16, Ordering};
 
-/// Selects whether the kernel puts several received messages into one buffer, or only one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum BufferMode {
-    /// Several messages per buffer.
-    Incremental,
-    /// One message per buffer.
-    Plain,
-}
-
-impl BufferMode {
-    fn count(self) -> u16 {
-        match self {
-            Self::Incremental => 32,
-            Self::Plain => 1024,
-        }
-    }
-
-    fn buffer_bytes(self) -> usize {
-        match self {
-            Self::Incremental => 64 * 1024,
-            Self::Plain => 4 * 1024,
-        }
-    }
-}
-
 /// A range of received bytes in a buffer, borrowed until [`super::Ring::give_back`].
 #[derive(Debug)]
-pub struct Lease {
+pub(crate) struct Lease {
     buffer: u16,
     at: u32,
     len: u32,
@@ -47,15 +22,8 @@ pub struct Lease {
 
 impl Lease {
     /// The number of received bytes.
-    #[must_use]
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len as usize
-    }
-
-    /// Whether the range has no bytes.
-    #[must_use]
-    pub fn is_empty(&self) -> bool {
-        self.len == 0
     }
 }
 
@@ -73,38 +41,43 @@ struct Buffer {
 pub(super) struct Pool {
     base: NonNull<u8>,
     bytes: usize,
-    mode: BufferMode,
+    /// Whether the kernel puts several messages into one buffer.
+    pub(super) is_incremental: bool,
+    /// The number of buffers, a power of two.
+    pub(super) count: u16,
+    buffer_bytes: usize,
     tail: u16,
     buffers: Vec<Buffer>,
 }
 
 /// Bytes before the first buffer: the ring of free buffers, rounded up to whole pages.
-fn header_bytes(mode: BufferMode) -> usize {
-    (usize::from(mode.count()) * size_of::<BufRingEntry>()).next_multiple_of(4096)
+fn header_bytes(count: u16) -> usize {
+    (usize::from(count) * size_of::<BufRingEntry>()).next_multiple_of(4096)
 }
 
 impl Pool {
     /// Maps a pool with all buffers free.
-    pub(super) fn new(mode: BufferMode) -> Result<Self, SystemError> {
-        let bytes = header_bytes(mode) + usize::from(mode.count()) * mode.buffer_bytes();
-        let protection = libc::PROT_READ | libc::PROT_WRITE;
-        let flags = libc::MAP_PRIVATE | libc::MAP_ANONYMOUS;
-        // SAFETY: a new mapping at an address of the kernel's choice touches no memory in use.
-        let base = unsafe { libc::mmap(std::ptr::null_mut(), bytes, protection, flags, -1, 0) };
-        let base = NonNull::new(base.cast::<u8>()).filter(|_| base != libc::MAP_FAILED);
-        let base = base.ok_or_else(|| last_error("mmap"))?;
+    pub(super) fn new(is_incremental: bool) -> Result<Self, SystemError> {
+        let (count, buffer_bytes) = match is_incremental {
+            true => (32, 64 * 1024),
+            false => (1024, 4 * 1024),
+        };
+        let bytes = header_bytes(count) + usize::from(count) * buffer_bytes;
+        let base = memory::map(bytes).ok_or_else(|| last_error("mmap"))?;
         // Forked children do not need this memory, and sharing it would cost page faults here.
         // SAFETY: the range has just been mapped.
         unsafe { libc::madvise(base.as_ptr().cast(), bytes, libc::MADV_DONTFORK) };
-        let buffers = vec![Buffer::default(); usize::from(mode.count())];
+        let buffers = vec![Buffer::default(); usize::from(count)];
         let mut pool = Self {
             base,
             bytes,
-            mode,
+            is_incremental,
+            count,
+            buffer_bytes,
             tail: 0,
             buffers,
         };
-        (0..mode.count()).for_each(|buffer| pool.put_back(buffer));
+        (0..count).for_each(|buffer| pool.put_back(buffer));
         Ok(pool)
     }
 
@@ -113,15 +86,10 @@ impl Pool {
         self.base.addr().get() as u64
     }
 
-    /// Number of buffers.
-    pub(super) fn count(&self) -> u16 {
-        self.mode.count()
-    }
-
     /// Records that the kernel has written `len` bytes to `buffer`, and lends them. `is_used_up` says
     /// that the kernel writes no more to this buffer.
     pub(super) fn lease(&mut self, buffer: u16, len: u32, is_used_up: bool) -> Lease {
-        let size = self.mode.buffer_bytes();
+        let size = self.buffer_bytes;
         let state = &mut self.buffers[usize::from(buffer)];
         let at = state.filled;
         assert!(
@@ -159,13 +127,13 @@ impl Pool {
     }
 
     fn offset(&self, buffer: u16) -> usize {
-        header_bytes(self.mode) + usize::from(buffer) * self.mode.buffer_bytes()
+        header_bytes(self.count) + usize::from(buffer) * self.buffer_bytes
     }
 
     fn put_back(&mut self, buffer: u16) {
-        let place = usize::from(self.tail & (self.mode.count() - 1));
+        let place = usize::from(self.tail & (self.count - 1));
         let address = self.address() + self.offset(buffer) as u64;
-        let len = u32::try_from(self.mode.buffer_bytes()).expect("buffers are small");
+        let len = u32::try_from(self.buffer_bytes).expect("buffers are small");
         let ring = self.base.cast::<BufRingEntry>();
         // SAFETY: the mask keeps `place` within the ring, which the mapping starts with.
         let entry = unsafe { ring.add(place) };
@@ -196,7 +164,7 @@ mod tests {
 
     #[test]
     fn used_up_buffer_returns_to_the_kernel_with_its_last_lease() {
-        let mut pool = Pool::new(BufferMode::Incremental).unwrap();
+        let mut pool = Pool::new(true).unwrap();
         let tail = pool.tail;
         let first = pool.lease(3, 10, false);
         let second = pool.lease(3, 20, true);

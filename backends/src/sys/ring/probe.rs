@@ -1,22 +1,26 @@
 //! Finds out which `io_uring` features the kernel has, by trying them on a pair of sockets.
 
-use super::{Completion, Features, FinishedSend, Outcome, Ring, Shots, Wait};
-use crate::sys::{Fd, checked};
+use super::{Completion, Features, FinishedSend, Outcome, Ring, Shots};
+use crate::sys::Fd;
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
-use dovetail_seam::poller::SystemError;
+use dovetail_seam::poller::{SystemError, WaitOptions};
 use std::collections::VecDeque;
-use std::os::fd::{AsFd, FromRawFd};
+use std::os::fd::AsFd;
+use std::os::unix::net::UnixStream;
 use std::sync::OnceLock;
 
 /// The size of a test send that must not fit into the socket's send buffer.
 const LARGE: usize = 8 << 20;
 
+/// A wait for a completion that should come at once.
+const SOON: WaitOptions = WaitOptions::until_first_event(Some(Micros::from_millis(100)));
+
 /// The features of this kernel. The first call tries them, later calls return the same answer.
 ///
 /// # Errors
 /// When `io_uring` cannot be used at all.
-pub fn features() -> Result<Features, SystemError> {
+pub(crate) fn features() -> Result<Features, SystemError> {
     static FOUND: OnceLock<Result<Features, SystemError>> = OnceLock::new();
     *FOUND.get_or_init(find)
 }
@@ -29,52 +33,44 @@ fn find() -> Result<Features, SystemError> {
     Ok(Features {
         is_multishot,
         has_try_sends,
-        ..ring.features()
+        ..ring.features
     })
 }
 
 fn pair() -> Result<(Fd, Fd), SystemError> {
-    let mut fds = [0; 2];
-    let kind = libc::SOCK_STREAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: the pointer refers to two writable integers.
-    let done = unsafe { libc::socketpair(libc::AF_UNIX, kind, 0, fds.as_mut_ptr()) };
-    checked("socketpair", done)?;
-    // SAFETY: the descriptor has just been created, and no other value owns it.
-    let near = unsafe { Fd::from_raw_fd(fds[0]) };
-    // SAFETY: the descriptor has just been created, and no other value owns it.
-    let far = unsafe { Fd::from_raw_fd(fds[1]) };
-    Ok((near, far))
+    let pair = UnixStream::pair().and_then(|(near, far)| {
+        near.set_nonblocking(true)?;
+        far.set_nonblocking(true)?;
+        Ok((near.into(), far.into()))
+    });
+    pair.map_err(|error| super::system_error("socketpair", &error))
 }
 
-/// Submits, waits for at most 100 ms, and returns the completions.
+/// Submits the queued requests, waits, and returns the completions.
 fn turn(
     ring: &mut Ring,
-    min_completions: u32,
+    wait: WaitOptions,
 ) -> Result<(VecDeque<Completion>, Vec<FinishedSend>), SystemError> {
     let (mut done, mut sent) = (VecDeque::new(), Vec::new());
-    let timeout = Some(Micros::from_millis(100));
-    ring.wait(Wait {
-        min_completions,
-        max_delay: Micros(0),
-        timeout,
-    })?;
+    ring.check()?;
+    ring.wait(wait)?;
     ring.reap(&mut done, &mut sent)?;
     Ok((done, sent))
 }
 
 /// Tests whether the kernel has multishot receives: a request must stay active after its first message.
 fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
-    ring.receive(near.as_fd(), 1, Shots::Multi)?;
+    ring.receive(near.as_fd(), 1, Shots::Multi);
     crate::sys::socket::send(far.as_fd(), b"x")?;
     let mut has_more = false;
-    for done in turn(ring, 1)?.0 {
+    for done in turn(ring, SOON)?.0 {
         has_more = done.has_more;
         if let Outcome::Bytes(lease) = done.outcome {
             ring.give_back(lease);
         }
     }
-    ring.cancel(1)?;
-    turn(ring, 1)?;
+    ring.cancel(1);
+    turn(ring, SOON)?;
     Ok(has_more)
 }
 
@@ -82,15 +78,16 @@ fn has_multishot(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemErr
 fn has_try_sends(ring: &mut Ring, near: &Fd, far: &Fd) -> Result<bool, SystemError> {
     let mut reply = ReplyBuf::new();
     reply.tail().extend_from_slice(b"whole");
-    ring.try_send(near.as_fd(), 2, &mut reply)?;
-    let is_silent = turn(ring, 0)?.1.is_empty();
+    ring.try_send(near.as_fd(), 2, &mut reply);
+    let is_silent = turn(ring, WaitOptions::AT_ONCE)?.1.is_empty();
     let mut arrived = [0; 8];
     let arrived = crate::sys::socket::recv(far.as_fd(), &mut arrived).is_ok_and(|got| got == 5);
     let mut sends = |token| {
         reply.clear(0);
         reply.tail().resize(LARGE, b'x');
-        ring.try_send(near.as_fd(), token, &mut reply)?;
-        Ok(turn(ring, 0)?.1.pop().map(|sent| sent.sent))
+        ring.try_send(near.as_fd(), token, &mut reply);
+        let (_, mut unfinished) = turn(ring, WaitOptions::AT_ONCE)?;
+        Ok(unfinished.pop().map(|send| send.sent))
     };
     let is_short = sends(3)?.is_some_and(|sent| sent > 0 && sent < LARGE);
     let is_refused = sends(4)? == Some(0);
@@ -118,15 +115,28 @@ mod tests {
         for features in [found, Features::MINIMUM] {
             let mut ring = Ring::open(features).unwrap();
             let waker = Waker::new().unwrap();
-            ring.watch_readable(waker.as_fd(), 1).unwrap();
+            ring.watch_readable(waker.as_fd(), 1);
             for _ in 0..3 {
                 waker.nudge();
-                let (done, _) = turn(&mut ring, 1).unwrap();
+                let (done, _) = turn(&mut ring, SOON).unwrap();
                 assert_eq!(done.len(), 1);
                 assert!(done[0].has_more, "the request stays active");
-                assert!(turn(&mut ring, 0).unwrap().0.is_empty());
+                assert!(turn(&mut ring, WaitOptions::AT_ONCE).unwrap().0.is_empty());
             }
         }
+    }
+
+    #[test]
+    fn cancelled_accept_ends_although_its_listener_stays_open() {
+        let Ok(mut ring) = features().and_then(Ring::open) else {
+            return;
+        };
+        let listener = crate::sys::socket::listen_tcp(([127, 0, 0, 1], 0).into(), 1).unwrap();
+        ring.accept(listener.as_fd(), 1);
+        turn(&mut ring, WaitOptions::AT_ONCE).unwrap();
+        ring.cancel_accept(1);
+        let ended = (0..100).find_map(|_| turn(&mut ring, SOON).unwrap().0.pop_front());
+        assert_eq!(ended.map(|it| (it.token, it.has_more)), Some((1, false)));
     }
 
     #[test]
@@ -135,10 +145,9 @@ mod tests {
             return;
         };
         let (near, _far) = pair().unwrap();
-        ring.receive(near.as_fd(), 1, Shots::Multi).unwrap();
-        ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100)
-            .unwrap();
-        turn(&mut ring, 0).unwrap();
+        ring.receive(near.as_fd(), 1, Shots::Multi);
+        ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);
+        turn(&mut ring, WaitOptions::AT_ONCE).unwrap();
         assert_eq!(ring.requests_in_flight(), 2);
     }
 }

@@ -9,13 +9,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::load::client::{Client, Reply, encode};
-use crate::load::replies::ReplyCounts;
+use crate::load::{Client, Reply, ReplyCounts, encode, key_name};
 
 /// The client sleeps only if its next request is due later than this: a sleep is too imprecise for shorter waits.
 const SHORT: Duration = Duration::from_micros(100);
 
-/// The requests to send, and how to send them.
 #[derive(Clone, Debug)]
 pub(super) struct CacheLoad<'a> {
     /// The key of each request.
@@ -28,7 +26,6 @@ pub(super) struct CacheLoad<'a> {
     pub(super) rate: f64,
 }
 
-/// The results of sending a load to a server.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Answered {
     /// GETs that hit.
@@ -39,13 +36,7 @@ pub(super) struct Answered {
     pub(super) rate: f64,
 }
 
-/// The name of a key on the server.
-pub(super) fn name(key: u32) -> String {
-    format!("key:{key:012}")
-}
-
 impl CacheLoad<'_> {
-    /// Sends all requests.
     pub(super) fn send_all(&self, client: &mut Client) -> Result<Answered> {
         let mut answered = Answered::default();
         let (mut at, mut missed, mut requests) = (0, Vec::new(), Vec::new());
@@ -54,13 +45,13 @@ impl CacheLoad<'_> {
             requests.clear();
             let (sets, from) = (missed.len(), at);
             for key in missed.drain(..) {
-                encode(&["SET", &name(key), &self.value], &mut requests);
+                encode(&["SET", &key_name(key), &self.value], &mut requests);
             }
             while at < self.keys.len()
                 && at - from < self.depth
                 && !self.keys[from..at].contains(&self.keys[at])
             {
-                encode(&["GET", &name(self.keys[at])], &mut requests);
+                encode(&["GET", &key_name(self.keys[at])], &mut requests);
                 at += 1;
             }
             await_time(begin + Duration::from_secs_f64(from as f64 / self.rate));
@@ -117,7 +108,7 @@ mod tests {
                     word();
                 }
                 let reply = match (command.as_str(), known.contains(&key)) {
-                    ("SET", _) if refused.is_some_and(|own| name(own) == key) => "-OOM no\r\n",
+                    ("SET", _) if refused.is_some_and(|own| key_name(own) == key) => "-OOM no\r\n",
                     ("SET", _) => {
                         known.insert(key);
                         "+OK\r\n"

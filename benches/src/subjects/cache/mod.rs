@@ -11,18 +11,16 @@ use anyhow::{Context as _, Result, bail, ensure};
 use dovetail_backends::eviction::POLICIES;
 
 use self::load::CacheLoad;
-use super::common::{BYTES, CORES, PIPELINE, put_errors, values_beside};
+use super::common::{BYTES, CORES, PIPELINE, megabytes, put_errors, values_beside};
 use super::eviction::replay::Settings;
 use super::eviction::{self, COLUMNS, HITS, TRACE, TRACE_KEYS, TRACE_REQUESTS, TRACES, trace_of};
-use crate::load::client::{Client, Reply, SET};
-use crate::load::request::value;
-use crate::measure::process::Process;
-use crate::record::row::Row;
+use crate::load::{Client, Reply, SET, value};
+use crate::measure::Process;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::systems::{Kind, System};
-use crate::trace::Trace;
-use crate::trace::facts::Facts;
-use crate::words::{Role, Word, values_of};
+use crate::server::{Kind, System};
+use crate::trace::{Facts, Trace};
+use crate::words::{Role, Word, number, values_of};
 
 pub(super) static SUBJECT: Subject = Subject {
     name: "cache",
@@ -78,8 +76,8 @@ const TRIAL_REQUESTS: usize = 100_000;
 /// The request rate for all servers, as a share of the slowest server's speed.
 const RATE_SHARE: f64 = 0.9;
 
-/// The label of a preparatory measurement: `used_memory` of the empty server. The next two labels are for its growth
-/// when all keys are written, and for GETs per second.
+/// The labels of the preparatory measurements: `used_memory` of the empty server, its growth when all keys are
+/// written, and GETs per second.
 const EMPTY: &str = "empty";
 const GROWTH: &str = "growth";
 const SPEED: &str = "speed";
@@ -96,9 +94,8 @@ fn round(round: &mut Round) -> Result<()> {
     if !live.is_empty() && values_of(&round.words, "server").is_empty() {
         round.systems.clear();
     }
-    round
-        .systems
-        .extend(live.iter().map(|text| running_server(text)));
+    let running = live.iter().map(|text| running_server(text));
+    round.systems.extend(running);
     let policies = policies(values_of(&round.words, "policy"));
     round.measure_each(|trial, row| {
         with_cache(trial, |client, _| {
@@ -111,36 +108,35 @@ fn round(round: &mut Round) -> Result<()> {
     }
     round.measure_each(|trial, row| {
         let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
-        match trial.load.given("rate") {
-            Some(_) => Ok(()),
-            None => with_cache(trial, |client, _| {
-                find_speed(trial, client, trace, (maxmemory, &policies), row)
-            }),
+        if trial.load.given("rate").is_some() {
+            return Ok(());
         }
+        // The server's highest rate of GETs is measured under the first policy that it accepts.
+        with_cache(trial, |client, _| {
+            let mut limited = policies.iter().map(|it| limit(client, maxmemory, it));
+            if limited.any(|result| result.is_ok()) {
+                let keys = &trace.keys[..trace.keys.len().min(TRIAL_REQUESTS)];
+                let answered = cache_load(trial, keys, f64::INFINITY).send_all(client)?;
+                row.detail(SPEED, answered.rate);
+            }
+            Ok(())
+        })
     })?;
     let speeds = std::mem::take(&mut round.found.rows);
-    round.words.retain(|(word, _)| word != "policy");
-    round.words.push(("policy".to_owned(), policies));
+    round.set_values("policy", policies);
     round.split_systems_by("policy");
     round.measure_each(|trial, row| {
         let slowest = values_beside(row, &speeds, SPEED, |_| true).reduce(f64::min);
-        let given = trial
-            .load
-            .given("rate")
-            .map(|_| trial.load.number_of("rate"));
-        let rate = given
-            .or(slowest.map(|speed| RATE_SHARE * speed))
-            .context("no server has any of the policies")?;
+        let rate = number(trial.load.text_of("rate")).or(slowest.map(|it| RATE_SHARE * it));
+        let rate = rate.context("no server has any of the policies")?;
         let (trace, maxmemory) = (trace_of(trial, &traces)?, maxmemory(trial, &sizes)?);
         with_cache(trial, |client, process| {
             limit(client, maxmemory, &trial.system.variant)?;
             measure(trial, client, process, trace, rate, row)
         })?;
         row.detail("maxmemory", maxmemory);
-        let is_same = |other: &Row| {
-            trial.system.name.strip_suffix(&trial.system.variant)
-                == Some(&format!("{} ", other.system))
-        };
+        let name = |it: &Row| format!("{} {}", it.system, trial.system.variant);
+        let is_same = |other: &Row| name(other) == trial.system.name;
         let growth = values_beside(row, &sizes, GROWTH, is_same).next();
         row.detail("B/key", growth.map(|bytes| bytes / trace.distinct() as f64));
         Ok(())
@@ -159,28 +155,15 @@ fn round(round: &mut Round) -> Result<()> {
 fn policies(given: &[String]) -> Vec<String> {
     let mut names: Vec<&str> = given.iter().map(String::as_str).collect();
     if names.is_empty() {
-        names.extend(
-            POLICIES
-                .iter()
-                .filter(|row| !row.volatile_only)
-                .map(|row| row.name),
-        );
+        let rows = POLICIES.iter().filter(|row| !row.volatile_only);
+        names.extend(rows.map(|row| row.name));
     }
-    let is_complete = |name: &str| {
-        ["allkeys-", "volatile-", "noeviction"]
-            .iter()
-            .any(|begin| name.starts_with(begin))
+    let prefixes = ["allkeys-", "volatile-", "noeviction"];
+    let complete = |name: &str| match prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+        true => name.to_owned(),
+        false => format!("allkeys-{name}"),
     };
-    names
-        .into_iter()
-        .map(|name| {
-            if is_complete(name) {
-                name.to_owned()
-            } else {
-                format!("allkeys-{name}")
-            }
-        })
-        .collect()
+    names.into_iter().map(complete).collect()
 }
 
 /// Describes a server that the user has started, given as `ADDR` or `NAME=ADDR`.
@@ -198,14 +181,10 @@ fn with_cache(
     work: impl FnOnce(&mut Client, Option<Process>) -> Result<()>,
 ) -> Result<()> {
     let Some(addr) = &trial.system.running_at else {
-        return trial
-            .start_server(&[])?
-            .watched(|server| work(&mut server.client()?, Some(server.process())));
+        let mut server = trial.start_server(&[])?;
+        return server.watched(|server| work(&mut server.client()?, Some(server.process)));
     };
-    let found = addr
-        .to_socket_addrs()
-        .ok()
-        .and_then(|mut found| found.next());
+    let found = addr.to_socket_addrs().into_iter().flatten().next();
     let addr = found.with_context(|| format!("'{addr}' is not the HOST:PORT of a server"))?;
     let mut client = Client::connect(addr).with_context(|| format!("connecting to {addr}"))?;
     let keys = client.call_for_number(&["DBSIZE"])?;
@@ -213,15 +192,11 @@ fn with_cache(
         keys == 0 || trial.load.text_of("flush") == "yes",
         "it has {keys} keys, which would be deleted; flush=yes allows this"
     );
-    let id = client
-        .info("server")?
-        .integer("process_id")
-        .ok()
-        .filter(|_| addr.ip().is_loopback());
+    let id = client.info("server")?.integer("process_id").ok();
+    let id = id.filter(|_| addr.ip().is_loopback());
     let process = id.map(u32::try_from).transpose()?.map(Process);
-    trial
-        .stage
-        .note_version(&trial.system.name, &client.product_version(), process);
+    let (name, version) = (&trial.system.name, client.product_version());
+    trial.stage.note_version(name, &version, process);
     let mut settings = Vec::new();
     for name in ["maxmemory", "maxmemory-policy"] {
         match client.call(&["CONFIG", "GET", name])?.elements() {
@@ -232,9 +207,8 @@ fn with_cache(
     client.call(&["FLUSHALL"])?;
     let result = work(&mut client, process);
     let restored = client.call(&["FLUSHALL"]).and_then(|_| {
-        settings
-            .iter()
-            .try_for_each(|(name, value)| client.configure(name, value))
+        let restore = |(name, value): (&str, String)| client.configure(name, &value);
+        settings.into_iter().try_for_each(restore)
     });
     result.and(restored)
 }
@@ -243,19 +217,11 @@ fn with_cache(
 fn fill(trial: Trial<'_>, client: &mut Client, trace: &Trace, row: &mut Row) -> Result<()> {
     client.configure("maxmemory", "0")?;
     let empty = client.info("memory")?.integer("used_memory")?;
-    client.repeat_command(
-        u32::try_from(trace.distinct())?,
-        SET,
-        trial.load.size_of("bytes"),
-    )?;
+    let keys = u32::try_from(trace.distinct())?;
+    client.repeat_command(keys, SET, trial.load.size_of("bytes"))?;
+    let full = client.info("memory")?.integer("used_memory")?;
     row.detail(EMPTY, empty as f64);
-    row.detail(
-        GROWTH,
-        client
-            .info("memory")?
-            .integer("used_memory")?
-            .saturating_sub(empty) as f64,
-    );
+    row.detail(GROWTH, full.saturating_sub(empty) as f64);
     Ok(())
 }
 
@@ -267,11 +233,8 @@ fn maxmemory(trial: Trial<'_>, sizes: &[Row]) -> Result<f64> {
     }
     let rows = sizes.iter().filter(|row| row.load == *trial.load);
     let sizes = rows.filter_map(|row| {
-        Some((
-            row.kind != Kind::Peer,
-            row.value_of(GROWTH)?,
-            row.value_of(EMPTY)?,
-        ))
+        let is_own = row.kind != Kind::Peer;
+        Some((is_own, row.value_of(GROWTH)?, row.value_of(EMPTY)?))
     });
     let best = sizes.reduce(|one, other| if other < one { other } else { one });
     let (_, growth, empty) = best.context("no server could be filled")?;
@@ -286,37 +249,13 @@ fn limit(client: &mut Client, maxmemory: f64, policy: &str) -> Result<()> {
     client.configure("maxmemory", &maxmemory.to_string())
 }
 
-fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> Result<CacheLoad<'a>> {
-    let value = String::from_utf8(value(trial.load.size_of("bytes")))?;
-    Ok(CacheLoad {
+fn cache_load<'a>(trial: Trial<'_>, keys: &'a [u32], rate: f64) -> CacheLoad<'a> {
+    CacheLoad {
         keys,
-        value,
+        value: value(trial.load.size_of("bytes")),
         depth: trial.load.size_of("pipeline"),
         rate,
-    })
-}
-
-/// Measures the server's highest rate of GETs, under the first eviction policy in `policies` that it accepts.
-fn find_speed(
-    trial: Trial<'_>,
-    client: &mut Client,
-    trace: &Trace,
-    (maxmemory, policies): (f64, &[String]),
-    row: &mut Row,
-) -> Result<()> {
-    if policies
-        .iter()
-        .any(|policy| limit(client, maxmemory, policy).is_ok())
-    {
-        let keys = &trace.keys[..trace.keys.len().min(TRIAL_REQUESTS)];
-        row.detail(
-            SPEED,
-            cache_load(trial, keys, f64::INFINITY)?
-                .send_all(client)?
-                .rate,
-        );
     }
-    Ok(())
 }
 
 fn measure(
@@ -328,32 +267,20 @@ fn measure(
     row: &mut Row,
 ) -> Result<()> {
     let evicted = |client: &mut Client| client.info("stats")?.integer("evicted_keys");
-    let cpu = || {
-        process
-            .map(|process| Ok::<_, anyhow::Error>(process.usage()?.cpu))
-            .transpose()
-    };
-    let (evicted_before, cpu_before) = (evicted(client)?, cpu()?);
-    let answered = cache_load(trial, &trace.keys, rate)?.send_all(client)?;
-    let requests = trace.keys.len() as f64;
-    let cpu_us = cpu()?
-        .zip(cpu_before)
-        .map(|(after, before)| 1e6 * (after - before) / requests);
+    let usage = || process.map(Process::usage).transpose();
+    let (evicted_before, before) = (evicted(client)?, usage()?);
+    let answered = cache_load(trial, &trace.keys, rate).send_all(client)?;
+    let (requests, both) = (trace.keys.len() as f64, usage()?.zip(before));
     row.more(HITS, 100.0 * answered.hits as f64 / requests);
     row.less(
         "server CPU time per GET with the SETs of missing keys, us",
-        cpu_us,
+        both.map(|(after, before)| 1e6 * (after.cpu - before.cpu) / requests),
     );
     let keys = client.call_for_number(&["DBSIZE"])?;
     row.detail("keys", keys as f64);
-    row.detail(
-        "evicted",
-        evicted(client)?.saturating_sub(evicted_before) as f64,
-    );
-    row.detail(
-        "used MB",
-        client.used_memory()?.map(|bytes| bytes as f64 / 1e6),
-    );
+    let evicted = evicted(client)?.saturating_sub(evicted_before);
+    row.detail("evicted", evicted as f64);
+    row.detail("used MB", client.used_memory()?.map(megabytes));
     row.detail("krps", answered.rate / 1e3);
     for (what, policy) in [("LRU %", "exact-lru"), ("best %", "belady")] {
         let outcome =
@@ -370,7 +297,7 @@ mod tests {
     use std::net::TcpListener;
 
     use super::*;
-    use crate::server::stage::Stage;
+    use crate::server::Stage;
     use crate::words::Load;
 
     fn error_with(text: &str) -> String {

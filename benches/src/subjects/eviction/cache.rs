@@ -9,6 +9,7 @@ use std::cell::Cell;
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker, refreshed_clock};
 use dovetail_seam::eviction::{Locator, Resident, Residents, Touch};
 
+use super::replay::Settings;
 use crate::trace::Trace;
 
 const NOT_CACHED: u32 = u32::MAX;
@@ -85,20 +86,6 @@ impl LocatorMap {
     }
 }
 
-/// The settings that decide how an access changes a key's clock.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct TrackerSettings {
-    /// How the policy wants a hit to update a key.
-    pub(super) touch: Touch,
-    /// `lfu-log-factor`.
-    pub(super) log_factor: u32,
-    /// `lfu-decay-time`.
-    pub(super) decay_minutes: u32,
-    /// The seed of locators and random choices.
-    pub(super) seed: u64,
-}
-
-/// The simulated cache.
 #[derive(Debug)]
 pub(super) struct Cache<'a> {
     trace: &'a Trace,
@@ -115,13 +102,9 @@ pub(super) struct Cache<'a> {
 
 impl<'a> Cache<'a> {
     /// An empty cache. It allocates all its memory now, so that later allocations can be counted as the policy's.
-    pub(super) fn new(trace: &'a Trace, tracker_settings: &TrackerSettings) -> Self {
-        let access = AccessTracker::new(tracker_settings.seed.wrapping_mul(FACTOR));
-        access.set_touch(
-            tracker_settings.touch,
-            tracker_settings.log_factor,
-            tracker_settings.decay_minutes,
-        );
+    pub(super) fn new(trace: &'a Trace, touch: Touch, settings: &Settings, seed: u64) -> Self {
+        let access = AccessTracker::new(seed.wrapping_mul(FACTOR));
+        access.set_touch(touch, settings.log_factor, settings.decay_minutes);
         let keys = trace.distinct();
         Self {
             trace,
@@ -130,7 +113,7 @@ impl<'a> Cache<'a> {
             residents: Vec::with_capacity(keys),
             used: 0,
             access,
-            locators: LocatorMap::new(tracker_settings.seed),
+            locators: LocatorMap::new(seed),
             aged: 0,
         }
     }
@@ -176,22 +159,16 @@ impl<'a> Cache<'a> {
         self.shown(key)
     }
 
-    /// Sets the mark of a key.
     pub(super) fn set_mark_of(&mut self, key: u32, mark: u16) {
         self.key_access[key as usize].mark.set(mark);
     }
 
     /// Removes a key. Returns whether it was cached.
     pub(super) fn remove(&mut self, locator: Locator) -> bool {
-        let index = self.locators.key_of(locator);
-        let Some(position) = self
-            .positions
-            .get_mut(index)
-            .filter(|position| **position != NOT_CACHED)
-        else {
+        let Some(key) = self.resident(locator) else {
             return false;
         };
-        let hole = std::mem::replace(position, NOT_CACHED);
+        let hole = std::mem::replace(&mut self.positions[key as usize], NOT_CACHED);
         let gone = self.residents.swap_remove(hole as usize);
         if let Some(&moved) = self.residents.get(hole as usize) {
             self.positions[moved as usize] = hole;
@@ -253,20 +230,7 @@ mod tests {
     use super::*;
 
     fn trace(keys: usize) -> Trace {
-        Trace {
-            name: "t".to_owned(),
-            keys: Vec::new(),
-            sizes: vec![2; keys],
-        }
-    }
-
-    fn tracker_settings(touch: Touch) -> TrackerSettings {
-        TrackerSettings {
-            touch,
-            log_factor: 10,
-            decay_minutes: 1,
-            seed: 3,
-        }
+        Trace::of("t", &[], &vec![2; keys])
     }
 
     #[test]
@@ -282,7 +246,7 @@ mod tests {
     #[test]
     fn added_keys_are_found_until_they_are_removed() {
         let trace = trace(100);
-        let mut cache = Cache::new(&trace, &tracker_settings(Touch::FineClock));
+        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::USUAL, 3);
         let shown: Vec<_> = (0..100).map(|key| cache.insert(key)).collect();
         assert_eq!((cache.count(), cache.used()), (100, 200));
         for resident in shown.iter().step_by(2) {
@@ -301,7 +265,7 @@ mod tests {
     #[test]
     fn clock_of_an_unused_key_does_not_overflow() {
         let trace = trace(1);
-        let mut cache = Cache::new(&trace, &tracker_settings(Touch::FineClock));
+        let mut cache = Cache::new(&trace, Touch::FineClock, &Settings::USUAL, 3);
         let locator = cache.insert(0).key;
         for hour in 0..24 * 30 {
             cache.set_now(hour * 3_600_000_000);

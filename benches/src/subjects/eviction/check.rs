@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 
 use super::replay::Settings;
 use super::{COLUMNS, TRACE, TRACES, load_traces, replay_named, system_of, trace_of};
-use crate::record::row::{Row, Shown};
+use crate::record::Row;
 use crate::round::{Round, Subject};
 use crate::trace::Trace;
 
@@ -56,19 +56,15 @@ fn round(round: &mut Round) -> Result<()> {
     let traces = load_traces(round)?;
     round.systems = EXACT.into_iter().chain(["s3fifo"]).map(system_of).collect();
     round.measure_each(|trial, row| compare(trace_of(trial, &traces)?, &trial.system.name, row))?;
-    ensure!(
-        round.failed.is_empty(),
-        "{}",
-        round.found.remarks.join("\n")
-    );
+    let remarks = round.found.remarks.join("\n");
+    ensure!(round.failed.is_empty(), "{remarks}");
     Ok(())
 }
 
 /// Compares the hits of a policy at all sizes for which they are known. Fails if the difference is too large.
 fn compare(trace: &Trace, policy: &str, row: &mut Row) -> Result<()> {
-    for &(name, requests, capacity, exact, s3fifo) in
-        KNOWN.iter().filter(|known| known.0 == trace.name)
-    {
+    let known = KNOWN.iter().filter(|known| known.0 == trace.name);
+    for &(name, requests, capacity, exact, s3fifo) in known {
         let found = trace.keys.len();
         ensure!(
             found == requests,
@@ -88,12 +84,8 @@ fn compare(trace: &Trace, policy: &str, row: &mut Row) -> Result<()> {
         let hits = replay_named(policy, trace, capacity, &Settings::USUAL, 1)?.hits as f64;
         let text = format!("size {capacity}: {hits} hits, expected {expected:.0}");
         ensure!((hits - expected).abs() <= within, "WRONG at {text}");
-        row.put(Shown::Sum, "counts", 1.0);
-        row.put(
-            Shown::Highest,
-            "difference",
-            (hits - expected).abs().round(),
-        );
+        row.total("counts", 1.0);
+        row.highest("difference", (hits - expected).abs().round());
         row.note(text);
     }
     Ok(())
@@ -103,14 +95,9 @@ fn compare(trace: &Trace, policy: &str, row: &mut Row) -> Result<()> {
 mod tests {
     use super::*;
     use crate::record::row::row;
-    use crate::trace::TraceSelection;
 
     fn assert_known_hits(name: &str) {
-        let selection = TraceSelection {
-            names: vec![name.to_owned()],
-            ..TraceSelection::default()
-        };
-        let (trace, mut row) = (selection.load().unwrap().remove(0), row("", "", "", &[]));
+        let (trace, mut row) = (Trace::named(name).unwrap(), row("", "", "", &[]));
         for policy in EXACT.into_iter().chain(["s3fifo"]) {
             compare(&trace, policy, &mut row).expect(policy);
         }
@@ -130,11 +117,7 @@ mod tests {
     #[test]
     fn different_trace_with_a_known_name_is_rejected() {
         for (requests, part) in [(1, "in the table has 95607"), (95_607, "WRONG at size 137")] {
-            let trace = Trace {
-                name: "web12".to_owned(),
-                keys: vec![0; requests],
-                sizes: vec![1],
-            };
+            let trace = Trace::of("web12", &vec![0; requests], &[1]);
             let error = compare(&trace, "fifo", &mut row("", "", "", &[])).unwrap_err();
             assert!(error.to_string().contains(part), "{error}");
         }

@@ -11,18 +11,16 @@ pub(super) mod replay;
 
 use anyhow::{Context as _, Result, bail};
 
-use self::reference::{NextUses, ReferencePolicy};
+use self::reference::REFERENCES;
 use self::replay::{Outcome, Settings};
 use super::common::{CORES, values_beside};
 use crate::own;
-use crate::record::add_new;
-use crate::record::row::{Row, Shown};
+use crate::record::{Row, distinct};
 use crate::round::{Round, Subject, Trial};
-use crate::server::systems::{Kind, System};
-use crate::trace::facts::Facts;
+use crate::server::{Kind, System};
 use crate::trace::synthetic::Synthetic;
-use crate::trace::{Trace, TraceSelection};
-use crate::words::{Role, Word, values_of};
+use crate::trace::{Facts, Trace, TraceSelection};
+use crate::words::{Load, Role, Word, rounded_down, values_of};
 
 /// The parameters that choose traces.
 pub(super) const TRACE: Word = Word::text(
@@ -97,68 +95,49 @@ pub(crate) const ABOVE_FIFO: &str = "above FIFO";
 pub(crate) const BELOW_BELADY: &str = "below Belady";
 pub(crate) const GAP: &str = "gap %";
 pub(crate) const MOST_STEPS: &str = "steps";
-/// The label of the hit rate in the results.
 pub(super) const HITS: &str = "requests that find their key, %";
 
 /// The names of all policies, except those that need keys with a TTL: traces have none.
 fn policy_names() -> Vec<&'static str> {
-    let served = own::policies()
-        .filter(|row| !row.volatile_only)
-        .map(|row| row.name);
-    served
-        .chain(ReferencePolicy::ALL.map(ReferencePolicy::name))
-        .collect()
+    let served = own::policies().filter(|row| !row.volatile_only);
+    let references = REFERENCES.map(|row| row.0);
+    served.map(|row| row.name).chain(references).collect()
 }
 
 /// Describes a policy as a system to measure. Reference policies are not ranked, because some of them cannot be
 /// beaten.
 fn system_of(policy: &str) -> System {
-    let is_reference = ReferencePolicy::ALL.iter().any(|one| one.name() == policy);
-    let kind = if is_reference {
-        Kind::Null
-    } else {
-        Kind::Dovetail
+    let kind = match REFERENCES.iter().any(|row| row.0 == policy) {
+        true => Kind::Null(policy.to_owned()),
+        false => Kind::Dovetail(policy.to_owned()),
     };
-    System::new(policy, kind(policy.to_owned()), [])
+    System::new(policy, kind, [])
 }
 
 /// Loads the traces that the round's parameters choose, and sets the parameter `trace` to their names.
 pub(super) fn load_traces(round: &mut Round) -> Result<Vec<Trace>> {
     let (load, usual) = (round.loads().remove(0), Synthetic::default());
+    let whole = |word| load.given(word).map(|_| load.whole_of(word));
     let selection = TraceSelection {
         folder: load.given("traces").map(Into::into),
         names: values_of(&round.words, "trace").to_vec(),
-        columns: load
-            .given("columns")
-            .map(str::parse)
-            .transpose()
-            .map_err(anyhow::Error::msg)?,
+        columns: load.given("columns").map(str::parse).transpose()?,
         synthetic: Synthetic {
-            keys: load
-                .given("keys")
-                .map_or(usual.keys, |_| load.whole_of("keys")),
-            requests: load
-                .given("requests")
-                .map_or(usual.requests, |_| load.size_of("requests")),
+            keys: whole("keys").unwrap_or(usual.keys),
+            requests: whole("requests").map_or(usual.requests, |count| count as usize),
             seed: round.seed,
         },
     };
     let traces = selection.load()?;
-    round.words.retain(|(word, _)| word != "trace");
-    round.words.push((
-        "trace".to_owned(),
-        traces.iter().map(|trace| trace.name.clone()).collect(),
-    ));
+    round.set_values("trace", traces.iter().map(|it| it.name.clone()).collect());
     Ok(traces)
 }
 
 /// Finds the trace that the measurement's parameter `trace` names.
 pub(super) fn trace_of<'a>(trial: Trial<'_>, traces: &'a [Trace]) -> Result<&'a Trace> {
     let name = trial.load.text_of("trace");
-    traces
-        .iter()
-        .find(|trace| trace.name == name)
-        .with_context(|| format!("the trace {name} was not loaded"))
+    let trace = traces.iter().find(|trace| trace.name == name);
+    trace.with_context(|| format!("the trace {name} was not loaded"))
 }
 
 /// Replays a trace through the policy with this name.
@@ -172,47 +151,28 @@ pub(super) fn replay_named(
     if let Some(entry) = own::policies().find(|row| row.name == policy) {
         return replay::replay(entry, trace, capacity, settings, seed);
     }
-    match ReferencePolicy::ALL
-        .into_iter()
-        .find(|one| one.name() == policy)
-    {
-        Some(reference) => Ok(reference.replay(trace, capacity, &NextUses::of(trace))),
+    match REFERENCES.iter().find(|row| row.0 == policy) {
+        Some((_, replay)) => Ok(replay(trace, capacity)),
         None => bail!("the policy '{policy}' does not exist"),
     }
 }
 
-#[expect(
-    clippy::cast_possible_truncation,
-    clippy::cast_sign_loss,
-    reason = "the word `cache` is at most 100"
-)]
-fn millionths(percent: f64) -> u32 {
-    (percent * 1e4).round() as u32
+/// The parameter `cache`, in millionths of the size of all keys.
+fn millionths(load: &Load) -> u32 {
+    rounded_down((load.number_of("cache") * 1e4).round())
 }
 
 fn round(round: &mut Round) -> Result<()> {
     let traces = load_traces(round)?;
     round.found.traces = traces.iter().map(Facts::of).collect();
-    let sizes: Vec<u32> = round
-        .loads()
-        .iter()
-        .map(|load| millionths(load.number_of("cache")))
-        .collect();
+    let sizes: Vec<u32> = round.loads().iter().map(millionths).collect();
     for trace in &traces {
-        let too_small = sizes
-            .iter()
-            .filter(|&&size| trace.capacity(size).is_none())
-            .max();
-        round
-            .found
-            .remarks
-            .extend(too_small.map(|&size| trace.why_too_small(size)));
+        let too_small = sizes.iter().filter(|&&size| trace.capacity(size).is_none());
+        let remark = too_small.max().map(|&size| trace.why_too_small(size));
+        round.found.remarks.extend(remark);
     }
-    let mut policies: Vec<&str> = values_of(&round.words, "policy")
-        .iter()
-        .map(String::as_str)
-        .collect();
-    add_new(&mut policies, ["fifo", "belady"]);
+    let given = values_of(&round.words, "policy").iter();
+    let policies = distinct(given.map(String::as_str).chain(["fifo", "belady"]));
     round.systems = policies.into_iter().map(system_of).collect();
     round.measure_each(|trial, row| measure(trial, trace_of(trial, &traces)?, row))?;
     let of = |row: &Row, all: &[Row], policy: &str, what: &str| {
@@ -234,10 +194,8 @@ fn round(round: &mut Round) -> Result<()> {
     for row in &mut round.found.rows {
         // The ratio to FIFO's misses never divides by zero: the first request is always a miss.
         let both = row.value_of(HITS).zip(row.value_of(ABOVE_FIFO));
-        row.less(
-            AGAINST_FIFO,
-            both.map(|(hits, above)| 100.0 * ((100.0 - hits) / (100.0 - hits + above))),
-        );
+        let misses = both.map(|(hits, above)| 100.0 * ((100.0 - hits) / (100.0 - hits + above)));
+        row.less(AGAINST_FIFO, misses);
         // The misses are shown right after the hits.
         row.figures[1..].rotate_right(1);
     }
@@ -246,7 +204,7 @@ fn round(round: &mut Round) -> Result<()> {
 
 fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
     let (load, policy) = (trial.load, trial.system.name.as_str());
-    let Some(capacity) = trace.capacity(millionths(load.number_of("cache"))) else {
+    let Some(capacity) = trace.capacity(millionths(load)) else {
         return Ok(());
     };
     let settings = Settings {
@@ -259,10 +217,8 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
     let requests = trace.keys.len() as f64;
     row.more(HITS, 100.0 * outcome.hits as f64 / requests);
     if trace.has_sizes() {
-        row.more(
-            "requested bytes that are found, %",
-            100.0 * outcome.hit_bytes as f64 / trace.bytes_asked() as f64,
-        );
+        let percent = 100.0 * outcome.hit_bytes as f64 / trace.bytes_asked() as f64;
+        row.more("requested bytes that are found, %", percent);
     }
     row.detail("capacity", capacity as f64);
     row.detail("hits", outcome.hits as f64);
@@ -275,8 +231,8 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
         row.less(CPU, cost.run_ns as f64 / requests);
         row.less(MEMORY, per_key(cost.bytes));
         row.detail("peak B/key", per_key(cost.bytes_peak));
-        row.put(Shown::Highest, "p99.9 steps", cost.steps_p999 as f64);
-        row.put(Shown::Highest, MOST_STEPS, cost.steps_max as f64);
+        row.highest("p99.9 steps", cost.steps_p999 as f64);
+        row.highest(MOST_STEPS, cost.steps_max as f64);
     }
     Ok(())
 }

@@ -9,65 +9,22 @@ use crate::trace::Trace;
 /// Stands for the position of a key's next request if the trace never requests the key again.
 const NOT_REQUESTED_AGAIN: u32 = u32::MAX;
 
-/// A reference policy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReferencePolicy {
-    /// Evicts the oldest key.
-    Fifo,
-    /// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
-    ExactLfu,
-    /// Evicts the key whose next request is furthest in the future, which may be the new key itself. If all objects
-    /// have the same size, no policy can have more hits. Otherwise the result is only a good bound, not the optimum.
-    Belady,
-}
+/// Replays a trace with a cache of the given size.
+type Replay = fn(&Trace, u64) -> Outcome;
 
-impl ReferencePolicy {
-    /// All reference policies.
-    pub(crate) const ALL: [Self; 3] = [Self::Fifo, Self::ExactLfu, Self::Belady];
-
-    /// The name of the policy on the command line and in tables.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Fifo => "fifo",
-            Self::ExactLfu => "exact-lfu",
-            Self::Belady => "belady",
-        }
-    }
-
-    /// Replays a trace.
-    pub(super) fn replay(self, trace: &Trace, capacity: u64, next_uses: &NextUses) -> Outcome {
-        match self {
-            Self::Fifo => replay(trace, capacity, &mut Fifo::default()),
-            Self::ExactLfu => replay(trace, capacity, &mut ExactLfu::of(trace)),
-            Self::Belady => replay(trace, capacity, &mut Belady::of(trace, next_uses)),
-        }
-    }
-}
-
-/// For each request, the position of the next request for the same key.
-#[derive(Clone, Debug)]
-pub(super) struct NextUses {
-    next: Vec<u32>,
-}
-
-impl NextUses {
-    /// Computes the positions. Traces have fewer than 2^32 requests; their readers and generators
-    /// ensure this.
-    pub(super) fn of(trace: &Trace) -> Self {
-        let mut next = vec![NOT_REQUESTED_AGAIN; trace.keys.len()];
-        let mut seen = vec![NOT_REQUESTED_AGAIN; trace.distinct()];
-        for (at, &key) in trace.keys.iter().enumerate().rev() {
-            let own = u32::try_from(at).unwrap_or(NOT_REQUESTED_AGAIN);
-            next[at] = std::mem::replace(&mut seen[key as usize], own);
-        }
-        Self { next }
-    }
-}
+/// The reference policies, with their names on the command line and in tables.
+pub(crate) const REFERENCES: [(&str, Replay); 3] = [
+    ("fifo", replay::<Fifo>),
+    ("exact-lfu", replay::<ExactLfu>),
+    ("belady", replay::<Belady>),
+];
 
 /// The order in which keys are evicted.
 trait EvictionOrder {
     /// If true, a new key is added before room is made for it, so the policy may evict that key itself.
     const CAN_EVICT_NEW_KEY: bool = false;
+    /// An empty order for the keys of `trace`.
+    fn of(trace: &Trace) -> Self;
     /// Adds a new key, requested at position `at`.
     fn insert_key(&mut self, key: u32, at: usize);
     /// Records a hit at position `at`.
@@ -76,8 +33,8 @@ trait EvictionOrder {
     fn pop(&mut self) -> Option<u32>;
 }
 
-fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64, order: &mut O) -> Outcome {
-    let mut is_there = vec![false; trace.distinct()];
+fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64) -> Outcome {
+    let (mut order, mut is_there) = (O::of(trace), vec![false; trace.distinct()]);
     let mut outcome = Outcome::default();
     let mut used = 0;
     for (at, &key) in trace.keys.iter().enumerate() {
@@ -112,40 +69,40 @@ fn replay<O: EvictionOrder>(trace: &Trace, capacity: u64, order: &mut O) -> Outc
     outcome
 }
 
-#[derive(Debug, Default)]
-struct Fifo {
-    queue: VecDeque<u32>,
-}
+/// Evicts the oldest key.
+struct Fifo(VecDeque<u32>);
 
 impl EvictionOrder for Fifo {
+    fn of(_: &Trace) -> Self {
+        Self(VecDeque::new())
+    }
+
     fn insert_key(&mut self, key: u32, _at: usize) {
-        self.queue.push_back(key);
+        self.0.push_back(key);
     }
 
     fn pop(&mut self) -> Option<u32> {
-        self.queue.pop_front()
+        self.0.pop_front()
     }
 }
 
 /// How often a key was requested, and the position of its last request in the trace.
 type Uses = (u32, usize);
 
-#[derive(Debug)]
+/// Evicts the key with the fewest uses since it was added. Among equals, it evicts the least recently used key.
 struct ExactLfu {
     order: BTreeSet<(Uses, u32)>,
     uses: Vec<Uses>,
 }
 
-impl ExactLfu {
+impl EvictionOrder for ExactLfu {
     fn of(trace: &Trace) -> Self {
         Self {
             order: BTreeSet::new(),
             uses: vec![(0, 0); trace.distinct()],
         }
     }
-}
 
-impl EvictionOrder for ExactLfu {
     fn insert_key(&mut self, key: u32, at: usize) {
         self.uses[key as usize] = (1, at);
         self.order.insert(((1, at), key));
@@ -163,9 +120,11 @@ impl EvictionOrder for ExactLfu {
     }
 }
 
-#[derive(Debug)]
-struct Belady<'a> {
-    next_uses: &'a NextUses,
+/// Evicts the key whose next request is furthest in the future, which may be the new key itself. If all objects
+/// have the same size, no policy can have more hits. Otherwise the result is only a good bound, not the optimum.
+struct Belady {
+    /// For each request, the position of the next request for the same key.
+    next_uses: Vec<u32>,
     /// The position of the next request for each cached key; `None` for others.
     next: Vec<Option<u32>>,
     /// The cached keys; the one whose next request is furthest away comes first. An item is stale if `next`
@@ -173,21 +132,26 @@ struct Belady<'a> {
     heap: BinaryHeap<(u32, u32)>,
 }
 
-impl<'a> Belady<'a> {
-    fn of(trace: &Trace, next_uses: &'a NextUses) -> Self {
+impl EvictionOrder for Belady {
+    const CAN_EVICT_NEW_KEY: bool = true;
+
+    fn of(trace: &Trace) -> Self {
+        let mut next_uses = vec![NOT_REQUESTED_AGAIN; trace.keys.len()];
+        let mut seen = vec![NOT_REQUESTED_AGAIN; trace.distinct()];
+        for (at, &key) in trace.keys.iter().enumerate().rev() {
+            // The readers and generators of traces ensure that there are fewer than 2^32 requests.
+            let own = u32::try_from(at).unwrap_or(NOT_REQUESTED_AGAIN);
+            next_uses[at] = std::mem::replace(&mut seen[key as usize], own);
+        }
         Self {
             next_uses,
             next: vec![None; trace.distinct()],
             heap: BinaryHeap::new(),
         }
     }
-}
-
-impl EvictionOrder for Belady<'_> {
-    const CAN_EVICT_NEW_KEY: bool = true;
 
     fn insert_key(&mut self, key: u32, at: usize) {
-        let next = self.next_uses.next[at];
+        let next = self.next_uses[at];
         self.next[key as usize] = Some(next);
         self.heap.push((next, key));
     }
@@ -213,15 +177,7 @@ mod tests {
 
     fn trace(keys: &[u32]) -> Trace {
         let distinct = keys.iter().max().map_or(0, |&key| key as usize + 1);
-        Trace {
-            name: "t".to_owned(),
-            keys: keys.to_vec(),
-            sizes: vec![1; distinct],
-        }
-    }
-
-    fn hits(reference: ReferencePolicy, trace: &Trace, capacity: u64) -> u64 {
-        reference.replay(trace, capacity, &NextUses::of(trace)).hits
+        Trace::of("t", keys, &vec![1; distinct])
     }
 
     /// The largest possible number of hits, found by trying all decisions.
@@ -279,7 +235,7 @@ mod tests {
         for seed in 0..60 {
             let keys = random(11, 5, seed);
             for capacity in 1..4 {
-                let found = hits(ReferencePolicy::Belady, &trace(&keys), capacity);
+                let found = replay::<Belady>(&trace(&keys), capacity).hits;
                 let best = most_hits(&keys, &[], usize::try_from(capacity).unwrap());
                 assert_eq!(found, best, "{keys:?} in {capacity}");
             }
@@ -291,7 +247,7 @@ mod tests {
         for seed in 0..30 {
             let keys = random(400, 40, seed);
             for capacity in [1, 3, 10, 39] {
-                let found = hits(ReferencePolicy::ExactLfu, &trace(&keys), capacity as u64);
+                let found = replay::<ExactLfu>(&trace(&keys), capacity as u64).hits;
                 assert_eq!(found, plain_lfu(&keys, capacity), "{seed} in {capacity}");
             }
         }
@@ -300,23 +256,17 @@ mod tests {
     #[test]
     fn fifo_ignores_hits() {
         let trace = trace(&[0, 1, 0, 2, 0, 1]);
-        assert_eq!(hits(ReferencePolicy::Fifo, &trace, 2), 1);
-        assert_eq!(hits(ReferencePolicy::ExactLfu, &trace, 2), 2);
-        assert_eq!(hits(ReferencePolicy::Belady, &trace, 2), 3);
+        let hits = REFERENCES.map(|(_, replay)| replay(&trace, 2).hits);
+        assert_eq!(hits, [1, 2, 3]);
     }
 
     #[test]
     fn cache_is_filled_by_object_sizes() {
         let mut trace = trace(&[0, 1, 2, 0, 1, 2]);
         trace.sizes = vec![4, 4, 9];
-        for reference in ReferencePolicy::ALL {
-            let outcome = reference.replay(&trace, 8, &NextUses::of(&trace));
-            assert_eq!(
-                (outcome.hits, outcome.hit_bytes),
-                (2, 8),
-                "{}",
-                reference.name()
-            );
+        for (name, replay) in REFERENCES {
+            let outcome = replay(&trace, 8);
+            assert_eq!((outcome.hits, outcome.hit_bytes), (2, 8), "{name}");
             assert_eq!((outcome.residents, outcome.evictions), (2, 0));
         }
     }

@@ -6,8 +6,8 @@ use dovetail_backends::sys::alloc::Account;
 use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyEntry, PolicySettings, Residents as _};
 use hdrhistogram::Histogram;
 
-use super::cache::{Cache, TrackerSettings};
-use crate::measure::process::thread_cpu_ns;
+use super::cache::Cache;
+use crate::measure::thread_cpu_ns;
 use crate::trace::Trace;
 
 /// The work budget, in steps, for each call that asks a policy to pick a key to evict.
@@ -22,7 +22,6 @@ const MEMORY_READINGS: usize = 64;
 /// The settings of the policies, and the request rate that drives the simulated clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
-    /// Requests per second.
     pub(crate) rate: u32,
     /// `maxmemory-samples`.
     pub(crate) samples: u32,
@@ -43,14 +42,11 @@ impl Settings {
     };
 }
 
-/// The result of a replay.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// Requests that hit.
     pub(crate) hits: u64,
     /// The size of the objects of all hits, in bytes.
     pub(crate) hit_bytes: u64,
-    /// Evicted keys.
     pub(crate) evictions: u64,
     /// Keys in the cache at the end.
     pub(crate) residents: u64,
@@ -58,7 +54,6 @@ pub(crate) struct Outcome {
     pub(crate) cost: Option<Cost>,
 }
 
-/// The cost of a policy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cost {
     /// CPU time of all requests, in nanoseconds.
@@ -73,10 +68,7 @@ pub(crate) struct Cost {
     pub(crate) steps_max: u64,
 }
 
-/// Replays a trace through a policy.
-///
-/// # Errors
-/// If the policy finds no victim, or names a key that is not cached.
+/// Replays a trace through a policy. Fails if the policy finds no victim, or names a key that is not cached.
 pub(super) fn replay(
     entry: &PolicyEntry,
     trace: &Trace,
@@ -84,13 +76,7 @@ pub(super) fn replay(
     settings: &Settings,
     seed: u64,
 ) -> Result<Outcome> {
-    let tracker_settings = TrackerSettings {
-        touch: entry.touch,
-        log_factor: settings.log_factor,
-        decay_minutes: settings.decay_minutes,
-        seed,
-    };
-    let cache = Cache::new(trace, &tracker_settings);
+    let cache = Cache::new(trace, entry.touch, settings, seed);
     let steps = Histogram::new_with_bounds(1, 1 << 32, 3)?;
     // From here on, all allocations belong to the policy.
     let account = POLICY_ALLOCATIONS.with(|own| *own);
@@ -142,10 +128,8 @@ impl Run<'_> {
         let rate = u64::from(settings.rate.max(1));
         let (mut hits, mut hit_bytes, mut index, mut peak) = (0, 0, 0, 0);
         let began = thread_cpu_ns();
-        for part in trace
-            .keys
-            .chunks((trace.keys.len() / MEMORY_READINGS).max(1))
-        {
+        let part_length = (trace.keys.len() / MEMORY_READINGS).max(1);
+        for part in trace.keys.chunks(part_length) {
             for &key in part {
                 self.cache.set_now(index * 1_000_000 / rate);
                 index += 1;
@@ -226,14 +210,9 @@ mod tests {
     use dovetail_backends::eviction::POLICIES;
 
     use super::*;
-    use crate::trace::synthetic::{Shape, Synthetic};
+    use crate::trace::synthetic::{SHAPES, Synthetic};
 
-    const SETTINGS: Settings = Settings {
-        rate: 10_000,
-        samples: 5,
-        log_factor: 10,
-        decay_minutes: 1,
-    };
+    const SETTINGS: Settings = Settings::USUAL;
 
     fn row(name: &str) -> &'static PolicyEntry {
         POLICIES.iter().find(|row| row.name == name).unwrap()
@@ -245,7 +224,7 @@ mod tests {
             requests: 20_000,
             seed: 5,
         };
-        synthetic.make(Shape::Scan)
+        synthetic.make(SHAPES[1])
     }
 
     #[test]
@@ -259,12 +238,8 @@ mod tests {
         for row in (0..50).flat_map(|_| rows()) {
             let outcome = replay(row, &trace, 2_000, &SETTINGS, 1).unwrap();
             let misses = trace.keys.len() as u64 - outcome.hits;
-            assert_eq!(
-                misses,
-                outcome.evictions + outcome.residents,
-                "{}",
-                row.name
-            );
+            let (name, left) = (row.name, outcome.evictions + outcome.residents);
+            assert_eq!(misses, left, "{name}");
             assert!(outcome.hit_bytes > outcome.hits, "{}", row.name);
             let cost = outcome.cost.unwrap();
             assert_eq!(cost.bytes > 0, row.name != "random", "{}", row.name);
@@ -277,11 +252,7 @@ mod tests {
 
     #[test]
     fn object_larger_than_the_cache_is_not_added() {
-        let trace = Trace {
-            name: "t".to_owned(),
-            keys: vec![0, 1, 0, 1, 0],
-            sizes: vec![11, 10],
-        };
+        let trace = Trace::of("t", &[0, 1, 0, 1, 0], &[11, 10]);
         let outcome = replay(row("exact-lru"), &trace, 10, &SETTINGS, 1).unwrap();
         assert_eq!(
             (outcome.hits, outcome.hit_bytes, outcome.evictions),

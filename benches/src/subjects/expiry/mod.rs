@@ -15,11 +15,10 @@ use anyhow::{Context as _, Result};
 use self::schedule::{Clock, Schedule, unix_ms};
 use self::watch::{BEFORE, PERMANENT_KEY, Watch};
 use super::common::{BYTES, CORES, KEYS, growth_of_each};
-use crate::load::client::{Client, encode};
-use crate::load::request::value;
-use crate::record::row::Row;
+use crate::load::{Client, encode, key_name, value};
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::words::{Role, Word};
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -70,66 +69,48 @@ struct Baseline {
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    round.measure_prepared(
-        |trial, earlier| earlier.map_or_else(|| baseline(trial), Ok),
-        |trial, baseline, row| {
-            trial
-                .start_server(&[])?
-                .watched(|server| measure(trial, server, *baseline, row))
-        },
-    )
+    round.measure_reusing(baseline, |trial, baseline, row| {
+        let mut server = trial.start_server(&[])?;
+        server.watched(|server| measure(trial, server, *baseline, row))
+    })
 }
 
 fn baseline(trial: Trial<'_>) -> Result<Baseline> {
     let (server, keys) = (trial.start_server(&[])?, trial.load.whole_of("keys"));
     let mut client = server.client()?;
-    let (used, resident, begin) = (
-        client.used_memory()?,
-        server.process().resident_bytes()?,
-        Instant::now(),
-    );
+    let used = client.used_memory()?;
+    let resident = server.process.resident_bytes()?;
+    let begin = Instant::now();
     write_items(trial, &mut client, None)?;
     Ok(Baseline {
         fill: begin.elapsed(),
         used: growth_of_each(used, client.used_memory()?, keys),
-        resident: growth_of_each(resident, server.process().resident_bytes()?, keys),
+        resident: growth_of_each(resident, server.process.resident_bytes()?, keys),
     })
 }
 
 /// Writes all keys or fields, with the deadlines of a schedule if there is one.
 fn write_items(trial: Trial<'_>, client: &mut Client, schedule: Option<Schedule>) -> Result<()> {
-    let (data, fields) = (
-        String::from_utf8(value(trial.load.size_of("bytes")))?,
-        trial.load.whole_of("fields"),
-    );
+    let data = value(trial.load.size_of("bytes"));
+    let fields = trial.load.whole_of("fields");
     client.send_each(trial.load.whole_of("keys"), |number, out| {
-        let key = format!("key:{:012}", number / fields.max(1));
-        let field = number
-            .checked_rem(fields)
-            .map(|field| format!("{field:012}"));
-        match (
-            &field,
-            &schedule.map(|schedule| schedule.deadline(number).to_string()),
-        ) {
-            (None, None) => encode(&["SET", &key, &data], out),
-            (None, Some(at)) => encode(&["SET", &key, &data, "PXAT", at], out),
-            (Some(field), None) => encode(&["HSET", &key, field, &data], out),
-            (Some(field), Some(at)) => encode(
-                &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
-                out,
-            ),
-        }
+        let key = key_name(number / fields.max(1));
+        let field = number.checked_rem(fields).map(|it| format!("{it:012}"));
+        let deadline = schedule.map(|schedule| schedule.deadline(number).to_string());
+        let words: &[&str] = match (&field, &deadline) {
+            (None, None) => &["SET", &key, &data],
+            (None, Some(at)) => &["SET", &key, &data, "PXAT", at],
+            (Some(field), None) => &["HSET", &key, field, &data],
+            (Some(field), Some(at)) => &["HSETEX", &key, "PXAT", at, "FIELDS", "1", field, &data],
+        };
+        encode(words, out);
     })
 }
 
 fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row) -> Result<()> {
-    let (keys, process) = (trial.load.whole_of("keys"), server.process());
+    let (keys, process) = (trial.load.whole_of("keys"), server.process);
     let (mut monitor, prober) = (server.client()?, server.client()?);
-    monitor.call(&[
-        "SET",
-        PERMANENT_KEY,
-        &String::from_utf8(value(trial.load.size_of("bytes")))?,
-    ])?;
+    monitor.call(&["SET", PERMANENT_KEY, &value(trial.load.size_of("bytes"))])?;
     let (used, resident) = (monitor.used_memory()?, process.resident_bytes()?);
     let lead = BEFORE + Duration::from_secs_f64(MARGIN_S) + baseline.fill.mul_f64(FILL_FACTOR);
     let schedule = Schedule {
@@ -139,26 +120,19 @@ fn measure(trial: Trial<'_>, server: &Server, baseline: Baseline, row: &mut Row)
     let clock = Clock::of(&schedule)?;
     write_items(trial, &mut monitor, Some(schedule))?;
     let (full_used, full_resident) = (monitor.used_memory()?, process.resident_bytes()?);
-    let ahead = clock
-        .first
-        .saturating_duration_since(Instant::now())
-        .checked_sub(BEFORE);
+    let ahead = clock.first.saturating_duration_since(Instant::now());
+    let ahead = ahead.checked_sub(BEFORE);
     thread::sleep(ahead.context("writing the keys took too long: the first deadline has passed")?);
     let watch = Watch::new(trial.load, process, [prober, monitor], schedule, clock)?;
-    let when_free = used
-        .zip(full_used)
-        .map(|(empty, full)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64);
+    let when_free =
+        |(empty, full): (u64, u64)| empty as f64 + MEMORY_LEFT * full.saturating_sub(empty) as f64;
+    let when_free = used.zip(full_used).map(when_free);
     watch.until_all_are_gone(when_free, row)?;
     row.detail("B/key", baseline.used);
     row.detail("with TTL", growth_of_each(used, full_used, keys));
     row.detail("RSS/key", baseline.resident);
-    row.detail(
-        "RSS with TTL",
-        growth_of_each(resident, full_resident, keys),
-    );
-    row.detail(
-        "RSS kept",
-        growth_of_each(resident, process.resident_bytes()?, keys),
-    );
+    let per_key = |after| growth_of_each(resident, after, keys);
+    row.detail("RSS with TTL", per_key(full_resident));
+    row.detail("RSS kept", per_key(process.resident_bytes()?));
     Ok(())
 }

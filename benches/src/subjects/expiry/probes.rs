@@ -8,7 +8,8 @@
 
 use std::time::Duration;
 
-use crate::measure::latency::{Latencies, Percentiles};
+use crate::measure::Latencies;
+use crate::words::rounded_down;
 
 /// A GET gets no CPU value if the load generator waited for a core at least this long during it.
 const DISTURBED_WAIT_NS: u64 = 50_000;
@@ -16,7 +17,6 @@ const DISTURBED_WAIT_NS: u64 = 50_000;
 /// The most intervals in a timeline. When more are needed, neighbouring intervals are merged.
 const MAX_PARTS: usize = 800;
 
-/// The measured values of one GET.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Probe {
     /// Time from the request to the reply.
@@ -29,13 +29,16 @@ pub(super) struct Probe {
     pub(super) generator_wait_ns: u64,
 }
 
-/// Collects statistics of many measured GETs.
-#[derive(Debug)]
+/// Collects statistics of the measured GETs of one phase.
+#[derive(Debug, Default)]
 pub(super) struct Probes {
-    wall: Latencies,
-    cpu: Latencies,
-    count: u64,
-    disturbed: u64,
+    /// The latency of each GET.
+    pub(super) wall: Latencies,
+    /// For each GET, an upper bound of the server CPU time that it waited for.
+    pub(super) cpu: Latencies,
+    pub(super) count: u64,
+    /// GETs without a CPU value, because the generator waited for its own core meanwhile.
+    pub(super) disturbed: u64,
     /// The last reading of the server's CPU time that differed from the reading before.
     last_cpu_ns: u64,
     /// Durations of the GETs since the server's CPU time last changed, without the time in which the server had no
@@ -43,36 +46,20 @@ pub(super) struct Probes {
     pending: Vec<Duration>,
 }
 
-/// Statistics of the GETs in one phase.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ProbeStats {
-    /// The number of GETs.
-    pub(crate) count: u64,
-    /// GETs without a CPU value, because the generator waited for its own core meanwhile.
-    pub(crate) disturbed: u64,
-    /// Latency, in microseconds.
-    pub(crate) wall_us: Percentiles,
-    /// Upper bound of the server CPU time that a GET waited for, in microseconds.
-    pub(crate) cpu_us: Percentiles,
-}
-
 impl Probes {
     /// Empty statistics. `cpu_ns` is the CPU time of the server so far.
     pub(super) fn new(cpu_ns: u64) -> Self {
         Self {
-            wall: Latencies::new(),
-            cpu: Latencies::new(),
-            count: 0,
-            disturbed: 0,
             last_cpu_ns: cpu_ns,
             pending: Vec::with_capacity(1024),
+            ..Self::default()
         }
     }
 
-    /// Attributes the server's remaining CPU time to the last GETs, and returns the statistics.
-    pub(super) fn finished_at(mut self, cpu_ns: u64) -> ProbeStats {
+    /// Attributes the server's remaining CPU time to the last GETs.
+    pub(super) fn finished_at(mut self, cpu_ns: u64) -> Self {
         self.attribute_cpu(cpu_ns);
-        self.stats()
+        self
     }
 
     pub(super) fn add(&mut self, probe: Probe) {
@@ -96,15 +83,6 @@ impl Probes {
         self.last_cpu_ns = cpu_ns;
         for wall in self.pending.drain(..) {
             self.cpu.record(wall.min(entered), 1);
-        }
-    }
-
-    pub(super) fn stats(&self) -> ProbeStats {
-        ProbeStats {
-            count: self.count,
-            disturbed: self.disturbed,
-            wall_us: self.wall.percentiles(),
-            cpu_us: self.cpu.percentiles(),
         }
     }
 }
@@ -132,21 +110,10 @@ impl Timeline {
 
     /// Adds a value, which must not be negative.
     pub(crate) fn add(&mut self, at: f64, value: f64) {
-        let part = |length: f64| {
-            #[expect(
-                clippy::cast_possible_truncation,
-                clippy::cast_sign_loss,
-                reason = "a quotient of at least 0, rounded down"
-            )]
-            let part = ((at - self.start_s).max(0.0) / length) as usize;
-            part
-        };
+        let part = |length: f64| rounded_down((at - self.start_s) / length) as usize;
         while part(self.part_s) >= MAX_PARTS {
-            self.largest = self
-                .largest
-                .chunks(2)
-                .map(|pair| pair.iter().copied().fold(0.0, f64::max))
-                .collect();
+            let larger = |pair: &[f64]| pair.iter().copied().fold(0.0, f64::max);
+            self.largest = self.largest.chunks(2).map(larger).collect();
             self.part_s *= 2.0;
         }
         let part = part(self.part_s);
@@ -184,9 +151,8 @@ mod tests {
         let mut probes = Probes::new(0);
         probes.add(probe(30, 10));
         probes.add(probe(30_000, 25_010));
-        let stats = probes.stats();
-        assert!((stats.cpu_us.max - 25_000.0).abs() < 30.0);
-        assert!((stats.cpu_us.p50 - 10.0).abs() < 0.1);
+        assert!((probes.cpu.percentiles().max - 25_000.0).abs() < 30.0);
+        assert!((probes.cpu.percentiles().p50 - 10.0).abs() < 0.1);
     }
 
     #[test]
@@ -195,9 +161,8 @@ mod tests {
         probes.add(probe(3_000, 0));
         probes.add(probe(20, 0));
         probes.add(probe(20, 4_000));
-        let stats = probes.stats();
-        assert!((stats.cpu_us.max - 3_000.0).abs() < 3.0);
-        assert!((stats.cpu_us.p50 - 20.0).abs() < 0.1);
+        assert!((probes.cpu.percentiles().max - 3_000.0).abs() < 3.0);
+        assert!((probes.cpu.percentiles().p50 - 20.0).abs() < 0.1);
     }
 
     #[test]
@@ -206,7 +171,7 @@ mod tests {
         let mut long = probe(9_000, 4_000);
         long.server_wait_ns = 8_900_000;
         probes.add(long);
-        assert!((probes.stats().cpu_us.max - 100.0).abs() < 0.2);
+        assert!((probes.cpu.percentiles().max - 100.0).abs() < 0.2);
     }
 
     #[test]
@@ -216,10 +181,9 @@ mod tests {
         long.generator_wait_ns = DISTURBED_WAIT_NS;
         probes.add(long);
         probes.add(probe(20, 4_010));
-        let stats = probes.stats();
-        assert_eq!((stats.count, stats.disturbed), (2, 1));
-        assert!(stats.cpu_us.max < 11.0);
-        assert!(stats.wall_us.max > 3_900.0);
+        assert_eq!((probes.count, probes.disturbed), (2, 1));
+        assert!(probes.cpu.percentiles().max < 11.0);
+        assert!(probes.wall.percentiles().max > 3_900.0);
     }
 
     #[test]

@@ -11,16 +11,14 @@ use anyhow::{Result, bail, ensure};
 
 use super::probes::{Probe, Probes, Timeline};
 use super::schedule::{Clock, Schedule};
-use crate::load::client::{Client, Reply};
-use crate::load::replies::ReplyCounts;
-use crate::measure::process::{Process, ThreadClock, ThreadTimes};
-use crate::record::row::{Plot, Row, Shown};
+use crate::load::{Client, Reply, ReplyCounts};
+use crate::measure::{Process, ThreadClock, ThreadTimes};
+use crate::record::{Plot, Row};
 use crate::words::Load;
 
 /// The key that the measured GETs read. It has no TTL.
 pub(super) const PERMANENT_KEY: &str = "stays:0000000000";
 const GET: &[u8] = b"*2\r\n$3\r\nGET\r\n$16\r\nstays:0000000000\r\n";
-
 const DBSIZE: &[u8] = b"*1\r\n$6\r\nDBSIZE\r\n";
 
 /// How long GETs are sent before the first deadline, for comparison.
@@ -30,13 +28,11 @@ const AFTER_S: f64 = 0.5;
 
 /// The time between two DBSIZE commands, and between two INFO commands, in seconds.
 const KEYS_EVERY_S: f64 = 0.01;
-
 const MEMORY_EVERY_S: f64 = 0.05;
 
 /// How long to wait for the last key after the last deadline: a fixed time, and an additional time
 /// per key, in seconds.
 const EXPIRY_TIMEOUT_S: f64 = 20.0;
-
 const EXPIRY_TIMEOUT_PER_KEY_S: f64 = 6e-6;
 
 /// How long to wait for the memory after the last key is gone, in seconds.
@@ -136,31 +132,25 @@ impl Watch {
         })?;
         let mut after = Probes::new(self.read_clocks()?);
         let back = self.watch_memory(&mut after, when_free)?;
-        let after = after.stats();
         let since_last = |at: f64| (at - spread_s).max(0.0);
-        let stall_us = during.cpu_us.max.max(after.cpu_us.max);
+        let (cpu, mut wall) = (during.cpu.percentiles(), during.wall.percentiles());
         row.less(
             "longest CPU time between two replies while keys expire, ms",
-            stall_us / 1e3,
+            cpu.max.max(after.cpu.percentiles().max) / 1e3,
         );
-        row.less(
-            "time until all expired keys are gone, s",
-            (left == 0.0).then(|| since_last(at)),
-        );
-        row.detail("CPU p99.9 us", during.cpu_us.p999);
-        let mut wall = during.wall_us;
-        wall.max = wall.max.max(after.wall_us.max);
+        let all_gone = (left == 0.0).then(|| since_last(at));
+        row.less("time until all expired keys are gone, s", all_gone);
+        row.detail("CPU p99.9 us", cpu.p999);
+        wall.max = wall.max.max(after.wall.percentiles().max);
         row.latency_details("", wall);
-        row.detail("before", before.wall_us.p999);
+        row.detail("before", before.wall.percentiles().p999);
         row.detail("99% s", most_gone.map(since_last));
         row.detail("back s", back.map(since_last));
         row.detail("overdue k", overdue / 1e3);
         let of_gets = usual.cpu * during.count as f64 / before.count as f64;
-        row.detail(
-            "CPU us/key",
-            1e6 * (used.cpu - of_gets).max(0.0) / self.items,
-        );
-        row.put(Shown::Highest, "not removed", (left > 0.0).then_some(left));
+        let of_expiry = (used.cpu - of_gets).max(0.0);
+        row.detail("CPU us/key", 1e6 * of_expiry / self.items);
+        row.highest("not removed", (left > 0.0).then_some(left));
         if during.disturbed as f64 > DISTURBED * during.count as f64 {
             row.note("the generator was disturbed");
         }
@@ -170,34 +160,21 @@ impl Watch {
 
     fn draw_curves(&self, row: &mut Row, shown_until: f64) {
         let plot = |title: &str, y: &str, is_log| Plot {
-            title: title.to_owned(),
-            x: "seconds since the first deadline".to_owned(),
-            y: y.to_owned(),
             is_log,
-            ..Plot::default()
+            ..Plot::new(title, "seconds since the first deadline", y)
         };
         let mut left = self.left.points();
-        row.draw_curve(
-            &plot("keys left until the end", "keys left", true),
-            false,
-            left.clone(),
-        );
+        let whole = plot("keys left until the end", "keys left", true);
+        row.draw_curve(&whole, false, left.clone());
         left.retain(|&(at, _)| at <= shown_until);
         row.draw_curve(&plot("keys left", "keys left", false), false, left);
-        let longest = plot(
-            "the longest GET of each short period",
-            "wall time, us",
-            true,
-        );
-        row.draw_curve(
-            &Plot {
-                is_apart: true,
-                goal: Some(STALL_GOAL_US),
-                ..longest
-            },
-            false,
-            self.longest.points(),
-        );
+        let title = "the longest GET of each short period";
+        let longest = Plot {
+            is_apart: true,
+            goal: Some(STALL_GOAL_US),
+            ..plot(title, "wall time, us", true)
+        };
+        row.draw_curve(&longest, false, self.longest.points());
     }
 
     /// Reads both clocks, so that earlier CPU time is not attributed to the next GET. Returns the CPU time of the
@@ -225,9 +202,8 @@ impl Watch {
             if back.is_none() && at - asked >= MEMORY_EVERY_S {
                 asked = at;
                 let both = self.monitor.used_memory()?.zip(when_free);
-                back = both
-                    .is_some_and(|(used, enough)| used as f64 <= enough)
-                    .then_some(at);
+                let is_free = both.is_some_and(|(used, enough)| used as f64 <= enough);
+                back = is_free.then_some(at);
                 // The CPU time of INFO must not be attributed to a GET.
                 probes.attribute_cpu(self.read_clocks()?);
             }

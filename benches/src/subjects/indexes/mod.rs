@@ -17,11 +17,11 @@ use super::common::CORES;
 use super::vectors::{
     ADDING, DATA, DIMENSION, Data, FOUND, MEMORY, NEAREST, RECALL, VECTORS, bytes_of,
 };
-use crate::measure::process::thread_cpu_ns;
+use crate::measure::timed;
 use crate::own::{self, Own};
-use crate::record::row::{Plot, Row};
+use crate::record::{Plot, Row};
 use crate::round::{Round, Subject, Trial};
-use crate::server::systems::{Kind, System};
+use crate::server::{Kind, System};
 use crate::words::{Load, Role, Word, values_of};
 
 pub(super) static SUBJECT: Subject = Subject {
@@ -70,10 +70,8 @@ fn round(round: &mut Round) -> Result<()> {
         true => System::new(name, Kind::Peer, []),
         false => System::new(name, Kind::Dovetail(name.clone()), []),
     };
-    round.systems = values_of(&round.words, "index")
-        .iter()
-        .map(system)
-        .collect();
+    let names = values_of(&round.words, "index");
+    round.systems = names.iter().map(system).collect();
     // The right answers take long to find, so all indexes and numbers of links share them.
     let mut kept: Option<(Load, Data)> = None;
     round.measure_each(|trial, row| {
@@ -88,34 +86,24 @@ fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()> {
     let member = members(own::added()).find(|member| member.name == trial.system.name);
     let member = member.context("the index does not exist")?;
     let empty = Account::PROCESS.used();
-    let (index, cpu) = timed(|| build(trial, member, &data.vectors));
+    let (index, cpu_ns) = timed(|| build(trial, member, &data.vectors));
     // The allocator does not see what a library in another language takes.
     let counted = Account::PROCESS.used().saturating_sub(empty) as u64;
     let keys = data.vectors.len() as f64;
     let memory = counted.max(index.sizes().bytes) as f64 / keys;
     row.less(MEMORY, memory);
-    row.less(ADDING, 1e6 * cpu / keys);
+    row.less(ADDING, cpu_ns / 1e3 / keys);
     let queries: Vec<_> = data.queries.iter().map(|it| bytes_of(it)).collect();
     let recall = data.sweep(trial, member.is_exact, row, |ef| {
         let answers = queries.iter().map(|query| search(&*index, query, ef));
-        Ok(timed(|| answers.collect()))
+        let (found, cpu_ns) = timed(|| answers.collect());
+        Ok((found, cpu_ns / 1e9))
     })?;
-    let plot = Plot {
-        title: "Memory against recall".to_owned(),
-        x: format!("{FOUND}, with EF 10"),
-        along: LINKS.to_owned(),
-        y: MEMORY.to_owned(),
-        ..Plot::default()
-    };
+    let x = format!("{FOUND}, with EF 10");
+    let mut plot = Plot::new("Memory against recall", &x, MEMORY);
+    plot.along = LINKS.to_owned();
     row.draw_curve(&plot, false, vec![(recall, memory)]);
     Ok(())
-}
-
-/// Returns the result of `work`, and its CPU time in seconds.
-fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
-    let began = thread_cpu_ns();
-    let result = work();
-    (result, thread_cpu_ns().saturating_sub(began) as f64 / 1e9)
 }
 
 /// Makes an index with all `vectors`, which has no work left.
@@ -160,7 +148,7 @@ fn search(index: &dyn FieldIndex, vector: &[u8], ef: u32) -> Vec<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::server::stage::Stage;
+    use crate::server::Stage;
     use crate::words::load;
 
     #[test]

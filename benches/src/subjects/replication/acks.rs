@@ -7,16 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-use super::group::{Group, is_connected, offset};
-use crate::load::client::{Client, Reply};
-use crate::load::generator::WARM_UP;
-use crate::load::relay::Relay;
-use crate::load::worker::{Worker, wait_until};
-use crate::load::writers::{Acknowledged, Writers, key};
+use super::group::{Group, offset};
+use crate::load::{
+    Acknowledged, Client, Relay, Reply, WARM_UP, Worker, Writers, wait_until, writer_key,
+};
 use crate::own::{self, BUILT_IN_ACKS};
-use crate::record::row::{Row, Shown};
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::systems::Kind;
+use crate::server::Kind;
 use crate::subjects::common::{self, CLIENTS, CORES, SECONDS};
 use crate::words::{Role, Word};
 
@@ -26,10 +24,8 @@ const ACK: Word = Word::text(
     "when a write counts as acknowledged",
 )
 .one_of(|| {
-    BUILT_IN_ACKS
-        .into_iter()
-        .chain(own::added().acks.iter().map(|row| row.name))
-        .collect()
+    let added = own::added().acks.iter().map(|row| row.name);
+    BUILT_IN_ACKS.into_iter().chain(added).collect()
 })
 .with_role(Role::List);
 
@@ -70,7 +66,6 @@ pub(crate) static LOSS: Subject = Subject {
 };
 
 const LATENCY: &str = "half of the writes are acknowledged within, us";
-/// Replicas of each primary.
 const REPLICAS: usize = 2;
 /// Parts of the error messages with which servers reject an unknown directive.
 const UNKNOWN_DIRECTIVE: &[&str] = &["Bad directive", "Module Configuration detected"];
@@ -85,21 +80,14 @@ fn options(ack: &str) -> Vec<&str> {
         "quorum" | "all" => &[ack],
         _ => &[own::ACK_PLACE, own::ACK_OPTION, ack],
     };
-    [
-        &["--replication-mode"],
-        mode,
-        &["--replication-copies", "3"],
-    ]
-    .concat()
+    let copies = ["--replication-copies", "3"];
+    [&["--replication-mode"], mode, &copies].concat()
 }
 
 fn start_primary(trial: Trial<'_>) -> Result<Group> {
     let started = Group::of_primary(trial, &options(&trial.system.variant));
-    if let Err(error) = &started
-        && UNKNOWN_DIRECTIVE
-            .iter()
-            .any(|words| format!("{error:#}").contains(words))
-    {
+    let text = started.as_ref().err().map(|error| format!("{error:#}"));
+    if text.is_some_and(|text| UNKNOWN_DIRECTIVE.iter().any(|it| text.contains(it))) {
         bail!(
             "not supported: this way of acknowledging needs the directives replication-mode and replication-copies, \
             and the server does not know them"
@@ -109,16 +97,12 @@ fn start_primary(trial: Trial<'_>) -> Result<Group> {
 }
 
 fn connect_writers(trial: Trial<'_>, group: &Group) -> Result<Writers> {
-    let acknowledged = if trial.system.variant == "wait" {
-        Acknowledged::ByWait
-    } else {
-        Acknowledged::ByReply
+    let acknowledged = match trial.system.variant.as_str() {
+        "wait" => Acknowledged::ByWait,
+        _ => Acknowledged::ByReply,
     };
-    Writers::connect(
-        group.primary.addr,
-        trial.load.size_of("clients"),
-        acknowledged,
-    )
+    let clients = trial.load.size_of("clients");
+    Writers::connect(group.primary.addr, clients, acknowledged)
 }
 
 fn latency_round(round: &mut Round) -> Result<()> {
@@ -126,10 +110,9 @@ fn latency_round(round: &mut Round) -> Result<()> {
     round.measure_each(latency)?;
     // Other servers can wait for replicas only with WAIT, so compare all waiting modes with their `wait` rows.
     round.derive_detail("x p50", |row, all| {
-        let comparable = if row.system.ends_with(" async") {
-            " async"
-        } else {
-            " wait"
+        let comparable = match row.system.ends_with(" async") {
+            true => " async",
+            false => " wait",
         };
         let peers = common::values_beside(row, all, LATENCY, |peer| {
             peer.kind == Kind::Peer && peer.system.ends_with(comparable)
@@ -149,22 +132,15 @@ fn latency(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     };
     write(WARM_UP)?;
     let written = write(trial.load.time_of("seconds"))?;
-    ensure!(
-        written.closed_connections == 0,
-        "the server closed a connection"
-    );
+    let (refused, closed) = (written.refused, written.closed_connections);
+    ensure!(closed == 0, "the server closed a connection");
     if let Some(refusal) = written.first_refusal {
-        bail!(
-            "{} writes were not acknowledged: {refusal}",
-            written.refused
-        );
+        bail!("{refused} writes were not acknowledged: {refusal}");
     }
     let us = written.latencies.percentiles();
     row.less(LATENCY, us.p50);
-    row.more(
-        "acknowledged writes per second",
-        written.count as f64 / written.elapsed.as_secs_f64(),
-    );
+    let per_second = written.count as f64 / written.elapsed.as_secs_f64();
+    row.more("acknowledged writes per second", per_second);
     row.latency_details("", us);
     Ok(())
 }
@@ -182,11 +158,8 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     proxy.cut();
     group.primary.kill_now()?;
     let written = writing.finish()?;
-    ensure!(
-        written.count > 0,
-        "no write was acknowledged: {}",
-        written.first_refusal.unwrap_or_default()
-    );
+    let refusal = written.first_refusal.unwrap_or_default();
+    ensure!(written.count > 0, "no write was acknowledged: {refusal}");
     let mut promoted = most_advanced(&group)?;
     if !options(&trial.system.variant).is_empty() {
         // Only two of the three servers are left, so `replication-mode all` would never acknowledge a write.
@@ -195,16 +168,16 @@ fn loss(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     promoted.call(&["REPLICAOF", "NO", "ONE"])?;
     let mut lost = 0.0;
     for (writer, &last) in written.last.iter().enumerate() {
-        let stored = match promoted.call(&["GET", &key(writer)])? {
+        let stored = match promoted.call(&["GET", &writer_key(writer)])? {
             Reply::Text(None) => 0,
             reply => reply.into_text()?.parse()?,
         };
         lost += f64::from(last.saturating_sub(stored));
     }
     row.less("acknowledged writes that are lost", lost);
-    row.put(Shown::Sum, "deaths", 1.0);
-    row.put(Shown::Sum, "with loss", f64::from(lost > 0.0));
-    row.put(Shown::Highest, "worst", lost);
+    row.total("deaths", 1.0);
+    row.total("with loss", f64::from(lost > 0.0));
+    row.highest("worst", lost);
     row.detail("acknowledged", written.count as f64);
     Ok(())
 }
@@ -214,18 +187,12 @@ fn most_advanced(group: &Group) -> Result<Client> {
     let mut replicas = Vec::new();
     for replica in &group.replicas {
         let mut client = replica.client()?;
-        wait_until(
-            NOTICE_TIMEOUT,
-            "a replica has not noticed that its primary is gone",
-            || Ok(!is_connected(&mut client)?),
-        )?;
+        let otherwise = "a replica has not noticed that its primary is gone";
+        wait_until(NOTICE_TIMEOUT, otherwise, || Ok(!client.has_primary()?))?;
         replicas.push((offset(&mut client)?, client));
     }
-    Ok(replicas
-        .into_iter()
-        .max_by_key(|(offset, _)| *offset)
-        .context("there is no replica")?
-        .1)
+    let best = replicas.into_iter().max_by_key(|(offset, _)| *offset);
+    Ok(best.context("there is no replica")?.1)
 }
 
 #[cfg(test)]

@@ -6,17 +6,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::group::{Group, SYNC_TIMEOUT, follow, is_connected, offset};
-use crate::load::client::Client;
-use crate::load::generator::{Generator, Limit, WARM_UP};
-use crate::load::open_loop::OpenLoop;
-use crate::load::relay::Relay;
-use crate::load::worker::{Worker, wait_until};
-use crate::measure::stats::Stats;
-use crate::record::row::{Row, Shown};
+use super::group::{Group, SYNC_TIMEOUT, follow, offset};
+use crate::load::{Client, Generator, Limit, OpenLoop, Relay, WARM_UP, Worker, wait_until};
+use crate::measure::Stats;
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::server::saves::await_idle;
-use crate::subjects::common::{self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, RATE, SECONDS};
+use crate::server::{Server, await_idle};
+use crate::subjects::common::{
+    self, BYTES, CLIENTS, CORES, KEYS, PIPELINE, RATE, SECONDS, megabytes,
+};
 use crate::words::Word;
 
 pub(crate) static SYNC: Subject = Subject {
@@ -69,7 +67,6 @@ const CPU: &str = "CPU time of the primary per SET, us";
 /// The pause between two measurements of the lag, and between two checks whether the replica has
 /// caught up.
 const SAMPLING: Duration = Duration::from_millis(25);
-
 const LOOKING: Duration = Duration::from_micros(100);
 
 /// How long writes run before the connection to the replica is cut.
@@ -83,31 +80,24 @@ fn sync(trial: Trial<'_>, row: &mut Row) -> Result<()> {
         let begin = Instant::now();
         follow(trial, &mut client, group.primary.addr)?;
         let wall_s = begin.elapsed().as_secs_f64();
-        await_idle(&mut source)
-            .and_then(|_| await_idle(&mut client))
-            .context("after the full resync")?;
+        let idle = await_idle(&mut source).and_then(|_| await_idle(&mut client));
+        idle.context("after the full resync")?;
         Ok(wall_s)
     };
-    let ((wall_s, taken), given) = group
-        .primary
-        .process()
-        .usage_during(|| replica.process().usage_during(resync))?;
+    let watched = || replica.process.usage_during(resync);
+    let ((wall_s, taken), given) = group.primary.process.usage_during(watched)?;
     row.less("time of a full resync, s", wall_s);
-    row.less(
-        "CPU time of the primary and its children, s",
-        given.cpu + given.children,
-    );
-    row.less(
-        "CPU time of the replica and its children, s",
-        taken.cpu + taken.children,
-    );
+    for (role, usage) in [("primary", given), ("replica", taken)] {
+        let what = format!("CPU time of the {role} and its children, s");
+        row.less(&what, usage.cpu + usage.children);
+    }
     row.detail("child CPU s", given.children);
     Ok(())
 }
 
 fn steady_round(round: &mut Round) -> Result<()> {
     round.measure_each(steady)?;
-    let alone = |row: &Row, all: &[Row]| common::value_with(row, all, ("replicas", "0"), CPU);
+    let alone = |row: &Row, all: &[Row]| common::value_with(row, all, "replicas", "0", CPU);
     round.derive_detail("feed us", |row, all| {
         Some((row.value_of(CPU)? - alone(row, all)?) / row.load.number_of("replicas"))
     });
@@ -124,35 +114,25 @@ fn steady(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     generator.run_until(Limit::Time(WARM_UP))?;
     await_all(&group)?;
     let (sampler, begin) = (sample_lag(&group)?, Instant::now());
-    let (written, usage) = group
-        .primary
-        .process()
-        .usage_during(|| write_bursts(trial, &mut generator))?;
+    let bursts = || write_bursts(trial, &mut generator);
+    let (written, usage) = group.primary.process.usage_during(bursts)?;
     row.less(CPU, 1e6 * usage.cpu / written);
     row.detail("paced krps", written / begin.elapsed().as_secs_f64() / 1e3);
     let lags = sampler.finish()?;
-    for (unit, at) in [("KB", 0), ("ms", 1)]
-        .into_iter()
-        .filter(|_| !lags.is_empty())
-    {
-        let lag = Stats::of(lags.iter().map(|lag| lag[at]));
-        row.detail(&format!("behind {unit}"), lag.median);
-        row.put(Shown::Highest, &format!("worst {unit}"), lag.high);
+    if !lags.is_empty() {
+        for (unit, at) in [("KB", 0), ("ms", 1)] {
+            let lag = Stats::of(lags.iter().map(|lag| lag[at]));
+            row.detail(&format!("behind {unit}"), lag.median);
+            row.highest(&format!("worst {unit}"), lag.high);
+        }
     }
     let outcome = generator.run_until(Limit::Time(trial.load.time_of("seconds")))?;
     let end = Instant::now();
     await_all(&group)?;
-    row.more(
-        "thousand SETs per second without a limit",
-        outcome.per_second() / 1e3,
-    );
-    row.detail(
-        "then ms",
-        group
-            .replicas
-            .first()
-            .map(|_| end.elapsed().as_secs_f64() * 1e3),
-    );
+    let then_ms = end.elapsed().as_secs_f64() * 1e3;
+    let thousands = outcome.per_second() / 1e3;
+    row.more("thousand SETs per second without a limit", thousands);
+    row.detail("then ms", group.replicas.first().map(|_| then_ms));
     outcome.counts.ensure_accepted()
 }
 
@@ -165,10 +145,8 @@ fn write_bursts(trial: Trial<'_>, generator: &mut Generator) -> Result<f64> {
         let outcome = generator.run_until(Limit::Requests(1))?;
         outcome.counts.ensure_accepted()?;
         written += outcome.requests as f64;
-        thread::sleep(
-            Duration::from_secs_f64(written / load.number_of("rate"))
-                .saturating_sub(begin.elapsed()),
-        );
+        let due = Duration::from_secs_f64(written / load.number_of("rate"));
+        thread::sleep(due.saturating_sub(begin.elapsed()));
     }
     Ok(written)
 }
@@ -189,11 +167,7 @@ fn await_all(group: &Group) -> Result<()> {
 /// them. A primary without replicas gets just as many INFO commands, so that the costs are comparable.
 fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
     let mut primary = group.primary.client()?;
-    let mut replica = group
-        .replicas
-        .first()
-        .map(|replica| replica.client())
-        .transpose()?;
+    let mut replica = group.replicas.first().map(Server::client).transpose()?;
     Ok(Worker::start(move |stop| {
         let mut lags = Vec::new();
         while !stop.load(Ordering::Relaxed) {
@@ -202,17 +176,13 @@ fn sample_lag(group: &Group) -> Result<Worker<Vec<[f64; 2]>>> {
                 let first = offset(replica)?;
                 let mut applied = first;
                 while applied < target {
-                    ensure!(
-                        begin.elapsed() < SYNC_TIMEOUT,
-                        "the replica is still behind"
-                    );
+                    let is_in_time = begin.elapsed() < SYNC_TIMEOUT;
+                    ensure!(is_in_time, "the replica is still behind");
                     thread::sleep(LOOKING);
                     applied = offset(replica)?;
                 }
-                lags.push([
-                    target.saturating_sub(first) as f64 / 1e3,
-                    begin.elapsed().as_secs_f64() * 1e3,
-                ]);
+                let behind = target.saturating_sub(first) as f64;
+                lags.push([behind / 1e3, begin.elapsed().as_secs_f64() * 1e3]);
             }
             thread::sleep(SAMPLING);
         }
@@ -236,7 +206,7 @@ fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     proxy.restore();
     let begin = Instant::now();
     wait_until(SYNC_TIMEOUT, "the replica has not caught up", || {
-        Ok(is_connected(&mut replica)? && offset(&mut replica)? >= until)
+        Ok(replica.has_primary()? && offset(&mut replica)? >= until)
     })?;
     row.less(
         "time from the end of the cut until the replica has caught up, s",
@@ -245,20 +215,12 @@ fn cut(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     writer.finish()?.ensure_accepted()?;
     let after = resyncs(&mut primary)?;
     for (what, at) in [("partial", 0), ("full", 1)] {
-        row.put(
-            Shown::Sum,
-            what,
-            after[at]
-                .zip(before[at])
-                .map(|(now, then)| (now - then) as f64),
-        );
+        let both = after[at].zip(before[at]);
+        row.total(what, both.map(|(now, then)| (now - then) as f64));
     }
-    row.detail("missed MB", until.saturating_sub(from) as f64 / 1e6);
-    let backlog = primary
-        .info("replication")?
-        .integer("repl_backlog_size")
-        .ok();
-    row.detail("backlog MB", backlog.map(|bytes| bytes as f64 / 1e6));
+    row.detail("missed MB", megabytes(until.saturating_sub(from)));
+    let backlog = primary.info("replication")?.integer("repl_backlog_size");
+    row.detail("backlog MB", backlog.ok().map(megabytes));
     Ok(())
 }
 

@@ -10,12 +10,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 
 use super::group::Group;
-use crate::load::client::{Client, Reply};
-use crate::load::worker::wait_until;
-use crate::record::row::{Row, Shown};
+use crate::load::{Client, wait_until};
+use crate::record::Row;
 use crate::round::{Subject, Trial};
-use crate::server::process::Server;
-use crate::server::systems::{Kind, System};
+use crate::server::{Kind, Server, System};
 use crate::subjects::common::CORES;
 use crate::words::Word;
 
@@ -39,15 +37,12 @@ pub(crate) static SUBJECT: Subject = Subject {
 
 /// The number of sentinels, and how many of them must agree that the primary is down.
 const SENTINELS: usize = 3;
-
 const QUORUM: usize = 2;
 
-/// Replicas of the primary.
 const REPLICAS: usize = 2;
 
 /// The name of the primary in the sentinels' configuration, and the name of that file.
 const NAME: &str = "lab";
-
 const FILE: &str = "sentinel.conf";
 
 /// How long the sentinels may take to discover each other, and to finish the failover.
@@ -57,20 +52,14 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     let mut group = Group::of_primary(trial, &[])?;
     group.add_replicas(trial, REPLICAS, None)?;
     let old = group.primary.addr;
-    let sentinels = (0..SENTINELS)
-        .map(|_| start(trial, old))
-        .collect::<Result<Vec<_>>>()
-        .context("starting a sentinel")?;
-    let mut clients = sentinels
-        .iter()
-        .map(Server::client)
-        .collect::<Result<Vec<_>>>()?;
-    for client in &mut clients {
-        wait_until(
-            TIMEOUT,
-            "the sentinels have not discovered all replicas and sentinels",
-            || has_discovered_all(client),
-        )?;
+    let sentinels: Result<Vec<_>> = (0..SENTINELS).map(|_| start(trial, old)).collect();
+    let sentinels = sentinels.context("starting a sentinel")?;
+    let mut clients = Vec::new();
+    for sentinel in &sentinels {
+        let mut client = sentinel.client()?;
+        let otherwise = "the sentinels have not discovered all replicas and sentinels";
+        wait_until(TIMEOUT, otherwise, || has_discovered_all(&mut client))?;
+        clients.push(client);
     }
     let begin = Instant::now();
     group.primary.kill_now()?;
@@ -80,7 +69,7 @@ fn measure(trial: Trial<'_>, row: &mut Row) -> Result<()> {
     })?;
     let seconds = begin.elapsed().as_secs_f64();
     row.less("time without writes after the primary died, s", seconds);
-    row.put(Shown::Highest, "worst s", seconds);
+    row.highest("worst s", seconds);
     Ok(())
 }
 
@@ -93,38 +82,18 @@ fn start(trial: Trial<'_>, addr: SocketAddr) -> Result<Server> {
     );
     fs::write(directory.path.join(FILE), text)?;
     let program = trial.system.words.first().context("the command is empty")?;
-    let words = [
-        program,
-        FILE,
-        "--port",
-        "{port}",
-        "--bind",
-        "127.0.0.1",
-        "--sentinel",
-    ];
-    Server::start(
-        &System::new("sentinel", Kind::Peer, words),
-        directory,
-        trial.stage.pinning.server,
-    )
-}
-
-/// The strings in a reply that is an array.
-fn texts(reply: &Reply) -> Vec<String> {
-    reply
-        .elements()
-        .iter()
-        .filter_map(|part| part.clone().into_text().ok())
-        .collect()
+    let options = "--port {port} --bind 127.0.0.1 --sentinel".split(' ');
+    let words = [program, FILE].into_iter().chain(options);
+    let sentinel = System::new("sentinel", Kind::Peer, words);
+    Server::start(&sentinel, directory, trial.stage.pinning.server)
 }
 
 /// Whether a sentinel has discovered all replicas and all other sentinels.
 fn has_discovered_all(client: &mut Client) -> Result<bool> {
-    let fields = texts(&client.ask(&["SENTINEL", "MASTER", NAME])?);
+    let fields = client.ask(&["SENTINEL", "MASTER", NAME])?.texts();
     let has = |name: &str, count: usize| {
-        fields
-            .windows(2)
-            .any(|pair| pair[0] == name && pair[1].parse() == Ok(count))
+        let mut pairs = fields.windows(2);
+        pairs.any(|pair| pair[0] == name && pair[1].parse() == Ok(count))
     };
     Ok(has("num-slaves", REPLICAS) && has("num-other-sentinels", SENTINELS - 1))
 }
@@ -134,7 +103,7 @@ fn new_primary_accepts_write(sentinels: &mut [Client], old: SocketAddr) -> Resul
     for sentinel in sentinels {
         let reply = sentinel.ask(&["SENTINEL", "GET-MASTER-ADDR-BY-NAME", NAME])?;
         // The new primary may not be ready yet, or the sentinels may have closed its connections.
-        if let Ok(addr) = texts(&reply).join(":").parse::<SocketAddr>()
+        if let Ok(addr) = reply.texts().join(":").parse::<SocketAddr>()
             && addr != old
             && let Ok(mut client) = Client::connect(addr)
             && client.call(&["SET", "after", "failover"]).is_ok()

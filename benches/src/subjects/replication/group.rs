@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::load::client::{Client, Fields};
-use crate::load::relay::Relay;
-use crate::load::worker::wait_until;
+use crate::load::{Client, Fields, Relay, wait_until};
 use crate::round::Trial;
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::subjects::common::fill_strings;
+use crate::words::owned;
 
 /// How long replicas may take to get the dataset or to catch up.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
@@ -19,12 +18,9 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(300);
 /// An option for every server: start a full resync at once, without waiting for more replicas.
 const NO_SYNC_DELAY: [&str; 2] = ["--repl-diskless-sync-delay", "0"];
 
-/// A primary and its replicas.
 #[derive(Debug)]
 pub(super) struct Group {
-    /// The primary.
     pub(super) primary: Server,
-    /// The replicas.
     pub(super) replicas: Vec<Server>,
     /// Further options for each server.
     options: Vec<String>,
@@ -39,7 +35,7 @@ impl Group {
         Ok(Self {
             primary,
             replicas: Vec::new(),
-            options: options.into_iter().map(str::to_owned).collect(),
+            options: owned(&options),
         })
     }
 
@@ -58,11 +54,8 @@ impl Group {
     ) -> Result<()> {
         for _ in 0..count {
             let replica = self.start_follower(trial)?;
-            follow(
-                trial,
-                &mut replica.client()?,
-                proxy.map_or(self.primary.addr, Relay::addr),
-            )?;
+            let addr = proxy.map_or(self.primary.addr, |proxy| proxy.addr);
+            follow(trial, &mut replica.client()?, addr)?;
             self.replicas.push(replica);
         }
         let mut client = self.primary.client()?;
@@ -74,20 +67,11 @@ impl Group {
 
 /// Makes a server a replica of the one at `addr`, and waits until it has all keys.
 pub(super) fn follow(trial: Trial<'_>, client: &mut Client, addr: SocketAddr) -> Result<()> {
-    client.call(&[
-        "REPLICAOF",
-        &addr.ip().to_string(),
-        &addr.port().to_string(),
-    ])?;
+    client.follow(addr)?;
     let keys = u64::from(trial.load.whole_of("keys"));
     wait_until(SYNC_TIMEOUT, "the replica does not have all keys", || {
-        Ok(is_connected(client)? && client.call_for_number(&["DBSIZE"])? == keys)
+        Ok(client.has_primary()? && client.call_for_number(&["DBSIZE"])? == keys)
     })
-}
-
-/// Whether a replica is connected to its primary.
-pub(super) fn is_connected(replica: &mut Client) -> Result<bool> {
-    Ok(replica.info("replication")?.field("master_link_status") == Some("up"))
 }
 
 /// The replication offset: the bytes that a primary has produced or a replica has applied.
@@ -105,10 +89,8 @@ fn offset_in(info: &Fields) -> Result<u64> {
 }
 
 fn online_replicas(info: &Fields) -> usize {
-    info.0
-        .lines()
-        .filter(|line| line.starts_with("slave") && line.contains("state=online"))
-        .count()
+    let replicas = info.0.lines().filter(|line| line.starts_with("slave"));
+    replicas.filter(|it| it.contains("state=online")).count()
 }
 
 #[cfg(test)]

@@ -4,16 +4,15 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
-use crate::load::client::{Client, Reply};
-use crate::load::worker::Worker;
-use crate::measure::process::Process;
+use crate::load::{Client, Reply, Worker, key_name};
+use crate::measure::Process;
+use crate::record::Row;
 use crate::round::Trial;
-use crate::server::process::Server;
-use crate::server::systems::System;
+use crate::server::{Server, System};
 
 /// The folder of the store, in the directory of the server.
 pub(super) const FOLDER: &str = "tiered";
@@ -37,10 +36,8 @@ pub(super) struct Filled {
     pub(super) parts: u64,
 }
 
-/// The measurements of filling a server.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fill {
-    /// How long it took.
     pub(super) took: Duration,
     /// The most resident bytes.
     pub(super) peak: u64,
@@ -57,7 +54,7 @@ impl Filled {
             let mut client = server.client()?;
             let (empty, begin) = (memory_without_buffers(&mut client), Instant::now());
             client.send_each(keys, |key, out| write_set(key, 0, bytes, out))?;
-            let (took, peak) = (begin.elapsed(), server.process().peak_resident_bytes()?);
+            let (took, peak) = (begin.elapsed(), server.process.peak_resident_bytes()?);
             Ok(Fill { took, peak, empty })
         })?;
         server.sync_files(FOLDER);
@@ -67,11 +64,6 @@ impl Filled {
             fill,
             parts: 0,
         })
-    }
-
-    /// The running server.
-    pub(super) fn server(&mut self) -> Result<&mut Server> {
-        self.server.as_mut().context("the server is not running")
     }
 }
 
@@ -83,12 +75,8 @@ fn has_store(system: &System) -> bool {
 
 /// The system to measure, with `maxmemory` if it has a store.
 pub(super) fn system(trial: Trial<'_>) -> System {
-    let options = [
-        "--repl-diskless-sync-delay",
-        "0",
-        "--maxmemory",
-        &maxmemory(trial),
-    ];
+    let limit = maxmemory(trial);
+    let options = ["--repl-diskless-sync-delay", "0", "--maxmemory", &limit];
     match has_store(trial.system) {
         true => trial.system.with_options(options),
         false => trial.system.clone(),
@@ -103,6 +91,12 @@ pub(super) fn maxmemory(trial: Trial<'_>) -> String {
 /// Divides `bytes` by the parameter `maxmemory`.
 pub(super) fn of_maxmemory(trial: Trial<'_>, bytes: u64) -> f64 {
     bytes as f64 / trial.load.number_of("maxmemory")
+}
+
+/// Adds the figure `peak memory WHEN / maxmemory` for a peak of `bytes`.
+pub(super) fn put_peak(trial: Trial<'_>, row: &mut Row, when: &str, bytes: u64) {
+    let what = format!("peak memory {when} / maxmemory");
+    row.less(&what, of_maxmemory(trial, bytes));
 }
 
 /// The bytes of all values.
@@ -121,11 +115,6 @@ pub(super) fn memory_without_buffers(client: &mut Client) -> Option<u64> {
     let info = client.info("everything").ok()?;
     let buffers = info.integer("tiered_buffer_memory").ok()?;
     info.integer("used_memory").ok()?.checked_sub(buffers)
-}
-
-/// The name of the key with this number.
-pub(super) fn name(key: u32) -> String {
-    format!("key:{key:012}")
 }
 
 /// Appends a value: random bytes that depend only on the key and the version.
@@ -163,7 +152,7 @@ pub(super) fn ensure_reply(key: u32, reply: &Reply, expected: &Reply) -> Result<
     ensure!(
         reply == expected,
         "WRONG DATA: the reply for {} is {}, and should be {}",
-        name(key),
+        key_name(key),
         short(reply),
         short(expected)
     );
@@ -176,7 +165,7 @@ pub(super) fn check(trial: Trial<'_>, server: &Server) -> Result<()> {
     let mut client = server.client()?;
     client.ensure_keys(keys)?;
     for key in (0..keys).step_by(keys.div_ceil(CHECKED_KEYS) as usize) {
-        let reply = client.ask(&["GET", &name(key)])?;
+        let reply = client.ask(&["GET", &key_name(key)])?;
         ensure_reply(key, &reply, &value_reply(key, 0, bytes))?;
     }
     Ok(())

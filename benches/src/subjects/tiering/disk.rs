@@ -12,10 +12,10 @@ use dovetail_backends::sys::file_ring::{FileRing, Transfer, Transferable};
 use rand::rngs::SmallRng;
 use rand::{Rng as _, RngCore as _, SeedableRng as _};
 
-use crate::load::worker::Worker;
-use crate::measure::latency::Latencies;
+use crate::load::Worker;
+use crate::measure::Latencies;
 use crate::round::Trial;
-use crate::server::process::ScratchDir;
+use crate::server::ScratchDir;
 
 /// Direct I/O needs addresses, offsets and lengths that are multiples of this.
 const PAGE: usize = 4096;
@@ -34,23 +34,21 @@ pub(super) struct Disk {
 struct PlainFile {
     file: Arc<File>,
     bytes: u64,
-    /// Dropping it removes the file.
+    /// The file is removed when this directory is dropped.
     directory: ScratchDir,
 }
 
 /// The bytes per second of going through the file from front to end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Speeds {
-    /// When it is only read.
+    /// The speed when the file is only read.
     pub(super) read: f64,
-    /// When it is also written to another file on the same disk.
+    /// The speed when each block is also written to another file on the same disk.
     pub(super) copy: f64,
 }
 
-/// The result of reading at random places.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reads {
-    /// Reads per second.
     pub(super) per_second: f64,
     /// The median time of a read, in microseconds.
     pub(super) median: f64,
@@ -104,8 +102,9 @@ impl Disk {
             let (buffer, begin) = (aligned(&mut memory, BLOCK), Instant::now());
             for offset in (0..plain.bytes).step_by(BLOCK) {
                 plain.file.read_exact_at(buffer, offset)?;
-                copy.iter()
-                    .try_for_each(|copy| copy.write_all_at(buffer, offset))?;
+                if let Some(copy) = &copy {
+                    copy.write_all_at(buffer, offset)?;
+                }
             }
             copy.iter().try_for_each(File::sync_all)?;
             anyhow::Ok(plain.bytes as f64 / begin.elapsed().as_secs_f64())
@@ -128,10 +127,8 @@ impl Disk {
         let bytes =
             u64::from(trial.load.whole_of("keys")) * u64::from(trial.load.whole_of("bytes"));
         let (mut rng, mut memory) = (SmallRng::seed_from_u64(trial.seed), Vec::new());
-        let (buffer, bytes) = (
-            aligned(&mut memory, BLOCK),
-            bytes.next_multiple_of(BLOCK as u64),
-        );
+        let buffer = aligned(&mut memory, BLOCK);
+        let bytes = bytes.next_multiple_of(BLOCK as u64);
         for offset in (0..bytes).step_by(BLOCK) {
             rng.fill_bytes(buffer);
             file.write_all_at(buffer, offset)
@@ -189,7 +186,7 @@ fn repeat_in_ring(
     mut ready: Vec<RandomRead>,
     end: Instant,
 ) -> Result<Latencies> {
-    let mut latencies = Latencies::new();
+    let mut latencies = Latencies::default();
     loop {
         for read in ready.drain(..) {
             ensure!(ring.push(read).is_ok(), "io_uring does not take a read");
@@ -210,7 +207,7 @@ fn repeat_in_ring(
 fn repeat_in_threads(reads: Vec<RandomRead>, end: Instant) -> Result<Latencies> {
     let reader = |mut read: RandomRead| {
         Worker::start(move |_| {
-            let mut latencies = Latencies::new();
+            let mut latencies = Latencies::default();
             while read.begin < end {
                 let offset = read.next_offset();
                 read.file
@@ -220,9 +217,9 @@ fn repeat_in_threads(reads: Vec<RandomRead>, end: Instant) -> Result<Latencies> 
             Ok(latencies)
         })
     };
-    let mut all = Latencies::new();
+    let mut all = Latencies::default();
     for reader in reads.into_iter().map(reader).collect::<Vec<_>>() {
-        all.add(&reader.finish()?)?;
+        all.add(&reader.finish()?);
     }
     Ok(all)
 }

@@ -10,15 +10,15 @@ mod soak;
 mod transfers;
 mod writes;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 
 use self::dataset::Filled;
 use self::disk::Disk;
-use super::common::{BYTES, CORES, KEYS, SECONDS};
-use crate::measure::stats::{Stats, ratio};
-use crate::record::row::Row;
+use super::common::{BYTES, CORES, KEYS, SECONDS, values_beside};
+use crate::measure::{Stats, ratio};
+use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
-use crate::words::{Role, Word, number, values_of};
+use crate::words::{Role, Word, values_of};
 
 pub(super) static SUBJECT: Subject = Subject {
     name: "tiering",
@@ -51,8 +51,8 @@ pub(super) static SUBJECT: Subject = Subject {
     measure,
 };
 
-/// The parts, in the order in which they run. It needs the least space on the disk, and only the last part changes
-/// what the keys hold.
+/// The parts, in the order in which they run. This order needs the least space on the disk. Only the last part
+/// changes the values of the keys.
 const PARTS: [&str; 8] = [
     "fill", "hot", "cold", "copy", "snapshot", "restart", "replace", "soak",
 ];
@@ -64,20 +64,17 @@ const fn setting(name: &'static str, usual: &'static str, help: &'static str) ->
 fn measure(round: &mut Round) -> Result<()> {
     order_parts(round);
     let mut disk = Disk::default();
-    round.measure_prepared(
-        |trial, earlier| earlier.map_or_else(|| Filled::start(trial), Ok),
-        |trial, filled, row| measure_part(trial, filled, &mut disk, row),
-    )?;
+    round.measure_reusing(Filled::start, |trial, filled, row| {
+        measure_part(trial, filled, &mut disk, row)
+    })?;
     for (detail, what) in [
         ("CPU / none", reads::HOT_CPU),
         ("p99.9 / none", reads::TAIL),
     ] {
         round.derive_detail(detail, |row, all| {
             let median = |system: &str| {
-                let rows = all
-                    .iter()
-                    .filter(|one| one.system == system && one.load == row.load);
-                let values: Vec<f64> = rows.filter_map(|one| one.value_of(what)).collect();
+                let values = values_beside(row, all, what, |one| one.system == system);
+                let values: Vec<f64> = values.collect();
                 (!values.is_empty()).then(|| Stats::of(values).median)
             };
             let none = all.iter().find(|one| one.system.ends_with("-none"))?;
@@ -90,25 +87,16 @@ fn measure(round: &mut Round) -> Result<()> {
 /// Sorts the chosen parts, and repeats the short ones. The servers take turns in each pass, so that a change of the
 /// machine's speed affects all of them. The tables show passes like rounds.
 fn order_parts(round: &mut Round) {
-    let passes = values_of(&round.words, "passes").first();
-    let passes = passes.and_then(|text| number(text)).unwrap_or(1.0);
-    for (_, chosen) in round.words.iter_mut().filter(|(word, _)| word == "part") {
-        let mut ordered = Vec::new();
-        for part in PARTS
-            .map(str::to_owned)
-            .iter()
-            .filter(|part| chosen.contains(part))
-        {
-            let times = if part == "hot" || part == "cold" {
-                passes
-            } else {
-                1.0
-            };
-            let counted = (0..).take_while(|&pass| f64::from(pass) < times);
-            ordered.extend(counted.map(|_| part.clone()));
+    let passes = round.loads()[0].size_of("passes");
+    let chosen = values_of(&round.words, "part");
+    let mut ordered = Vec::new();
+    for part in PARTS.map(str::to_owned) {
+        let is_short = part == "hot" || part == "cold";
+        if chosen.contains(&part) {
+            ordered.extend(vec![part; if is_short { passes } else { 1 }]);
         }
-        *chosen = ordered;
     }
+    round.set_values("part", ordered);
 }
 
 fn measure_part(
@@ -118,7 +106,7 @@ fn measure_part(
     row: &mut Row,
 ) -> Result<()> {
     let part = trial.load.text_of("part");
-    // Each pass needs other random keys than those before it, which have made theirs hot.
+    // Each pass needs new random keys, because the keys that earlier passes have read are hot now.
     filled.parts += 1;
     let seed = trial.seed.wrapping_add(filled.parts << 40);
     let trial = Trial { seed, ..trial };
@@ -129,7 +117,9 @@ fn measure_part(
         return transfers::restart(trial, filled, row);
     }
     let (has_store, fill) = (filled.has_store, filled.fill);
-    filled.server()?.watched(|server| match part {
+    let server = filled.server.as_mut();
+    let server = server.context("the server is not running")?;
+    server.watched(|server| match part {
         "hot" => reads::hot(trial, server, row),
         "cold" => reads::cold(trial, server, has_store, disk, row),
         "soak" => soak::run(trial, server, row),

@@ -4,23 +4,21 @@ use std::net::SocketAddr;
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{RngCore as _, SeedableRng as _};
 
-use super::dataset::{name, tiered};
+use super::dataset::tiered;
 use super::disk::Disk;
-use crate::load::client::{Client, encode};
-use crate::load::generator::{Generator, Limit, Outcome};
-use crate::load::open_loop::OpenLoop;
-use crate::load::paced::{Overdue, Pace, Waits};
-use crate::load::replies::ReplyCounts;
-use crate::load::request::Requests;
-use crate::load::worker::Worker;
-use crate::measure::latency::Percentiles;
-use crate::record::row::{Row, Shown};
+use crate::load::{
+    Client, Generator, Limit, OpenLoop, Outcome, Pace, ReplyCounts, Requests, Waits, Worker,
+    encode, key_name,
+};
+use crate::measure::Percentiles;
+use crate::record::Row;
 use crate::round::Trial;
-use crate::server::process::Server;
+use crate::server::Server;
+use crate::words::rounded_down;
 
 /// The names of the figures that are also compared with the server without a store.
 pub(super) const HOT_CPU: &str = "server CPU time of a hot GET, us";
@@ -28,19 +26,19 @@ pub(super) const TAIL: &str = "p99.9 of hot GETs beside cold GETs, us";
 
 /// One in this many keys belongs to the hot keys whose GETs are measured for CPU time.
 pub(super) const HOT_PART: u32 = 50;
-/// The readers whose waits are measured ask only for this many keys: so often for each that it stays hot.
+/// The readers whose waits are measured ask only for this many keys. So they read each key often, and it stays hot.
 pub(super) const WATCHED_KEYS: u32 = 200;
 /// The time from one request of these readers to the next.
 const INTERVAL: Duration = Duration::from_micros(250);
 /// The readers that take turns where overdue requests are queued. One alone would fall behind without end if each of
 /// its requests took a little longer than [`INTERVAL`], which is no wait that independent clients have.
 const READERS: u32 = 8;
-/// Keys that are to be hot are read at least the first number of times, and at most the second.
+/// The minimum and the maximum number of times that `make_hot` reads each key.
 const WARMING: (u32, u32) = (4, 30);
 /// The connections and the pipeline of the hot GETs whose CPU time is measured.
 const HOT_CLIENTS: usize = 16;
 const HOT_PIPELINE: usize = 16;
-/// The pipeline of the cold GETs that are also measured with one.
+/// Cold GETs are measured without pipelining, and with this many GETs in each batch.
 const COLD_PIPELINE: usize = 16;
 /// The pause of the thread that sends cold GETs at a fixed rate. After a long one it would send a burst, and hot GETs
 /// would wait for that.
@@ -50,12 +48,8 @@ const PAUSE: Duration = Duration::from_micros(50);
 pub(super) fn hot(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (keys, mut client) = (trial.load.whole_of("keys") / HOT_PART, server.client()?);
     make_hot(&mut client, keys)?;
-    let run = read(
-        trial,
-        server,
-        gets(keys, HOT_PIPELINE, trial.seed)?,
-        HOT_CLIENTS,
-    )?;
+    let gets = gets(keys, HOT_PIPELINE, trial.seed)?;
+    let run = read(trial, server, gets, HOT_CLIENTS)?;
     row.less(HOT_CPU, run.cpu_us);
     row.detail("fetched %", 100.0 * run.fetched);
     Ok(())
@@ -82,17 +76,13 @@ pub(super) fn cold(
         anyhow::Ok((plain, run, fetched))
     };
     let (plain, run, _) = compare(1, 1)?;
-    row.less(
-        "median of single cold GETs, us",
-        run.outcome.latencies.percentiles().p50,
-    );
+    let single = run.outcome.latencies.percentiles();
+    row.less("median of single cold GETs, us", single.p50);
     row.detail("disk single p50 us", plain.median);
     let (plain, run, fetched) = compare(depth, 1)?;
     let per_second = fetched * run.outcome.per_second();
-    row.more(
-        "cold GETs per second / reads of the plain reader",
-        per_second / plain.per_second,
-    );
+    let share = per_second / plain.per_second;
+    row.more("cold GETs per second / reads of the plain reader", share);
     row.detail("cold GETs/s", per_second);
     row.detail("disk reads/s", plain.per_second);
     row.detail("cold p50 us", run.outcome.latencies.percentiles().p50);
@@ -110,25 +100,20 @@ pub(super) fn cold(
     row.detail("pipelined CPU us", run.cpu_us);
     make_hot(&mut server.client()?, WATCHED_KEYS)?;
     let alone = hot_waits(trial, server.addr, None)?;
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "a rate is positive, and far below the limit"
-    )]
     let load = OpenLoop {
-        rate: half as u32,
+        rate: rounded_down(half),
         connections: depth,
         pause: PAUSE,
     };
     let load = load.send_to(server.addr, gets(1)?)?;
     let beside = hot_waits(trial, server.addr, Some(&load));
-    ensure_found(&load.finish()?)?;
+    load.finish()?.ensure_found()?;
     let beside = beside?;
     row.less(TAIL, beside.p999);
-    row.put(Shown::Highest, "beside max ms", beside.max / 1e3);
+    row.highest("beside max ms", beside.max / 1e3);
     row.detail("beside GETs/s", half);
     row.detail("alone p99.9 us", alone.p999);
-    row.put(Shown::Highest, "alone max ms", alone.max / 1e3);
+    row.highest("alone max ms", alone.max / 1e3);
     Ok(())
 }
 
@@ -136,7 +121,7 @@ pub(super) fn cold(
 pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
     for pass in 1..=WARMING.1 {
         let before = fetches(client);
-        client.send_each(keys, |key, out| encode(&["GET", &name(key)], out))?;
+        client.send_each(keys, |key, out| encode(&["GET", &key_name(key)], out))?;
         if pass >= WARMING.0 && fetches(client) == before {
             break;
         }
@@ -146,23 +131,7 @@ pub(super) fn make_hot(client: &mut Client, keys: u32) -> Result<()> {
 
 /// Starts a single reader of hot keys, which skips its overdue requests.
 pub(super) fn start_hot_reader(addr: SocketAddr, seed: u64) -> Result<Worker<Waits>> {
-    let pace = Pace {
-        interval: INTERVAL,
-        first: Duration::ZERO,
-        overdue: Overdue::Skipped,
-    };
-    pace.send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
-}
-
-/// Fails if a GET got an error, or found no value.
-pub(super) fn ensure_found(counts: &ReplyCounts) -> Result<()> {
-    counts.ensure_accepted()?;
-    ensure!(
-        counts.nils == 0,
-        "{} GETs of existing keys found nothing",
-        counts.nils
-    );
-    Ok(())
+    Pace::skipping(INTERVAL).send_to(addr, gets(WATCHED_KEYS, 1, seed)?)
 }
 
 /// Measures the waits of the readers of hot keys. `load` is stopped together with them: if the server cannot keep
@@ -173,11 +142,7 @@ fn hot_waits(
     load: Option<&Worker<ReplyCounts>>,
 ) -> Result<Percentiles> {
     let start = |index: u32| {
-        let pace = Pace {
-            interval: INTERVAL * READERS,
-            first: INTERVAL * index,
-            overdue: Overdue::Queued,
-        };
+        let pace = Pace::queuing(INTERVAL * READERS, INTERVAL * index);
         pace.send_to(addr, gets(WATCHED_KEYS, 1, trial.seed ^ u64::from(index))?)
     };
     let readers = (0..READERS).map(start).collect::<Result<Vec<_>>>()?;
@@ -185,7 +150,7 @@ fn hot_waits(
     load.into_iter().for_each(Worker::ask_to_stop);
     readers.iter().for_each(Worker::ask_to_stop);
     let waits = Waits::of(readers)?;
-    ensure_found(&waits.counts)?;
+    waits.counts.ensure_found()?;
     Ok(waits.latencies.percentiles())
 }
 
@@ -211,13 +176,13 @@ struct Run {
 
 /// Sends GETs as fast as the server answers them.
 fn read(trial: Trial<'_>, server: &Server, gets: Requests, clients: usize) -> Result<Run> {
-    let (process, mut client) = (server.process(), server.client()?);
+    let (process, mut client) = (server.process, server.client()?);
     let read_bytes = || process.fields_of("io")?.integer("read_bytes");
     let mut generator = Generator::connect(server.addr, clients, gets)?;
     let before = (fetches(&mut client), read_bytes()?);
     let limit = Limit::Time(trial.load.time_of("seconds"));
     let (outcome, usage) = process.usage_during(|| generator.run_until(limit))?;
-    ensure_found(&outcome.counts)?;
+    outcome.counts.ensure_found()?;
     let requests = outcome.requests as f64;
     Ok(Run {
         outcome,

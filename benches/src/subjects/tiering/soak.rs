@@ -12,16 +12,14 @@ use anyhow::Result;
 use rand::rngs::SmallRng;
 use rand::{Rng as _, SeedableRng as _};
 
-use super::dataset::{FOLDER, ensure_reply, name, of_maxmemory, value_reply, write_set};
-use super::reads::{HOT_PART, WATCHED_KEYS, ensure_found, make_hot, start_hot_reader};
-use crate::load::client::{Client, Reply, encode};
-use crate::load::worker::Worker;
-use crate::measure::latency::Latencies;
-use crate::record::row::{Plot, Row, Shown};
+use super::dataset::{FOLDER, ensure_reply, of_maxmemory, value_reply, write_set};
+use super::reads::{HOT_PART, WATCHED_KEYS, make_hot, start_hot_reader};
+use crate::load::{Client, Reply, Worker, encode, key_name};
+use crate::measure::Latencies;
+use crate::record::{Plot, Row};
 use crate::report::print_text;
 use crate::round::Trial;
-use crate::server::process::Server;
-use crate::server::systems::{Kind, System};
+use crate::server::{Kind, Server, System};
 
 /// The connections of the mix, and the requests that each sends together.
 const CONNECTIONS: u32 = 8;
@@ -32,14 +30,11 @@ const PERIODS: u32 = 60;
 const PRINTED: Duration = Duration::from_secs(5);
 /// No reader of hot keys should wait longer.
 const WAIT_GOAL: Duration = Duration::from_millis(20);
+const WAIT_GOAL_MS: f64 = 1e3 * WAIT_GOAL.as_secs_f64();
 
 /// The charts: the title, the vertical axis, and the goal.
 const CHARTS: [(&str, &str, Option<f64>); 4] = [
-    (
-        "longest wait of a hot GET",
-        "ms",
-        Some(1e3 * WAIT_GOAL.as_secs_f64()),
-    ),
+    ("longest wait of a hot GET", "ms", Some(WAIT_GOAL_MS)),
     ("longest wait of the probe", "ms", None),
     ("peak memory", "RSS / maxmemory", Some(1.1)),
     ("space on disk", "GB", None),
@@ -57,11 +52,9 @@ pub(super) fn run(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()
     let watched = watch(trial, server, &probe, &mixes, row);
     mixes.iter().for_each(Worker::ask_to_stop);
     let checked = mixes.into_iter().map(Worker::finish).sum::<Result<u64>>()?;
-    row.put(Shown::Sum, "checked replies", checked as f64);
-    row.detail(
-        "soak requests/s",
-        checked as f64 / begin.elapsed().as_secs_f64(),
-    );
+    row.total("checked replies", checked as f64);
+    let seconds = begin.elapsed().as_secs_f64();
+    row.detail("soak requests/s", checked as f64 / seconds);
     watched
 }
 
@@ -73,13 +66,13 @@ fn watch(
     mixes: &[Worker<u64>],
     row: &mut Row,
 ) -> Result<()> {
-    let (process, period) = (server.process(), trial.load.time_of("duration") / PERIODS);
+    let (process, period) = (server.process, trial.load.time_of("duration") / PERIODS);
     let start_readers = || {
         let reader = start_hot_reader(server.addr, trial.seed)?;
         anyhow::Ok([reader, start_hot_reader(probe.addr, trial.seed)?])
     };
     let (mut readers, begin) = (start_readers()?, Instant::now());
-    let (mut all, mut points) = ([Latencies::new(), Latencies::new()], Vec::new());
+    let (mut all, mut points) = ([Latencies::default(), Latencies::default()], Vec::new());
     for end in (1..=PERIODS).map(|number| period * number) {
         process.reset_peak()?;
         thread::sleep(end.saturating_sub(begin.elapsed()));
@@ -89,9 +82,9 @@ fn watch(
         let mut point = [0.0, 0.0, peak, server.space_of(FOLDER) as f64 / 1e9];
         for (index, waits) in ended.into_iter().enumerate() {
             let waits = waits?;
-            ensure_found(&waits.counts)?;
+            waits.counts.ensure_found()?;
             point[index] = waits.latencies.percentiles().max / 1e3;
-            all[index].add(&waits.latencies)?;
+            all[index].add(&waits.latencies);
         }
         if period >= PRINTED {
             let [wait, stall, peak, space] = point;
@@ -105,9 +98,9 @@ fn watch(
             break;
         }
     }
-    readers
-        .into_iter()
-        .try_for_each(|reader| reader.finish().map(drop))?;
+    for reader in readers {
+        reader.finish()?;
+    }
     report(&points, &all, row);
     Ok(())
 }
@@ -117,29 +110,20 @@ fn report(points: &[(f64, [f64; 4])], [hot, probe]: &[Latencies; 2], row: &mut R
     let values = |chart: usize| points.iter().map(move |(at, values)| (*at, values[chart]));
     let most = |chart| values(chart).map(|point| point.1).fold(0.0, f64::max);
     row.less("longest wait of a hot GET in the soak, ms", most(0));
-    row.put(Shown::Highest, "probe max ms", most(1));
+    row.highest("probe max ms", most(1));
     row.less("peak memory in the soak / maxmemory", most(2));
-    row.put(Shown::Highest, "most GB on disk", most(3));
+    row.highest("most GB on disk", most(3));
     for (name, waits) in [("soak", hot), ("probe", probe)] {
-        row.put(
-            Shown::Sum,
-            &format!("{name} 20 ms+"),
-            waits.at_least(WAIT_GOAL) as f64,
-        );
+        row.total(&format!("{name} 20 ms+"), waits.at_least(WAIT_GOAL) as f64);
     }
     for (chart, (title, y, goal)) in CHARTS.into_iter().enumerate() {
-        let plot = Plot {
-            title: title.to_owned(),
-            x: "seconds".to_owned(),
-            y: y.to_owned(),
-            goal,
-            ..Plot::default()
-        };
+        let mut plot = Plot::new(title, "seconds", y);
+        plot.goal = goal;
         row.draw_curve(&plot, false, values(chart).collect());
     }
 }
 
-/// One connection of the mix. No other one uses its keys, so it knows what each reply must be.
+/// One connection of the mix. No other connection uses the same keys, so each reply can be predicted.
 struct Mix {
     /// Its keys are this one and every [`CONNECTIONS`]th after it.
     first_key: u32,
@@ -186,14 +170,13 @@ impl Mix {
     /// the key and the expected reply.
     fn write_request(&mut self, out: &mut Vec<u8>) -> Result<(u32, Reply)> {
         let part = if self.rng.random() { HOT_PART } else { 1 };
-        let place = self
-            .rng
-            .random_range(0..u32::try_from(self.keys.len())?.div_ceil(part));
+        let places = u32::try_from(self.keys.len())?.div_ceil(part);
+        let place = self.rng.random_range(0..places);
         let key = self.first_key + place * CONNECTIONS;
         let (version, exists) = &mut self.keys[place as usize];
         let reply = match self.rng.random_range(0..100) {
             0..60 => {
-                encode(&["GET", &name(key)], out);
+                encode(&["GET", &key_name(key)], out);
                 match exists {
                     true => value_reply(key, *version, self.bytes),
                     false => Reply::Text(None),
@@ -205,7 +188,7 @@ impl Mix {
                 Reply::Text(Some(b"OK".to_vec()))
             }
             _ => {
-                encode(&["DEL", &name(key)], out);
+                encode(&["DEL", &key_name(key)], out);
                 Reply::Number(std::mem::take(exists).into())
             }
         };

@@ -4,13 +4,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 
-use super::dataset::{Filled, check, of_maxmemory, peak_during, system, value_bytes};
+use super::dataset::{Filled, check, peak_during, put_peak, system, value_bytes};
 use super::disk::Disk;
-use crate::load::worker::wait_until;
-use crate::record::row::Row;
+use crate::load::wait_until;
+use crate::record::Row;
 use crate::round::Trial;
-use crate::server::process::Server;
-use crate::server::saves::PendingSave;
+use crate::server::{Server, save};
 
 /// How long a full copy may take.
 const COPY_TIMEOUT: Duration = Duration::from_secs(3600);
@@ -21,26 +20,16 @@ pub(super) fn copy(trial: Trial<'_>, primary: &Server, row: &mut Row) -> Result<
     let mut replica = stage.start_in(&system(trial), stage.scratch()?, stage.pinning.client)?;
     replica.watched(|replica| {
         let (mut client, begin) = (replica.client()?, Instant::now());
-        let (host, port) = (
-            primary.addr.ip().to_string(),
-            primary.addr.port().to_string(),
-        );
-        let ((), peak) = peak_during(primary.process(), || {
-            client.call(&["REPLICAOF", &host, &port])?;
-            wait_until(COPY_TIMEOUT, "the replica does not have all keys", || {
-                Ok(client.info("replication")?.field("master_link_status") == Some("up"))
-            })
+        let ((), peak) = peak_during(primary.process, || {
+            client.follow(primary.addr)?;
+            let otherwise = "the replica does not have all keys";
+            wait_until(COPY_TIMEOUT, otherwise, || client.has_primary())
         })?;
         row.less("time of a full copy, s", begin.elapsed().as_secs_f64());
-        row.less(
-            "peak memory of the primary in a full copy / maxmemory",
-            of_maxmemory(trial, peak),
-        );
-        let peak = replica.process().peak_resident_bytes()?;
-        row.less(
-            "peak memory of the replica in a full copy / maxmemory",
-            of_maxmemory(trial, peak),
-        );
+        let replica_peak = replica.process.peak_resident_bytes()?;
+        for (role, peak) in [("primary", peak), ("replica", replica_peak)] {
+            put_peak(trial, row, &format!("of the {role} in a full copy"), peak);
+        }
         check(trial, replica).context("in the replica")
     })
 }
@@ -61,14 +50,12 @@ pub(super) fn snapshot(
         speed / plain.read,
     );
     wait_until(COPY_TIMEOUT, "the sent snapshot does not end", || {
-        Ok(client
-            .info("persistence")?
-            .integer("rdb_bgsave_in_progress")?
-            == 0)
+        let info = client.info("persistence")?;
+        Ok(info.integer("rdb_bgsave_in_progress")? == 0)
     })?;
     let begin = Instant::now();
-    let (took, peak) = peak_during(server.process(), || {
-        PendingSave::begin(&mut client, "BGSAVE")?.await_end(&mut client)?;
+    let (took, peak) = peak_during(server.process, || {
+        save(&mut client, "BGSAVE")?;
         Ok(begin.elapsed().as_secs_f64())
     })?;
     let speed = value_bytes(trial) / took;
@@ -77,10 +64,7 @@ pub(super) fn snapshot(
         speed / plain.read,
     );
     row.detail("saved / plain copy", speed / plain.copy);
-    row.less(
-        "peak memory in a snapshot / maxmemory",
-        of_maxmemory(trial, peak),
-    );
+    put_peak(trial, row, "in a snapshot", peak);
     row.detail("snapshot s", took);
     row.detail("disk MB/s", plain.read / 1e6);
     row.detail("plain copy MB/s", plain.copy / 1e6);
@@ -92,23 +76,16 @@ pub(super) fn restart(trial: Trial<'_>, filled: &mut Filled, row: &mut Row) -> R
     let mut start = |directory, after: &str| {
         let core = trial.stage.pinning.server;
         let server = trial.stage.start_in(&system(trial), directory, core)?;
-        let peak = of_maxmemory(trial, server.process().peak_resident_bytes()?);
-        let seconds = server.ready_after.as_secs_f64();
-        row.less(
-            &format!("time to the first answer after {after}, s"),
-            seconds,
-        );
-        row.less(
-            &format!("peak memory of a start after {after} / maxmemory"),
-            peak,
-        );
+        let peak = server.process.peak_resident_bytes()?;
+        let what = format!("time to the first answer after {after}, s");
+        row.less(&what, server.ready_after.as_secs_f64());
+        put_peak(trial, row, &format!("of a start after {after}"), peak);
         check(trial, &server).with_context(|| format!("after {after}"))?;
         anyhow::Ok(server)
     };
-    let (server, begin) = (filled.server.take(), Instant::now());
-    let directory = server
-        .context("the server is not running")?
-        .shut_down("SAVE")?;
+    let server = filled.server.take().context("the server is not running")?;
+    let begin = Instant::now();
+    let directory = server.shut_down("SAVE")?;
     let shutdown = begin.elapsed();
     let directory = start(directory, "a shutdown")?.crash();
     filled.server = Some(start(directory, "kill -9")?);

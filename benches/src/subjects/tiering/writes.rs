@@ -5,15 +5,13 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use super::dataset::{
-    FOLDER, Fill, check, maxmemory, memory_without_buffers, of_maxmemory, peak_during, tiered,
+    FOLDER, Fill, check, maxmemory, memory_without_buffers, peak_during, put_peak, tiered,
     write_set,
 };
-use crate::load::client::Client;
-use crate::load::keys::{Distribution, KeyStream};
-use crate::load::worker::wait_until;
-use crate::record::row::{Plot, Row};
+use crate::load::{Client, Distribution, KeyStream, wait_until};
+use crate::record::{Plot, Row};
 use crate::round::Trial;
-use crate::server::process::Server;
+use crate::server::Server;
 use crate::subjects::common::growth_of_each;
 
 /// How long a server may take to spill all its values.
@@ -25,21 +23,16 @@ const READINGS: u32 = 20;
 /// Reports how the server was filled. Then makes all values cold, and measures the memory that is still in use.
 pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row) -> Result<()> {
     let (keys, mut client) = (trial.load.whole_of("keys"), server.client()?);
-    row.less(
-        "peak memory while filling / maxmemory",
-        of_maxmemory(trial, fill.peak),
-    );
+    put_peak(trial, row, "while filling", fill.peak);
     row.detail("fill SETs/s", f64::from(keys) / fill.took.as_secs_f64());
     client.configure("maxmemory", "1")?;
     wait_until(SPILL_TIMEOUT, "some values are still hot", || {
-        // The policy does not know the few keys that share their place in it with another one, and finds them slowly.
+        // A few keys may stay hot: the eviction policy does not track a key that collides with another key, and
+        // finds such keys only slowly.
         Ok(tiered(&mut client, "hot_entries")? <= u64::from(keys / 100_000))
     })?;
-    let used = memory_without_buffers(&mut client);
-    row.less(
-        "memory of a cold key, bytes",
-        growth_of_each(fill.empty, used, keys),
-    );
+    let each = growth_of_each(fill.empty, memory_without_buffers(&mut client), keys);
+    row.less("memory of a cold key, bytes", each);
     client.configure("maxmemory", &maxmemory(trial))
 }
 
@@ -47,7 +40,7 @@ pub(super) fn fill(trial: Trial<'_>, server: &Server, fill: Fill, row: &mut Row)
 pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Result<()> {
     let (keys, bytes) = (trial.load.whole_of("keys"), trial.load.size_of("bytes"));
     let half = trial.load.whole_of("replacements") * READINGS / 2;
-    let (process, mut client) = (server.process(), server.client()?);
+    let (process, mut client) = (server.process, server.client()?);
     let mut stream = KeyStream::new(Distribution::Uniform, keys, trial.seed);
     let mut space = Vec::new();
     // The bytes that the kernel has written, and those that were spilled.
@@ -76,26 +69,17 @@ pub(super) fn replace(trial: Trial<'_>, server: &Server, row: &mut Row) -> Resul
     let (after, peak) = peak_during(process, || run_half(&mut client))?;
     let sets = f64::from(half) * f64::from(keys / READINGS);
     row.detail("replace SETs/s", sets / begin.elapsed().as_secs_f64());
-    row.less(
-        "peak memory while replacing / maxmemory",
-        of_maxmemory(trial, peak),
-    );
+    put_peak(trial, row, "while replacing", peak);
     let steady = space[half as usize..].iter().map(|point| point.1);
     let most = steady.fold(0.0, f64::max);
     if most > 0.0 {
-        row.less(
-            "bytes written for each byte spilled",
-            per_byte(before, after),
-        );
+        let written = per_byte(before, after);
+        row.less("bytes written for each byte spilled", written);
         row.detail("written in the first half", per_byte(start, before));
         row.less("most bytes on disk for each live byte", most);
-        let plot = Plot {
-            title: "space under random replacement".to_owned(),
-            x: "SETs for each key".to_owned(),
-            y: "bytes on disk for each live byte".to_owned(),
-            goal: Some(1.5),
-            ..Plot::default()
-        };
+        let (x, y) = ("SETs for each key", "bytes on disk for each live byte");
+        let mut plot = Plot::new("space under random replacement", x, y);
+        plot.goal = Some(1.5);
         row.draw_curve(&plot, false, space);
     }
     check(trial, server)

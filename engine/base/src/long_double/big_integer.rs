@@ -70,11 +70,7 @@ impl BigInteger {
         let bits = self.bit_count();
         let Some(below) = bits.checked_sub(128).filter(|below| *below > 0) else {
             let limb = |at: usize| u128::from(self.0.get(at).copied().unwrap_or(0));
-            return Exact {
-                bits: limb(1) << 64 | limb(0),
-                exponent: 0,
-                has_rest: false,
-            };
+            return Exact::new(limb(1) << 64 | limb(0), 0, false);
         };
         let (limbs, shift) = ((below / 64) as usize, below % 64);
         let limb = |at: usize| u128::from(self.0.get(limbs + at).copied().unwrap_or(0));
@@ -87,11 +83,7 @@ impl BigInteger {
         debug_assert!(top >> 127 == 1, "the upper bits begin with the first one");
         let has_rest = self.0[..limbs].iter().any(|limb| *limb != 0)
             || self.0[limbs] & ((1 << shift) - 1) != 0;
-        Exact {
-            bits: top,
-            exponent: exponent_of(below),
-            has_rest,
-        }
+        Exact::new(top, exponent_of(below), has_rest)
     }
 
     /// The decimal digits.
@@ -165,11 +157,7 @@ pub(super) fn quotient(dividend: BigInteger, divisor: BigInteger) -> Exact {
     }
     debug_assert!(bits >> 66 != 0, "the quotient has at least 67 bits");
     let exponent = exponent_of(above) - exponent_of(below) - exponent_of(STEPS - 1);
-    Exact {
-        bits,
-        exponent,
-        has_rest: !rest.0.is_empty(),
-    }
+    Exact::new(bits, exponent, !rest.0.is_empty())
 }
 
 /// The lower and the upper 64 bits.

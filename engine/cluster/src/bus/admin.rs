@@ -3,13 +3,14 @@
 //! Errors are the texts that clients get, without `ERR`.
 
 use super::ClusterBus;
-use crate::host::BusEvent;
+use crate::failover::begin_manual_failover;
 use crate::members::Members;
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::{NodeAddress, OpenSlot};
 use crate::ownership::{Ownership, SlotChange};
 use crate::slots::{SLOTS, SlotSet};
+use dovetail_seam::log_event;
 use std::fmt;
 
 /// Why a request is refused: the text for the client.
@@ -59,18 +60,18 @@ impl ClusterBus {
             self.world.remove_node(key);
             return Ok(());
         }
-        let span = self.world.settings.forgotten_for;
-        if self.world.table.find_member(id).is_none() && self.members.has_heard_of(&self.world, id)
-        {
-            self.members.ban(&mut self.world, id, span);
-            return Ok(());
+        let is_member = self.world.table.find_member(id).is_some();
+        if !self.members.has_heard_of(&self.world, id) {
+            self.known(id)?;
         }
-        self.known(id)?;
-        if self.world.table.me().primary == Some(id) {
+        if is_member && self.world.table.me().primary == Some(id) {
             return refuse("Can't forget my master!");
         }
+        let span = self.world.settings.forgotten_for;
         self.members.ban(&mut self.world, id, span);
-        self.world.announce_removal(id, span);
+        if is_member {
+            self.world.announce_removal(id, span);
+        }
         Ok(())
     }
 
@@ -91,7 +92,7 @@ impl ClusterBus {
         self.world.table.take_slots(ME);
         self.ownership = Ownership::default();
         self.members = Members::default();
-        self.failover.cancel(&mut self.world);
+        self.world.failover.cancel();
         if is_hard {
             let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.world.rng));
             self.world.table.rename(ME, id);
@@ -111,7 +112,7 @@ impl ClusterBus {
     fn known_primary(&self, id: NodeId) -> Result<NodeKey, Refused> {
         let key = self.world.table.find_member(id);
         let key = key.ok_or_else(|| Refused(format!("I don't know about node {id}")))?;
-        match self.world.table.get(key).is_some_and(Node::is_primary) {
+        match self.world.table.is(key, Node::is_primary) {
             true => Ok(key),
             false => refuse("Target node is not a master"),
         }
@@ -127,15 +128,14 @@ impl ClusterBus {
         if key == ME {
             return refuse("Can't replicate myself");
         }
-        if !self.world.table.get(key).is_some_and(Node::is_primary) {
+        if !self.world.table.is(key, Node::is_primary) {
             return refuse("I can only replicate a master, not a replica.");
         }
-        if me.is_primary() && (!me.slots.is_empty() || has_keys) {
+        if me.is_primary() && (me.has_slots() || has_keys) {
             return refuse("To set a master the node must be empty and without assigned slots.");
         }
         if me.primary != Some(id) {
-            self.ownership
-                .follow(&mut self.world, &mut self.failover, id);
+            self.ownership.follow(&mut self.world, id);
         }
         Ok(())
     }
@@ -150,10 +150,10 @@ impl ClusterBus {
         let me = self.world.table.me_mut();
         me.set_role(None);
         me.shard = Some(shard);
-        self.failover.cancel(&mut self.world);
+        self.world.failover.cancel();
         self.world.note_change();
-        self.world
-            .log_node(BusEvent::Role, ME, "is a primary now, without slots");
+        let line = "is a primary now, without slots";
+        self.world.log_node(log_event::CLUSTER_ROLE, ME, line);
         self.world.announce();
         true
     }
@@ -166,8 +166,7 @@ impl ClusterBus {
         if self.world.table.me().is_primary() {
             return refuse("You should send CLUSTER FAILOVER to a replica");
         }
-        let primary = self.world.table.my_primary();
-        let Some(primary) = primary else {
+        let Some(primary) = self.world.table.my_primary() else {
             return refuse("I'm a replica but my master is unknown to me");
         };
         let is_lost = primary.has_failed() || primary.link.is_none();
@@ -182,12 +181,11 @@ impl ClusterBus {
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
             }
-            FailoverMode::Complete => self.failover.begin_manual_failover(&mut self.world, true),
-            FailoverMode::Force => self.failover.begin_manual_failover(&mut self.world, false),
+            FailoverMode::Complete => begin_manual_failover(&mut self.world, true),
+            FailoverMode::Force => begin_manual_failover(&mut self.world, false),
             FailoverMode::Takeover => {
                 self.world.take_new_epoch();
-                self.ownership
-                    .take_over(&mut self.world, &mut self.failover);
+                self.ownership.take_over(&mut self.world);
             }
         }
         Ok(())
@@ -222,19 +220,19 @@ impl ClusterBus {
     /// # Errors
     /// When one of the slots has an owner. Nothing has changed then.
     pub fn add_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        if let Some(busy) = slots
-            .iter()
-            .find(|slot| self.world.table.owner(*slot).is_some())
-        {
+        let table = &self.world.table;
+        if let Some(busy) = slots.iter().find(|slot| table.owner(*slot).is_some()) {
             return refuse(format!("Slot {busy} is already busy"));
         }
+        self.claim_slots(slots)
+    }
+
+    /// Makes this node the owner of `slots`, unless it is a replica.
+    pub(super) fn claim_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
         if self.world.table.me().is_replica() {
             return refuse("A replica cannot own slots");
         }
-        for slot in slots.iter() {
-            self.ownership.give_slot(&mut self.world, slot, Some(ME));
-        }
-        self.world.note_change();
+        self.ownership.give_slots(&mut self.world, slots, Some(ME));
         Ok(())
     }
 
@@ -243,26 +241,18 @@ impl ClusterBus {
     /// # Errors
     /// When one of them has no owner. Nothing has changed then.
     pub fn remove_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        if let Some(free) = slots
-            .iter()
-            .find(|slot| self.world.table.owner(*slot).is_none())
-        {
+        let table = &self.world.table;
+        if let Some(free) = slots.iter().find(|slot| table.owner(*slot).is_none()) {
             return refuse(format!("Slot {free} is already unassigned"));
         }
-        for slot in slots.iter() {
-            self.ownership.give_slot(&mut self.world, slot, None);
-        }
-        self.world.note_change();
+        self.ownership.give_slots(&mut self.world, slots, None);
         Ok(())
     }
 
     /// CLUSTER FLUSHSLOTS: removes all slots from this node.
     pub fn remove_own_slots(&mut self) {
         let slots = self.world.table.take_slots(ME);
-        for slot in slots.iter() {
-            self.ownership.give_slot(&mut self.world, slot, None);
-        }
-        self.world.note_change();
+        self.ownership.give_slots(&mut self.world, &slots, None);
     }
 
     /// CLUSTER SETSLOT. `has_keys`: this server has keys in the slot.
@@ -286,7 +276,7 @@ impl ClusterBus {
         if slot >= SLOTS {
             return refuse("Invalid or out of range slot");
         }
-        let is_mine = self.world.table.owner(slot) == Some(ME);
+        let is_mine = self.owns(slot);
         match change {
             SlotChange::Migrating(_) if !is_mine => {
                 return refuse(format!("I'm not the owner of hash slot {slot}"));
@@ -307,7 +297,7 @@ impl ClusterBus {
             SlotChange::Stable => self.ownership.close_slot(slot),
             SlotChange::Owner(id) => {
                 let owner = self.known(id)?;
-                if !self.world.table.get(owner).is_some_and(Node::is_primary) {
+                if !self.world.table.is(owner, Node::is_primary) {
                     return refuse("Target node is not a master");
                 }
                 if is_mine && owner != ME && has_keys {
@@ -315,8 +305,7 @@ impl ClusterBus {
                         "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
                     ));
                 }
-                self.ownership
-                    .assign_slot(&mut self.world, &mut self.failover, slot, owner);
+                self.ownership.assign_slot(&mut self.world, slot, owner);
             }
         }
         self.world.note_change();
@@ -335,7 +324,7 @@ impl ClusterBus {
     /// # Errors
     /// When the slot is no longer importing: another client has ended the import, or this node is a replica now.
     pub fn complete_import(&mut self, slot: u16) -> Result<(), Refused> {
-        if self.world.table.owner(slot) != Some(ME) && !self.ownership.is_importing(slot) {
+        if !self.owns(slot) && !self.ownership.is_importing(slot) {
             return refuse(format!(
                 "Hash slot {slot} does not arrive any more: another client has closed it"
             ));
@@ -346,8 +335,7 @@ impl ClusterBus {
     /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the move can go on after a
     /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
-        self.ownership
-            .copy_slot_change(&mut self.world, slot, change);
+        (self.ownership).copy_slot_change(&mut self.world, slot, change);
     }
 
     /// Replaces this replica's list of open (migrating or importing) slots by the list of its primary.
@@ -361,10 +349,7 @@ impl ClusterBus {
     /// When the file cannot be written.
     pub fn save_now(&mut self) -> Result<(), Refused> {
         // Write even if nothing has changed: the operator may have removed the file.
-        match self
-            .saves
-            .save_again(&mut self.world, &mut self.failover, &self.ownership)
-        {
+        match self.saves.save_again(&mut self.world, &self.ownership) {
             true => Ok(()),
             false => refuse("error saving the cluster node config: see the log of the server"),
         }

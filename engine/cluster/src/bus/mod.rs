@@ -14,9 +14,9 @@ pub use report::{ClusterFigures, LinkFigures, Shard, ShardNode};
 
 use crate::availability::Availability;
 use crate::describe;
-use crate::failover::Failover;
+use crate::failover;
 use crate::flags::NodeFlags;
-use crate::host::{BusEvent, ClusterHost};
+use crate::host::ClusterHost;
 use crate::links::{FIRST_TICKET, Links};
 use crate::members::Members;
 use crate::message;
@@ -37,6 +37,7 @@ use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::HostError;
+use dovetail_seam::log_event;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
 use std::rc::Rc;
@@ -76,7 +77,6 @@ pub struct ClusterBus {
     members: Members,
     pings: Pings,
     availability: Availability,
-    failover: Failover,
     ownership: Ownership,
     replica_migration: ReplicaMigration,
     saves: Saves,
@@ -93,19 +93,12 @@ impl ClusterBus {
     pub fn new(parts: Parts, now: Now) -> Self {
         let mut rng = Rng::new(parts.seed);
         let table = build_table(&parts, &mut rng, now.monotonic);
-        let Parts {
-            host,
-            record,
-            settings,
-            tls,
-            ..
-        } = parts;
+        let (record, links) = (parts.record, Links::new(parts.tls));
         let mut bus = Self {
-            world: World::new(host, rng, settings, table, Links::new(tls), now),
+            world: World::new(parts.host, rng, parts.settings, table, links, now),
             members: Members::default(),
             pings: Pings::new(now.monotonic),
             availability: Availability::new(now.monotonic),
-            failover: Failover::default(),
             ownership: Ownership::from_record(&record),
             replica_migration: ReplicaMigration::default(),
             saves: Saves::after_vote(record.last_vote_epoch),
@@ -116,10 +109,9 @@ impl ClusterBus {
         bus.world.current_epoch = record.current_epoch;
         bus.world.last_vote_epoch = record.last_vote_epoch;
         bus.apply_own_settings();
-        bus.saves
-            .save(&mut bus.world, &mut bus.failover, &bus.ownership);
-        bus.saves
-            .show_view(Rc::new(describe::make_view(&bus.world, &bus.ownership)));
+        bus.saves.save(&mut bus.world, &bus.ownership);
+        let view = describe::make_view(&bus.world, &bus.ownership);
+        bus.saves.show_view(Rc::new(view));
         bus
     }
 
@@ -141,20 +133,15 @@ impl ClusterBus {
             ip: me.address.ip,
             ..address
         };
-        self.world.links.use_tls(config.tls.tls_cluster);
+        self.world.links.uses_tls = config.tls.tls_cluster;
         self.set_settings(Settings::from_config(config));
     }
 
     fn apply_own_settings(&mut self) {
-        let (ip, announced) = (
-            self.world.settings.announced_ip,
-            self.world.settings.announced.clone(),
-        );
-        let never_fails_over = self.world.settings.never_fails_over;
-        let me = self.world.table.me_mut();
-        me.address.ip = ip.or(me.address.ip);
-        me.announced = announced;
-        me.set(NodeFlags::NO_FAILOVER, never_fails_over);
+        let (settings, me) = (&self.world.settings, self.world.table.me_mut());
+        me.address.ip = settings.announced_ip.or(me.address.ip);
+        me.announced = settings.announced.clone();
+        me.set(NodeFlags::NO_FAILOVER, settings.never_fails_over);
         self.world.note_change();
     }
 
@@ -169,9 +156,9 @@ impl ClusterBus {
         self.world.replication = status;
         self.world.table.me_mut().offset = status.offset;
         // Check a manual failover again: it may be waiting for the replication offset that was just set.
-        self.world.is_changed |= self.failover.is_manual();
+        self.world.is_changed |= self.world.failover.is_manual();
         if is_pause_new {
-            self.failover.ping_manual_candidate(&mut self.world);
+            failover::ping_manual_candidate(&mut self.world);
         }
     }
 
@@ -206,11 +193,10 @@ impl ClusterBus {
     pub fn next_turn(&self) -> Micros {
         // Ask for a turn at once if a command has left a change to evaluate or save, or a message to send.
         let may_save = self.world.is_unsaved && self.saves.is_idle();
+        let election_due = self.world.failover.election_due();
         match self.world.is_changed || may_save || self.world.held.has_new_messages() {
             true => Micros(0),
-            false => {
-                (self.failover.election_due().unwrap_or(Micros::NEVER)).min(self.pings.tick_due())
-            }
+            false => election_due.min(self.pings.tick_due()),
         }
     }
 
@@ -238,20 +224,20 @@ impl ClusterBus {
     #[must_use]
     pub fn has_replicas(&self) -> bool {
         let me = self.world.table.me();
-        !me.slots.is_empty() && self.world.table.replicas_of(me.id).next().is_some()
+        me.has_slots() && self.world.table.replicas_of(me.id).next().is_some()
     }
 
     /// Asks the replica with the most data to take over, because this primary is shutting down or has lost data.
     /// Returns whether a replica can do so.
     pub fn offer_takeover(&mut self) -> bool {
-        self.is_handing_over() || self.failover.ask_best_replica(&mut self.world)
+        self.is_handing_over() || failover::ask_best_replica(&mut self.world)
     }
 
     /// Whether a handover from this primary to a replica is still in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         match self.world.table.me().is_primary() {
-            true => self.failover.awaits_takeover(&self.world),
+            true => self.world.failover.awaits_takeover(self.world.time()),
             // A replica has taken over, but the view of the server does not show it yet.
             false => self.present_view().me().primary.is_none(),
         }
@@ -286,23 +272,19 @@ impl ClusterBus {
     /// be sent, and another server can start with the file.
     pub fn finish(&mut self, now: Now) {
         self.world.now = now;
-        self.saves
-            .save_last(&mut self.world, &mut self.failover, &self.ownership);
+        self.saves.save_last(&mut self.world, &self.ownership);
     }
 
     /// Does the periodic work, ten times a second: PINGs, replica migration and failovers.
     fn tick(&mut self) {
-        let is_slow_tick = self
-            .pings
-            .maintain_links(&mut self.world, &mut self.members);
+        let is_slow_tick = (self.pings).maintain_links(&mut self.world, &mut self.members);
         if is_slow_tick {
             self.members.expire_notes(&self.world);
             if let Some(orphan) = self.replica_migration.choose_orphan(&self.world) {
-                self.ownership
-                    .follow(&mut self.world, &mut self.failover, orphan);
+                self.ownership.follow(&mut self.world, orphan);
             }
         }
-        self.failover.ping_manual_candidate(&mut self.world);
+        failover::ping_manual_candidate(&mut self.world);
         if !self.world.is_ok {
             // Check whether this node can serve clients again: its pause may be over. A serving node needs no
             // periodic check, because every change triggers a check.
@@ -313,22 +295,15 @@ impl ClusterBus {
 
     /// Begins, continues or ends an attempt to replace the primary.
     fn maintain_failover(&mut self) {
-        self.failover.advance_manual(&mut self.world);
-        self.ownership
-            .follow_chain(&mut self.world, &mut self.failover);
-        self.failover.advance_election(&mut self.world);
+        failover::advance_manual(&mut self.world);
+        self.ownership.follow_chain(&mut self.world);
+        failover::advance_election(&mut self.world);
     }
 }
 
 /// Builds the table of nodes from `nodes.conf`, including this node.
 fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
-    const KEPT: NodeFlags = NodeFlags(
-        NodeFlags::PRIMARY.0
-            | NodeFlags::REPLICA.0
-            | NodeFlags::FAILED.0
-            | NodeFlags::NO_ADDRESS.0
-            | NodeFlags::NO_FAILOVER.0,
-    );
+    let kept = NodeFlags::FAILED | NodeFlags::NO_ADDRESS | NodeFlags::NO_FAILOVER;
     let own = |record: &&NodeRecord| record.flags.intersects(NodeFlags::MYSELF);
     let own = parts.record.nodes.iter().find(own);
     let id = own.map_or_else(|| NodeId::random(rng), |own| own.id);
@@ -345,8 +320,7 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
         let key = match record.flags.intersects(NodeFlags::MYSELF) {
             true => ME,
             false => {
-                let flags = NodeFlags(record.flags.0 & KEPT.0);
-                let mut node = Node::new(record.id, record.address, flags, now);
+                let mut node = Node::new(record.id, record.address, record.flags.common(kept), now);
                 node.set_role(record.primary);
                 // Allow replica migration to every primary: its former replicas may have gone while this node was
                 // down.
@@ -378,10 +352,8 @@ impl Machine for ClusterBus {
             Event::Accepted {
                 conn, socket_info, ..
             } => {
-                let nodes = self.world.table.len();
-                self.world
-                    .links
-                    .accept(conn, &socket_info, now.monotonic, nodes);
+                let (links, nodes) = (&mut self.world.links, self.world.table.len());
+                links.accept(conn, &socket_info, now.monotonic, nodes);
             }
             Event::Connected { conn, result } => match result {
                 Ok(()) => self.world.on_connection_open(conn),
@@ -402,7 +374,7 @@ impl Machine for ClusterBus {
             Event::Drained { conn } => self.world.links.on_unsent(conn, 0),
             Event::AcceptFailed { error, .. } => {
                 let line = format!("Accepting a connection of another node: {error}");
-                self.world.host.log(BusEvent::BadInput, &line);
+                self.world.host.log(log_event::CLUSTER_BAD_INPUT, &line);
             }
             Event::Filled { .. } | Event::Woken => {}
         }
@@ -415,8 +387,7 @@ impl Machine for ClusterBus {
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
         self.world.now = now;
-        self.saves
-            .take_finished_save(&mut self.world, &mut self.failover);
+        self.saves.take_finished_save(&mut self.world);
         while let Some(key) = self.world.links.next_failed() {
             if let Some(node) = self.world.table.get_mut(key) {
                 node.link = None;
@@ -425,21 +396,13 @@ impl Machine for ClusterBus {
         if self.world.time() >= self.pings.tick_due() {
             self.tick();
         }
-        let is_election_due = self
-            .failover
-            .election_due()
-            .is_some_and(|due| due <= self.world.time());
+        let is_election_due = self.world.failover.election_due() <= self.world.time();
         let has_news = std::mem::take(&mut self.world.is_changed) || is_election_due;
         if has_news {
             self.availability.judge(&mut self.world);
             self.maintain_failover();
         }
-        self.saves.end_turn(
-            &mut self.world,
-            &mut self.failover,
-            &self.ownership,
-            has_news,
-        );
+        (self.saves).end_turn(&mut self.world, &self.ownership, has_news);
         self.world.links.move_actions(&mut out.actions);
     }
 

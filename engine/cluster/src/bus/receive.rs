@@ -4,13 +4,14 @@ use super::{ClusterBus, PublishedText};
 use crate::availability;
 use crate::failover;
 use crate::flags::{MessageFlags, NodeFlags};
-use crate::host::BusEvent;
 use crate::links::LinkId;
+use crate::members::on_address;
 use crate::message::{
     self, BadFrame, Body, Extension, Extensions, Gossip, Header, Heartbeat, Message, Published,
 };
 use crate::node::{Announced, ME, Node, NodeKey};
 use dovetail_base::Micros;
+use dovetail_seam::log_event;
 
 /// The size limit for a message from a known node. It fits the largest payload of PUBLISH, with its channel.
 const MEMBER_BYTES_MAX: usize = 1024 * 1024 * 1024;
@@ -65,9 +66,10 @@ impl ClusterBus {
             Ok(Message::Full(header, body)) => self.on_message(link, &header, &body),
             Ok(Message::Light(body)) => match self.world.links.node_of(link) {
                 Some(key) => self.on_light(key, &body),
-                None => self
-                    .world
-                    .close_bad_link(link, "it sent a light message before it told its name"),
+                None => {
+                    let why = "it sent a light message before it told its name";
+                    self.world.close_bad_link(link, why);
+                }
             },
             Err(why) => {
                 if self.world.time() >= self.next_bad_line_at {
@@ -75,7 +77,7 @@ impl ClusterBus {
                     self.next_bad_line_at = self.world.time().plus(BAD_LINE_PAUSE);
                     let why = why.0;
                     let line = format!("A message on the cluster bus was ignored, because {why}");
-                    self.world.host.log(BusEvent::BadInput, &line);
+                    self.world.host.log(log_event::CLUSTER_BAD_INPUT, &line);
                 }
             }
         }
@@ -103,24 +105,11 @@ impl ClusterBus {
         if header.sender == self.world.table.me().id {
             return self.on_own_name(link);
         }
-        if let Body::Heartbeat(kind, gossip, extensions) = body {
+        if let Body::Heartbeat(kind, ..) = body {
             self.greet(link, header, *kind);
             if !self.world.links.is_open(link) {
                 return;
             }
-            let Some(sender) = self.world.table.find_member(header.sender) else {
-                return;
-            };
-            self.on_header(link, sender, header);
-            if let Some(node) = self.world.table.get_mut(sender) {
-                // Set or clear the flag: the node may have restarted as a server without extensions. Do this only
-                // for heartbeats, because Valkey sets the flag in no other message.
-                node.takes_extensions = header.message_flags.intersects(MessageFlags::EXTENSIONS);
-                node.set(NodeFlags::EXTENSIONS, node.takes_extensions);
-            }
-            self.on_extensions(sender, header, *extensions);
-            self.on_gossip(sender, *gossip);
-            return;
         }
         // Ignore messages from unknown nodes and from former members.
         let Some(sender) = self.world.table.find_member(header.sender) else {
@@ -128,55 +117,49 @@ impl ClusterBus {
         };
         self.on_header(link, sender, header);
         match body {
-            Body::Heartbeat(..) | Body::Module(_) => {}
+            Body::Heartbeat(_, gossip, extensions) => {
+                if let Some(node) = self.world.table.get_mut(sender) {
+                    // Set or clear the flag: the node may have restarted as a server without extensions. Do this only
+                    // for heartbeats, because Valkey sets the flag in no other message.
+                    let is_set = header.message_flags.intersects(MessageFlags::EXTENSIONS);
+                    node.set(NodeFlags::EXTENSIONS, is_set);
+                }
+                self.on_extensions(sender, header, *extensions);
+                self.on_gossip(sender, *gossip);
+            }
+            Body::Module(_) => {}
             Body::Fail(id) => availability::on_fail(&mut self.world, sender, *id),
             Body::Publish(published) => self.on_published(published),
             Body::VoteRequest => failover::on_vote_request(&mut self.world, sender, header),
             Body::Vote => {
-                if self.failover.on_vote(&mut self.world, sender, header) {
-                    self.ownership
-                        .take_over(&mut self.world, &mut self.failover);
+                if failover::on_vote(&mut self.world, sender, header) {
+                    self.ownership.take_over(&mut self.world);
                 }
             }
             Body::Update {
                 config_epoch,
                 owner,
                 slots,
-            } => self.ownership.on_update(
-                &mut self.world,
-                &mut self.failover,
-                *owner,
-                *config_epoch,
-                slots,
-            ),
-            Body::StartManualFailover => self
-                .failover
-                .on_manual_failover_request(&mut self.world, sender),
+            } => (self.ownership).on_update(&mut self.world, *owner, *config_epoch, slots),
+            Body::StartManualFailover => {
+                failover::on_manual_failover_request(&mut self.world, sender)
+            }
         }
     }
 
     /// Handles a message that carries this node's own name: another node uses the name, or this node has connected
     /// to itself.
     fn on_own_name(&mut self, link: LinkId) {
-        let is_handshake = |key| {
-            self.world
-                .table
-                .get(key)
-                .is_some_and(|node| !node.is_member())
-        };
-        let handshake = self
-            .world
-            .links
-            .node_of(link)
-            .filter(|key| is_handshake(*key));
-        if let Some(key) = handshake {
+        if let Some(key) = self.world.links.node_of(link)
+            && self.world.table.is(key, |node| !node.is_member())
+        {
             return self.world.remove_node(key);
         }
         let is_greeting_itself = self.world.table.others().any(|(_, node)| !node.is_member());
         if !is_greeting_itself {
             let line = "Another node uses the name of this one. Was its folder copied? Stop one of them, and remove \
                         its cluster configuration file before it starts again";
-            self.world.host.log(BusEvent::Identity, line);
+            self.world.host.log(log_event::CLUSTER_IDENTITY, line);
         }
         self.world.close_link(link);
     }
@@ -185,11 +168,7 @@ impl ClusterBus {
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
         let now = self.world.time();
         self.identify(link, sender);
-        self.world
-            .learn_epoch(header.current_epoch.max(header.config_epoch));
-        const SHOWN: NodeFlags = NodeFlags(
-            NodeFlags::NO_FAILOVER.0 | NodeFlags::LIGHT_PUBLISH.0 | NodeFlags::PRIMARY_FAILED.0,
-        );
+        (self.world).learn_epoch(header.current_epoch.max(header.config_epoch));
         let Some(node) = self.world.table.get_mut(sender) else {
             return;
         };
@@ -198,20 +177,18 @@ impl ClusterBus {
         // one.
         let is_late = header.current_epoch < node.current_epoch;
         node.current_epoch = node.current_epoch.max(header.current_epoch);
-        let shown = NodeFlags(header.flags.0 & SHOWN.0);
-        let has_new_flags = node.flags.0 & SHOWN.0 != shown.0;
-        node.flags = node.flags.without(SHOWN).union(shown);
+        let announced =
+            NodeFlags::NO_FAILOVER | NodeFlags::LIGHT_PUBLISH | NodeFlags::PRIMARY_FAILED;
+        let flags = node.flags.without(announced) | header.flags.common(announced);
+        let has_new_flags = std::mem::replace(&mut node.flags, flags) != flags;
         if !is_late {
             node.offset = header.offset;
-            self.ownership
-                .on_role(&mut self.world, &mut self.failover, sender, header);
-            self.ownership
-                .on_claims(&mut self.world, &mut self.failover, sender, header);
+            self.ownership.on_role(&mut self.world, sender, header);
+            self.ownership.on_claims(&mut self.world, sender, header);
         }
-        self.failover
-            .on_paused_primary(&mut self.world, sender, header);
+        failover::on_paused_primary(&mut self.world, sender, header);
         // If this replica is in an election, evaluate it again: new flags of the sender may change when it starts.
-        self.world.is_changed |= has_new_flags && self.failover.is_electing();
+        self.world.is_changed |= has_new_flags && self.world.failover.is_electing();
     }
 
     /// Records that `sender` has opened the connection `link`, and closes the sender's previous connection.
@@ -240,11 +217,7 @@ impl ClusterBus {
         let text = |bytes: &[u8]| {
             let text = std::str::from_utf8(bytes).unwrap_or_default();
             let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
-            if is_usable {
-                text.to_owned()
-            } else {
-                String::new()
-            }
+            String::from(if is_usable { text } else { "" })
         };
         let Some(node) = self.world.table.get(sender) else {
             return;
@@ -280,8 +253,7 @@ impl ClusterBus {
 
     /// Processes what the sender of a heartbeat tells about other nodes.
     fn on_gossip(&mut self, sender: NodeKey, gossip: Gossip<'_>) {
-        let is_voter = |node: &Node| !node.slots.is_empty();
-        let is_voter = self.world.table.get(sender).is_some_and(is_voter);
+        let is_voter = self.world.table.is(sender, Node::has_slots);
         for entry in gossip.entries() {
             let key = self.world.table.find_member(entry.node);
             if key == Some(ME) {
@@ -311,10 +283,7 @@ impl ClusterBus {
         }
         match (link, sender) {
             (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.world, link, header, kind),
-            (LinkId::Inbound(_), Some(sender)) => {
-                self.members
-                    .on_address(&mut self.world, link, sender, header)
-            }
+            (LinkId::Inbound(_), Some(sender)) => on_address(&mut self.world, link, sender, header),
             (LinkId::Inbound(_), None) => {}
         }
     }
@@ -327,7 +296,7 @@ impl ClusterBus {
             me.address.ip = own;
             self.world.note_change();
             let line = "has learned its IP address from another node";
-            self.world.log_node(BusEvent::Address, ME, line);
+            self.world.log_node(log_event::CLUSTER_ADDRESS, ME, line);
         }
     }
 }

@@ -7,10 +7,10 @@ use super::{ClusterBus, Refused};
 use crate::describe;
 use crate::endpoint::ClientSide;
 use crate::flags::NodeFlags;
-use crate::links::LinkId;
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
+use crate::traffic::TYPE_NAMES;
 use crate::view::{ClusterView, NodeView};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -22,12 +22,10 @@ pub struct ClusterFigures {
     pub is_ok: bool,
     /// The number of slots that this node owns; on a replica, the number that its primary owns.
     pub own_slots: usize,
-    /// Slots with an owner.
-    pub slots_assigned: usize,
-    /// Slots whose owner is suspected (PFAIL).
-    pub slots_suspected: usize,
-    /// Slots whose owner has failed.
-    pub slots_failed: usize,
+    /// Slots with an owner, and those of them whose owner is suspected (PFAIL) or has failed.
+    slots_assigned: usize,
+    slots_suspected: usize,
+    slots_failed: usize,
     /// The number of nodes that have finished the handshake. Cluster tools wait for this number before they use the
     /// ID of a new node.
     pub nodes: usize,
@@ -37,14 +35,9 @@ pub struct ClusterFigures {
     pub nodes_failed: usize,
     /// Primaries with slots; only these vote in elections.
     pub voters: usize,
-    /// Primaries with slots that do not answer this node.
-    pub voters_suspected: usize,
-    /// Primaries with slots that have failed.
-    pub voters_failed: usize,
-    /// The newest epoch that this node knows.
-    pub current_epoch: u64,
-    /// This node's config epoch; on a replica, that of its primary.
-    pub own_epoch: u64,
+    /// Primaries with slots that are suspected (PFAIL), and those that have failed.
+    voters_suspected: usize,
+    voters_failed: usize,
 }
 
 impl ClusterFigures {
@@ -89,9 +82,9 @@ pub struct LinkFigures {
 }
 
 /// The byte counters of CLUSTER INFO. Each entry has the text that goes into the field name, and the message types
-/// whose bytes it adds up (empty: all types).
+/// whose bytes it adds up.
 const BYTES_OF: [(&str, &[&str]); 3] = [
-    ("", &[]),
+    ("", &TYPE_NAMES),
     ("pubsub_", &["publish", "publishshard"]),
     ("module_", &["module"]),
 ];
@@ -117,7 +110,7 @@ impl ClusterBus {
         client: ClientSide,
     ) -> Result<Vec<String>, Refused> {
         let key = self.known(primary)?;
-        if !self.world.table.get(key).is_some_and(Node::is_primary) {
+        if !self.world.table.is(key, Node::is_primary) {
             return Err(Refused("The specified node is not a master".to_owned()));
         }
         let lines = self.world.table.replicas_of(primary).map(|(key, node)| {
@@ -134,9 +127,8 @@ impl ClusterBus {
         let mut record = describe::record_of(&self.world, &self.ownership, key, node);
         // Do not flag a node in a handshake as a primary: its role is still unknown, and cluster tools count
         // primaries.
-        record.flags = record
-            .flags
-            .with(NodeFlags::PRIMARY, node.is_primary() && node.is_member());
+        let is_primary = node.is_primary() && node.is_member();
+        record.flags = record.flags.with(NodeFlags::PRIMARY, is_primary);
         let view = describe::view_of(&self.world, node);
         record.address.ip = view.client_ip(client).parse().ok();
         record.address.port = view.client_port(client);
@@ -151,19 +143,12 @@ impl ClusterBus {
             own_slots: own.map_or(0, |node| usize::from(node.slots.len())),
             is_ok: self.world.is_ok,
             slots_assigned: usize::from(self.world.table.assigned()),
-            nodes: self
-                .world
-                .table
-                .iter()
-                .filter(|(_, it)| it.is_member())
-                .count(),
+            nodes: self.world.table.members().count(),
             voters: self.world.table.voters(),
-            current_epoch: self.world.current_epoch,
-            own_epoch: self.world.table.shard_epoch(ME),
             ..ClusterFigures::default()
         };
         for (_, node) in self.world.table.iter() {
-            let (slots, votes) = (node.slots.len(), !node.slots.is_empty());
+            let (slots, votes) = (node.slots.len(), node.has_slots());
             if node.has_failed() {
                 figures.nodes_failed += 1;
                 figures.slots_failed += usize::from(slots);
@@ -198,34 +183,27 @@ impl ClusterBus {
         ] {
             put(name, count as u64);
         }
-        put("cluster_current_epoch", figures.current_epoch);
-        put("cluster_my_epoch", figures.own_epoch);
-        let directions = [
-            ("sent", self.world.sent_traffic()),
-            ("received", &self.received),
-        ];
+        put("cluster_current_epoch", self.world.current_epoch);
+        put("cluster_my_epoch", self.world.table.shard_epoch(ME));
+        let directions = [("sent", &self.world.sent), ("received", &self.received)];
         for (direction, traffic) in directions {
+            let mut total = 0;
             for (kind, count) in traffic.by_type().filter(|(_, count)| count.messages > 0) {
                 let name = format!("cluster_stats_messages_{kind}_{direction}");
                 put(&name, count.messages);
+                total += count.messages;
             }
-            let name = format!("cluster_stats_messages_{direction}");
-            put(&name, traffic.total().messages);
+            put(&format!("cluster_stats_messages_{direction}"), total);
         }
         for (part, kinds) in BYTES_OF {
             for (direction, traffic) in directions {
-                let bytes = match kinds {
-                    [] => traffic.total(),
-                    kinds => traffic.of(kinds),
-                };
-                put(
-                    &format!("cluster_stats_{part}bytes_{direction}"),
-                    bytes.bytes,
-                );
+                let counts = traffic.by_type().filter(|(kind, _)| kinds.contains(kind));
+                let bytes = counts.map(|(_, count)| count.bytes).sum();
+                put(&format!("cluster_stats_{part}bytes_{direction}"), bytes);
             }
         }
         let overfull = "total_cluster_links_buffer_limit_exceeded";
-        put(overfull, self.world.overfull_count());
+        put(overfull, self.world.overfull_links);
         fields
     }
 
@@ -244,21 +222,14 @@ impl ClusterBus {
     pub fn links(&self) -> Vec<LinkFigures> {
         let mut links = Vec::new();
         for (_, node) in self.world.table.others() {
-            let own = node.link;
-            let own = own.map(|ticket| (LinkId::Outbound(ticket), true, node.link_since));
-            let accepted = node.inbound.and_then(|conn| {
-                let since = self.world.links.accepted_at(conn)?;
-                Some((LinkId::Inbound(conn), false, since))
-            });
-            for (link, is_own, since) in own.into_iter().chain(accepted) {
-                if self.world.links.is_open(link) {
-                    links.push(LinkFigures {
-                        node: node.id,
-                        is_own,
-                        since_ms: self.world.unix_ms(since),
-                        unsent: self.world.links.unsent(link),
-                    });
-                }
+            for link in node.links().filter(|link| self.world.links.is_open(*link)) {
+                let accepted_at = self.world.links.accepted_at(link);
+                links.push(LinkFigures {
+                    node: node.id,
+                    is_own: accepted_at.is_none(),
+                    since_ms: self.world.unix_ms(accepted_at.unwrap_or(node.link_since)),
+                    unsent: self.world.links.unsent(link),
+                });
             }
         }
         links
@@ -300,10 +271,7 @@ impl ClusterBus {
     /// The ID of this node's shard; its node ID if no shard ID is known.
     #[must_use]
     pub fn my_shard(&self) -> NodeId {
-        self.world
-            .table
-            .my_shard()
-            .unwrap_or(self.world.table.me().id)
+        self.world.table.my_shard().unwrap_or(self.my_id())
     }
 
     /// The replication offset that a node has last reported.
@@ -323,7 +291,7 @@ impl ClusterBus {
     #[must_use]
     pub fn shards(&self) -> Vec<Shard> {
         let mut shards: BTreeMap<NodeKey, Shard> = BTreeMap::new();
-        let members = || self.world.table.iter().filter(|(_, node)| node.is_member());
+        let members = || self.world.table.members();
         let primaries = members().filter(|(_, node)| node.is_primary());
         for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {
             // A replica whose primary is unknown here is listed as a shard of its own.

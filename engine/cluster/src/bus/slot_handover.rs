@@ -14,15 +14,9 @@ impl ClusterBus {
     /// # Errors
     /// When this node is a replica.
     pub fn adopt_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        if self.world.table.me().is_replica() {
-            return Err(Refused("A replica cannot own slots".to_owned()));
-        }
-        for slot in slots.iter() {
-            self.ownership.give_slot(&mut self.world, slot, Some(ME));
-        }
+        self.claim_slots(slots)?;
         // The other nodes accept the claim only if its epoch is newer than that of the former owner.
         self.world.take_new_epoch();
-        self.world.note_change();
         self.world.announce();
         Ok(())
     }
@@ -82,7 +76,7 @@ impl ClusterBus {
         let others = self.world.table.others().map(|(_, node)| node);
         let answered = others.filter(|node| node.answered_ping >= Some(since));
         let mut claimed = SlotSet::default();
-        for owner in answered.filter(|node| !node.slots.is_empty()) {
+        for owner in answered.filter(|node| node.has_slots()) {
             claimed.extend(owner.slots.common(slots).iter());
         }
         claimed.without(self.ownership.unclaimed_slots())

@@ -11,6 +11,7 @@ use crate::node::NodeKey;
 use crate::saves::ANNOUNCED_SAVE_PAUSE;
 use crate::slots::{SLOTS, SlotSet};
 use dovetail_base::{Endpoint, ListenerId};
+use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::SocketInfo;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ use std::net::SocketAddr;
 struct MemoryHost;
 
 impl ClusterHost for MemoryHost {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, text: &str) -> Result<(), HostError> {
         let record = ClusterRecord::read(text.as_bytes());
@@ -79,19 +80,13 @@ impl Rig {
     /// Writes the file if it lacks something. Returns whether it has everything now.
     fn save(&mut self) -> bool {
         let bus = &mut self.bus;
-        bus.saves
-            .save(&mut bus.world, &mut bus.failover, &bus.ownership)
+        bus.saves.save(&mut bus.world, &bus.ownership)
     }
 
     fn apply_claim(&mut self, claimant: NodeKey, epoch: u64, slots: &SlotSet) {
         let bus = &mut self.bus;
-        bus.ownership.apply_claim(
-            &mut bus.world,
-            &mut bus.failover,
-            claimant,
-            epoch,
-            slots.bits(),
-        );
+        bus.ownership
+            .apply_claim(&mut bus.world, claimant, epoch, slots.bits());
     }
 
     fn new(seed: u64) -> Self {
@@ -224,16 +219,18 @@ impl Rig {
         };
         let primary = self.below(12);
         let header = Header {
-            port: 6379,
-            secondary_port: 0,
-            bus_port: 16_379,
+            address: NodeAddress {
+                port: 6379,
+                secondary_port: 0,
+                bus_port: 16_379,
+                ip: None,
+            },
             current_epoch: self.below(12),
             config_epoch: self.below(12),
             offset: self.below(3),
             sender: id(1 + self.below(6)),
             slots: slots.bits(),
             primary: (primary < 6).then(|| id(primary)),
-            ip: None,
             flags: NodeFlags(self.rng.bits().to_le_bytes()[0].into()),
             is_cluster_ok: true,
             message_flags: MessageFlags(self.rng.bits().to_le_bytes()[0] | 4),
@@ -244,10 +241,12 @@ impl Rig {
                 node: id(self.below(9)),
                 ping_sent_secs: 0,
                 pong_received_secs: 1_700_000_000,
-                ip: "10.0.0.7".parse().ok(),
-                port: 1,
-                secondary_port: 0,
-                bus_port: 2,
+                address: NodeAddress {
+                    ip: "10.0.0.7".parse().ok(),
+                    port: 1,
+                    secondary_port: 0,
+                    bus_port: 2,
+                },
                 flags: NodeFlags(self.rng.bits().to_le_bytes()[0].into()),
             };
             entry.write(&mut entries);
@@ -284,16 +283,18 @@ impl Rig {
 fn stranger_ping() -> Vec<u8> {
     let slots = SlotSet::default();
     let header = Header {
-        port: 1,
-        secondary_port: 0,
-        bus_port: 2,
+        address: NodeAddress {
+            port: 1,
+            secondary_port: 0,
+            bus_port: 2,
+            ip: None,
+        },
         current_epoch: 0,
         config_epoch: 0,
         offset: 0,
         sender: id(99),
         slots: slots.bits(),
         primary: None,
-        ip: None,
         flags: NodeFlags::PRIMARY,
         is_cluster_ok: true,
         message_flags: MessageFlags::default(),
@@ -356,7 +357,7 @@ fn no_messages_of_others_break_a_node() {
 struct FullDisk;
 
 impl ClusterHost for FullDisk {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         Err(HostError("No space left on device".to_owned()))
@@ -379,11 +380,13 @@ fn a_vote_that_is_not_on_disk_is_not_given() {
         slots: slots.bits(),
         primary: Some(id(1)),
         message_flags: MessageFlags::FORCED_VOTE,
-        port: 0,
-        secondary_port: 0,
-        bus_port: 0,
+        address: NodeAddress {
+            port: 0,
+            secondary_port: 0,
+            bus_port: 0,
+            ip: None,
+        },
         offset: 0,
-        ip: None,
         flags: NodeFlags::REPLICA,
         is_cluster_ok: true,
     };
@@ -421,7 +424,7 @@ impl SlowHost {
 }
 
 impl ClusterHost for SlowHost {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         *self.0.borrow_mut() = SlowDisk::default();
@@ -582,7 +585,7 @@ fn a_node_that_cannot_write_its_file_ends_in_silence_or_goes_on_without_votes() 
 struct CountingHost(Rc<std::cell::Cell<u32>>);
 
 impl ClusterHost for CountingHost {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         self.0.set(self.0.get() + 1);
@@ -618,16 +621,18 @@ fn file_is_written_only_if_a_restart_would_lose_something() {
 fn ping(hostname: &[u8]) -> Vec<u8> {
     let slots: SlotSet = (5001..=10_000).collect();
     let header = Header {
-        port: 6379,
-        secondary_port: 0,
-        bus_port: 16_379,
+        address: NodeAddress {
+            port: 6379,
+            secondary_port: 0,
+            bus_port: 16_379,
+            ip: None,
+        },
         current_epoch: 4,
         config_epoch: 2,
         offset: 0,
         sender: id(2),
         slots: slots.bits(),
         primary: None,
-        ip: None,
         flags: NodeFlags::PRIMARY,
         is_cluster_ok: true,
         message_flags: MessageFlags::EXTENSIONS,
@@ -720,10 +725,12 @@ fn a_node_that_had_failed_before_this_one_joined_can_be_forgotten() {
         node: id(7),
         ping_sent_secs: 0,
         pong_received_secs: 0,
-        ip: "10.0.0.7".parse().ok(),
-        port: 1,
-        secondary_port: 0,
-        bus_port: 2,
+        address: NodeAddress {
+            ip: "10.0.0.7".parse().ok(),
+            port: 1,
+            secondary_port: 0,
+            bus_port: 2,
+        },
         flags: NodeFlags::PRIMARY.union(NodeFlags::FAILED),
     };
     rig.bus

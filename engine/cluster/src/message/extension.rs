@@ -106,10 +106,8 @@ impl<'a> Extension<'a> {
             1 => Some(Self::HumanName(text)),
             2 => {
                 let (id, rest) = value.split_at_checked(crate::node_id::ID_DIGITS)?;
-                Some(Self::Forgotten(
-                    NodeId::parse(id)?,
-                    super::number_u64(rest)?.0,
-                ))
+                let (secs, _) = super::number_u64(rest)?;
+                Some(Self::Forgotten(NodeId::parse(id)?, secs))
             }
             3 => NodeId::parse(text).map(Self::Shard),
             4 => Some(Self::Four(text)),
@@ -124,40 +122,25 @@ impl<'a> Extension<'a> {
     /// Appends the extension to `out`.
     pub fn write(&self, out: &mut Vec<u8>) {
         let start = out.len();
-        out.extend_from_slice(&[0; HEAD_BYTES]);
-        let mut text = |kind: u16, text: &[u8]| {
-            out.extend_from_slice(text);
-            out.push(0);
-            kind
+        let mut put = |kind: u16, value: &[u8], end: &[u8]| {
+            let length = (HEAD_BYTES + value.len() + end.len()).next_multiple_of(8);
+            out.extend(u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes());
+            out.extend(kind.to_be_bytes());
+            out.resize(start + HEAD_BYTES, 0);
+            out.extend_from_slice(value);
+            out.extend_from_slice(end);
+            out.resize(start + length, 0);
         };
-        let kind = match self {
-            Self::Hostname(name) => text(0, name),
-            Self::HumanName(name) => text(1, name),
-            Self::Forgotten(id, secs) => {
-                out.extend_from_slice(&id.digits());
-                out.extend_from_slice(&secs.to_be_bytes());
-                2
-            }
-            Self::Shard(id) => {
-                out.extend_from_slice(&id.digits());
-                3
-            }
-            Self::Four(address) => text(4, address),
-            Self::ClientIpv6(address) => text(5, address),
-            Self::ClientPort(port) => {
-                out.extend_from_slice(&port.to_be_bytes());
-                6
-            }
-            Self::ClientTlsPort(port) => {
-                out.extend_from_slice(&port.to_be_bytes());
-                7
-            }
-            Self::Zone(zone) => text(8, zone),
-        };
-        let length = (out.len() - start).next_multiple_of(8);
-        out.resize(start + length, 0);
-        let head = u32::try_from(length).unwrap_or(u32::MAX).to_be_bytes();
-        out[start..start + 4].copy_from_slice(&head);
-        out[start + 4..start + 6].copy_from_slice(&kind.to_be_bytes());
+        match self {
+            Self::Hostname(name) => put(0, name, b"\0"),
+            Self::HumanName(name) => put(1, name, b"\0"),
+            Self::Forgotten(id, secs) => put(2, &id.digits(), &secs.to_be_bytes()),
+            Self::Shard(id) => put(3, &id.digits(), b""),
+            Self::Four(address) => put(4, address, b"\0"),
+            Self::ClientIpv6(address) => put(5, address, b"\0"),
+            Self::ClientPort(port) => put(6, &port.to_be_bytes(), b""),
+            Self::ClientTlsPort(port) => put(7, &port.to_be_bytes(), b""),
+            Self::Zone(zone) => put(8, zone, b"\0"),
+        }
     }
 }

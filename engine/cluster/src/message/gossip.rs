@@ -3,6 +3,7 @@
 use super::{IP_BYTES, number_u16, read_ip};
 use crate::flags::NodeFlags;
 use crate::node_id::{ID_DIGITS, NodeId};
+use crate::nodes_conf::NodeAddress;
 use std::io::Write as _;
 use std::net::IpAddr;
 
@@ -22,14 +23,8 @@ pub struct GossipEntry {
     pub ping_sent_secs: u32,
     /// When the sender last got a PONG from the node, in unix seconds.
     pub pong_received_secs: u32,
-    /// The address of the node.
-    pub ip: Option<IpAddr>,
-    /// The node's port for clients.
-    pub port: u16,
-    /// The node's second port for clients, if it has ports both with and without TLS.
-    pub secondary_port: u16,
-    /// The node's port of the cluster bus.
-    pub bus_port: u16,
+    /// The IP address and the ports of the node.
+    pub address: NodeAddress,
     /// The flags that the sender has for the node.
     pub flags: NodeFlags,
 }
@@ -79,11 +74,13 @@ impl GossipEntry {
             node: NodeId::parse(&bytes[..ID_DIGITS])?,
             ping_sent_secs: secs(40),
             pong_received_secs: secs(44),
-            ip: read_ip(&bytes[48..48 + IP_BYTES]),
-            port: number_u16(bytes, 94),
-            bus_port: number_u16(bytes, 96),
+            address: NodeAddress {
+                ip: read_ip(&bytes[48..48 + IP_BYTES]),
+                port: number_u16(bytes, 94),
+                bus_port: number_u16(bytes, 96),
+                secondary_port: number_u16(bytes, 100),
+            },
             flags: NodeFlags(number_u16(bytes, 98)),
-            secondary_port: number_u16(bytes, 100),
         })
     }
 
@@ -92,14 +89,9 @@ impl GossipEntry {
         out.extend_from_slice(&self.node.digits());
         out.extend_from_slice(&self.ping_sent_secs.to_be_bytes());
         out.extend_from_slice(&self.pong_received_secs.to_be_bytes());
-        write_ip(out, self.ip);
-        for number in [
-            self.port,
-            self.bus_port,
-            self.flags.0,
-            self.secondary_port,
-            0,
-        ] {
+        let (to, flags) = (self.address, self.flags.0);
+        write_ip(out, to.ip);
+        for number in [to.port, to.bus_port, flags, to.secondary_port, 0] {
             out.extend_from_slice(&number.to_be_bytes());
         }
     }

@@ -15,10 +15,12 @@ pub use extension::{Extension, Extensions};
 pub(crate) use gossip::ENTRY_BYTES as GOSSIP_ENTRY_BYTES;
 pub use gossip::{Gossip, GossipEntry};
 pub use reader::{BadFrame, FrameReader};
-pub use write::{write, write_light_publish};
+pub use write::write;
+pub(crate) use write::write_light_publish;
 
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::node_id::NodeId;
+use crate::nodes_conf::NodeAddress;
 use crate::slots::SlotBits;
 use std::net::IpAddr;
 
@@ -64,12 +66,9 @@ pub(crate) mod at {
 /// The header of a full bus message: the state of the sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header<'a> {
-    /// The port for clients: with TLS if the cluster uses TLS.
-    pub port: u16,
-    /// The second port for clients, if the sender has ports both with and without TLS.
-    pub secondary_port: u16,
-    /// The port of the cluster bus.
-    pub bus_port: u16,
+    /// The ports of the sender, and the IP address that it announces. If `ip` is `None`, the receiver uses the source
+    /// address of the connection.
+    pub address: NodeAddress,
     /// The newest epoch that the sender knows.
     pub current_epoch: u64,
     /// The config epoch of the sender, or of its primary.
@@ -82,8 +81,6 @@ pub struct Header<'a> {
     pub slots: &'a SlotBits,
     /// The primary, if the sender is a replica.
     pub primary: Option<NodeId>,
-    /// The IP address that the sender announces. `None` means: use the source address of its connection.
-    pub ip: Option<IpAddr>,
     /// The role and the abilities of the sender.
     pub flags: NodeFlags,
     /// Whether the cluster can serve clients, as the sender sees it.
@@ -226,9 +223,12 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
         return Err(Malformed("its epoch is impossible"));
     }
     Ok(Header {
-        port: number_u16(bytes, at::PORT),
-        secondary_port: number_u16(bytes, at::SECONDARY_PORT),
-        bus_port: number_u16(bytes, at::BUS_PORT),
+        address: NodeAddress {
+            ip: read_ip(&bytes[at::IP..at::IP + IP_BYTES]),
+            port: number_u16(bytes, at::PORT),
+            secondary_port: number_u16(bytes, at::SECONDARY_PORT),
+            bus_port: number_u16(bytes, at::BUS_PORT),
+        },
         current_epoch: epochs[0],
         config_epoch: epochs[1],
         offset: long(at::OFFSET),
@@ -236,7 +236,6 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
             .ok_or(Malformed("the name of the sender is invalid"))?,
         slots: slots.ok_or(Malformed("it is shorter than a header"))?,
         primary,
-        ip: read_ip(&bytes[at::IP..at::IP + IP_BYTES]),
         flags: NodeFlags(number_u16(bytes, at::FLAGS)),
         is_cluster_ok: bytes[at::STATE] == 0,
         message_flags: MessageFlags(bytes[at::MESSAGE_FLAGS]),
@@ -245,28 +244,17 @@ fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
 
 /// Reads what follows the header. `counts` are the numbers of gossip entries and of extensions.
 fn decode_body(kind: u16, counts: [u16; 2], body: &[u8]) -> Result<Body<'_>, Malformed> {
-    let heartbeat = match kind {
-        0 => Heartbeat::Ping,
-        1 => Heartbeat::Pong,
-        2 => Heartbeat::Meet,
-        _ => return decode_plain_body(kind, body),
-    };
-    let (gossip, rest) = Gossip::split(counts[0], body)
-        .ok_or(Malformed("it has fewer gossip entries than it says"))?;
-    Ok(Body::Heartbeat(
-        heartbeat,
-        gossip,
-        Extensions::check(counts[1], rest)?,
-    ))
-}
-
-fn decode_plain_body(kind: u16, body: &[u8]) -> Result<Body<'_>, Malformed> {
     const CONTENTS: Malformed = Malformed("its contents do not fit its type");
-    let without_body = |body_of: Body<'static>| match body {
-        [] => Ok(body_of),
-        _ => Err(CONTENTS),
+    let heartbeat = |kind| {
+        let split = Gossip::split(counts[0], body);
+        let (gossip, rest) = split.ok_or(Malformed("it has fewer gossip entries than it says"))?;
+        Extensions::check(counts[1], rest).map(|all| Body::Heartbeat(kind, gossip, all))
     };
+    let without_body = |empty: Body<'static>| body.is_empty().then_some(empty).ok_or(CONTENTS);
     match kind {
+        0 => heartbeat(Heartbeat::Ping),
+        1 => heartbeat(Heartbeat::Pong),
+        2 => heartbeat(Heartbeat::Meet),
         3 => NodeId::parse(body).map(Body::Fail).ok_or(CONTENTS),
         4 | 10 => decode_published(body, kind == 10).ok_or(CONTENTS),
         5 => without_body(Body::VoteRequest),

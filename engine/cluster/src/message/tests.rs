@@ -15,16 +15,18 @@ fn id(text: &str) -> NodeId {
 
 fn header(slots: &SlotSet) -> Header<'_> {
     Header {
-        port: 31_003,
-        secondary_port: 0,
-        bus_port: 41_003,
+        address: NodeAddress {
+            port: 31_003,
+            secondary_port: 0,
+            bus_port: 41_003,
+            ip: None,
+        },
         current_epoch: 2,
         config_epoch: 1,
         offset: 0,
         sender: id("29c792799a9ae7f963ec99f2734cba5ea1fbc147"),
         slots: slots.bits(),
         primary: None,
-        ip: None,
         flags: NodeFlags(0x1c11),
         is_cluster_ok: false,
         message_flags: MessageFlags::EXTENSIONS,
@@ -36,10 +38,12 @@ fn gossip_entry(node: NodeId) -> GossipEntry {
         node,
         ping_sent_secs: 7,
         pong_received_secs: u32::MAX,
-        ip: Some("10.0.0.1".parse().expect("an address")),
-        port: 6379,
-        secondary_port: 6380,
-        bus_port: 16_379,
+        address: NodeAddress {
+            ip: Some("10.0.0.1".parse().expect("an address")),
+            port: 6379,
+            secondary_port: 6380,
+            bus_port: 16_379,
+        },
         flags: NodeFlags::PRIMARY.union(NodeFlags::SUSPECTED),
     }
 }
@@ -49,7 +53,10 @@ fn samples() -> Vec<Vec<u8>> {
     let slots: SlotSet = (10_922..=16_382).collect();
     let header = Header {
         primary: Some(id("716d68d2ad5b0ec3ba4934040e1e4d6c44b53fd6")),
-        ip: Some("2001:db8::1".parse().expect("an address")),
+        address: NodeAddress {
+            ip: Some("2001:db8::1".parse().expect("an address")),
+            ..header(&slots).address
+        },
         offset: u64::MAX - 1,
         is_cluster_ok: true,
         ..header(&slots)
@@ -123,10 +130,12 @@ fn a_pong_has_the_same_bytes_as_that_of_valkey() {
         node: id("716d68d2ad5b0ec3ba4934040e1e4d6c44b53fd6"),
         ping_sent_secs: 0,
         pong_received_secs: 0x6b27_c9e5,
-        ip: Some("127.0.0.1".parse().expect("an address")),
-        port: 31_001,
-        secondary_port: 0,
-        bus_port: 41_001,
+        address: NodeAddress {
+            ip: Some("127.0.0.1".parse().expect("an address")),
+            port: 31_001,
+            secondary_port: 0,
+            bus_port: 41_001,
+        },
         flags: NodeFlags::PRIMARY,
     };
     entry.write(&mut entries);

@@ -19,12 +19,12 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     put(at::LENGTH, &length);
     for (at, number) in [
         (at::VERSION, VERSION),
-        (at::PORT, header.port),
+        (at::PORT, header.address.port),
         (at::KIND, kind),
         (at::GOSSIP_COUNT, gossip),
         (at::EXTENSION_COUNT, extensions),
-        (at::SECONDARY_PORT, header.secondary_port),
-        (at::BUS_PORT, header.bus_port),
+        (at::SECONDARY_PORT, header.address.secondary_port),
+        (at::BUS_PORT, header.address.bus_port),
         (at::FLAGS, header.flags.0),
     ] {
         put(at, &number.to_be_bytes());
@@ -40,9 +40,9 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
     put(at::SLOTS, header.slots);
     let primary = header.primary.map_or([0; ID_DIGITS], |id| id.digits());
     put(at::PRIMARY, &primary);
-    if header.ip.is_some() {
+    if header.address.ip.is_some() {
         let mut ip = Vec::with_capacity(IP_BYTES);
-        write_ip(&mut ip, header.ip);
+        write_ip(&mut ip, header.address.ip);
         put(at::IP, &ip);
     }
     put(at::STATE, &[u8::from(!header.is_cluster_ok)]);
@@ -51,7 +51,7 @@ pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {
 
 /// Appends a light publish message, which lacks the full header. Only nodes that announce support for it understand
 /// it.
-pub fn write_light_publish(out: &mut Vec<u8>, published: &Published<'_>) {
+pub(crate) fn write_light_publish(out: &mut Vec<u8>, published: &Published<'_>) {
     let start = out.len();
     out.resize(start + LIGHT_HEADER_BYTES, 0);
     let (kind, _, _) = write_body(out, &Body::Publish(*published));

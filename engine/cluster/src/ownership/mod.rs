@@ -7,15 +7,14 @@ mod moves;
 
 pub use moves::SlotChange;
 
-use crate::failover::Failover;
-use crate::flags::{MessageFlags, NodeFlags};
-use crate::host::BusEvent;
+use crate::flags::NodeFlags;
 use crate::message::{Body, Header};
 use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::ClusterRecord;
 use crate::slots::{SlotBits, SlotSet, slots_in};
 use crate::world::World;
+use dovetail_seam::log_event;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of slots, such as migrating or importing. Their owners are in `NodeTable`.
@@ -39,10 +38,7 @@ impl Ownership {
             copied_slots: record.copied_slots.clone(),
             ..Self::default()
         };
-        let own = record
-            .nodes
-            .iter()
-            .filter(|node| node.flags.intersects(NodeFlags::MYSELF));
+        let own = (record.nodes.iter()).filter(|node| node.flags.intersects(NodeFlags::MYSELF));
         for open in own.flat_map(|node| &node.open_slots) {
             let list = match open.is_importing {
                 true => &mut ownership.importing,
@@ -54,13 +50,7 @@ impl Ownership {
     }
 
     /// Updates the role of the sender, primary or replica, from the header of its message.
-    pub(crate) fn on_role(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        sender: NodeKey,
-        header: &Header<'_>,
-    ) {
+    pub(crate) fn on_role(&mut self, world: &mut World, sender: NodeKey, header: &Header<'_>) {
         let Some(node) = world.table.get_mut(sender) else {
             return;
         };
@@ -78,7 +68,7 @@ impl Ownership {
                 {
                     node.set_role(None);
                 }
-                self.apply_claim(world, failover, key, header.config_epoch, header.slots);
+                self.apply_claim(world, key, header.config_epoch, header.slots);
                 if let Some(node) = world.table.get_mut(key) {
                     node.set(NodeFlags::TAKES_REPLICAS, true);
                 }
@@ -86,16 +76,16 @@ impl Ownership {
             world.table.take_slots(sender);
             let former = world.table.get(sender).map(|node| node.id);
             let me = world.table.me();
-            let mine = [Some(me.id), me.primary];
+            let is_my_shard = primary == me.id || Some(primary) == me.primary;
             for open in [&mut self.migrating, &mut self.importing] {
                 // If the sender was the other end of a slot move, its new primary takes its place. If that primary
                 // is in this node's shard, the move ends.
                 open.retain(|_, other| {
-                    if Some(*other) == former {
+                    let is_replaced = Some(*other) == former;
+                    if is_replaced {
                         *other = primary;
-                        return !mine.contains(&Some(primary));
                     }
-                    true
+                    !(is_replaced && is_my_shard)
                 });
             }
         }
@@ -103,26 +93,20 @@ impl Ownership {
         if let Some(node) = world.table.get_mut(sender) {
             node.set_role(header.primary);
             world.note_change();
-            let primary = header.primary.map(|id| {
-                let node = world.table.member(id);
-                node.map_or_else(|| id.to_string(), Node::name_and_address)
-            });
-            let line = match primary {
-                Some(primary) => format!("is a replica of {primary} now"),
+            let line = match header.primary {
+                Some(id) => {
+                    let primary = world.table.member(id);
+                    let primary = primary.map_or_else(|| id.to_string(), Node::name_and_address);
+                    format!("is a replica of {primary} now")
+                }
                 None => "is a primary now".to_owned(),
             };
-            world.log_node(BusEvent::Role, sender, &line);
+            world.log_node(log_event::CLUSTER_ROLE, sender, &line);
         }
     }
 
     /// Applies the slots that a header claims: those of the sender, or of the sender's primary.
-    pub(crate) fn on_claims(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        sender: NodeKey,
-        header: &Header<'_>,
-    ) {
+    pub(crate) fn on_claims(&mut self, world: &mut World, sender: NodeKey, header: &Header<'_>) {
         let Some(claimant) = world.table.shard_primary(sender) else {
             return;
         };
@@ -136,7 +120,7 @@ impl Ownership {
             self.unclaimed.remove_all(header.slots);
         }
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
-            self.apply_claim(world, failover, claimant, header.config_epoch, header.slots);
+            self.apply_claim(world, claimant, header.config_epoch, header.slots);
             if claimant == sender {
                 self.note_unclaimed(world, claimant, header.slots);
             }
@@ -152,14 +136,9 @@ impl Ownership {
     /// Notes the slots that `owner` no longer claims. They stay assigned to it until another node claims them,
     /// because the new owner's claim may reach this node late.
     fn note_unclaimed(&mut self, world: &World, owner: NodeKey, claimed: &SlotBits) {
-        let Some(node) = world.table.get(owner) else {
-            return;
-        };
-        for slot in node.slots.iter() {
-            let is_claimed = claimed[usize::from(slot / 8)] >> (slot % 8) & 1 == 1;
-            if !is_claimed {
-                self.unclaimed.insert(slot);
-            }
+        if let Some(node) = world.table.get(owner) {
+            let unclaimed = node.slots.without(&SlotSet::from_bits(claimed));
+            self.unclaimed.extend(unclaimed.iter());
         }
     }
 
@@ -173,45 +152,39 @@ impl Ownership {
     pub(crate) fn on_update(
         &mut self,
         world: &mut World,
-        failover: &mut Failover,
         owner: NodeId,
         config_epoch: u64,
         slots: &SlotBits,
     ) {
-        let key = world.table.find_member(owner);
-        let Some(key) = key.filter(|key| *key != ME) else {
+        let Some(key) = world.table.find_member(owner).filter(|key| *key != ME) else {
             return;
         };
-        let Some(node) = world.table.get_mut(key) else {
+        let Some(node) = (world.table.get_mut(key)).filter(|node| node.config_epoch < config_epoch)
+        else {
             return;
         };
-        if node.config_epoch >= config_epoch {
-            return;
-        }
         if node.is_replica() {
             node.set_role(None);
-            world.log_node(BusEvent::Role, key, "is a primary now");
+            world.log_node(log_event::CLUSTER_ROLE, key, "is a primary now");
         }
         world.learn_epoch(config_epoch);
-        self.apply_claim(world, failover, key, config_epoch, slots);
+        self.apply_claim(world, key, config_epoch, slots);
     }
 
     /// Gives a primary the slots that it claims, except those that another node has claimed with a newer epoch.
     pub(crate) fn apply_claim(
         &mut self,
         world: &mut World,
-        failover: &mut Failover,
         claimant: NodeKey,
         epoch: u64,
         slots: &SlotBits,
     ) {
         let mine = world.table.shard_primary(ME);
-        let Some(node) = world.table.get_mut(claimant) else {
+        let Some(node) =
+            (world.table.get_mut(claimant)).filter(|node| claimant != ME && node.is_primary())
+        else {
             return;
         };
-        if claimant == ME || !node.is_primary() {
-            return;
-        }
         if epoch > node.config_epoch {
             node.config_epoch = epoch;
             world.is_unsaved = true;
@@ -231,44 +204,37 @@ impl Ownership {
                 continue;
             }
             world.table.set_owner(slot, Some(claimant));
-            match Some(claimant) == mine {
+            if Some(claimant) == mine {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
                 // another node.
-                true => self.importing.remove(&slot),
-                false => {
-                    if !owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant)) {
-                        self.forget_arrived(world, slot);
-                    }
-                    self.migrating.remove(&slot)
+                self.importing.remove(&slot);
+            } else {
+                // If another shard has taken the slot, forget that this replica's primary has finished importing it.
+                let is_same_shard =
+                    owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant));
+                if !is_same_shard && self.has_arrived(world, slot) {
+                    self.importing.remove(&slot);
                 }
-            };
+                self.migrating.remove(&slot);
+            }
             taken += 1;
             taken_from_mine += u16::from(owner.is_some() && owner == mine);
         }
         if taken > 0 {
             world.note_change();
-            world.log_node(
-                BusEvent::Slots,
-                claimant,
-                &format!("owns {taken} more slots"),
-            );
+            let line = format!("owns {taken} more slots");
+            world.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
         if taken_from_mine > 0 {
-            self.on_lost_slots(world, failover, claimant, taken_from_mine);
+            self.on_lost_slots(world, claimant, taken_from_mine);
         }
     }
 
     /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this
     /// node may become a replica of the new owner.
-    fn on_lost_slots(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        to: NodeKey,
-        lost: u16,
-    ) {
+    fn on_lost_slots(&mut self, world: &mut World, to: NodeKey, lost: u16) {
         let mine = world.table.my_shard_primary();
-        let has_slots = mine.is_some_and(|node| !node.slots.is_empty());
+        let has_slots = mine.is_some_and(Node::has_slots);
         let Some(new) = world.table.get(to) else {
             return;
         };
@@ -277,25 +243,24 @@ impl Ownership {
         // Choose the primary to replicate. Prefer a primary of this shard to `to`: after a failover, the last slot
         // may have moved to another shard.
         let (new, shard) = (new.id, world.table.my_shard());
-        let is_successor = |node: &Node| {
-            node.is_primary() && !node.slots.is_empty() && shard.is_some() && node.shard == shard
+        let is_successor = |(_, node): &(NodeKey, &Node)| {
+            node.is_primary() && node.has_slots() && shard.is_some() && node.shard == shard
         };
-        let successor = (world.table.others())
-            .find(|(_, node)| is_successor(node))
-            .map(|(_, node)| node.id);
+        let successor = world.table.others().find(is_successor);
+        let successor = successor.map(|(_, node)| node.id);
         let may_follow = successor.is_some() || is_failover || world.settings.allows_migration;
         if !has_slots && may_follow {
-            self.follow(world, failover, successor.unwrap_or(new));
+            self.follow(world, successor.unwrap_or(new));
         }
     }
 
     /// Makes this node a replica.
-    pub(crate) fn follow(&mut self, world: &mut World, failover: &mut Failover, primary: NodeId) {
+    pub(crate) fn follow(&mut self, world: &mut World, primary: NodeId) {
         debug_assert_ne!(primary, world.table.me().id, "a node cannot copy itself");
         world.table.take_slots(ME);
         self.migrating.clear();
         self.importing.clear();
-        failover.cancel(world);
+        world.failover.cancel();
         world.table.me_mut().set_role(Some(primary));
         world.note_change();
         if let Some(key) = world.table.find_member(primary) {
@@ -303,32 +268,27 @@ impl Ownership {
             if let Some(node) = world.table.get_mut(key) {
                 node.set(NodeFlags::TAKES_REPLICAS, true);
             }
-            world.log_node(BusEvent::Role, key, "is the primary of this node now");
+            let line = "is the primary of this node now";
+            world.log_node(log_event::CLUSTER_ROLE, key, line);
         }
         // Announce the new role at once: the primary can hand over to this replica only when it knows of it.
         world.announce();
     }
 
     /// If this node's primary has become a replica itself, follows the primary of that node.
-    pub(crate) fn follow_chain(&mut self, world: &mut World, failover: &mut Failover) {
-        let next = world
-            .table
-            .primary_of(ME)
-            .and_then(|key| world.table.get(key)?.primary);
-        let next = next.filter(|next| *next != world.table.me().id);
-        let is_primary = |next: &NodeId| {
-            let next = world.table.member(*next);
-            next.is_some_and(Node::is_primary)
-        };
+    pub(crate) fn follow_chain(&mut self, world: &mut World) {
+        let next = world.table.my_primary().and_then(|node| node.primary);
         // Follow only a known primary: in outdated information, two nodes can appear as replicas of each other.
-        if let Some(next) = next.filter(is_primary) {
-            self.follow(world, failover, next);
+        if let Some(next) = next.filter(|next| *next != world.table.me().id)
+            && world.table.member(next).is_some_and(Node::is_primary)
+        {
+            self.follow(world, next);
         }
     }
 
     /// Promotes this replica to the primary of its shard. Its config epoch comes from an election, or from CLUSTER
     /// FAILOVER TAKEOVER.
-    pub(crate) fn take_over(&mut self, world: &mut World, failover: &mut Failover) {
+    pub(crate) fn take_over(&mut self, world: &mut World) {
         let former = world.table.primary_of(ME);
         let slots = former.map(|former| world.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
@@ -350,17 +310,15 @@ impl Ownership {
             self.unclaimed.remove(slot);
             self.importing.remove(&slot);
         }
-        let table = &world.table;
-        self.migrating
-            .retain(|slot, _| table.owner(*slot) == Some(ME));
-        failover.cancel(world);
+        (self.migrating).retain(|slot, _| world.table.owner(*slot) == Some(ME));
+        world.failover.cancel();
         world.note_change();
         let line = format!(
             "This node is a primary now, with {} slots and config epoch {}",
             world.table.me().slots.len(),
             world.table.me().config_epoch
         );
-        world.host.log(BusEvent::Role, &line);
+        world.host.log(log_event::CLUSTER_ROLE, &line);
         world.announce();
     }
 }
@@ -399,7 +357,7 @@ fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Heade
             owner: id,
             slots: slots.bits(),
         };
-        world.send_to(sender, &body, MessageFlags::default());
+        world.send_to(sender, &body);
     }
 }
 
@@ -412,7 +370,7 @@ fn resolve_collision(world: &mut World, sender: NodeKey, epoch: u64) {
     if is_mine {
         let epoch = world.take_new_epoch();
         let line = format!("Another primary has the same config epoch: this node has {epoch} now");
-        world.host.log(BusEvent::Slots, &line);
+        world.host.log(log_event::CLUSTER_SLOTS, &line);
     }
 }
 

@@ -1,8 +1,6 @@
 //! Slots that operators assign, or move key by key from one primary to another.
 
-use super::Ownership;
-use super::has_shard_of;
-use crate::failover::Failover;
+use super::{Ownership, has_shard_of};
 use crate::node::{ME, NodeKey};
 use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
@@ -65,26 +63,28 @@ impl Ownership {
         self.importing.remove(&slot);
     }
 
-    /// Sets or clears the owner of a slot, as an operator or the former owner has asked. If this node gets the slot,
-    /// the slot stops importing. If the owner changes, the slot stops migrating.
-    pub(crate) fn give_slot(&mut self, world: &mut World, slot: u16, owner: Option<NodeKey>) {
-        world.table.set_owner(slot, owner);
-        self.unclaimed.remove(slot);
-        self.migrating.remove(&slot);
-        if owner == Some(ME) {
-            self.importing.remove(&slot);
+    /// Sets or clears the owner of slots, as an operator or the former owner has asked. The slots stop migrating. If
+    /// this node gets them, they also stop importing.
+    pub(crate) fn give_slots(
+        &mut self,
+        world: &mut World,
+        slots: &SlotSet,
+        owner: Option<NodeKey>,
+    ) {
+        for slot in slots.iter() {
+            world.table.set_owner(slot, owner);
+            self.unclaimed.remove(slot);
+            self.migrating.remove(&slot);
+            if owner == Some(ME) {
+                self.importing.remove(&slot);
+            }
         }
+        world.note_change();
     }
 
     /// CLUSTER SETSLOT NODE: gives a slot to its new owner. A primary that has given away its last slot may become a
     /// replica of that owner.
-    pub(crate) fn assign_slot(
-        &mut self,
-        world: &mut World,
-        failover: &mut Failover,
-        slot: u16,
-        owner: NodeKey,
-    ) {
+    pub(crate) fn assign_slot(&mut self, world: &mut World, slot: u16, owner: NodeKey) {
         let was_mine = world.table.set_owner(slot, Some(owner)) == Some(ME);
         self.unclaimed.remove(slot);
         let is_import = self.importing.remove(&slot).is_some();
@@ -102,7 +102,7 @@ impl Ownership {
             && is_emptied
             && world.settings.allows_migration
         {
-            self.follow(world, failover, id);
+            self.follow(world, id);
         }
     }
 
@@ -158,13 +158,6 @@ impl Ownership {
     pub(super) fn has_arrived(&self, world: &World, slot: u16) -> bool {
         let primary = world.table.me().primary;
         primary.is_some() && self.importing.get(&slot).copied() == primary
-    }
-
-    /// Forgets that this replica's primary has finished importing `slot`, because another shard has taken the slot.
-    pub(super) fn forget_arrived(&mut self, world: &World, slot: u16) {
-        if self.has_arrived(world, slot) {
-            self.importing.remove(&slot);
-        }
     }
 
     pub(crate) fn slots_with_copies(&self) -> &SlotSet {

@@ -2,11 +2,10 @@
 
 use super::World;
 use crate::held::{FileProgress, MessageKind};
-use crate::host::BusEvent;
 use crate::links::LinkId;
 use crate::message::{GOSSIP_ENTRY_BYTES, Heartbeat};
-use crate::traffic::Traffic;
 use dovetail_base::ConnId;
+use dovetail_seam::log_event;
 
 /// The size limit for a message from an unidentified node, before room for gossip about known nodes is added. It
 /// fits a heartbeat from a cluster with thousands of nodes that this node has not joined yet.
@@ -18,8 +17,7 @@ impl World {
         let Some((link, key)) = self.links.on_open(conn) else {
             return;
         };
-        let needs_meet = self.table.get(key).is_some_and(|node| node.needs_meet);
-        let kind = match needs_meet {
+        let kind = match self.table.is(key, |node| node.needs_meet) {
             true => Heartbeat::Meet,
             false => Heartbeat::Ping,
         };
@@ -49,7 +47,7 @@ impl World {
         self.held.forget_link(link);
         if let Some(node) = node.and_then(|key| self.table.get_mut(key)) {
             match link {
-                LinkId::Outbound(ticket) if node.link == Some(ticket) => node.link = None,
+                LinkId::Outbound(_) if node.link == Some(link) => node.link = None,
                 LinkId::Inbound(conn) if node.inbound == Some(conn) => node.inbound = None,
                 _ => {}
             }
@@ -64,7 +62,7 @@ impl World {
             (None, None) => "an unknown node".to_owned(),
         };
         let line = format!("The bus connection of {name} was closed, because {why}");
-        self.host.log(BusEvent::BadInput, &line);
+        self.host.log(log_event::CLUSTER_BAD_INPUT, &line);
         self.close_link(link);
     }
 
@@ -117,14 +115,5 @@ impl World {
         } else if waiting > self.stranger_bytes_max() && self.links.node_of(link).is_none() {
             self.close_bad_link(link, "it does not read the answers");
         }
-    }
-
-    pub(crate) fn sent_traffic(&self) -> &Traffic {
-        &self.sent
-    }
-
-    /// How many connections were closed because too many bytes waited to be sent.
-    pub(crate) fn overfull_count(&self) -> u64 {
-        self.overfull_links
     }
 }

@@ -1,20 +1,22 @@
 //! The state that all parts of a node share: the time, the table of nodes, the epochs, and the connections to other nodes.
 //!
-//! The `World` knows no part. `connections` moves bytes and closes connections; `send` writes the messages of this node.
+//! `connections` moves bytes and closes connections; `send` writes the messages of this node.
 
 mod connections;
 mod send;
 
+use crate::failover::Failover;
 use crate::held::HeldMessages;
-use crate::host::{BusEvent, ClusterHost};
-use crate::links::{LinkId, Links};
-use crate::node::{ME, NodeKey};
+use crate::host::ClusterHost;
+use crate::links::Links;
+use crate::node::NodeKey;
 use crate::node_id::NodeId;
 use crate::settings::Settings;
 use crate::table::NodeTable;
 use crate::traffic::Traffic;
 use dovetail_base::rng::Rng;
 use dovetail_base::{Micros, Now};
+use dovetail_seam::log_event::LogEvent;
 
 /// The server's replication state. The bus reports it to other nodes, and uses it in elections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,8 +49,7 @@ pub(crate) struct World {
     pub(crate) replication: ReplicationStatus,
     /// Whether this node serves clients. Only `Availability` sets it.
     pub(crate) is_ok: bool,
-    /// Whether clients must not write, because a replica is taking over. Only `Failover` sets it.
-    pub(crate) must_pause_writes: bool,
+    pub(crate) failover: Failover,
     /// Whether the state has changed since `nodes.conf` was written.
     pub(crate) is_unsaved: bool,
     /// Set when the state changes, so that the end of the turn rebuilds the view and checks the failover again.
@@ -56,8 +57,9 @@ pub(crate) struct World {
     /// A node that CLUSTER FORGET has removed, and the length of its ban. While this is set, heartbeats announce the
     /// ban.
     news_of_removal: Option<(NodeId, Micros)>,
-    sent: Traffic,
-    overfull_links: u64,
+    pub(crate) sent: Traffic,
+    /// How many connections were closed because too many bytes waited to be sent.
+    pub(crate) overfull_links: u64,
 }
 
 impl World {
@@ -81,7 +83,7 @@ impl World {
             last_vote_epoch: 0,
             replication: ReplicationStatus::default(),
             is_ok: false,
-            must_pause_writes: false,
+            failover: Failover::default(),
             is_unsaved: true,
             is_changed: true,
             news_of_removal: None,
@@ -97,9 +99,8 @@ impl World {
 
     /// Converts the earlier monotonic time `at` to unix milliseconds.
     pub(crate) fn unix_ms(&self, at: Micros) -> u64 {
-        self.now
-            .unix_ms()
-            .saturating_sub(self.time().minus(at).as_millis())
+        let age = self.time().minus(at);
+        self.now.unix_ms().saturating_sub(age.as_millis())
     }
 
     /// Notes a change that both `nodes.conf` and the view must show.
@@ -108,7 +109,7 @@ impl World {
     }
 
     /// Writes a line to the server's log: the ID and address of the node `key`, followed by `what`.
-    pub(crate) fn log_node(&mut self, event: BusEvent, key: NodeKey, what: &str) {
+    pub(crate) fn log_node(&mut self, event: LogEvent, key: NodeKey, what: &str) {
         if let Some(node) = self.table.get(key) {
             let line = format!("Node {} {what}", node.name_and_address());
             self.host.log(event, &line);
@@ -150,12 +151,8 @@ impl World {
         let Some(node) = self.table.get(key) else {
             return;
         };
-        let (was_member, link, inbound) = (node.is_member(), node.link, node.inbound);
-        for link in link
-            .map(LinkId::Outbound)
-            .into_iter()
-            .chain(inbound.map(LinkId::Inbound))
-        {
+        let was_member = node.is_member();
+        for link in node.links() {
             self.close_link(link);
         }
         self.table.remove(key);
@@ -172,12 +169,10 @@ impl World {
             "this node has voted in epoch {}, but knows only {epoch}",
             self.last_vote_epoch
         );
-        for (key, node) in self.table.iter() {
-            assert!(
-                key != ME || node.config_epoch <= epoch,
-                "the slots of this node have epoch {}, but it knows only {epoch}",
-                node.config_epoch
-            );
-        }
+        let own = self.table.me().config_epoch;
+        assert!(
+            own <= epoch,
+            "the slots of this node have epoch {own}, but it knows only {epoch}"
+        );
     }
 }

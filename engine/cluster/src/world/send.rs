@@ -5,8 +5,9 @@ use crate::flags::{MessageFlags, NodeFlags};
 use crate::held::MessageKind;
 use crate::links::LinkId;
 use crate::message::{self, Body, Extension, Extensions, Gossip, GossipEntry, Header, Heartbeat};
-use crate::node::{Announced, ME, Node, NodeKey};
+use crate::node::{ME, Node, NodeKey};
 use crate::node_id::NodeId;
+use crate::nodes_conf::NodeAddress;
 use dovetail_base::Micros;
 
 /// The minimum number of gossip entries in a heartbeat.
@@ -18,32 +19,28 @@ const NODES_PER_GOSSIP: usize = 30;
 impl World {
     /// The header of the messages of this node.
     fn header(&self) -> Header<'_> {
-        const SHOWN: NodeFlags =
-            NodeFlags(NodeFlags::PRIMARY.0 | NodeFlags::REPLICA.0 | NodeFlags::NO_FAILOVER.0);
-        const ALWAYS: NodeFlags =
-            NodeFlags(NodeFlags::MYSELF.0 | NodeFlags::EXTENSIONS.0 | NodeFlags::LIGHT_PUBLISH.0);
+        let shown = NodeFlags::PRIMARY | NodeFlags::REPLICA | NodeFlags::NO_FAILOVER;
+        let always = NodeFlags::MYSELF | NodeFlags::EXTENSIONS | NodeFlags::LIGHT_PUBLISH;
         let me = self.table.me();
         let primary = self.table.my_shard_primary();
         let has_failed = me.is_replica() && primary.is_some_and(Node::has_failed);
         let primary = primary.unwrap_or(me);
         // Report the pause only when writes have really stopped: the replica then takes this offset as final.
-        let has_paused = self.must_pause_writes && self.replication.has_paused_writes;
+        let has_paused = self.failover.must_pause_writes() && self.replication.has_paused_writes;
         Header {
-            port: me.address.port,
-            secondary_port: me.address.secondary_port,
-            bus_port: me.address.bus_port,
+            address: NodeAddress {
+                ip: self.settings.announced_ip,
+                ..me.address
+            },
             current_epoch: self.current_epoch,
             config_epoch: primary.config_epoch,
             offset: me.offset,
             sender: me.id,
             slots: primary.slots.bits(),
             primary: me.primary,
-            ip: self.settings.announced_ip,
-            flags: NodeFlags(me.flags.0 & SHOWN.0)
-                .union(ALWAYS)
-                .with(NodeFlags::PRIMARY_FAILED, has_failed),
+            flags: (me.flags.common(shown) | always).with(NodeFlags::PRIMARY_FAILED, has_failed),
             is_cluster_ok: self.is_ok,
-            message_flags: MessageFlags::default().with(MessageFlags::WRITES_PAUSED, has_paused),
+            message_flags: MessageFlags::WRITES_PAUSED.only_if(has_paused),
         }
     }
 
@@ -51,7 +48,7 @@ impl World {
     pub(crate) fn send_on(&mut self, link: LinkId, body: &Body<'_>, flags: MessageFlags) {
         let mut bytes = Vec::new();
         let mut header = self.header();
-        header.message_flags = header.message_flags.with(flags, true);
+        header.message_flags = header.message_flags | flags;
         message::write(&mut bytes, &header, body);
         let kind = match body {
             Body::Vote | Body::VoteRequest => MessageKind::Vote,
@@ -61,27 +58,23 @@ impl World {
     }
 
     /// Sends a message to a node on the connection that this node has opened.
-    pub(crate) fn send_to(&mut self, key: NodeKey, body: &Body<'_>, flags: MessageFlags) {
-        if let Some(ticket) = self.table.get(key).and_then(|node| node.link) {
-            self.send_on(LinkId::Outbound(ticket), body, flags);
+    pub(crate) fn send_to(&mut self, key: NodeKey, body: &Body<'_>) {
+        if let Some(link) = self.table.get(key).and_then(|node| node.link) {
+            self.send_on(link, body, MessageFlags::none());
         }
     }
 
     /// Sends a message to all members.
     pub(crate) fn broadcast(&mut self, body: &Body<'_>, flags: MessageFlags) {
-        for key in self.table.keys() {
-            if self.table.get(key).is_some_and(Node::is_member) {
-                self.send_to(key, body, flags);
-            }
+        for link in self.table.links_to(&Node::is_member) {
+            self.send_on(link, body, flags);
         }
     }
 
     /// Tells all members at once the present role and slots of this node.
     pub(crate) fn announce(&mut self) {
-        for key in self.table.keys() {
-            if self.table.get(key).is_some_and(Node::is_member) {
-                self.send_heartbeat_to(key, Heartbeat::Pong);
-            }
+        for link in self.table.links_to(&Node::is_member) {
+            self.send_heartbeat(link, Heartbeat::Pong);
         }
     }
 
@@ -99,26 +92,21 @@ impl World {
         message::write_light_publish(&mut light, published);
         for key in self.table.keys() {
             let is_wanted = !published.is_sharded || self.table.shard_primary(key) == shard;
-            let node = self
-                .table
-                .get(key)
-                .filter(|node| is_wanted && node.is_member());
-            let Some(node) = node else { continue };
-            let takes_light = node.has(NodeFlags::LIGHT_PUBLISH);
-            match node.link.map(LinkId::Outbound) {
-                Some(link) if takes_light => self.send_in_order(link, &light),
-                Some(link) => {
-                    self.send_on(link, &Body::Publish(*published), MessageFlags::default());
+            if let Some(node) = (self.table.get(key)).filter(|node| is_wanted && node.is_member())
+                && let Some(link) = node.link
+            {
+                match node.has(NodeFlags::LIGHT_PUBLISH) {
+                    true => self.send_in_order(link, &light),
+                    false => self.send_on(link, &Body::Publish(*published), MessageFlags::none()),
                 }
-                None => {}
             }
         }
     }
 
     /// Sends a heartbeat to a node on the connection that this node has opened.
     pub(crate) fn send_heartbeat_to(&mut self, key: NodeKey, kind: Heartbeat) {
-        if let Some(ticket) = self.table.get(key).and_then(|node| node.link) {
-            self.send_heartbeat(LinkId::Outbound(ticket), kind);
+        if let Some(link) = self.table.get(key).and_then(|node| node.link) {
+            self.send_heartbeat(link, kind);
         }
     }
 
@@ -174,10 +162,7 @@ impl World {
             node: node.id,
             ping_sent_secs: secs(node.ping_sent_at),
             pong_received_secs: secs(node.pong_received_at),
-            ip: node.address.ip,
-            port: node.address.port,
-            secondary_port: node.address.secondary_port,
-            bus_port: node.address.bus_port,
+            address: node.address,
             flags: node.flags,
         };
         entry.write(out);
@@ -186,53 +171,37 @@ impl World {
     /// Writes the extensions that `receiver` understands; returns their number.
     fn write_extensions(&self, receiver: Option<NodeKey>, out: &mut Vec<u8>) -> u16 {
         let node = receiver.and_then(|key| self.table.get(key));
-        let Some(node) = node.filter(|node| node.takes_extensions) else {
+        let Some(node) = node.filter(|node| node.has(NodeFlags::EXTENSIONS)) else {
             return 0;
         };
-        let announced = &self.settings.announced;
-        let mut count = 0;
-        let mut put = |extension: Extension<'_>| {
-            extension.write(out);
-            count += 1;
-        };
-        if !announced.hostname.is_empty() {
-            put(Extension::Hostname(announced.hostname.as_bytes()));
-        }
-        if !announced.human_name.is_empty() {
-            put(Extension::HumanName(announced.human_name.as_bytes()));
-        }
-        if let Some((id, span)) = self.news_of_removal {
-            put(Extension::Forgotten(id, span.as_secs()));
-        }
-        if let Some(shard) = self.table.my_shard() {
-            put(Extension::Shard(shard));
-        }
+        let own = &self.settings.announced;
+        let port = |port: u16| (port != 0).then_some(port);
+        let for_all = [
+            text(&own.hostname).map(Extension::Hostname),
+            text(&own.human_name).map(Extension::HumanName),
+            (self.news_of_removal).map(|(id, span)| Extension::Forgotten(id, span.as_secs())),
+            self.table.my_shard().map(Extension::Shard),
+        ];
         // Send these only to Valkey and Dovetail nodes: Redis 8 uses type 4 for something else, and does not know
         // the other types.
-        if node.has(NodeFlags::LIGHT_PUBLISH) {
-            for extension in valkey_extensions(announced) {
-                put(extension);
-            }
+        let for_valkey = [
+            text(&own.client_ipv4).map(Extension::Four),
+            text(&own.client_ipv6).map(Extension::ClientIpv6),
+            text(&own.zone).map(Extension::Zone),
+            port(own.client_port).map(Extension::ClientPort),
+            port(own.client_tls_port).map(Extension::ClientTlsPort),
+        ];
+        let for_valkey = (for_valkey.iter()).filter(|_| node.has(NodeFlags::LIGHT_PUBLISH));
+        let mut count = 0;
+        for extension in for_all.iter().chain(for_valkey).flatten() {
+            extension.write(out);
+            count += 1;
         }
         count
     }
 }
 
-/// The extensions that only Valkey and Dovetail understand.
-fn valkey_extensions(announced: &Announced) -> Vec<Extension<'_>> {
-    let texts = [
-        (&announced.client_ipv4, Extension::Four as fn(_) -> _),
-        (&announced.client_ipv6, Extension::ClientIpv6),
-        (&announced.zone, Extension::Zone),
-    ];
-    let ports = [
-        (announced.client_port, Extension::ClientPort as fn(_) -> _),
-        (announced.client_tls_port, Extension::ClientTlsPort),
-    ];
-    let texts = texts.into_iter().filter(|(text, _)| !text.is_empty());
-    let texts = texts.map(|(text, extension)| extension(text.as_bytes()));
-    let ports = ports.into_iter().filter(|(port, _)| *port != 0);
-    texts
-        .chain(ports.map(|(port, extension)| extension(port)))
-        .collect()
+/// The bytes of a setting, unless it is empty.
+fn text(setting: &str) -> Option<&[u8]> {
+    (!setting.is_empty()).then_some(setting.as_bytes())
 }

@@ -1,14 +1,13 @@
 //! BITFIELD and BITFIELD_RO: integers of any width at any position of a string.
 
-use super::{bit_offset, check_growth};
+use super::{bit_offset, check_growth, row};
 use crate::rows::{CHANGE, FAST_READ, GROW, READ};
-use dovetail_base::number::parse_i64;
 use dovetail_context::collections::read;
-use dovetail_context::options::is;
+use dovetail_context::options::{choice, is, parse_as};
 use dovetail_context::spec::Traits;
 use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_context::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::edit;
 use dovetail_memory::EntryMut;
@@ -17,10 +16,9 @@ use dovetail_resp::{Args, Reply};
 const COST: &str = "O(1) for each operation";
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("bitfield", -2, bitfield)
+    row("bitfield", -2, "3.2.0", GROW, bitfield)
         .traits(Traits::MAY_ONLY_READ)
-        .of(Group::Bitmap, "3.2.0", COST)
-        .flags(GROW)
+        .cost(COST)
         .keys(&[Keys::first(CHANGE.union(KeyFlags::VARIABLE_FLAGS))
             .note("RO and ACCESS if all operations are GET")])
         .doc(
@@ -30,9 +28,8 @@ pub(crate) const SPECS: &[Spec] = &[
              <SET encoding offset value | INCRBY encoding offset increment>> ...]]",
             "Reads and changes integers of any width inside the string at a key.",
         ),
-    Spec::new("bitfield_ro", -2, bitfield_ro)
-        .of(Group::Bitmap, "6.0.0", COST)
-        .flags(FAST_READ)
+    row("bitfield_ro", -2, "6.0.0", FAST_READ, bitfield_ro)
+        .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
             "key [GET encoding offset [GET encoding offset ...]]",
@@ -56,9 +53,7 @@ fn bitfield_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operations = Operations::of(ctx, args);
     let extent = operations.extent()?;
     if extent.written_bytes > 0 {
-        return Err(CmdError::fixed(
-            "ERR BITFIELD_RO only supports the GET subcommand",
-        ));
+        return refuse("ERR BITFIELD_RO only supports the GET subcommand");
     }
     read_fields(ctx, args, operations, extent.count)
 }
@@ -102,7 +97,8 @@ fn write_fields(
         is_written
     } else {
         check_growth(operations.limit, extent.written_bytes)?;
-        create_zeros(ctx, &key, extent.written_bytes);
+        create_padded(ctx, &key, extent.written_bytes - 1, &[0]);
+        ctx.notify(EventClasses::NEW, "new", key.bytes);
         let mut entry = ctx.keyspace.db(ctx.db).edit(&key);
         let entry = entry.as_mut().expect("the key was just created");
         run(entry, operations, extent, true, &mut ctx.reply)?
@@ -111,12 +107,6 @@ fn write_fields(
         ctx.notify(EventClasses::STRING, "setbit", key.bytes);
     }
     Ok(())
-}
-
-/// Stores a string of `len` zero bytes at a key that does not exist.
-fn create_zeros(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) {
-    create_padded(ctx, key, len - 1, &[0]);
-    ctx.notify(EventClasses::NEW, "new", key.bytes);
 }
 
 /// Grows the string in `entry`, and runs the operations on it. Returns whether a field has changed or is new.
@@ -155,7 +145,7 @@ struct Operations<'a> {
 }
 
 /// The sizes that the [`Operations`] of a BITFIELD need: of the reply, and of the string.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Extent {
     /// The number of operations, and of elements in the reply.
     count: usize,
@@ -173,17 +163,14 @@ impl<'a> Operations<'a> {
 
     /// Validates all operations, and returns their number and the string length that they need.
     fn extent(self) -> Result<Extent, CmdError> {
-        let (mut count, mut written_bytes) = (0, 0);
+        let mut extent = Extent::default();
         self.visit(|operation| {
-            count += 1;
+            extent.count += 1;
             if operation.action != Action::Get {
-                written_bytes = written_bytes.max(operation.field.end());
+                extent.written_bytes = extent.written_bytes.max(operation.field.end());
             }
         })?;
-        Ok(Extent {
-            count,
-            written_bytes,
-        })
+        Ok(extent)
     }
 
     /// Calls `visit` with each operation, up to the first that is not valid.
@@ -191,17 +178,13 @@ impl<'a> Operations<'a> {
         let options = &mut self.options;
         let mut overflow = Overflow::Wrap;
         while let Some(word) = options.next() {
-            let values = options.left();
-            if is(word, "overflow") && values > 0 {
-                overflow = Overflow::named(options.value()?)?;
+            if is(word, "overflow") {
+                let mode = choice(options.value()?, OVERFLOWS);
+                overflow = mode.ok_or("ERR Invalid OVERFLOW type specified")?;
                 continue;
             }
-            let needed = match word {
-                _ if is(word, "get") => 2,
-                _ if is(word, "set") || is(word, "incrby") => 3,
-                _ => return Err(CmdError::Syntax),
-            };
-            if values < needed {
+            let needed = choice(word, &[("get", 2), ("set", 3), ("incrby", 3)]);
+            if needed.is_none_or(|needed| options.left() < needed) {
                 return Err(CmdError::Syntax);
             }
             let field = Field::read(options, self.limit)?;
@@ -220,7 +203,6 @@ impl<'a> Operations<'a> {
     }
 }
 
-/// The effect of an operation on its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Action {
     Get,
@@ -239,16 +221,11 @@ enum Overflow {
     Fail,
 }
 
-impl Overflow {
-    fn named(word: &[u8]) -> Result<Self, CmdError> {
-        match word {
-            _ if is(word, "wrap") => Ok(Self::Wrap),
-            _ if is(word, "sat") => Ok(Self::Saturate),
-            _ if is(word, "fail") => Ok(Self::Fail),
-            _ => Err(CmdError::fixed("ERR Invalid OVERFLOW type specified")),
-        }
-    }
-}
+const OVERFLOWS: &[(&str, Overflow)] = &[
+    ("wrap", Overflow::Wrap),
+    ("sat", Overflow::Saturate),
+    ("fail", Overflow::Fail),
+];
 
 #[derive(Clone, Copy, Debug)]
 struct Operation {
@@ -305,17 +282,16 @@ const FIELD_BYTES_MAX: usize = 9;
 impl Field {
     /// Parses an encoding such as `u8`, and an offset. An offset such as `#3` is multiplied by the field's width.
     fn read(options: &mut Options<'_>, limit: LengthLimit) -> Result<Self, CmdError> {
-        let (is_signed, width) = match options.value()? {
-            [b'i', width @ ..] => (true, parse_i64(width)),
-            [b'u', width @ ..] => (false, parse_i64(width)),
+        let (is_signed, bits) = match options.value()? {
+            [b'i', width @ ..] => (true, parse_as::<u32>(width)),
+            [b'u', width @ ..] => (false, parse_as(width)),
             _ => (false, None),
         };
         let widest = if is_signed { 64 } else { 63 };
-        let bits = width.and_then(|width| u32::try_from(width).ok());
         let bits = bits.filter(|bits| (1..=widest).contains(bits));
-        let bits = bits.ok_or(CmdError::fixed(
+        let bits = bits.ok_or(
             "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
-        ))?;
+        )?;
         let offset = match options.value()? {
             [b'#', index @ ..] => bit_offset(limit, index, bits)?,
             word => bit_offset(limit, word, 1)?,
@@ -332,7 +308,6 @@ impl Field {
         (self.offset + self.bits as usize).div_ceil(8)
     }
 
-    /// The least and the greatest value.
     const fn bounds(&self) -> (i64, i64) {
         if self.is_signed {
             (i64::MIN >> (64 - self.bits), i64::MAX >> (64 - self.bits))

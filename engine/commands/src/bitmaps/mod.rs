@@ -11,24 +11,33 @@ pub(crate) mod ranges;
 use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
 use dovetail_context::collections::{notify_write, read_number};
+use dovetail_context::spec::Handler;
 use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
 use dovetail_resp::Args;
 
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Bitmap, since, "O(1)")
+}
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("setbit", 4, setbit)
-        .of(Group::Bitmap, "2.2.0", "O(1)")
-        .flags(GROW)
+    row("setbit", 4, "2.2.0", GROW, setbit)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key offset value",
             "Sets or clears one bit of the string at a key, and returns the old bit.",
         ),
-    Spec::new("getbit", 3, getbit)
-        .of(Group::Bitmap, "2.2.0", "O(1)")
-        .flags(FAST_READ)
+    row("getbit", 3, "2.2.0", FAST_READ, getbit)
         .keys(&[Keys::first(READ)])
         .doc("key offset", "Returns one bit of the string at a key."),
 ];
@@ -40,11 +49,10 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let bit = match args.get(3) {
         b"0" => false,
         b"1" => true,
-        _ => {
-            return Err(CmdError::fixed("ERR bit is not an integer or out of range"));
-        }
+        _ => return refuse("ERR bit is not an integer or out of range"),
     };
     let (at, mask) = (offset / 8, 0x80_u8 >> (offset % 8));
+    let new = if bit { mask } else { 0 };
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
     let (old, stored) = match db.edit(&key) {
@@ -55,11 +63,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             }
             let old = edit(&mut entry, at + 1, |bytes| {
                 let old = bytes[at] & mask != 0;
-                bytes[at] = if bit {
-                    bytes[at] | mask
-                } else {
-                    bytes[at] & !mask
-                };
+                bytes[at] = (bytes[at] & !mask) | new;
                 old
             });
             if old == bit && !is_longer {
@@ -71,13 +75,10 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         None => {
             check_growth(limit, at + 1)?;
-            let last = if bit { mask } else { 0 };
-            (false, create_padded(ctx, &key, at, &[last]))
+            (false, create_padded(ctx, &key, at, &[new]))
         }
     };
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, EventClasses::STRING, "setbit");
-    }
+    notify_write(ctx, &key, stored, EventClasses::STRING, "setbit");
     ctx.reply.integer(i64::from(old));
     Ok(())
 }
@@ -100,9 +101,8 @@ fn bit_offset(limit: LengthLimit, word: &[u8], unit: u32) -> Result<usize, CmdEr
         LengthLimit::Bytes(limit) => u64::try_from(offset / 8).is_ok_and(|at| at < limit),
         LengthLimit::Memory => true,
     };
-    offset.filter(is_allowed).ok_or(CmdError::fixed(
-        "ERR bit offset is not an integer or out of range",
-    ))
+    let offset = offset.filter(is_allowed);
+    Ok(offset.ok_or("ERR bit offset is not an integer or out of range")?)
 }
 
 /// Checks whether a string may grow to `len` bytes. A limit in bytes needs no check here: [`bit_offset`] has

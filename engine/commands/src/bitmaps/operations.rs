@@ -4,15 +4,15 @@
 //! the same byte range of every source, so the sources are read once and never copied. For long sources,
 //! `Ctx::compute` spreads the work over several steps.
 
+use super::row;
 use crate::rows::{GROW, OVERWRITE, READ};
 use bytes::Bytes;
-use dovetail_base::DbIndex;
 use dovetail_connections::computation::{STEP_BYTES, Steps};
 use dovetail_context::collections::{notify_key_miss, notify_write, remove_if_exists};
 use dovetail_context::options::is;
 use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
+use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{Deadline, EventClasses};
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared,
 };
@@ -31,13 +31,8 @@ const _: () = assert!(
     "a result that is stored in the record is one block"
 );
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("bitop", -4, bitop)
-    .of(
-        Group::Bitmap,
-        "2.6.0",
-        "O(N) where N is the length of all strings",
-    )
-    .flags(GROW)
+pub(crate) const SPECS: &[Spec] = &[row("bitop", -4, "2.6.0", GROW, bitop)
+    .cost("O(N) where N is the length of all strings")
     .keys(&[Keys::at(2, OVERWRITE), Keys::range(3, -1, 1, READ)])
     .doc(
         "<AND | OR | XOR | NOT | DIFF | DIFF1 | ANDOR | ONE> destkey key [key ...]",
@@ -85,9 +80,9 @@ impl Operator {
         let (name, operator) = found.ok_or(CmdError::Syntax)?;
         let sources = args.len() - 3;
         match operator {
-            Self::Not if sources != 1 => Err(CmdError::fixed(
-                "ERR BITOP NOT must be called with a single source key.",
-            )),
+            Self::Not if sources != 1 => {
+                refuse("ERR BITOP NOT must be called with a single source key.")
+            }
             Self::Diff | Self::Diff1 | Self::AndOr if sources < 2 => {
                 let name = name.to_uppercase();
                 Err(CmdError::text(format!(
@@ -104,7 +99,6 @@ impl Operator {
     }
 }
 
-/// The result of BITOP.
 #[derive(Debug)]
 enum Combined {
     /// A short result of this length, stored at the beginning of the caller's buffer.
@@ -195,17 +189,19 @@ fn propagate_bitop<'a>(
 }
 
 /// Computes the result of BITOP from its source keys. Returns `None` if that needs several steps: the command runs
-/// again when the result is ready.
-///
-/// # Errors
-/// When one of the keys holds another type.
+/// again when the result is ready. A missing key counts as an empty string.
 fn combine_all(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     operator: Operator,
     short: &mut [u8; INLINE_BYTES_MAX],
 ) -> Result<Option<Combined>, CmdError> {
-    let sources = sources(ctx.keyspace, ctx.db, args)?;
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let source = |word| match db.read(&ctx.keyspace.key(word)) {
+        None => Ok(StringRef::Inline(b"")),
+        Some(entry) => text_of(entry),
+    };
+    let sources: Vec<_> = args.iter_from(3).map(source).collect::<Result<_, _>>()?;
     let lens = sources.iter().map(|source| source.as_bytes().len());
     let len = lens.max().unwrap_or(0);
     if len <= INLINE_BYTES_MAX {
@@ -226,7 +222,6 @@ fn combine_all(
 #[derive(Debug)]
 struct Combination {
     operator: Operator,
-    /// The length of the result.
     len: usize,
     /// The bytes of the result that are computed so far.
     result: Vec<u8>,
@@ -264,23 +259,6 @@ fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     }
 }
 
-/// The values of the source keys of BITOP; a missing key is an empty string.
-///
-/// # Errors
-/// When one of the keys holds another type.
-fn sources<'k>(
-    keyspace: &'k Keyspace,
-    db: DbIndex,
-    args: &Args<'_>,
-) -> Result<Vec<StringRef<'k>>, CmdError> {
-    let db = keyspace.peek_db(db);
-    let source = |word| match db.read(&keyspace.key(word)) {
-        None => Ok(StringRef::Inline(b"")),
-        Some(entry) => text_of(entry),
-    };
-    args.iter_from(3).map(source).collect()
-}
-
 /// Computes the part of the result that begins at byte `at`.
 fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], at: usize, out: &mut [u8]) {
     let len = out.len();
@@ -294,22 +272,12 @@ fn combine<S: AsRef<[u8]>>(operator: Operator, sources: &[S], at: usize, out: &m
             others.iter().for_each(|other| and(out, part(other)));
         }
         Operator::Or => unite(out, sources.iter().map(part)),
-        Operator::Xor => {
-            load(out, part(first));
-            for other in others {
-                each(out, part(other), |to, from| *to ^= from);
-            }
-        }
+        Operator::Xor => fold(out, sources.iter().map(part), |to, from| *to ^= from),
         Operator::Not => {
             load(out, part(first));
             out.iter_mut().for_each(|byte| *byte = !*byte);
         }
-        Operator::Diff => {
-            load(out, part(first));
-            for other in others {
-                each(out, part(other), |to, from| *to &= !from);
-            }
-        }
+        Operator::Diff => fold(out, sources.iter().map(part), |to, from| *to &= !from),
         Operator::Diff1 => {
             unite(out, others.iter().map(part));
             each(out, part(first), |to, from| *to &= !from);
@@ -346,11 +314,18 @@ fn load(out: &mut [u8], part: &[u8]) {
 }
 
 /// Sets the bits in `out` that are set in any of `parts`.
-fn unite<'a>(out: &mut [u8], mut parts: impl Iterator<Item = &'a [u8]>) {
+fn unite<'a>(out: &mut [u8], parts: impl Iterator<Item = &'a [u8]>) {
+    fold(out, parts, |to, from| *to |= from);
+}
+
+/// Copies the first of `parts` to `out`, and then merges each further part into it with `change`.
+fn fold<'a>(
+    out: &mut [u8],
+    mut parts: impl Iterator<Item = &'a [u8]>,
+    change: impl Fn(&mut u8, u8),
+) {
     load(out, parts.next().unwrap_or_default());
-    for part in parts {
-        each(out, part, |to, from| *to |= from);
-    }
+    parts.for_each(|part| each(out, part, &change));
 }
 
 /// Clears the bits in `out` that are not set in `part`, and all bits after the end of `part`.

@@ -1,14 +1,14 @@
 //! BITCOUNT and BITPOS.
 
-use super::bits;
+use super::{bits, row};
 use crate::rows::READ;
 use bytes::Bytes;
 use dovetail_connections::computation::{STEP_BYTES, Steps};
 use dovetail_context::collections::read;
 use dovetail_context::computation::AT_ONCE_BYTES;
-use dovetail_context::options::{integer, is};
+use dovetail_context::options::{choice, integer};
 use dovetail_context::string_edits::{clip, is_reversed, text_of};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
@@ -16,18 +16,16 @@ use std::ops::Range;
 const COST: &str = "O(N) where N is the length of the range";
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("bitcount", -2, bitcount)
-        .of(Group::Bitmap, "2.6.0", COST)
-        .flags(Flags::READONLY)
+    row("bitcount", -2, "2.6.0", Flags::READONLY, bitcount)
+        .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
             "key [start end [BYTE | BIT]]",
             "Counts the bits that are set in a string or a part of it.",
         )
         .history(&[("7.0.0", "`BYTE` and `BIT`.")]),
-    Spec::new("bitpos", -3, bitpos)
-        .of(Group::Bitmap, "2.8.7", COST)
-        .flags(Flags::READONLY)
+    row("bitpos", -3, "2.8.7", Flags::READONLY, bitpos)
+        .cost(COST)
         .keys(&[Keys::first(READ)])
         .doc(
             "key bit [start [end [BYTE | BIT]]]",
@@ -50,7 +48,7 @@ fn bitcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                     reply.integer(0);
                     return Ok(());
                 }
-                Unit::read(args, 4)?.range(start, end, len)
+                bit_range(start, end, unit_bits(args, 4)?, len)
             }
             _ => return Err(CmdError::Syntax),
         };
@@ -94,7 +92,7 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_set = match integer(args.get(2))? {
         0 => false,
         1 => true,
-        _ => return Err(CmdError::fixed("ERR The bit argument must be 1 or 0.")),
+        _ => return refuse("ERR The bit argument must be 1 or 0."),
     };
     let missing = if is_set { -1 } else { 0 };
     let mut long = None;
@@ -105,9 +103,9 @@ fn bitpos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             3 => 0..len * 8,
             4..=6 => {
                 let start = integer(args.get(3))?;
-                let unit = Unit::read(args, 5)?;
+                let unit = unit_bits(args, 5)?;
                 let end = args.try_get(4).map_or(Ok(-1), integer)?;
-                unit.range(start, end, len)
+                bit_range(start, end, unit, len)
             }
             _ => return Err(CmdError::Syntax),
         };
@@ -169,32 +167,14 @@ fn take_part(bits: &mut Range<usize>, bytes: usize) -> Range<usize> {
     start..bits.start
 }
 
-/// The unit of the arguments `start` and `end`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Unit {
-    Byte,
-    Bit,
+/// Parses the unit of `start` and `end` at word `at`, and returns its size in bits. The default is BYTE.
+fn unit_bits(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
+    let word = args.try_get(at).unwrap_or(b"byte");
+    choice(word, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)
 }
 
-impl Unit {
-    /// Parses BYTE or BIT at word `at`. The default is BYTE.
-    fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
-        match args.try_get(at) {
-            None => Ok(Self::Byte),
-            Some(word) if is(word, "byte") => Ok(Self::Byte),
-            Some(word) if is(word, "bit") => Ok(Self::Bit),
-            Some(_) => Err(CmdError::Syntax),
-        }
-    }
-
-    /// Converts the inclusive `start` and `end`, given in this unit, to a range of bits in a string of `len` bytes.
-    fn range(self, start: i64, end: i64, len: usize) -> Range<usize> {
-        match self {
-            Self::Bit => clip(start, end, len * 8),
-            Self::Byte => {
-                let bytes = clip(start, end, len);
-                bytes.start * 8..bytes.end * 8
-            }
-        }
-    }
+/// Converts the inclusive `start` and `end`, in units of `unit` bits, to a range of bits in a string of `len` bytes.
+fn bit_range(start: i64, end: i64, unit: usize, len: usize) -> Range<usize> {
+    let units = clip(start, end, len * 8 / unit);
+    units.start * unit..units.end * unit
 }

@@ -1,19 +1,11 @@
 //! The filters that select the connections for CLIENT LIST and CLIENT KILL.
 
-use super::client_id;
 use dovetail_base::number::parse_i64;
 use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
 use dovetail_connections::{Conn, SessionFlags};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Options};
+use dovetail_context::options::{choice, existing_db, is, parse_as};
+use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::Args;
-
-/// SKIPME: whether the filter skips the connection that sent the command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum SkipMe {
-    Yes,
-    No,
-}
 
 /// The client types of the option TYPE.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +16,15 @@ enum Kind {
     Pubsub,
 }
 
-/// One condition of a filter.
+const KINDS: &[(&str, Kind)] = &[
+    ("normal", Kind::Normal),
+    ("master", Kind::Primary),
+    ("primary", Kind::Primary),
+    ("slave", Kind::Replica),
+    ("replica", Kind::Replica),
+    ("pubsub", Kind::Pubsub),
+];
+
 #[derive(Clone, Debug)]
 enum Test<'a> {
     Kind(Kind),
@@ -38,79 +38,68 @@ enum Test<'a> {
     Flags(&'a [u8]),
     LibName(&'a [u8]),
     LibVer(&'a [u8]),
-    Db(u32),
+    Db(DbIndex),
     Capa(&'a [u8]),
     Ip(&'a [u8]),
 }
 
-/// Conditions that must all hold; each has a flag that negates it.
+/// Conditions that must all hold.
 #[derive(Clone, Debug)]
 pub(super) struct Filter<'a> {
+    /// Each condition, and whether the prefix `NOT-` negates it.
     tests: Vec<(Test<'a>, bool)>,
-    skip_me: SkipMe,
+    /// SKIPME: whether the filter skips the connection that sent the command.
+    skip_me: bool,
 }
 
 impl<'a> Filter<'a> {
-    /// Parses `name value` pairs from word `from` on; ID takes several values.
-    pub(super) fn parse(
-        ctx: &Ctx<'_>,
-        args: &Args<'a>,
-        from: usize,
-        skip: SkipMe,
-    ) -> Result<Self, CmdError> {
-        let mut filter = Self {
-            tests: Vec::new(),
-            skip_me: skip,
+    /// Parses the `name value` pairs of CLIENT KILL (`kills`) or CLIENT LIST. ID takes several values.
+    pub(super) fn parse(ctx: &Ctx<'_>, args: &Args<'a>, kills: bool) -> Result<Self, CmdError> {
+        let (mut tests, mut skip_me) = (Vec::new(), kills);
+        let mut options = Options::from(args, 2);
+        let bad_id = match kills {
+            true => "ERR client-id should be greater than 0",
+            false => "ERR Invalid client ID",
         };
-        let mut options = Options::from(args, from);
-        let bad_id = || {
-            CmdError::fixed(match skip {
-                SkipMe::Yes => "ERR client-id should be greater than 0",
-                SkipMe::No => "ERR Invalid client ID",
-            })
-        };
+        let client_id = |word| parse_as::<u64>(word).filter(|id| *id > 0).ok_or(bad_id);
         while let Some(word) = options.next() {
             let (name, negated) = match word {
                 [b'n' | b'N', b'o' | b'O', b't' | b'T', b'-', rest @ ..] => (rest, true),
                 _ => (word, false),
             };
             if is(word, "skipme") {
-                filter.skip_me = match options.value()? {
-                    value if is(value, "yes") => SkipMe::Yes,
-                    value if is(value, "no") => SkipMe::No,
-                    _ => return Err(CmdError::Syntax),
-                };
+                let answer = choice(options.value()?, &[("yes", true), ("no", false)]);
+                skip_me = answer.ok_or(CmdError::Syntax)?;
             } else if is(name, "id") {
-                let mut ids = vec![client_id(options.value()?).ok_or(bad_id())?];
+                let mut ids = vec![client_id(options.value()?)?];
                 while let Some(next) = options.peek()
                     && next.iter().all(u8::is_ascii_digit)
                 {
-                    ids.push(client_id(next).ok_or(bad_id())?);
+                    ids.push(client_id(next)?);
                     options.next();
                 }
                 ids.sort_unstable();
-                filter.tests.push((Test::Ids(ids), negated));
+                tests.push((Test::Ids(ids), negated));
             } else {
                 let value = options.value()?;
                 let is_odd = !options.left().is_multiple_of(2);
                 let test = parse_condition(ctx, (name, negated), value)
                     .map_err(|error| if is_odd { CmdError::Syntax } else { error })?;
-                filter.tests.push((test, negated));
+                tests.push((test, negated));
             }
         }
-        Ok(filter)
+        Ok(Self { tests, skip_me })
     }
 
     /// Whether `conn` matches the filter. `me` is the connection that sent the command.
     pub(super) fn matches(&self, conn: &Conn, me: ConnId, now: Micros) -> bool {
         // A connection that is being closed is not visible any more.
         let is_gone = conn.session.flags.intersects(SessionFlags::CLOSE_ASAP);
-        if is_gone || (self.skip_me == SkipMe::Yes && conn.id == me) {
+        if is_gone || (self.skip_me && conn.id == me) {
             return false;
         }
-        self.tests
-            .iter()
-            .all(|(test, negated)| test.holds(conn, now) != *negated)
+        let mut tests = self.tests.iter();
+        tests.all(|(test, negated)| test.holds(conn, now) != *negated)
     }
 }
 
@@ -126,12 +115,13 @@ fn parse_condition<'a>(
     Ok(match name {
         // There are no filters NOT-IDLE and NOT-MAXAGE.
         _ if negated && (is(name, "idle") || is(name, "maxage")) => return Err(CmdError::Syntax),
-        name if is(name, "type") => Test::Kind(kind(value)?),
+        name if is(name, "type") => match choice(value, KINDS) {
+            Some(kind) => Test::Kind(kind),
+            None => return Err(CmdError::quoting("ERR Unknown client type '", value, "'")),
+        },
         name if is(name, "user") => match ctx.acl.find(value) {
             Some(_) => Test::User(value),
-            None => {
-                return Err(CmdError::quoting("ERR No such user '", value, "'"));
-            }
+            None => return Err(CmdError::quoting("ERR No such user '", value, "'")),
         },
         name if is(name, "addr") => Test::Peer(value),
         name if is(name, "laddr") => Test::Local(value),
@@ -139,14 +129,14 @@ fn parse_condition<'a>(
         name if is(name, "name") => Test::Name(value),
         name if is(name, "idle") => Test::IdleAtLeast(seconds("idle", value)?),
         name if is(name, "flags") => {
-            known_letters(("flags", negated), FLAG_LETTERS, value)?;
+            known_letters("flags", negated, FLAG_LETTERS, value)?;
             Test::Flags(value)
         }
         name if is(name, "lib-name") => Test::LibName(value),
         name if is(name, "lib-ver") => Test::LibVer(value),
         name if is(name, "db") => Test::Db(database(ctx, negated, value)?),
         name if is(name, "capa") => {
-            known_letters(("capa", negated), b"r", value)?;
+            known_letters("capa", negated, b"r", value)?;
             Test::Capa(value)
         }
         name if is(name, "ip") => Test::Ip(value),
@@ -163,26 +153,18 @@ fn seconds(name: &str, value: &[u8]) -> Result<u64, CmdError> {
 }
 
 /// Parses the value of the filter DB or NOT-DB: the number of an existing database.
-fn database(ctx: &Ctx<'_>, negated: bool, value: &[u8]) -> Result<u32, CmdError> {
+fn database(ctx: &Ctx<'_>, negated: bool, value: &[u8]) -> Result<DbIndex, CmdError> {
     let name = if negated { "NOT-DB" } else { "DB" };
-    let number = parse_i64(value).and_then(|number| i32::try_from(number).ok());
-    let number = number
+    let number: i32 = parse_as(value)
         .ok_or_else(|| CmdError::text(format!("ERR {name} is not an integer or out of range")))?;
-    let count = ctx.keyspace.count();
-    let index = u32::try_from(number).ok();
-    let index = index.filter(|index| DbIndex(*index).index() < count);
-    index.ok_or_else(|| {
-        let last = count - 1;
+    existing_db(ctx, number.into()).ok_or_else(|| {
+        let last = ctx.keyspace.count() - 1;
         CmdError::text(format!("ERR {name} number should be between 0 and {last}"))
     })
 }
 
 /// Returns an error if `value`, the argument of a filter such as FLAGS, has a letter that is not in `known`.
-fn known_letters(
-    (name, negated): (&str, bool),
-    known: &[u8],
-    value: &[u8],
-) -> Result<(), CmdError> {
+fn known_letters(name: &str, negated: bool, known: &[u8], value: &[u8]) -> Outcome {
     if value.iter().all(|letter| known.contains(letter)) {
         return Ok(());
     }
@@ -192,22 +174,6 @@ fn known_letters(
     };
     let before = format!("ERR Unknown {name} found in the {filter} filter: ");
     Err(CmdError::quoting(&before, value, ""))
-}
-
-fn kind(value: &[u8]) -> Result<Kind, CmdError> {
-    let table = [
-        ("normal", Kind::Normal),
-        ("master", Kind::Primary),
-        ("primary", Kind::Primary),
-        ("slave", Kind::Replica),
-        ("replica", Kind::Replica),
-        ("pubsub", Kind::Pubsub),
-    ];
-    table
-        .iter()
-        .find(|(name, _)| is(value, name))
-        .map(|(_, kind)| *kind)
-        .ok_or_else(|| CmdError::quoting("ERR Unknown client type '", value, "'"))
 }
 
 fn kind_of(flags: SessionFlags) -> Kind {
@@ -237,13 +203,11 @@ impl Test<'_> {
             Self::IdleAtLeast(secs) => now.minus(session.last_active).as_secs() >= *secs,
             Self::Flags(wanted) => {
                 let letters = session.flag_letters();
-                wanted
-                    .iter()
-                    .all(|letter| letters.as_bytes().contains(letter))
+                wanted.iter().all(|it| letters.as_bytes().contains(it))
             }
             Self::LibName(name) => session.lib_name == *name,
             Self::LibVer(version) => session.lib_ver == *version,
-            Self::Db(db) => session.db.0 == *db,
+            Self::Db(db) => session.db == *db,
             // `r` (redirect) is the only capability that a client can have.
             Self::Capa(capa) => {
                 capa.is_empty() || session.flags.intersects(SessionFlags::CAPA_REDIRECT)

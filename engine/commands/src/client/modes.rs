@@ -3,17 +3,12 @@
 use crate::common::{client_name, is_plain};
 use bytes::Bytes;
 use dovetail_connections::{ReplyMode, SessionFlags};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::options::{choice, is};
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
 use dovetail_resp::Args;
 
-/// Parses ON or OFF.
 fn switch(word: &[u8]) -> Result<bool, CmdError> {
-    match (is(word, "on"), is(word, "off")) {
-        (true, _) => Ok(true),
-        (_, true) => Ok(false),
-        _ => Err(CmdError::Syntax),
-    }
+    choice(word, &[("on", true), ("off", false)]).ok_or(CmdError::Syntax)
 }
 
 pub(super) fn capa(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -27,7 +22,7 @@ pub(super) fn capa(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn import_source(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let on = switch(args.get(2))?;
     if !ctx.config.replication.import_mode {
-        return Err(CmdError::fixed("ERR Server is not in import mode"));
+        return refuse("ERR Server is not in import mode");
     }
     ctx.session().flags.put(SessionFlags::IMPORT_SOURCE, on);
     ctx.reply.ok();
@@ -73,11 +68,8 @@ pub(super) fn setinfo(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (attribute, value) = (args.get(2), args.get(3));
     let is_name = is(attribute, "lib-name");
     if !is_name && !is(attribute, "lib-ver") {
-        return Err(CmdError::quoting(
-            "ERR Unrecognized option '",
-            attribute,
-            "'",
-        ));
+        let before = "ERR Unrecognized option '";
+        return Err(CmdError::quoting(before, attribute, "'"));
     }
     if !is_plain(value) {
         let after = " cannot contain spaces, newlines or special characters.";

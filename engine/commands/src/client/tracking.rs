@@ -1,10 +1,9 @@
 //! CLIENT TRACKING, CACHING, GETREDIR and TRACKINGINFO: client-side caching.
 
-use dovetail_base::number::parse_i64;
 use dovetail_connections::SessionFlags;
 use dovetail_context::modes::{stop_tracking, update_tracking};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::{choice, is};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_messages::tracking::{self, Exception, Mode};
 use dovetail_resp::Args;
 
@@ -16,7 +15,6 @@ const OTHER_CHOICE: &str = "ERR You can't switch OPTIN/OPTOUT mode before disabl
 /// A list with only the empty prefix, which matches every key.
 const ANY_KEY: &[&[u8]] = &[b""];
 
-/// The options of a CLIENT TRACKING.
 #[derive(Debug, Default)]
 struct TrackingOptions<'a> {
     redirect: Option<u64>,
@@ -34,16 +32,13 @@ impl<'a> TrackingOptions<'a> {
         while let Some(word) = options.next() {
             if is(word, "redirect") && options.left() > 0 {
                 if request.redirect.is_some() {
-                    return Err(CmdError::fixed(
-                        "ERR A client can only redirect to a single other client",
-                    ));
+                    return refuse("ERR A client can only redirect to a single other client");
                 }
-                let id = parse_i64(options.value()?).ok_or(CmdError::NotInteger)?;
-                let id = u64::try_from(id).ok();
+                let id = u64::try_from(options.integer()?).ok();
                 let known = id.filter(|id| ctx.clients.find(*id).is_some());
                 let missing = "ERR The client ID you want redirect to does not exist";
-                request.redirect = Some(known.ok_or(CmdError::fixed(missing))?);
-            } else if is(word, "prefix") && options.left() > 0 {
+                request.redirect = Some(known.ok_or(missing)?);
+            } else if is(word, "prefix") {
                 request.prefixes.push(options.value()?);
             } else if is(word, "bcast") {
                 request.broadcast = true;
@@ -62,7 +57,6 @@ impl<'a> TrackingOptions<'a> {
 
     /// The tracking mode that the options ask for. `current` is the client's mode if tracking is already on.
     fn mode(&self, current: Option<Mode>) -> Result<Mode, CmdError> {
-        let refuse = |text| Err(CmdError::fixed(text));
         if !self.broadcast && !self.prefixes.is_empty() {
             return refuse("ERR PREFIX option requires BCAST mode to be enabled");
         }
@@ -84,16 +78,10 @@ impl<'a> TrackingOptions<'a> {
     /// Refuses a prefix that begins with another prefix: the client would get two invalidations for one key.
     fn check_prefixes(&self, ctx: &Ctx<'_>) -> Result<(), CmdError> {
         let overlap = |prefix: &[u8], what: &str, other: &[u8]| {
-            let parts: [&[u8]; 7] = [
-                b"ERR Prefix '",
-                prefix,
-                b"' overlaps with ",
-                what.as_bytes(),
-                b" prefix '",
-                other,
-                b"'. Prefixes for a single client must not overlap.",
-            ];
-            Err(CmdError::Bytes(parts.concat().into()))
+            let between = format!("' overlaps with {what} prefix '");
+            let quoted = [prefix, between.as_bytes(), other];
+            let after = "'. Prefixes for a single client must not overlap.";
+            Err(CmdError::quoting("ERR Prefix '", &quoted.concat(), after))
         };
         let client = ctx.tracking.get(ctx.conn);
         for (at, prefix) in self.prefixes.iter().enumerate() {
@@ -154,31 +142,27 @@ fn start(ctx: &mut Ctx<'_>, mode: Mode, request: &TrackingOptions<'_>) {
 pub(super) fn caching(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (conn, flags) = (ctx.conn, ctx.session().flags);
     let Some(client) = ctx.tracking.get_mut(conn) else {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR CLIENT CACHING can be called only when the client is in tracking mode with OPTIN or OPTOUT mode \
              enabled",
-        ));
+        );
     };
     let mode = client.options.mode;
-    match args.get(2) {
-        word if is(word, "yes") && mode != Mode::OptIn => {
-            return Err(CmdError::fixed(
-                "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
-            ));
-        }
-        word if is(word, "no") && mode != Mode::OptOut => {
-            return Err(CmdError::fixed(
-                "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
-            ));
-        }
-        word if is(word, "yes") || is(word, "no") => {
-            client.exception = match flags.intersects(SessionFlags::EXECUTING) {
-                true => Exception::Now,
-                false => Exception::Next,
-            }
-        }
-        _ => return Err(CmdError::Syntax),
+    let is_yes = choice(args.get(2), &[("yes", true), ("no", false)]).ok_or(CmdError::Syntax)?;
+    if is_yes && mode != Mode::OptIn {
+        return refuse(
+            "ERR CLIENT CACHING YES is only valid when tracking is enabled in OPTIN mode.",
+        );
     }
+    if !is_yes && mode != Mode::OptOut {
+        return refuse(
+            "ERR CLIENT CACHING NO is only valid when tracking is enabled in OPTOUT mode.",
+        );
+    }
+    client.exception = match flags.intersects(SessionFlags::EXECUTING) {
+        true => Exception::Now,
+        false => Exception::Next,
+    };
     ctx.reply.ok();
     Ok(())
 }
@@ -190,7 +174,8 @@ pub(super) fn getredir(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn trackinginfo(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    let session_flags = ctx.session().flags;
+    let flags = ctx.session().flags;
+    let is_broken = flags.intersects(SessionFlags::TRACKING_REDIRECT_LOST);
     let client = ctx.tracking.get(ctx.conn);
     let mode = client.map(|client| client.options.mode);
     let is_exception = client.is_some_and(|client| client.has_exception());
@@ -203,29 +188,17 @@ pub(super) fn trackinginfo(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         ("optout", mode == Some(Mode::OptOut)),
         ("caching-no", mode == Some(Mode::OptOut) && is_exception),
         ("noloop", client.is_some_and(|it| it.options.no_loop)),
-        (
-            "broken_redirect",
-            session_flags.intersects(SessionFlags::TRACKING_REDIRECT_LOST),
-        ),
+        ("broken_redirect", is_broken),
     ];
-    let flags: Vec<&str> = (table.iter())
-        .filter(|(_, is_set)| *is_set)
-        .map(|(name, _)| *name)
-        .collect();
-    let reply = &mut ctx.reply;
+    let flags = table.iter().filter(|(_, is_set)| *is_set);
+    let (reply, redirect) = (&mut ctx.reply, ctx.tracking.redirect(ctx.conn));
     reply.map(3);
-    reply.field("flags").set(flags.len());
-    for flag in flags {
-        reply.bulk(flag.as_bytes());
-    }
-    reply
-        .field("redirect")
-        .integer(ctx.tracking.redirect(ctx.conn));
-    reply
-        .field("prefixes")
-        .array(client.map_or(0, |client| client.prefixes().len()));
-    for prefix in client.into_iter().flat_map(|client| client.prefixes()) {
-        reply.bulk(prefix);
+    reply.field("flags").set(flags.clone().count());
+    flags.for_each(|(name, _)| reply.bulk(name.as_bytes()));
+    reply.field("redirect").integer(redirect);
+    match client {
+        Some(client) => reply.field("prefixes").bulks(client.prefixes()),
+        None => reply.field("prefixes").array(0),
     }
     Ok(())
 }

@@ -61,7 +61,7 @@ pub(super) fn meet(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         4 => port.saturating_add(i64::from(BUS_PORT_DISTANCE)),
         _ => number(4, "bus")?,
     };
-    let ip = std::str::from_utf8(args.get(2)).ok();
+    let ip = str::from_utf8(args.get(2)).ok();
     let ip = ip.and_then(|ip| ip.parse::<IpAddr>().ok());
     let usable = |port: i64| u16::try_from(port).ok().filter(|port| *port > 0);
     let (Some(ip), Some(port), Some(bus_port)) = (ip, usable(port), usable(bus_port)) else {
@@ -108,8 +108,7 @@ pub(super) fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         (Some(word), _) if is(word, "hard") => true,
         (Some(_), _) => return Err(CmdError::Syntax),
     };
-    let bus = bus(ctx)?;
-    let was_replica = bus.reset(is_hard, has_keys).map_err(refusal)?;
+    let was_replica = bus(ctx)?.reset(is_hard, has_keys).map_err(refusal)?;
     if was_replica {
         discard_copy(ctx);
     }

@@ -1,21 +1,19 @@
 //! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands that move whole hash slots. The executor carries the
 //! moves out; see `dovetail_slots`.
 
-use super::{bus, replicas};
-use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_cluster::{ClusterView, NodeId, SLOTS, SlotSet};
+use super::topology::text_field;
+use super::{bus, replicas, valid_slot};
+use dovetail_base::number::parse_i64;
+use dovetail_cluster::{ClusterView, NodeId, SlotSet};
 use dovetail_connections::{PRIMARY, SessionFlags};
 use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Outcome};
-use dovetail_resp::Args;
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
+use dovetail_resp::{Args, Reply};
 use dovetail_slots::{Job, Operation, Stage};
 use std::rc::Rc;
 
-const NO_RANGES: CmdError = CmdError::fixed("ERR No slot ranges specified");
 const OUT_OF_RANGE: CmdError = CmdError::fixed("ERR Invalid or out of range slot");
 const OVERLAP: CmdError = CmdError::fixed("ERR Slot ranges in migrations overlap");
-const BUSY: CmdError =
-    CmdError::fixed("ERR Slot is already being imported on the target by a different migration");
 
 /// The error for slots that CLUSTER SETSLOT has left migrating or importing: their keys may be split between two
 /// nodes.
@@ -23,10 +21,15 @@ const HALF_MOVED: CmdError = CmdError::fixed(
     "ERR A move of these slots by SETSLOT was not finished. redis-cli --cluster fix finishes it",
 );
 
-/// Returns this node's current view of the cluster. Delays the client's reply until the changes made by slot moves
-/// are saved in `nodes.conf`.
+/// Returns this node's current view of the cluster. Like [`bus`], it delays the reply until `nodes.conf` is saved.
 pub(super) fn view(ctx: &mut Ctx<'_>) -> Result<Rc<ClusterView>, CmdError> {
     Ok(bus(ctx)?.view())
+}
+
+/// Adds a move to the list of moves, which keeps only a limited number of those that have ended.
+pub(super) fn add_job(ctx: &mut Ctx<'_>, job: Job) {
+    let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
+    ctx.migrations.add(job, most);
 }
 
 /// Reads pairs of slots from word `at` on, up to the first word that is no number. Returns the slots and the index of that
@@ -36,11 +39,10 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
     let number = |at| args.try_get(at).and_then(parse_i64);
     while let Some(first) = number(at) {
         if args.try_get(at + 1).is_none() {
-            return Err(CmdError::fixed("ERR No end slot for final slot range"));
+            return refuse("ERR No end slot for final slot range");
         }
         let last = number(at + 1).ok_or(OUT_OF_RANGE)?;
-        let slot = |number| u16::try_from(number).ok().filter(|slot| *slot < SLOTS);
-        let (Some(from), Some(to)) = (slot(first), slot(last)) else {
+        let (Some(from), Some(to)) = (valid_slot(first), valid_slot(last)) else {
             return Err(OUT_OF_RANGE);
         };
         if from > to {
@@ -48,10 +50,8 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
                 "ERR Start slot number {from} is greater than end slot number {to}."
             )));
         }
-        if let Some((first, last)) = ranges
-            .iter()
-            .find(|(first, last)| from <= *last && *first <= to)
-        {
+        let overlaps = |(first, last): &&(u16, u16)| from <= *last && *first <= to;
+        if let Some((first, last)) = ranges.iter().find(overlaps) {
             return Err(CmdError::text(format!(
                 "ERR Slot range {from}-{to} overlaps with previous range {first}-{last}."
             )));
@@ -61,7 +61,7 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
         at += 2;
     }
     match slots.is_empty() {
-        true => Err(NO_RANGES),
+        true => refuse("ERR No slot ranges specified"),
         false => Ok((slots, at)),
     }
 }
@@ -82,18 +82,15 @@ pub(super) fn migrate_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::Syntax);
         }
         let (slots, next) = slot_ranges(args, at + 1)?;
-        let Some(name) = args
+        let name = args
             .try_get(next + 1)
-            .filter(|_| is_option(args, next, "node"))
-        else {
-            return Err(CmdError::Syntax);
-        };
-        let target = known_primary(&view, name)?;
+            .filter(|_| is_option(args, next, "node"));
+        let target = known_primary(&view, name.ok_or(CmdError::Syntax)?)?;
         if target == view.me().id {
-            return Err(CmdError::fixed("ERR Target node can not be this node."));
+            return refuse("ERR Target node can not be this node.");
         }
         if !slots.iter().all(|slot| view.is_mine(slot)) {
-            return Err(CmdError::fixed("ERR Slots are not served by this node."));
+            return refuse("ERR Slots are not served by this node.");
         }
         let is_twice = |(other, _): &(SlotSet, NodeId)| slots.iter().any(|slot| other.has(slot));
         if moves.iter().any(is_twice) {
@@ -103,18 +100,18 @@ pub(super) fn migrate_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(HALF_MOVED);
         }
         if ctx.migrations.overlapping(&slots).is_some() {
-            let text = "ERR Slots are already being migrated. CLUSTER GETSLOTMIGRATIONS shows by which job";
-            return Err(CmdError::fixed(text));
+            return refuse(
+                "ERR Slots are already being migrated. CLUSTER GETSLOTMIGRATIONS shows by which job",
+            );
         }
         moves.push((slots, target));
         at = next + 2;
     }
-    let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
     for (slots, target) in moves {
         let name = NodeId::random(ctx.rng);
         let nodes = [view.me().id, target];
         let job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
-        ctx.migrations.add(job, most);
+        add_job(ctx, job);
     }
     ctx.reply.ok();
     Ok(())
@@ -135,20 +132,13 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let reply = &mut ctx.reply;
     reply.array(ctx.migrations.iter().count());
     for job in ctx.migrations.iter() {
-        let ranges = ranges_text(&job.slots, " ");
-        let fields: [(&str, &[u8]); 3] = [
-            ("name", &job.name.digits()),
-            ("operation", job.operation.name().as_bytes()),
-            ("slot_ranges", ranges.as_bytes()),
-        ];
         reply.map(if job.is_inherited { 10 } else { 12 });
-        for (name, value) in fields {
-            reply.field(name).bulk(value);
-        }
+        text_field(reply, "name", job.name);
+        text_field(reply, "operation", job.operation.name());
+        text_field(reply, "slot_ranges", ranges_text(&job.slots));
         if !job.is_inherited {
-            for (name, node) in [("target_node", job.target), ("source_node", job.source)] {
-                reply.field(name).bulk(&node.digits());
-            }
+            text_field(reply, "target_node", job.target);
+            text_field(reply, "source_node", job.source);
         }
         let times = [
             ("create_time", job.created_ms),
@@ -158,10 +148,8 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         for (name, at_ms) in times {
             reply.field(name).unsigned(at_ms / 1000);
         }
-        reply
-            .field("state")
-            .bulk(job.stage.name(job.operation).as_bytes());
-        reply.field("message").bulk(job.message.as_bytes());
+        text_field(reply, "state", job.stage.name(job.operation));
+        text_field(reply, "message", &job.message);
         reply.field("cow_size").count(0);
         reply
             .field("remaining_repl_size")
@@ -170,27 +158,24 @@ pub(super) fn list_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn ranges_text(slots: &SlotSet, between: &str) -> String {
-    let ranges = slots.ranges().into_iter();
-    let ranges: Vec<String> = ranges
-        .map(|(first, last)| format!("{first}-{last}"))
-        .collect();
-    ranges.join(between)
+/// The slots as a text such as `0-99 200-299`.
+fn ranges_text(slots: &SlotSet) -> String {
+    let text = |(first, last)| format!("{first}-{last}");
+    let ranges: Vec<String> = slots.ranges().into_iter().map(text).collect();
+    ranges.join(" ")
 }
 
 pub(super) fn cancel_jobs(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     view(ctx)?;
-    match cancel(ctx, None) {
-        0 => Err(CmdError::fixed("ERR No migrations ongoing")),
-        _ => {
-            ctx.reply.ok();
-            Ok(())
-        }
+    if cancel(ctx, None) == 0 {
+        return refuse("ERR No migrations ongoing");
     }
+    ctx.reply.ok();
+    Ok(())
 }
 
-/// Cancels the move `id`, or all moves. Returns how many it cancelled. It skips a move whose target may already be
-/// taking over the slots.
+/// Cancels the move `id`, or all moves. Returns how many it cancelled. A move cannot be cancelled once its target may
+/// have begun to take over the slots.
 fn cancel(ctx: &mut Ctx<'_>, id: Option<NodeId>) -> usize {
     let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
     let running = ctx.migrations.running().filter(is_wanted);
@@ -220,17 +205,14 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let (source, name, slots) = establishment(args)?;
     if !view.nodes.iter().any(|node| node.id == source) {
-        return Err(CmdError::fixed(
-            "ERR Target node does not know the source node",
-        ));
+        return refuse("ERR Target node does not know the source node");
     }
     if view.me().primary.is_some() {
-        return Err(CmdError::fixed("ERR Target node is a replica"));
+        return refuse("ERR Target node is a replica");
     }
     let is_owner = |slot| view.owner(slot).is_some_and(|owner| owner.id == source);
     if !slots.iter().all(is_owner) {
-        let text = "ERR Target node does not agree about current slot ownership";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Target node does not agree about current slot ownership");
     }
     let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
     let is_foreign = |slot| ctx.migrations.slots.is_foreign(slot);
@@ -248,19 +230,13 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         job.conn = Some(conn);
         job.enter(Stage::Connecting, unix_ms);
     } else if ctx.migrations.overlapping(&slots).is_some() {
-        return Err(BUSY);
+        return refuse("ERR Slot is already being imported on the target by a different migration");
     } else {
-        let mut job = Job::new(
-            name,
-            Operation::Import,
-            slots,
-            [source, view.me().id],
-            unix_ms,
-        );
+        let nodes = [source, view.me().id];
+        let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
         job.conn = Some(conn);
         job.enter(Stage::Connecting, unix_ms);
-        let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
-        ctx.migrations.add(job, most);
+        add_job(ctx, job);
     }
     ctx.migrations.has_news = true;
     let flags = SessionFlags(SessionFlags::SLOT_SOURCE.0 | SessionFlags::NO_EVICT.0);
@@ -273,22 +249,20 @@ pub(super) fn sync_slots(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot move.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
-    let known: [&[u8]; 7] = [
-        b"ACK",
-        b"SNAPSHOT-EOF",
-        b"REQUEST-PAUSE",
-        b"PAUSED",
-        b"REQUEST-FAILOVER",
-        b"FAILOVER-GRANTED",
-        b"FINISH",
+    let known = [
+        "ACK",
+        "SNAPSHOT-EOF",
+        "REQUEST-PAUSE",
+        "PAUSED",
+        "REQUEST-FAILOVER",
+        "FAILOVER-GRANTED",
+        "FINISH",
     ];
-    match known.contains(&&step[..]) {
-        true => {
-            let why = " should only be used by slot migration clients";
-            CmdError::quoting("ERR CLUSTER SYNCSLOTS ", &step, why)
-        }
-        false => CmdError::Syntax,
+    if !known.iter().any(|name| is(&step, name)) {
+        return CmdError::Syntax;
     }
+    let why = " should only be used by slot migration clients";
+    CmdError::quoting("ERR CLUSTER SYNCSLOTS ", &step, why)
 }
 
 /// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the move, and the slots.
@@ -336,29 +310,17 @@ pub(super) fn migration(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !is_option(args, 2, "status") {
         return Err(CmdError::Syntax);
     }
-    let jobs = ctx.migrations.iter();
-    let jobs: Vec<&Job> = jobs
-        .filter(|job| id.is_none_or(|id| job.id == id))
-        .collect();
+    let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id);
+    let jobs: Vec<&Job> = ctx.migrations.iter().filter(is_wanted).collect();
     ctx.reply.array(jobs.len());
     for job in jobs {
-        let fields = status_fields(job);
-        ctx.reply.map(fields.len());
-        for (name, value) in fields {
-            ctx.reply.bulk(name.as_bytes());
-            match parse_u64(value.as_bytes())
-                .filter(|_| name.ends_with("time") || name.ends_with("ms"))
-            {
-                Some(number) => ctx.reply.unsigned(number),
-                None => ctx.reply.bulk(value.as_bytes()),
-            }
-        }
+        write_status(&mut ctx.reply, job);
     }
     Ok(())
 }
 
-/// The fields of a job in the reply of CLUSTER MIGRATION STATUS.
-fn status_fields(job: &Job) -> Vec<(&'static str, String)> {
+/// Writes a move for the reply of CLUSTER MIGRATION STATUS.
+fn write_status(reply: &mut Reply<'_>, job: &Job) {
     let operation = match job.operation {
         Operation::Export => "migrate",
         Operation::Import => "import",
@@ -367,25 +329,22 @@ fn status_fields(job: &Job) -> Vec<(&'static str, String)> {
         Stage::Succeeded => "completed",
         stage => stage.name(job.operation),
     };
-    let ended_ms = if job.stage.is_over() {
-        job.updated_ms
-    } else {
-        0
-    };
-    vec![
-        ("id", job.id.to_string()),
-        ("slots", ranges_text(&job.slots, " ")),
-        ("source", job.source.to_string()),
-        ("dest", job.target.to_string()),
-        ("operation", operation.to_owned()),
-        ("state", state.to_owned()),
-        ("last_error", job.message.clone()),
-        ("retries", "0".to_owned()),
-        ("create_time", job.created_ms.to_string()),
-        ("start_time", job.created_ms.to_string()),
-        ("end_time", ended_ms.to_string()),
-        ("write_pause_ms", job.pause.as_millis().to_string()),
-    ]
+    let ended_ms = job.stage.is_over().then_some(job.updated_ms);
+    reply.map(12);
+    text_field(reply, "id", job.id);
+    text_field(reply, "slots", ranges_text(&job.slots));
+    text_field(reply, "source", job.source);
+    text_field(reply, "dest", job.target);
+    text_field(reply, "operation", operation);
+    text_field(reply, "state", state);
+    text_field(reply, "last_error", &job.message);
+    text_field(reply, "retries", 0);
+    reply.field("create_time").unsigned(job.created_ms);
+    reply.field("start_time").unsigned(job.created_ms);
+    reply.field("end_time").unsigned(ended_ms.unwrap_or(0));
+    reply
+        .field("write_pause_ms")
+        .unsigned(job.pause.as_millis());
 }
 
 fn import(ctx: &mut Ctx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
@@ -395,32 +354,21 @@ fn import(ctx: &mut Ctx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
     }
     let me = view.me();
     if me.primary.is_some() {
-        return Err(CmdError::fixed("ERR Only a master can import slots"));
+        return refuse("ERR Only a master can import slots");
     }
     let owner = |slot| view.owner(slot).map(|owner| owner.id);
     let source = slots.iter().next().and_then(owner);
-    let Some(source) =
-        source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)))
-    else {
-        let text = "ERR All slots must belong to the same node";
-        return Err(CmdError::fixed(text));
-    };
+    let source = source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)));
+    let source = source.ok_or("ERR All slots must belong to the same node")?;
     if source == me.id {
-        return Err(CmdError::fixed("ERR This node already owns the slots"));
+        return refuse("ERR This node already owns the slots");
     }
     if ctx.migrations.overlapping(&slots).is_some() {
         return Err(OVERLAP);
     }
     let id = NodeId::random(ctx.rng);
-    let job = Job::new(
-        id,
-        Operation::Import,
-        slots,
-        [source, me.id],
-        ctx.now.unix_ms(),
-    );
-    let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
-    ctx.migrations.add(job, most);
+    let (nodes, unix_ms) = ([source, me.id], ctx.now.unix_ms());
+    add_job(ctx, Job::new(id, Operation::Import, slots, nodes, unix_ms));
     ctx.reply.bulk(&id.digits());
     Ok(())
 }

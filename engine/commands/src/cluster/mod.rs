@@ -8,14 +8,14 @@ mod members;
 mod migration;
 mod replicas;
 mod scan;
-mod session;
 mod slot_stats;
 mod slots;
 mod topology;
 
-use crate::rows::{ANY_STATE, SPECIAL, VARIES, container};
+use crate::rows::{ANY_STATE, FAST_ANY_STATE, SPECIAL, VARIES, container};
 use dovetail_base::number::parse_i64;
-use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS, SlotSet};
+use dovetail_cluster::{ClusterBus, NodeId, Refused, SLOTS};
+use dovetail_connections::SessionFlags;
 use dovetail_context::spec::{Categories, Databases, Handler, Traits};
 use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_resp::Args;
@@ -28,22 +28,22 @@ const READERS: Flags = Flags::ADMIN.union(Flags::STALE);
 const N_SLOTS: &str = "O(N) where N is the number of slots";
 const N_NODES: &str = "O(N) where N is the number of nodes";
 
-/// Builds the table row of an administrative CLUSTER subcommand.
-const fn admin(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+/// The row of an administrative CLUSTER subcommand.
+const fn admin(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Cluster, since, "O(1)")
         .flags(OPERATORS)
 }
 
-/// Builds the table row of a read-only CLUSTER subcommand that any client may use.
-const fn ask(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+/// The row of a CLUSTER subcommand that any client may use.
+const fn ask(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Cluster, since, "O(1)")
         .flags(Flags::STALE)
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("asking", 1, session::asking)
+    Spec::new("asking", 1, asking)
         .of(Group::Cluster, "3.0.0", "O(1)")
         .flags(Flags::FAST)
         .categories(Categories::CONNECTION)
@@ -71,164 +71,160 @@ pub(crate) const SPECS: &[Spec] = &[
             "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
             "Iterates over the keys of all nodes, a few at a time.",
         ),
-    Spec::new("readonly", 1, session::readonly)
+    Spec::new("readonly", 1, readonly)
         .of(Group::Cluster, "3.0.0", "O(1)")
-        .flags(ANY_STATE.union(Flags::FAST))
+        .flags(FAST_ANY_STATE)
         .categories(Categories::CONNECTION)
         .doc(
             "",
             "Lets the connection read keys from a replica, which may lack the newest changes.",
         ),
-    Spec::new("readwrite", 1, session::readwrite)
+    Spec::new("readwrite", 1, readwrite)
         .of(Group::Cluster, "3.0.0", "O(1)")
-        .flags(ANY_STATE.union(Flags::FAST))
+        .flags(FAST_ANY_STATE)
         .categories(Categories::CONNECTION)
         .doc("", "Ends the effect of READONLY."),
 ];
 
 const SUBCOMMANDS: &[Spec] = &[
-    admin("addslots", -3, slots::add, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_SLOTS)
+    admin("addslots", -3, "3.0.0", slots::add)
+        .cost(N_SLOTS)
         .doc("slot [slot ...]", "Gives slots without an owner to this node."),
-    admin("addslotsrange", -4, slots::add_ranges, "7.0.0")
-        .of(Group::Cluster, "7.0.0", N_SLOTS)
+    admin("addslotsrange", -4, "7.0.0", slots::add)
+        .cost(N_SLOTS)
         .doc(
             "start-slot end-slot [start-slot end-slot ...]",
             "Gives ranges of slots without an owner to this node.",
         ),
-    admin("bumpepoch", 2, members::bump_epoch, "3.0.0")
+    admin("bumpepoch", 2, "3.0.0", members::bump_epoch)
         .tips(VARIES)
         .doc("", "Gives the slots of this node the highest epoch."),
-    admin("cancelslotmigrations", 2, migration::cancel_jobs, "9.0.0")
+    admin("cancelslotmigrations", 2, "9.0.0", migration::cancel_jobs)
         .doc("", "Cancels all moves of slots that this node takes part in."),
-    ask("count-failure-reports", 3, members::count_failure_reports, "3.0.0")
-        .of(Group::Cluster, "3.0.0", "O(N) where N is the number of reports")
+    ask("count-failure-reports", 3, "3.0.0", members::count_failure_reports)
+        .cost("O(N) where N is the number of reports")
         .flags(READERS)
         .tips(VARIES)
         .doc("node-id", "Counts the primaries that cannot reach a node."),
-    ask("countkeysinslot", 3, slots::count_keys, "3.0.0")
+    ask("countkeysinslot", 3, "3.0.0", slots::count_keys)
         .databases(Databases::SelectedAlways)
         .doc("slot", "Counts the keys of a slot in the selected database."),
-    admin("delslots", -3, slots::remove, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_SLOTS)
+    admin("delslots", -3, "3.0.0", slots::remove)
+        .cost(N_SLOTS)
         .doc("slot [slot ...]", "Makes this node forget who owns slots."),
-    admin("delslotsrange", -4, slots::remove_ranges, "7.0.0")
-        .of(Group::Cluster, "7.0.0", N_SLOTS)
+    admin("delslotsrange", -4, "7.0.0", slots::remove)
+        .cost(N_SLOTS)
         .doc(
             "start-slot end-slot [start-slot end-slot ...]",
             "Makes this node forget who owns ranges of slots.",
         ),
-    admin("failover", -2, members::failover, "3.0.0").doc(
+    admin("failover", -2, "3.0.0", members::failover).doc(
         "[FORCE | TAKEOVER]",
         "Makes this replica the primary of its shard.",
     ),
-    admin("flushslot", -3, slots::flush_keys, "9.0.0")
-        .of(
-            Group::Cluster,
-            "9.0.0",
-            "O(N) where N is the number of keys in the slot",
-        )
+    admin("flushslot", -3, "9.0.0", slots::flush_keys)
+        .cost("O(N) where N is the number of keys in the slot")
         .flags(Flags::ADMIN.union(Flags::WRITE).union(Flags::NO_ASYNC_LOADING))
         .categories(Categories::KEYSPACE)
         .databases(Databases::All)
         .doc("slot [ASYNC | SYNC]", "Removes all keys of a slot."),
-    admin("flushslots", 2, slots::flush, "3.0.0")
+    admin("flushslots", 2, "3.0.0", slots::flush)
         .doc("", "Makes this node forget its own slots."),
-    admin("forget", 3, members::forget, "3.0.0")
+    admin("forget", 3, "3.0.0", members::forget)
         .doc("node-id", "Removes a node from the cluster."),
-    ask("getkeysinslot", 4, slots::get_keys, "3.0.0")
-        .of(Group::Cluster, "3.0.0", "O(N) where N is the number of returned keys")
+    ask("getkeysinslot", 4, "3.0.0", slots::get_keys)
+        .cost("O(N) where N is the number of returned keys")
         .databases(Databases::SelectedAlways)
         .tips(VARIES)
         .doc("slot count", "Returns keys of a slot in the selected database."),
-    admin("getslotmigrations", 2, migration::list_jobs, "9.0.0")
+    admin("getslotmigrations", 2, "9.0.0", migration::list_jobs)
         .doc("", "Lists the moves of slots that this node takes part in."),
-    ask("help", 2, help, "5.0.0")
+    ask("help", 2, "5.0.0", help)
         .flags(ANY_STATE)
         .doc("", "Explains the subcommands."),
-    ask("info", 2, topology::info, "3.0.0")
+    ask("info", 2, "3.0.0", topology::info)
         .tips(VARIES)
         .doc("", "Returns figures about the cluster."),
-    ask("keyslot", 3, slots::of_key, "3.0.0")
-        .of(Group::Cluster, "3.0.0", "O(N) where N is the length of the key")
+    ask("keyslot", 3, "3.0.0", slots::of_key)
+        .cost("O(N) where N is the length of the key")
         .doc("key", "Returns the slot of a key."),
-    ask("links", 2, topology::links, "7.0.0")
-        .of(Group::Cluster, "7.0.0", N_NODES)
+    ask("links", 2, "7.0.0", topology::links)
+        .cost(N_NODES)
         .tips(VARIES)
         .doc("", "Lists the connections between this node and the others."),
-    admin("meet", -4, members::meet, "3.0.0")
+    admin("meet", -4, "3.0.0", members::meet)
         .history(&[("4.0.0", "`cluster-bus-port`.")])
         .doc(
             "ip port [cluster-bus-port]",
             "Takes another node into the cluster.",
         ),
-    admin("migrateslots", -4, migration::migrate_slots, "9.0.0")
-        .of(Group::Cluster, "9.0.0", N_SLOTS)
+    admin("migrateslots", -4, "9.0.0", migration::migrate_slots)
+        .cost(N_SLOTS)
         .doc(
             "SLOTSRANGE start-slot end-slot [start-slot end-slot ...] NODE node-id",
             "Gives slots of this node to another one, with all keys and while clients write.",
         ),
-    admin("migration", -4, migration::migration, "8.4.0")
-        .of(Group::Cluster, "8.4.0", N_SLOTS)
+    admin("migration", -4, "8.4.0", migration::migration)
+        .cost(N_SLOTS)
         .doc(
             "<IMPORT start-slot end-slot [start-slot end-slot ...] | CANCEL <ID task-id | ALL> | STATUS <ID task-id | ALL>>",
             "Gets slots from another node, with all keys and while clients write.",
         ),
-    ask("myid", 2, topology::my_id, "3.0.0").doc("", "Returns the name of this node."),
-    ask("myshardid", 2, topology::my_shard_id, "7.2.0")
+    ask("myid", 2, "3.0.0", topology::my_id).doc("", "Returns the name of this node."),
+    ask("myshardid", 2, "7.2.0", topology::my_shard_id)
         .tips(VARIES)
         .doc("", "Returns the name of the shard of this node."),
-    ask("nodes", 2, topology::nodes, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_NODES)
+    ask("nodes", 2, "3.0.0", topology::nodes)
+        .cost(N_NODES)
         .tips(VARIES)
         .doc("", "Describes all nodes, one per line."),
-    ask("replicas", 3, topology::replicas, "5.0.0")
-        .of(Group::Cluster, "5.0.0", N_NODES)
+    ask("replicas", 3, "5.0.0", topology::replicas)
+        .cost(N_NODES)
         .flags(READERS)
         .tips(VARIES)
         .doc("node-id", "Describes the replicas of a primary."),
-    admin("replicate", -3, members::replicate, "3.0.0")
+    admin("replicate", -3, "3.0.0", members::replicate)
         .history(&[("9.0.0", "`NO ONE`.")])
         .doc(
             "<node-id | NO ONE>",
             "Makes this node a replica of a primary, or an empty primary.",
         ),
-    ask("reset", -2, members::reset, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_NODES)
+    ask("reset", -2, "3.0.0", members::reset)
+        .cost(N_NODES)
         .flags(READERS.union(Flags::NOSCRIPT))
         .doc("[HARD | SOFT]", "Makes this node leave the cluster."),
-    admin("saveconfig", 2, members::save_config, "3.0.0")
+    admin("saveconfig", 2, "3.0.0", members::save_config)
         .doc("", "Writes the state of the cluster to the disk."),
-    admin("set-config-epoch", 3, members::set_config_epoch, "3.0.0")
+    admin("set-config-epoch", 3, "3.0.0", members::set_config_epoch)
         .doc("config-epoch", "Sets the epoch of the slots of a new node."),
-    admin("setslot", -4, slots::set, "3.0.0")
+    admin("setslot", -4, "3.0.0", slots::set)
         .flags(OPERATORS.union(Flags::MAY_REPLICATE))
         .history(&[("8.0.0", "`TIMEOUT`.")])
         .doc(
             "slot <IMPORTING node-id | MIGRATING node-id | NODE node-id | STABLE> [TIMEOUT timeout]",
             "Begins or ends the move of a slot, or gives it to a node.",
         ),
-    ask("shards", 2, topology::shards, "7.0.0")
-        .of(Group::Cluster, "7.0.0", N_NODES)
+    ask("shards", 2, "7.0.0", topology::shards)
+        .cost(N_NODES)
         .flags(ANY_STATE)
         .tips(VARIES)
         .doc("", "Lists the shards with their slots and nodes."),
-    ask("slaves", 3, topology::replicas, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_NODES)
+    ask("slaves", 3, "3.0.0", topology::replicas)
+        .cost(N_NODES)
         .flags(READERS)
         .tips(VARIES)
         .deprecated("5.0.0", "`CLUSTER REPLICAS`")
         .doc("node-id", "Describes the replicas of a primary."),
-    ask("slot-stats", -4, slot_stats::slot_stats, "8.0.0")
-        .of(Group::Cluster, "8.0.0", "O(N*log(N)) where N is the number of slots")
+    ask("slot-stats", -4, "8.0.0", slot_stats::slot_stats)
+        .cost("O(N*log(N)) where N is the number of slots")
         .flags(ANY_STATE)
         .tips(&["nondeterministic_output", "request_policy:all_shards"])
         .doc(
             "<SLOTSRANGE start-slot end-slot | ORDERBY metric [LIMIT limit] [ASC | DESC]>",
             "Returns figures about the slots of this node.",
         ),
-    ask("slots", 2, topology::slots, "3.0.0")
-        .of(Group::Cluster, "3.0.0", N_SLOTS)
+    ask("slots", 2, "3.0.0", topology::slots)
+        .cost(N_SLOTS)
         .flags(ANY_STATE)
         .tips(VARIES)
         .history(&[
@@ -236,14 +232,31 @@ const SUBCOMMANDS: &[Spec] = &[
             ("7.0.0", "Further addresses of each node."),
         ])
         .doc("", "Lists the ranges of slots with their nodes."),
-    Spec {
-        internal: true,
-        ..admin("syncslots", -3, migration::sync_slots, "9.0.0")
-            .of(Group::Cluster, "9.0.0", N_SLOTS)
-            .traits(Traits::CONCERNS_REPLICAS)
-            .doc("arg [arg ...]", "Nodes send it to each other while slots move.")
-    },
+    admin("syncslots", -3, "9.0.0", migration::sync_slots)
+        .cost(N_SLOTS)
+        .internal()
+        .traits(Traits::CONCERNS_REPLICAS)
+        .doc("arg [arg ...]", "Nodes send it to each other while slots move."),
 ];
+
+fn asking(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    set_flag(ctx, SessionFlags::ASKING, true)
+}
+
+fn readonly(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    set_flag(ctx, SessionFlags::READS_REPLICA, true)
+}
+
+fn readwrite(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+    set_flag(ctx, SessionFlags::READS_REPLICA, false)
+}
+
+fn set_flag(ctx: &mut Ctx<'_>, flag: SessionFlags, is_on: bool) -> Outcome {
+    require_cluster(ctx)?;
+    ctx.session().flags.put(flag, is_on);
+    ctx.reply.ok();
+    Ok(())
+}
 
 fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
@@ -255,22 +268,15 @@ const DISABLED: CmdError = CmdError::fixed("ERR This instance has cluster suppor
 
 /// Returns the cluster bus of this node. Delays the client's reply until the state of the bus is saved in
 /// `nodes.conf`.
-///
-/// # Errors
-/// When this server is not in a cluster.
 fn bus<'b>(ctx: &'b mut Ctx<'_>) -> Result<&'b mut ClusterBus, CmdError> {
     ctx.cluster_state().ok_or(DISABLED)
 }
 
 /// Checks that cluster mode is enabled, for commands that do not need the cluster bus.
-///
-/// # Errors
-/// When this server is not in a cluster.
 fn require_cluster(ctx: &Ctx<'_>) -> Outcome {
     ctx.cluster.as_ref().map(|_| ()).ok_or(DISABLED)
 }
 
-/// The reply for a request that the bus has refused.
 fn refusal(refused: Refused) -> CmdError {
     CmdError::text(format!("ERR {refused}"))
 }
@@ -282,30 +288,21 @@ fn finish(ctx: &mut Ctx<'_>, result: Result<(), Refused>) -> Outcome {
     Ok(())
 }
 
-/// Parses `word` as a node id.
 fn node_id(word: &[u8]) -> Result<NodeId, CmdError> {
     let id = NodeId::parse(word);
     id.ok_or_else(|| CmdError::quoting("ERR Unknown node ", word, ""))
 }
 
-/// Parses `word` as a hash slot number.
 fn slot(word: &[u8]) -> Result<u16, CmdError> {
-    let number = parse_i64(word).and_then(|number| u16::try_from(number).ok());
-    let slot = number.filter(|slot| *slot < SLOTS);
-    slot.ok_or(CmdError::fixed("ERR Invalid or out of range slot"))
+    let slot = parse_i64(word).and_then(valid_slot);
+    Ok(slot.ok_or("ERR Invalid or out of range slot")?)
 }
 
-/// Whether any database has keys.
+/// `number` as a hash slot; `None` if there is no such slot.
+fn valid_slot(number: impl TryInto<u16>) -> Option<u16> {
+    number.try_into().ok().filter(|slot| *slot < SLOTS)
+}
+
 fn has_keys(ctx: &Ctx<'_>) -> bool {
     ctx.keyspace.iter().any(|db| !db.is_empty())
-}
-
-/// Adds `slot` to `slots`. Returns an error if it is already there.
-fn add_once(slots: &mut SlotSet, slot: u16) -> Result<(), CmdError> {
-    match slots.insert(slot) {
-        true => Ok(()),
-        false => Err(CmdError::text(format!(
-            "ERR Slot {slot} specified multiple times"
-        ))),
-    }
 }

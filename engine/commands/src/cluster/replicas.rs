@@ -1,15 +1,14 @@
 //! Handles the messages in which a primary tells its replicas about slot moves. A replica needs them to continue the
 //! moves after a failover.
 
-use super::bus;
-use super::migration::{establishment, is_option, view};
+use super::migration::{add_job, establishment, is_option, view};
+use super::{bus, valid_slot};
 use dovetail_base::number::parse_u64;
-use dovetail_cluster::{NodeId, OpenSlot, SLOTS, SlotSet};
+use dovetail_cluster::{NodeId, OpenSlot, SlotSet};
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
-use dovetail_slots::SlotEvent;
-use dovetail_slots::{Job, Operation, Stage};
+use dovetail_slots::{Job, Operation, SlotEvent, Stage};
 
 /// Handles CLUSTER SYNCSLOTS from the primary. A primary of Redis or Valkey may send other steps; they are ignored.
 pub(super) fn hear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -32,16 +31,15 @@ fn begin_copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let target = view(ctx)?.me().id;
-    // Mark the slots as empty: before this import, the primary deleted any keys that an earlier move left in them.
-    slots
-        .iter()
-        .for_each(|slot| ctx.migrations.expect_keys(slot));
+    // The keys of these slots now belong to the import: the primary has deleted all that an earlier move left behind.
+    for slot in slots.iter() {
+        ctx.migrations.expect_keys(slot);
+    }
     let (nodes, unix_ms) = ([source, target], ctx.now.unix_ms());
     let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
     job.is_inherited = true;
     job.enter(Stage::Copying, unix_ms);
-    let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
-    ctx.migrations.add(job, most);
+    add_job(ctx, job);
     Ok(())
 }
 
@@ -77,8 +75,7 @@ fn note_moves(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
     let slot = |at| {
         let number = args.try_get(at).and_then(parse_u64);
-        let slot = number.and_then(|number| u16::try_from(number).ok());
-        slot.filter(|slot| *slot < SLOTS).ok_or(CmdError::Syntax)
+        number.and_then(valid_slot).ok_or(CmdError::Syntax)
     };
     for at in (3..args.len()).step_by(3) {
         let first = slot(at + 1)?;

@@ -9,7 +9,7 @@ use dovetail_base::hash_slot::{slot_of, tag_of};
 use dovetail_cluster::{ClusterView, SLOTS};
 use dovetail_context::options::is;
 use dovetail_context::scan::{ScanCommand, ScanOptions, reply_scan_at};
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
@@ -71,8 +71,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let mut place = Place::parse(args.get(1)).ok_or(CmdError::InvalidCursor)?;
     if only.is_some_and(|only| only != place.slot) {
-        let text = "ERR Cursor slot mismatch with SLOT argument";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Cursor slot mismatch with SLOT argument");
     }
     if place.node != name {
         (place.node, place.position) = (name, 0);
@@ -85,10 +84,8 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let most = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
         place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {
             seen += 1;
-            let is_wanted = options.includes(entry.key())
-                && options
-                    .kind
-                    .is_none_or(|kind| is(kind, type_name_of(entry).as_str()));
+            let has_type = |kind| is(kind, type_name_of(entry).as_str());
+            let is_wanted = options.includes(entry.key()) && options.kind.is_none_or(has_type);
             // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());
@@ -104,10 +101,9 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             break false;
         }
     };
-    let cursor = if is_at_end {
-        "0".to_owned()
-    } else {
-        place.write()
+    let cursor = match is_at_end {
+        true => "0".to_owned(),
+        false => place.write(),
     };
     reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), shown);
     Ok(())

@@ -1,12 +1,10 @@
 //! CLUSTER SLOT-STATS: statistics for each slot, to find slots with unusually many keys or much load.
 
 use super::{bus, slot};
-use dovetail_base::number::parse_i64;
 use dovetail_cluster::SLOTS;
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::options::{is, parse_positive};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_resp::Args;
-use std::cmp::Reverse;
 
 /// The metrics of CLUSTER SLOT-STATS. The key count is always available; the others need
 /// `cluster-slot-stats-enabled`.
@@ -49,14 +47,16 @@ pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let wanted = (first..=last).filter(is_mine);
         wanted.map(|slot| row(ctx, slot)).collect()
     } else if is(by, "orderby") {
-        let order = Order::read(args, known)?;
+        let metric = known.iter().position(|name| is(args.get(3), name));
+        let metric = metric.ok_or("ERR Unrecognized sort metric for ORDERBY.")?;
+        let (limit, is_ascending) = read_order(args)?;
         let own = (0..SLOTS).filter(is_mine);
         let mut rows: Vec<Row> = own.map(|slot| row(ctx, slot)).collect();
-        match order.is_ascending {
-            true => rows.sort_by_key(|(_, figures)| figures[order.metric]),
-            false => rows.sort_by_key(|(_, figures)| Reverse(figures[order.metric])),
-        }
-        rows.truncate(order.limit);
+        rows.sort_by_key(|(_, figures)| match is_ascending {
+            true => figures[metric],
+            false => u64::MAX - figures[metric],
+        });
+        rows.truncate(limit);
         rows
     } else {
         return Err(ctx.usage_error(args));
@@ -73,44 +73,24 @@ pub(super) fn slot_stats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The arguments after ORDERBY.
-struct Order {
-    /// The metric to sort by, as an index into `METRICS`.
-    metric: usize,
-    limit: usize,
-    is_ascending: bool,
-}
-
-impl Order {
-    fn read(args: &Args<'_>, known: &[&str]) -> Result<Self, CmdError> {
-        const REPEATED: CmdError =
-            CmdError::fixed("ERR Multiple filters of the same type are disallowed.");
-        const WRONG_LIMIT: CmdError = CmdError::fixed(
-            "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).",
-        );
-        let metric = known.iter().position(|name| is(args.get(3), name));
-        let metric = metric.ok_or(CmdError::fixed("ERR Unrecognized sort metric for ORDERBY."))?;
-        let (mut limit, mut is_ascending) = (None, None);
-        let mut options = Options::from(args, 4);
-        while let Some(word) = options.next() {
-            if is(word, "limit") && options.left() > 0 {
-                let number = parse_i64(options.value()?).and_then(|it| usize::try_from(it).ok());
-                let number = number.filter(|number| (1..=usize::from(SLOTS)).contains(number));
-                if limit.replace(number.ok_or(WRONG_LIMIT)?).is_some() {
-                    return Err(REPEATED);
-                }
-            } else if is(word, "asc") || is(word, "desc") {
-                if is_ascending.replace(is(word, "asc")).is_some() {
-                    return Err(REPEATED);
-                }
-            } else {
-                return Err(CmdError::Syntax);
-            }
+/// Parses the options after `ORDERBY metric`. Returns the value of LIMIT, and whether ASC is given.
+fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
+    const WRONG_LIMIT: &str =
+        "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
+    let (mut limit, mut is_ascending, all) = (None, None, usize::from(SLOTS));
+    let mut options = Options::from(args, 4);
+    while let Some(word) = options.next() {
+        let is_repeated = if is(word, "limit") {
+            let number = parse_positive(options.value()?).filter(|number| *number <= all);
+            limit.replace(number.ok_or(WRONG_LIMIT)?).is_some()
+        } else if is(word, "asc") || is(word, "desc") {
+            is_ascending.replace(is(word, "asc")).is_some()
+        } else {
+            return Err(CmdError::Syntax);
+        };
+        if is_repeated {
+            return refuse("ERR Multiple filters of the same type are disallowed.");
         }
-        Ok(Self {
-            metric,
-            limit: limit.unwrap_or(usize::from(SLOTS)),
-            is_ascending: is_ascending.unwrap_or(false),
-        })
     }
+    Ok((limit.unwrap_or(all), is_ascending.unwrap_or(false)))
 }

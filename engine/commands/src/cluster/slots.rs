@@ -1,64 +1,47 @@
 //! CLUSTER subcommands about hash slots: their owners, and their keys.
 
-use super::{add_once, bus, finish, has_keys, node_id, refusal, require_cluster, slot};
-use crate::common::{db_indexes, timeout_millis};
+use super::{bus, finish, has_keys, node_id, refusal, require_cluster, slot, valid_slot};
+use crate::common::{db_indexes, is_flush_mode, timeout_millis};
 use dovetail_base::Micros;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_cluster::{SLOTS, SlotChange, SlotSet};
+use dovetail_cluster::{SlotChange, SlotSet};
 use dovetail_context::ctx::BlockedOn;
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Options, Outcome, Wait};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, Wait, refuse};
 use dovetail_dataset::keyspace::Db;
 use dovetail_resp::Args;
 
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let result = bus(ctx)?.add_slots(&listed(args)?);
-    finish(ctx, result)
-}
-
-pub(super) fn add_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    bus(ctx)?;
-    let slots = ranges(ctx, args)?;
+    let slots = listed(ctx, args)?;
     let result = bus(ctx)?.add_slots(&slots);
     finish(ctx, result)
 }
 
 pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let result = bus(ctx)?.remove_slots(&listed(args)?);
-    finish(ctx, result)
-}
-
-pub(super) fn remove_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    bus(ctx)?;
-    let slots = ranges(ctx, args)?;
+    let slots = listed(ctx, args)?;
     let result = bus(ctx)?.remove_slots(&slots);
     finish(ctx, result)
 }
 
-/// Parses the slot numbers of CLUSTER ADDSLOTS or DELSLOTS.
-fn listed(args: &Args<'_>) -> Result<SlotSet, CmdError> {
-    let mut slots = SlotSet::default();
-    for word in args.iter_from(2) {
-        add_once(&mut slots, slot(word)?)?;
-    }
-    Ok(slots)
-}
-
-/// Parses the slot ranges of CLUSTER ADDSLOTSRANGE or DELSLOTSRANGE.
-fn ranges(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
-    if !args.len().is_multiple_of(2) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+/// Parses the slots of CLUSTER ADDSLOTS or DELSLOTS, or the ranges of slots of ADDSLOTSRANGE or DELSLOTSRANGE.
+fn listed(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
+    bus(ctx)?;
+    let has_ranges = ctx.command_name().ends_with("range");
+    if has_ranges && !args.len().is_multiple_of(2) {
+        return Err(ctx.arity_error());
     }
     let mut slots = SlotSet::default();
-    for index in (2..args.len()).step_by(2) {
-        let (first, last) = (slot(args.get(index))?, slot(args.get(index + 1))?);
+    let distance = usize::from(has_ranges);
+    for index in (2..args.len()).step_by(1 + distance) {
+        let (first, last) = (slot(args.get(index))?, slot(args.get(index + distance))?);
         if first > last {
             return Err(CmdError::text(format!(
                 "ERR start slot number {first} is greater than end slot number {last}"
             )));
         }
-        for slot in first..=last {
-            add_once(&mut slots, slot)?;
+        if let Some(slot) = (first..=last).find(|slot| !slots.insert(*slot)) {
+            let text = format!("ERR Slot {slot} specified multiple times");
+            return Err(CmdError::text(text));
         }
     }
     Ok(slots)
@@ -66,9 +49,7 @@ fn ranges(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
 
 pub(super) fn count_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
-    let slot = u16::try_from(integer(args.get(2))?).ok();
-    let slot = slot.filter(|slot| *slot < SLOTS);
-    let slot = slot.ok_or(CmdError::fixed("ERR Invalid slot"))?;
+    let slot = valid_slot(integer(args.get(2))?).ok_or("ERR Invalid slot")?;
     let count = ctx.keyspace.peek_db(ctx.db).count_in_slot(slot);
     ctx.reply.count(count);
     Ok(())
@@ -83,7 +64,7 @@ pub(super) fn flush_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match (args.try_get(3), args.len()) {
         (_, 5..) => return Err(ctx.usage_error(args)),
         // ASYNC and SYNC are both accepted, and make no difference: large values are always freed in the background.
-        (Some(word), _) if !is(word, "async") && !is(word, "sync") => return Err(CmdError::Syntax),
+        (Some(word), _) if !is_flush_mode(word) => return Err(CmdError::Syntax),
         _ => {}
     }
     let slot = slot(args.get(2))?;
@@ -107,8 +88,7 @@ pub(super) fn flush(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let has_keys = has_keys(ctx);
     let bus = bus(ctx)?;
     if has_keys {
-        let text = "ERR DB must be empty to perform CLUSTER FLUSHSLOTS.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
     }
     bus.remove_own_slots();
     ctx.reply.ok();
@@ -118,9 +98,8 @@ pub(super) fn flush(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 pub(super) fn get_keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     require_cluster(ctx)?;
     let (slot, most) = (integer(args.get(2))?, integer(args.get(3))?);
-    let slot = u16::try_from(slot).ok().filter(|slot| *slot < SLOTS);
-    let (Some(slot), Ok(most)) = (slot, usize::try_from(most)) else {
-        return Err(CmdError::fixed("ERR Invalid slot or number of keys"));
+    let (Some(slot), Ok(most)) = (valid_slot(slot), usize::try_from(most)) else {
+        return refuse("ERR Invalid slot or number of keys");
     };
     let keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, most);
     ctx.reply.bulks(keys);
@@ -204,9 +183,7 @@ fn read_timeout(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<Micro
         if !options.take("timeout") {
             return Err(WRONG_ACTION);
         }
-        let word = options.next();
-        let word = word.ok_or(CmdError::fixed("ERR Missing timeout value"))?;
-        let millis = timeout_millis(word)?;
+        let millis = timeout_millis(options.next().ok_or("ERR Missing timeout value")?)?;
         if options.left() > 0 {
             return Err(WRONG_ACTION);
         }

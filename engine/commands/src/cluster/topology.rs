@@ -1,7 +1,7 @@
 //! CLUSTER subcommands that describe the cluster, for operators and for clients that look for the node of a key.
 
 use super::{bus, node_id, refusal};
-use dovetail_cluster::{ClientSide, ClusterBus, NodeId, NodeView, ShardNode};
+use dovetail_cluster::{ClientSide, NodeId, NodeView, ShardNode};
 use dovetail_config::EndpointType;
 use dovetail_context::{Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
@@ -91,7 +91,6 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     let ShardNode { node, offset } = member;
     let with_tls = |uses_tls| node.client_port(ClientSide { uses_tls, ..client });
     let has_both = node.address.secondary_port != 0;
-    let port_name = |uses_tls| if uses_tls { "tls-port" } else { "port" };
     let announced = &node.announced;
     let optional = [
         ("hostname", &announced.hostname),
@@ -100,11 +99,9 @@ fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSid
     let optional = optional.iter().filter(|(_, text)| !text.is_empty());
     reply.map(7 + usize::from(has_both) + optional.clone().count());
     text_field(reply, "id", node.id);
-    for uses_tls in [false, true] {
+    for (name, uses_tls) in [("port", false), ("tls-port", true)] {
         if has_both || uses_tls == node.has_tls_first {
-            reply
-                .field(port_name(uses_tls))
-                .unsigned(with_tls(uses_tls).into());
+            reply.field(name).unsigned(with_tls(uses_tls).into());
         }
     }
     text_field(reply, "ip", node.client_ip(client));
@@ -130,7 +127,15 @@ pub(super) fn slots(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let client = ctx.client_side();
     let bus = bus(ctx)?;
     let view = bus.newest_view();
-    let replicas = usable_replicas(bus, &view.nodes);
+    let mut replicas: BTreeMap<NodeId, Vec<&NodeView>> = BTreeMap::new();
+    for node in &view.nodes {
+        if let Some(primary) = node.primary
+            && !node.has_failed
+            && bus.has_data(node.id)
+        {
+            replicas.entry(primary).or_default().push(node);
+        }
+    }
     let reply = &mut ctx.reply;
     let (start, mut count) = (reply.position(), 0);
     for (first, last, primary) in view.ranges() {
@@ -145,23 +150,6 @@ pub(super) fn slots(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     }
     reply.array_since(start, count);
     Ok(())
-}
-
-/// The replicas of each primary that have data and have not failed.
-fn usable_replicas<'v>(
-    bus: &ClusterBus,
-    nodes: &'v [NodeView],
-) -> BTreeMap<NodeId, Vec<&'v NodeView>> {
-    let mut replicas: BTreeMap<NodeId, Vec<&NodeView>> = BTreeMap::new();
-    for node in nodes {
-        if let Some(primary) = node.primary
-            && !node.has_failed
-            && bus.has_data(node.id)
-        {
-            replicas.entry(primary).or_default().push(node);
-        }
-    }
-    replicas
 }
 
 /// Writes a node for CLUSTER SLOTS: the address that the client should use, and then the node's other addresses.
@@ -187,6 +175,6 @@ fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
     }
 }
 
-fn text_field(reply: &mut Reply<'_>, name: &str, value: impl Display) {
+pub(super) fn text_field(reply: &mut Reply<'_>, name: &str, value: impl Display) {
     reply.field(name).bulk(value.to_string().as_bytes());
 }

@@ -11,45 +11,51 @@ use crate::rows::{GROW, READ, UPDATE};
 use dovetail_base::number::Digits;
 use dovetail_context::collections::read;
 use dovetail_context::ctx::NullReply;
-use dovetail_context::options::{double, is};
+use dovetail_context::options::{choice, double, is};
 use dovetail_context::sorted_sets::{AddOptions, add_members, zset_of};
+use dovetail_context::spec::Handler;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use geometry::Point;
 
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Geo, since, "O(1)")
+}
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("geoadd", -5, geoadd)
-        .of(
-            Group::Geo,
-            "3.2.0",
-            "O(log(N)) for each place, where N is the size of the sorted set",
-        )
-        .flags(GROW)
+    row("geoadd", -5, "3.2.0", GROW, geoadd)
+        .cost("O(log(N)) for each place, where N is the size of the sorted set")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX|XX] [CH] longitude latitude member [longitude latitude member ...]",
             "Adds places to a sorted set, or moves them.",
         )
         .history(&[("6.2.0", "`CH`, `NX` and `XX`.")]),
-    Spec::new("geopos", -2, geopos)
-        .of(Group::Geo, "3.2.0", "O(1) for each member")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key [member [member ...]]",
-            "Returns the longitude and the latitude of members.",
-        ),
-    Spec::new("geodist", -4, geodist)
-        .of(Group::Geo, "3.2.0", "O(1)")
-        .flags(Flags::READONLY)
+    row("geopos", -2, "3.2.0", Flags::READONLY, |ctx, args| {
+        reply_each(ctx, args, NullReply::NullArray, reply_point)
+    })
+    .cost("O(1) for each member")
+    .keys(&[Keys::first(READ)])
+    .doc(
+        "key [member [member ...]]",
+        "Returns the longitude and the latitude of members.",
+    ),
+    row("geodist", -4, "3.2.0", Flags::READONLY, geodist)
         .keys(&[Keys::first(READ)])
         .doc(
             "key member1 member2 [M|KM|FT|MI]",
             "Returns the distance between two members.",
         ),
-    Spec::new("geohash", -2, geohash)
-        .of(Group::Geo, "3.2.0", "O(1) for each member")
-        .flags(Flags::READONLY)
+    row("geohash", -2, "3.2.0", Flags::READONLY, geohash)
+        .cost("O(1) for each member")
         .keys(&[Keys::first(READ)])
         .doc(
             "key [member [member ...]]",
@@ -95,10 +101,6 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn geopos(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_each(ctx, args, NullReply::NullArray, reply_point)
-}
-
 fn geohash(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let hash = |reply: &mut Reply<'_>, point: Point| reply.bulk(&point.geohash());
     reply_each(ctx, args, NullReply::Null, hash)
@@ -132,55 +134,27 @@ fn reply_each(
 
 fn geodist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let unit = match args.len() {
-        4 => Unit::METERS,
-        5 => Unit::read(args.get(4))?,
+        4 => 1.0,
+        5 => meters_per_unit(args.get(4))?,
         _ => return Err(CmdError::Syntax),
     };
     read(ctx, args, Reply::null, |entry, reply| {
         let zset = zset_of(entry)?;
         let [from, to] = [2, 3].map(|word| zset.score(args.get(word)).map(Point::of_score));
         match from.zip(to) {
-            Some((from, to)) => reply_distance(reply, unit.of_meters(from.distance(to))),
+            Some((from, to)) => reply_distance(reply, from.distance(to) / unit),
             None => reply.null(),
         }
         Ok(())
     })
 }
 
-/// A unit of length.
-#[derive(Clone, Copy, Debug, PartialEq)]
-struct Unit {
-    meters: f64,
+/// Parses a unit of length.
+fn meters_per_unit(word: &[u8]) -> Result<f64, CmdError> {
+    let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
+    Ok(choice(word, &units).ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?)
 }
 
-impl Unit {
-    const METERS: Self = Self { meters: 1.0 };
-
-    fn read(word: &[u8]) -> Result<Self, CmdError> {
-        let meters = match word {
-            _ if is(word, "m") => 1.0,
-            _ if is(word, "km") => 1000.0,
-            _ if is(word, "ft") => 0.3048,
-            _ if is(word, "mi") => 1609.34,
-            _ => {
-                return Err(CmdError::fixed(
-                    "ERR unsupported unit provided. please use M, KM, FT, MI",
-                ));
-            }
-        };
-        Ok(Self { meters })
-    }
-
-    fn of_meters(self, meters: f64) -> f64 {
-        meters / self.meters
-    }
-
-    fn to_meters(self, length: f64) -> f64 {
-        length * self.meters
-    }
-}
-
-/// Parses a longitude and a latitude.
 fn point_at(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError> {
     let (longitude, latitude) = (double(longitude)?, double(latitude)?);
     let point = Point {

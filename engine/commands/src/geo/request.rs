@@ -1,10 +1,10 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS commands.
 
 use super::geometry::{Point, Shape};
-use super::{Unit, point_at};
-use dovetail_base::number::{parse_double, parse_i64};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Options};
+use super::{meters_per_unit, point_at};
+use dovetail_base::number::parse_double;
+use dovetail_context::options::{is, parse_as};
+use dovetail_context::{CmdError, Options, refuse};
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_resp::Args;
 
@@ -52,14 +52,6 @@ pub(super) enum Order {
     FarthestFirst,
 }
 
-/// The option COUNT: the maximum number of search results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limit {
-    pub(super) count: usize,
-    /// ANY: return the first members that are found, not the nearest ones.
-    pub(super) is_any: bool,
-}
-
 /// The options WITHDIST, WITHHASH and WITHCOORD, which add details to each member in the reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Details {
@@ -77,14 +69,17 @@ pub(super) struct Target<'a> {
 }
 
 /// The complete and valid arguments of a search.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct AreaQuery<'a> {
     /// The area to search. `None` if its center is given as a member, and the key does not exist.
     pub(super) shape: Option<Shape>,
-    /// The unit of the distances.
-    pub(super) unit: Unit,
+    /// The unit of the distances, in meters.
+    pub(super) unit: f64,
     pub(super) order: Option<Order>,
-    pub(super) limit: Option<Limit>,
+    /// COUNT: the maximum number of results.
+    pub(super) count: Option<usize>,
+    /// ANY: return the first `count` members that are found, not the nearest ones.
+    pub(super) is_any: bool,
     pub(super) details: Details,
     pub(super) target: Option<Target<'a>>,
 }
@@ -97,7 +92,20 @@ impl<'a> AreaQuery<'a> {
         form: Form,
         zset: Option<ZsetRef<'_>>,
     ) -> Result<Self, CmdError> {
-        let mut reader = Reader::new(args, form, zset);
+        let mut reader = Reader {
+            options: Options::from(args, form.source() + 1),
+            form,
+            zset,
+            origin: None,
+            outline: None,
+            query: Self {
+                unit: 1.0,
+                ..Self::default()
+            },
+        };
+        if form == Form::SearchStore {
+            reader.store_at(args.get(1), false);
+        }
         match form {
             Form::Search | Form::SearchStore => {}
             Form::Radius | Form::RadiusReadOnly => {
@@ -108,7 +116,7 @@ impl<'a> AreaQuery<'a> {
                 reader.read_member()?;
                 match zset {
                     Some(_) => reader.read_circle()?,
-                    None => reader.skip_circle()?,
+                    None => reader.skip_circle(),
                 }
             }
         }
@@ -121,7 +129,6 @@ impl<'a> AreaQuery<'a> {
     }
 }
 
-/// The center of the area.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Origin {
     Place(Point),
@@ -144,109 +151,60 @@ struct Reader<'a, 'z> {
     zset: Option<ZsetRef<'z>>,
     origin: Option<Origin>,
     outline: Option<Outline>,
-    unit: Unit,
-    order: Option<Order>,
-    count: Option<usize>,
-    is_any: bool,
-    details: Details,
-    target: Option<Target<'a>>,
+    query: AreaQuery<'a>,
 }
 
-impl<'a, 'z> Reader<'a, 'z> {
-    fn new(args: &Args<'a>, form: Form, zset: Option<ZsetRef<'z>>) -> Self {
-        Self {
-            options: Options::from(args, form.source() + 1),
-            form,
-            zset,
-            origin: None,
-            outline: None,
-            unit: Unit::METERS,
-            order: None,
-            count: None,
-            is_any: false,
-            details: Details::default(),
-            target: (form == Form::SearchStore).then(|| Target {
-                key: args.get(1),
-                has_distances: false,
-            }),
-        }
-    }
-
+impl<'a> Reader<'a, '_> {
     /// Reads an option that is not about the area. Returns false if `word` is not such an option.
     fn read_option(&mut self, word: &[u8]) -> Result<bool, CmdError> {
-        let has_value = self.options.left() > 0;
+        let query = &mut self.query;
         match word {
-            _ if is(word, "withdist") => self.details.distance = true,
-            _ if is(word, "withhash") => self.details.hash = true,
-            _ if is(word, "withcoord") => self.details.position = true,
-            _ if is(word, "any") => self.is_any = true,
-            _ if is(word, "asc") => self.order = Some(Order::NearestFirst),
-            _ if is(word, "desc") => self.order = Some(Order::FarthestFirst),
-            _ if is(word, "count") && has_value => {
-                let count = self.options.integer()?;
-                let count = usize::try_from(count).ok().filter(|count| *count > 0);
-                self.count = Some(count.ok_or(CmdError::fixed("ERR COUNT must be > 0"))?);
+            _ if is(word, "withdist") => query.details.distance = true,
+            _ if is(word, "withhash") => query.details.hash = true,
+            _ if is(word, "withcoord") => query.details.position = true,
+            _ if is(word, "any") => query.is_any = true,
+            _ if is(word, "asc") => query.order = Some(Order::NearestFirst),
+            _ if is(word, "desc") => query.order = Some(Order::FarthestFirst),
+            _ if is(word, "count") => {
+                let count = usize::try_from(self.options.integer()?).ok();
+                query.count = Some(count.filter(|it| *it > 0).ok_or("ERR COUNT must be > 0")?);
             }
-            _ if is(word, "store") && self.form.has_store() && has_value => {
-                self.store_at_next(false)?;
-            }
-            _ if is(word, "storedist") && self.form.has_store() && has_value => {
-                self.store_at_next(true)?;
+            _ if (is(word, "store") || is(word, "storedist")) && self.form.has_store() => {
+                let key = self.options.value()?;
+                self.store_at(key, is(word, "storedist"));
             }
             _ if is(word, "storedist") && self.form == Form::SearchStore => {
-                self.target = self.target.map(|target| Target {
-                    has_distances: true,
-                    ..target
-                });
+                if let Some(target) = &mut query.target {
+                    target.has_distances = true;
+                }
             }
             _ => return Ok(false),
         }
         Ok(true)
     }
 
-    fn store_at_next(&mut self, has_distances: bool) -> Result<(), CmdError> {
-        let key = self.options.value()?;
-        self.target = Some(Target { key, has_distances });
-        Ok(())
+    fn store_at(&mut self, key: &'a [u8], has_distances: bool) {
+        self.query.target = Some(Target { key, has_distances });
     }
 
     /// Reads an option about the area. Returns false if `word` is not such an option, or contradicts an earlier one.
     fn read_area(&mut self, word: &[u8]) -> Result<bool, CmdError> {
         let left = self.options.left();
-        let is_polygon = matches!(self.outline, Some(Outline::Polygon(_)));
-        let outline = self.outline.as_ref();
+        let (origin, outline) = (self.origin, self.outline.as_ref());
+        // An option may be repeated, but not be mixed with another option of its kind. A polygon has no center.
+        let is_polygon = matches!(outline, Some(Outline::Polygon(_)));
+        let allows_member = !is_polygon && !matches!(origin, Some(Origin::Place(_)));
+        let allows_place = !is_polygon && !matches!(origin, Some(Origin::Member(_)));
+        let allows_circle = matches!(outline, None | Some(Outline::Circle(_)));
+        let allows_box = matches!(outline, None | Some(Outline::Rectangle(..)));
+        let allows_polygon = origin.is_none() && (outline.is_none() || is_polygon);
         match word {
             _ if !self.form.is_search() => return Ok(false),
-            _ if is(word, "frommember") && left >= 1 && !is_polygon => {
-                if matches!(self.origin, Some(Origin::Place(_))) {
-                    return Ok(false);
-                }
-                self.read_member()?;
-            }
-            _ if is(word, "fromlonlat") && left >= 2 && !is_polygon => {
-                if matches!(self.origin, Some(Origin::Member(_))) {
-                    return Ok(false);
-                }
-                self.read_place()?;
-            }
-            _ if is(word, "byradius") && left >= 2 => {
-                if !matches!(outline, None | Some(Outline::Circle(_))) {
-                    return Ok(false);
-                }
-                self.read_circle()?;
-            }
-            _ if is(word, "bybox") && left >= 3 => {
-                if !matches!(outline, None | Some(Outline::Rectangle(..))) {
-                    return Ok(false);
-                }
-                self.read_rectangle()?;
-            }
-            _ if is(word, "bypolygon") && left >= 1 && self.origin.is_none() => {
-                if outline.is_some() && !is_polygon {
-                    return Ok(false);
-                }
-                self.read_polygon()?;
-            }
+            _ if is(word, "frommember") && left >= 1 && allows_member => self.read_member()?,
+            _ if is(word, "fromlonlat") && left >= 2 && allows_place => self.read_place()?,
+            _ if is(word, "byradius") && left >= 2 && allows_circle => self.read_circle()?,
+            _ if is(word, "bybox") && left >= 3 && allows_box => self.read_rectangle()?,
+            _ if is(word, "bypolygon") && left >= 1 && allows_polygon => self.read_polygon()?,
             _ => return Ok(false),
         }
         Ok(true)
@@ -260,13 +218,9 @@ impl<'a, 'z> Reader<'a, 'z> {
 
     fn read_member(&mut self) -> Result<(), CmdError> {
         let member = self.options.value()?;
-        let point = match self.zset {
-            Some(zset) => {
-                let unknown = CmdError::fixed("ERR could not decode requested zset member");
-                Some(Point::of_score(zset.score(member).ok_or(unknown)?))
-            }
-            None => None,
-        };
+        let unknown = "ERR could not decode requested zset member";
+        let score = self.zset.map(|zset| zset.score(member).ok_or(unknown));
+        let point = score.transpose()?.map(Point::of_score);
         self.origin = Some(Origin::Member(point));
         Ok(())
     }
@@ -279,54 +233,50 @@ impl<'a, 'z> Reader<'a, 'z> {
     fn read_circle(&mut self) -> Result<(), CmdError> {
         let radius = self.length("ERR need numeric radius")?;
         if radius < 0.0 {
-            return Err(CmdError::fixed("ERR radius cannot be negative"));
+            return refuse("ERR radius cannot be negative");
         }
-        self.unit = Unit::read(self.options.value()?)?;
-        self.outline = Some(Outline::Circle(self.unit.to_meters(radius)));
+        self.query.unit = meters_per_unit(self.options.value()?)?;
+        self.outline = Some(Outline::Circle(radius * self.query.unit));
         Ok(())
     }
 
     /// Skips the radius and the unit when the center member's key does not exist. Redis does not validate them in
     /// that case.
-    fn skip_circle(&mut self) -> Result<(), CmdError> {
-        self.options.value()?;
-        self.options.value()?;
+    fn skip_circle(&mut self) {
+        self.options.skip(2);
         self.outline = Some(Outline::Circle(0.0));
-        Ok(())
     }
 
     fn read_rectangle(&mut self) -> Result<(), CmdError> {
         let width = self.length("ERR need numeric width")?;
         let height = self.length("ERR need numeric height")?;
         if width < 0.0 || height < 0.0 {
-            return Err(CmdError::fixed("ERR height or width cannot be negative"));
+            return refuse("ERR height or width cannot be negative");
         }
-        self.unit = Unit::read(self.options.value()?)?;
-        let [width, height] = [width, height].map(|length| self.unit.to_meters(length));
+        self.query.unit = meters_per_unit(self.options.value()?)?;
+        let [width, height] = [width, height].map(|length| length * self.query.unit);
         self.outline = Some(Outline::Rectangle(width, height));
         Ok(())
     }
 
     fn read_polygon(&mut self) -> Result<(), CmdError> {
-        let count = parse_i64(self.options.value()?).and_then(|count| i32::try_from(count).ok());
-        let count = count.ok_or(CmdError::fixed("ERR invalid number of vertices"))?;
+        let count: i32 = parse_as(self.options.value()?).ok_or("ERR invalid number of vertices")?;
         let corners = usize::try_from(count).unwrap_or(0);
         if corners < 3 || corners > self.options.left() / 2 {
-            return Err(CmdError::fixed(
-                "ERR GEOSEARCH BYPOLYGON must have at least 3 vertices",
-            ));
+            return refuse("ERR GEOSEARCH BYPOLYGON must have at least 3 vertices");
         }
         let corners: Result<Vec<Point>, CmdError> = (0..corners)
             .map(|_| point_at(self.options.value()?, self.options.value()?))
             .collect();
         self.outline = Some(Outline::Polygon(corners?));
-        self.unit = Unit::METERS;
+        self.query.unit = 1.0;
         Ok(())
     }
 
     /// Checks that the options fit together.
     fn finish(self, args: &Args<'a>) -> Result<AreaQuery<'a>, CmdError> {
-        if self.target.is_some() && self.details != Details::default() {
+        let mut query = self.query;
+        if query.target.is_some() && query.details != Details::default() {
             return Err(CmdError::fixed(match self.form {
                 Form::SearchStore => {
                     "ERR GEOSEARCHSTORE is not compatible with WITHDIST, WITHHASH and WITHCOORD \
@@ -349,7 +299,7 @@ impl<'a, 'z> Reader<'a, 'z> {
                 );
             }
         };
-        let shape = match self.outline {
+        query.shape = match self.outline {
             Some(Outline::Circle(radius)) => center.map(|center| Shape::circle(center, radius)),
             Some(Outline::Rectangle(width, height)) => {
                 center.map(|center| Shape::rectangle(center, width, height))
@@ -357,22 +307,9 @@ impl<'a, 'z> Reader<'a, 'z> {
             Some(Outline::Polygon(corners)) => Some(Shape::polygon(corners)),
             None => return missing("ERR exactly one of BYRADIUS and BYBOX can be specified for "),
         };
-        if self.is_any && self.count.is_none() {
-            return Err(CmdError::fixed(
-                "ERR the ANY argument requires COUNT argument",
-            ));
+        if query.is_any && query.count.is_none() {
+            return refuse("ERR the ANY argument requires COUNT argument");
         }
-        let limit = self.count.map(|count| Limit {
-            count,
-            is_any: self.is_any,
-        });
-        Ok(AreaQuery {
-            shape,
-            unit: self.unit,
-            order: self.order,
-            limit,
-            details: self.details,
-            target: self.target,
-        })
+        Ok(query)
     }
 }

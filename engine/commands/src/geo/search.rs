@@ -1,15 +1,16 @@
 //! GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS commands: they find the members in an area.
 
 use super::geometry::{Area, Point, Shape, bits_of};
-use super::request::{AreaQuery, Details, Form, Limit, Order, Target};
-use super::{Unit, reply_distance, reply_point};
+use super::request::{AreaQuery, Details, Form, Order, Target};
+use super::{reply_distance, reply_point, row};
 use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::DoubleText;
 use dovetail_context::collections::{notify_key_miss, reply_item};
 use dovetail_context::propagation::RemovalCommand;
-use dovetail_context::sorted_sets::{rules, store_result, zset_of};
+use dovetail_context::sorted_sets::{store_result, zset_of};
+use dovetail_context::spec::Handler;
 use dovetail_context::spec::Traits;
-use dovetail_context::{Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Keys, Outcome, Propagation, Spec};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
@@ -23,111 +24,93 @@ const FEW_MEMBERS: usize = 64;
 /// The maximum number of members in one propagated ZADD.
 const RECORD_MEMBERS: usize = 10_000;
 
+const fn reader(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, Flags::READONLY, run)
+        .cost(COST)
+        .keys(const { &[Keys::first(READ)] })
+}
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("geosearch", -7, geosearch)
-        .of(Group::Geo, "6.2.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key [FROMMEMBER member|FROMLONLAT longitude latitude] <BYRADIUS radius <M|KM|FT|MI>|\
-             BYBOX width height <M|KM|FT|MI>|BYPOLYGON num-vertices longitude latitude \
-             [longitude latitude ...]> [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] \
-             [WITHHASH]",
-            "Returns the members in a circle, a rectangle or a polygon.",
-        ),
-    Spec::new("geosearchstore", -8, geosearchstore)
-        .of(Group::Geo, "6.2.0", COST)
-        .flags(GROW)
-        .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
-        .doc(
-            "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
-             <BYRADIUS radius <M|KM|FT|MI>|BYBOX width height <M|KM|FT|MI>|\
-             BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC|DESC] \
-             [COUNT count [ANY]] [STOREDIST]",
-            "Stores the members in a circle, a rectangle or a polygon.",
-        ),
-    Spec::new("georadius", -6, georadius)
-        .traits(Traits::MAY_ONLY_READ)
-        .of(Group::Geo, "3.2.0", COST)
-        .flags(GROW)
-        .keys(&[
-            Keys::first(READ),
-            Keys::after("STORE", 6, OVERWRITE),
-            Keys::after("STOREDIST", 6, OVERWRITE),
-        ])
-        .doc(
-            "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
-             [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]",
-            "Returns or stores the members in a circle.",
-        )
-        .history(&[("6.2.0", "`ANY`.")])
-        .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS`"),
-    Spec::new("georadius_ro", -6, georadius_ro)
-        .of(Group::Geo, "3.2.10", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
-             [COUNT count [ANY]] [ASC|DESC]",
-            "Returns the members in a circle.",
-        )
-        .history(&[("6.2.0", "`ANY`.")])
-        .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS`"),
-    Spec::new("georadiusbymember", -5, georadiusbymember)
-        .traits(Traits::MAY_ONLY_READ)
-        .of(Group::Geo, "3.2.0", COST)
-        .flags(GROW)
-        .keys(&[
-            Keys::first(READ),
-            Keys::after("STORE", 5, OVERWRITE),
-            Keys::after("STOREDIST", 5, OVERWRITE),
-        ])
-        .doc(
-            "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
-             [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]",
-            "Returns or stores the members in a circle around a member.",
-        )
-        .history(&[("6.2.0", "`ANY`.")])
-        .deprecated(
-            "6.2.0",
-            "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS` and `FROMMEMBER`",
-        ),
-    Spec::new("georadiusbymember_ro", -5, georadiusbymember_ro)
-        .of(Group::Geo, "3.2.10", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
-             [COUNT count [ANY]] [ASC|DESC]",
-            "Returns the members in a circle around a member.",
-        )
-        .history(&[("6.2.0", "`ANY`.")])
-        .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS` and `FROMMEMBER`"),
+    reader("geosearch", -7, "6.2.0", |ctx, args| {
+        search(ctx, args, Form::Search)
+    })
+    .doc(
+        "key [FROMMEMBER member|FROMLONLAT longitude latitude] <BYRADIUS radius <M|KM|FT|MI>|\
+         BYBOX width height <M|KM|FT|MI>|BYPOLYGON num-vertices longitude latitude \
+         [longitude latitude ...]> [ASC|DESC] [COUNT count [ANY]] [WITHCOORD] [WITHDIST] \
+         [WITHHASH]",
+        "Returns the members in a circle, a rectangle or a polygon.",
+    ),
+    row("geosearchstore", -8, "6.2.0", GROW, |ctx, args| {
+        search(ctx, args, Form::SearchStore)
+    })
+    .cost(COST)
+    .keys(&[Keys::first(OVERWRITE), Keys::at(2, READ)])
+    .doc(
+        "destination source [FROMMEMBER member|FROMLONLAT longitude latitude] \
+         <BYRADIUS radius <M|KM|FT|MI>|BYBOX width height <M|KM|FT|MI>|\
+         BYPOLYGON num-vertices longitude latitude [longitude latitude ...]> [ASC|DESC] \
+         [COUNT count [ANY]] [STOREDIST]",
+        "Stores the members in a circle, a rectangle or a polygon.",
+    ),
+    row("georadius", -6, "3.2.0", GROW, |ctx, args| {
+        search(ctx, args, Form::Radius)
+    })
+    .traits(Traits::MAY_ONLY_READ)
+    .cost(COST)
+    .keys(&[
+        Keys::first(READ),
+        Keys::after("STORE", 6, OVERWRITE),
+        Keys::after("STOREDIST", 6, OVERWRITE),
+    ])
+    .doc(
+        "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+         [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]",
+        "Returns or stores the members in a circle.",
+    )
+    .history(&[("6.2.0", "`ANY`.")])
+    .deprecated("6.2.0", "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS`"),
+    reader("georadius_ro", -6, "3.2.10", |ctx, args| {
+        search(ctx, args, Form::RadiusReadOnly)
+    })
+    .doc(
+        "key longitude latitude radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+         [COUNT count [ANY]] [ASC|DESC]",
+        "Returns the members in a circle.",
+    )
+    .history(&[("6.2.0", "`ANY`.")])
+    .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS`"),
+    row("georadiusbymember", -5, "3.2.0", GROW, |ctx, args| {
+        search(ctx, args, Form::RadiusByMember)
+    })
+    .traits(Traits::MAY_ONLY_READ)
+    .cost(COST)
+    .keys(&[
+        Keys::first(READ),
+        Keys::after("STORE", 5, OVERWRITE),
+        Keys::after("STOREDIST", 5, OVERWRITE),
+    ])
+    .doc(
+        "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+         [COUNT count [ANY]] [ASC|DESC] [STORE key|STOREDIST key]",
+        "Returns or stores the members in a circle around a member.",
+    )
+    .history(&[("6.2.0", "`ANY`.")])
+    .deprecated(
+        "6.2.0",
+        "`GEOSEARCH` and `GEOSEARCHSTORE` with `BYRADIUS` and `FROMMEMBER`",
+    ),
+    reader("georadiusbymember_ro", -5, "3.2.10", |ctx, args| {
+        search(ctx, args, Form::RadiusByMemberReadOnly)
+    })
+    .doc(
+        "key member radius <M|KM|FT|MI> [WITHCOORD] [WITHDIST] [WITHHASH] \
+         [COUNT count [ANY]] [ASC|DESC]",
+        "Returns the members in a circle around a member.",
+    )
+    .history(&[("6.2.0", "`ANY`.")])
+    .deprecated("6.2.0", "`GEOSEARCH` with `BYRADIUS` and `FROMMEMBER`"),
 ];
-
-fn geosearch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::Search)
-}
-
-fn geosearchstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::SearchStore)
-}
-
-fn georadius(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::Radius)
-}
-
-fn georadius_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::RadiusReadOnly)
-}
-
-fn georadiusbymember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::RadiusByMember)
-}
-
-fn georadiusbymember_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    search(ctx, args, Form::RadiusByMemberReadOnly)
-}
 
 /// Runs a GEO search command. Replies: the members in the area, or how many were stored.
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
@@ -149,10 +132,9 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
             if ctx.propagation.is_recording() {
                 // Propagate the result: other servers may round differently, and older ones find fewer places at the
                 // date line.
-                let mut record = |words: &[&[u8]]| ctx.propagation.replace_with(words);
-                propagate(&mut record, target, &hits, request.unit);
+                propagate(ctx.propagation, target, &hits, request.unit);
             }
-            let mut result = Zset::new(rules(ctx).hasher);
+            let mut result = Zset::new(ctx.keyspace.hasher().clone());
             for hit in &hits {
                 let score = hit.score_in(target, request.unit);
                 with_text(hit.member, |member| result.insert(member, score));
@@ -186,9 +168,9 @@ struct Hit<'z> {
 
 impl Hit<'_> {
     /// The score for the member in the destination key: its position, or with STOREDIST its distance.
-    fn score_in(&self, target: Target<'_>, unit: Unit) -> f64 {
+    fn score_in(&self, target: Target<'_>, unit: f64) -> f64 {
         match target.has_distances {
-            true => unit.of_meters(self.meters),
+            true => self.meters / unit,
             false => self.score,
         }
     }
@@ -196,13 +178,8 @@ impl Hit<'_> {
 
 /// The places of `zset` in the area, in the requested order.
 fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hit<'z>> {
-    let wanted = match request.limit {
-        Some(Limit {
-            count,
-            is_any: true,
-        }) => count,
-        _ => usize::MAX,
-    };
+    let wanted = request.count.filter(|_| request.is_any);
+    let wanted = wanted.unwrap_or(usize::MAX);
     let mut hits = Vec::new();
     for area in shape.areas() {
         let mut look = |scores: RangeInclusive<f64>| {
@@ -227,10 +204,10 @@ fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hi
             area.score_ranges().for_each(look);
         }
     }
-    let order = match (request.order, request.limit) {
-        (None, Some(Limit { is_any: false, .. })) => Some(Order::NearestFirst),
-        (order, _) => order,
-    };
+    let wants_nearest = request.count.is_some() && !request.is_any;
+    let order = request
+        .order
+        .or(wants_nearest.then_some(Order::NearestFirst));
     let stores_distances = request.target.is_some_and(|target| target.has_distances);
     if order.is_some() || request.details.distance || stores_distances {
         for hit in &mut hits {
@@ -238,13 +215,13 @@ fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hi
         }
     }
     if let Some(order) = order {
-        sort(&mut hits, order, request.limit);
+        sort(&mut hits, order, request.count);
     }
     hits
 }
 
 /// Sorts the places by distance, and drops those beyond the limit.
-fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<Limit>) {
+fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<usize>) {
     let compare = |one: &Hit<'_>, other: &Hit<'_>| -> Ordering {
         let by_distance = one.meters.total_cmp(&other.meters);
         let by_distance = match order {
@@ -253,7 +230,7 @@ fn sort(hits: &mut Vec<Hit<'_>>, order: Order, limit: Option<Limit>) {
         };
         by_distance.then(one.index.cmp(&other.index))
     };
-    if let Some(Limit { count, .. }) = limit
+    if let Some(count) = limit
         && count < hits.len()
     {
         debug_assert!(count > 0, "COUNT 0 is refused");
@@ -278,7 +255,7 @@ fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) 
         }
         reply_item(reply, hit.member);
         if distance {
-            reply_distance(reply, request.unit.of_meters(hit.meters));
+            reply_distance(reply, hit.meters / request.unit);
         }
         if hash {
             reply.integer(bits_of(hit.score).cast_signed());
@@ -290,8 +267,8 @@ fn reply_hits(reply: &mut Reply<'_>, hits: &[Hit<'_>], request: &AreaQuery<'_>) 
 }
 
 /// Propagates the result of a command that stores places.
-fn propagate(record: &mut dyn FnMut(&[&[u8]]), target: Target<'_>, hits: &[Hit<'_>], unit: Unit) {
-    record(&[RemovalCommand::Del.name(), target.key]);
+fn propagate(records: &mut Propagation, target: Target<'_>, hits: &[Hit<'_>], unit: f64) {
+    records.replace_with(&[RemovalCommand::Del.name(), target.key]);
     for hits in hits.chunks(RECORD_MEMBERS) {
         let pairs = hits.iter().map(|hit| {
             let score = DoubleText::of(hit.score_in(target, unit));
@@ -302,6 +279,6 @@ fn propagate(record: &mut dyn FnMut(&[&[u8]]), target: Target<'_>, hits: &[Hit<'
         for (score, member) in &pairs {
             words.extend([score.as_bytes(), member.as_slice()]);
         }
-        record(&words);
+        records.replace_with(&words);
     }
 }

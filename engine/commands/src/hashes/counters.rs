@@ -1,31 +1,26 @@
 //! Hashes: incrementing numbers in fields.
 
-use super::{hash_of, limits, set_fields};
+use super::{hash_of, limits, row, set_fields};
 use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_context::collections::notify_write;
 use dovetail_context::elements::record_kept_deadlines;
 use dovetail_context::options::integer;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
+use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{deadline_of, is_expiring_tag};
 use dovetail_dataset::value::hash::{self, HashRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("hincrby", 4, hincrby)
-        .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(FAST_GROW)
+    row("hincrby", 4, "2.0.0", FAST_GROW, hincrby)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",
             "Increments the integer in a field of a hash.",
         ),
-    Spec::new("hincrbyfloat", 4, hincrbyfloat)
-        .of(Group::Hash, "2.6.0", "O(1)")
-        .flags(FAST_GROW)
+    row("hincrbyfloat", 4, "2.6.0", FAST_GROW, hincrbyfloat)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key field increment",
@@ -33,7 +28,6 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// The value of `field`, if it exists.
 fn field_of<'c>(
     ctx: &'c Ctx<'_>,
     key: &Key<'_>,
@@ -56,15 +50,19 @@ fn store_number(
     let deadline = entry.and_then(|entry| deadline_of(entry, field));
     if deadline.flatten().is_none() {
         set_fields(ctx, key, [field, text].into_iter(), event)?;
-        return Ok(());
+    } else {
+        let limits = limits(ctx);
+        let db = ctx.keyspace.db(ctx.db);
+        let mut entry = db.edit(key).expect("the key was just found");
+        let is_new = hash::set_keeping_deadline(&mut entry, field, text, &limits);
+        debug_assert!(!is_new, "a field without a value has a deadline");
+        db.changed(key.bytes);
+        ctx.notify(EventClasses::HASH, event, key.bytes);
     }
-    let limits = limits(ctx);
-    let db = ctx.keyspace.db(ctx.db);
-    let mut entry = db.edit(key).expect("the key was just found");
-    let is_new = hash::set_keeping_deadline(&mut entry, field, text, &limits);
-    debug_assert!(!is_new, "a field without a value has a deadline");
-    db.changed(key.bytes);
-    notify_write(ctx, key, Stored::Replaced, EventClasses::HASH, event);
+    debug_assert!(
+        has_value(ctx, key, field, text),
+        "the reply is not the number that the field has now"
+    );
     Ok(())
 }
 
@@ -76,24 +74,17 @@ fn has_value(ctx: &Ctx<'_>, key: &Key<'_>, field: &[u8], text: &[u8]) -> bool {
     value.is_some_and(|value| with_text(value, |value| value == text))
 }
 
-/// Replies: the sum.
 fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = integer(args.get(3))?;
     let (key, field) = (ctx.key(args.get(1)), args.get(2));
     let old = match field_of(ctx, &key, field)? {
         None => 0,
         Some(Item::Int(old)) => old,
-        Some(Item::Bytes(text)) => {
-            parse_i64(text).ok_or(CmdError::fixed("ERR hash value is not an integer"))?
-        }
+        Some(Item::Bytes(text)) => parse_i64(text).ok_or("ERR hash value is not an integer")?,
     };
     let sum = old.checked_add(by).ok_or(CmdError::Overflow)?;
     let digits = Digits::of(sum);
     store_number(ctx, &key, (field, digits.as_bytes()), "hincrby")?;
-    debug_assert!(
-        has_value(ctx, &key, field, digits.as_bytes()),
-        "the reply is not the number that the field has now"
-    );
     ctx.reply.integer(sum);
     Ok(())
 }
@@ -102,13 +93,14 @@ fn hincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let by = LongDouble::parse(args.get(3)).ok_or(CmdError::NotFloat)?;
     if LongDouble::ZERO.plus(by).is_none() {
-        return Err(CmdError::fixed("ERR value is NaN or Infinity"));
+        return refuse("ERR value is NaN or Infinity");
     }
     let (key, field) = (ctx.key(args.get(1)), args.get(2));
     let old = match field_of(ctx, &key, field)? {
         None => LongDouble::ZERO,
-        Some(value) => with_text(value, LongDouble::parse)
-            .ok_or(CmdError::fixed("ERR hash value is not a float"))?,
+        Some(value) => {
+            with_text(value, LongDouble::parse).ok_or("ERR hash value is not a float")?
+        }
     };
     let sum = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
     let mut text = Vec::new();
@@ -118,10 +110,6 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         "the next HINCRBYFLOAT could not read the sum"
     );
     store_number(ctx, &key, (field, &text), "hincrbyfloat")?;
-    debug_assert!(
-        has_value(ctx, &key, field, &text),
-        "the reply is not the number that the field has now"
-    );
     ctx.propagate_as(&[b"HSET", key.bytes, field, &text]);
     record_kept_deadlines(ctx, &key, [field].into_iter());
     ctx.reply.bulk(&text);

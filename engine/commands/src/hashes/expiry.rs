@@ -1,8 +1,9 @@
 //! Hashes: fields with expire times.
 
-use super::hash_of;
+use super::fields::reply_fields;
+use super::row;
 use crate::rows::{CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES};
-use dovetail_context::collections::{read, reply_item};
+use dovetail_context::collections::reply_item;
 use dovetail_context::elements::{
     self, ChangedElements, FIELDS, add_with_deadline, element_deadline, elements_at, finish,
     has_collection, reply_deadlines,
@@ -10,137 +11,119 @@ use dovetail_context::elements::{
 use dovetail_context::expire::Unit;
 use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
-use dovetail_resp::{Args, Reply};
+use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of fields named";
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, -6, run)
-        .of(Group::Hash, "7.4.0", COST)
-        .flags(FAST_WRITE)
+    row(name, -6, "7.4.0", FAST_WRITE, run)
+        .cost(COST)
         .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, -5, run)
-        .of(Group::Hash, "7.4.0", COST)
-        .flags(FAST_READ)
+    row(name, -5, "7.4.0", FAST_READ, run)
+        .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    setter("hexpire", hexpire).doc(
+    setter("hexpire", |ctx, args| {
+        elements::expire(ctx, args, FIELDS, Unit::EX)
+    })
+    .doc(
         "key seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in seconds from now.",
     ),
-    setter("hpexpire", hpexpire).doc(
+    setter("hpexpire", |ctx, args| {
+        elements::expire(ctx, args, FIELDS, Unit::PX)
+    })
+    .doc(
         "key milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in milliseconds from now.",
     ),
-    setter("hexpireat", hexpireat).doc(
+    setter("hexpireat", |ctx, args| {
+        elements::expire(ctx, args, FIELDS, Unit::EXAT)
+    })
+    .doc(
         "key unix-time-seconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in seconds since the unix epoch.",
     ),
-    setter("hpexpireat", hpexpireat).doc(
+    setter("hpexpireat", |ctx, args| {
+        elements::expire(ctx, args, FIELDS, Unit::PXAT)
+    })
+    .doc(
         "key unix-time-milliseconds [NX | XX | GT | LT] FIELDS numfields field [field ...]",
         "Sets the expire time of fields, in milliseconds since the unix epoch.",
     ),
-    getter("httl", httl).tips(VARIES).doc(
+    getter("httl", |ctx, args| {
+        reply_deadlines(ctx, args, FIELDS, Unit::EX)
+    })
+    .tips(VARIES)
+    .doc(
         "key FIELDS numfields field [field ...]",
         "Returns how many seconds are left until fields expire.",
     ),
-    getter("hpttl", hpttl).tips(VARIES).doc(
+    getter("hpttl", |ctx, args| {
+        reply_deadlines(ctx, args, FIELDS, Unit::PX)
+    })
+    .tips(VARIES)
+    .doc(
         "key FIELDS numfields field [field ...]",
         "Returns how many milliseconds are left until fields expire.",
     ),
-    getter("hexpiretime", hexpiretime).doc(
+    getter("hexpiretime", |ctx, args| {
+        reply_deadlines(ctx, args, FIELDS, Unit::EXAT)
+    })
+    .doc(
         "key FIELDS numfields field [field ...]",
         "Returns the expire time of fields, in seconds since the unix epoch.",
     ),
-    getter("hpexpiretime", hpexpiretime).doc(
+    getter("hpexpiretime", |ctx, args| {
+        reply_deadlines(ctx, args, FIELDS, Unit::PXAT)
+    })
+    .doc(
         "key FIELDS numfields field [field ...]",
         "Returns the expire time of fields, in milliseconds since the unix epoch.",
     ),
-    Spec::new("hpersist", -5, hpersist)
-        .of(Group::Hash, "7.4.0", COST)
-        .flags(FAST_WRITE)
-        .keys(&[Keys::first(UPDATE)])
-        .doc(
-            "key FIELDS numfields field [field ...]",
-            "Removes the expire time of fields.",
-        ),
-    Spec::new("hgetex", -5, hgetex)
+    row("hpersist", -5, "7.4.0", FAST_WRITE, |ctx, args| {
+        elements::persist(ctx, args, FIELDS)
+    })
+    .cost(COST)
+    .keys(&[Keys::first(UPDATE)])
+    .doc(
+        "key FIELDS numfields field [field ...]",
+        "Removes the expire time of fields.",
+    ),
+    row("hgetex", -5, "8.0.0", FAST_WRITE, hgetex)
         .traits(Traits::MAY_ONLY_READ)
-        .of(Group::Hash, "8.0.0", COST)
-        .flags(FAST_WRITE)
+        .cost(COST)
         .keys(&[Keys::first(CHANGE)])
         .doc(
-            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | PXAT unix-time-milliseconds | \
-             PERSIST] FIELDS numfields field [field ...]",
+            "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
+             PXAT unix-time-milliseconds | PERSIST] FIELDS numfields field [field ...]",
             "Returns the values of fields, and sets or removes their expire time.",
         ),
-    Spec::new("hsetex", -6, hsetex)
-        .of(Group::Hash, "8.0.0", COST)
-        .flags(FAST_GROW)
-        .keys(&[Keys::first(UPDATE)])
-        .doc(
-            "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
-             PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
-            "Sets fields of a hash together with their expire time.",
-        ),
-    Spec::new("hgetdel", -5, hgetdel)
-        .of(Group::Hash, "8.0.0", COST)
-        .flags(FAST_WRITE)
+    row("hsetex", -6, "8.0.0", FAST_GROW, |ctx, args| {
+        add_with_deadline(ctx, args, FIELDS)
+    })
+    .cost(COST)
+    .keys(&[Keys::first(UPDATE)])
+    .doc(
+        "key [NX | XX] [FNX | FXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
+         PXAT unix-time-milliseconds | KEEPTTL] FIELDS numfields field value [field value ...]",
+        "Sets fields of a hash together with their expire time.",
+    ),
+    row("hgetdel", -5, "8.0.0", FAST_WRITE, hgetdel)
+        .cost(COST)
         .keys(&[Keys::first(TAKE)])
         .doc(
             "key FIELDS numfields field [field ...]",
             "Returns the values of fields and removes the fields.",
         ),
 ];
-
-fn hexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, FIELDS, Unit::EX)
-}
-
-fn hpexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, FIELDS, Unit::PX)
-}
-
-fn hexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, FIELDS, Unit::EXAT)
-}
-
-fn hpexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, FIELDS, Unit::PXAT)
-}
-
-fn httl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, FIELDS, |at, now| {
-        at.saturating_sub(now).div_ceil(1000)
-    })
-}
-
-fn hpttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, FIELDS, u64::saturating_sub)
-}
-
-fn hexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, FIELDS, |at, _| at.div_ceil(1000))
-}
-
-fn hpexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, FIELDS, |at, _| at)
-}
-
-fn hpersist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::persist(ctx, args, FIELDS)
-}
-
-fn hsetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_with_deadline(ctx, args, FIELDS)
-}
 
 /// The change that HGETEX and HGETDEL make to the fields that they return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,17 +139,15 @@ fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     has_collection(ctx, &key, FIELDS)?;
     let (after, at) = if let Some(unit) = Unit::named(args.get(2)) {
-        (
-            AfterRead::Expire(element_deadline(ctx, args.get(3), unit)?),
-            4,
-        )
+        let deadline = element_deadline(ctx, args.get(3), unit)?;
+        (AfterRead::Expire(deadline), 4)
     } else if is(args.get(2), "persist") {
         (AfterRead::Persist, 3)
     } else {
         (AfterRead::Keep, 2)
     };
     if args.len() < at + 2 {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(ctx.arity_error());
     }
     reply_values(ctx, args, at, after)
 }
@@ -183,21 +164,7 @@ fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead)
     let key = ctx.key(args.get(1));
     let is_there = ctx.keyspace.peek_db(ctx.db).peek(&key).is_some();
     if after == AfterRead::Keep || !is_there {
-        let missing = |reply: &mut Reply<'_>| {
-            reply.array(fields.len());
-            fields.clone().for_each(|_| reply.null());
-        };
-        return read(ctx, args, missing, |entry, reply| {
-            let hash = hash_of(entry)?;
-            reply.array(fields.len());
-            for field in fields.clone() {
-                match hash.get(field) {
-                    Some(value) => reply_item(reply, value),
-                    None => reply.null(),
-                }
-            }
-            Ok(())
-        });
+        return reply_fields(ctx, args, fields);
     }
     let (after, at) = match after {
         AfterRead::Expire(at) if ctx.keyspace.is_past(at) => (AfterRead::Remove, 0),
@@ -212,10 +179,8 @@ fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead)
     let mut entry = db.edit(&key).expect("the key was just looked up");
     edit(&mut entry, |hash| {
         for field in fields {
-            if hash
-                .value(field, |value| reply_item(reply, value))
-                .is_none()
-            {
+            let shown = hash.value(field, |value| reply_item(reply, value));
+            if shown.is_none() {
                 reply.null();
                 continue;
             }

@@ -1,94 +1,81 @@
 //! Hashes: reading, writing and removing fields.
 
-use super::{hash_of, set_fields};
+use super::{hash_of, row, set_fields};
 use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE};
 use dovetail_context::collections::{read, read_number, remove_elements, reply_item};
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::{Item, hash, with_text};
 use dovetail_resp::{Args, Reply};
 
 const fn lister(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, 2, run)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the size of the hash")
-        .flags(Flags::READONLY)
+    row(name, 2, "2.0.0", Flags::READONLY, run)
+        .cost("O(N) where N is the size of the hash")
         .keys(const { &[Keys::first(READ)] })
         .tips(UNORDERED)
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("hset", -4, hset)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the number of pairs")
-        .flags(FAST_GROW)
+    row("hset", -4, "2.0.0", FAST_GROW, hset)
+        .cost("O(N) where N is the number of pairs")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key field value [field value ...]",
             "Sets fields of a hash.",
         )
         .history(&[("4.0.0", "Several pairs.")]),
-    Spec::new("hmset", -4, hmset)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the number of pairs")
-        .flags(FAST_GROW)
+    row("hmset", -4, "2.0.0", FAST_GROW, hmset)
+        .cost("O(N) where N is the number of pairs")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key field value [field value ...]",
             "Sets fields of a hash.",
         )
         .deprecated("4.0.0", "`HSET` with several pairs"),
-    Spec::new("hsetnx", 4, hsetnx)
-        .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(FAST_GROW)
+    row("hsetnx", 4, "2.0.0", FAST_GROW, hsetnx)
         .keys(&[Keys::first(INSERT)])
         .doc(
             "key field value",
             "Sets a field of a hash if it does not exist.",
         ),
-    Spec::new("hget", 3, hget)
-        .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("hget", 3, "2.0.0", FAST_READ, hget)
         .keys(&[Keys::first(READ)])
         .doc("key field", "Returns the value of a field of a hash."),
-    Spec::new("hmget", -3, hmget)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the number of fields")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key field [field ...]",
-            "Returns the values of fields of a hash.",
-        ),
-    Spec::new("hdel", -3, hdel)
-        .of(Group::Hash, "2.0.0", "O(N) where N is the number of fields")
-        .flags(FAST_WRITE)
+    row("hmget", -3, "2.0.0", FAST_READ, |ctx, args| {
+        reply_fields(ctx, args, args.iter_from(2))
+    })
+    .cost("O(N) where N is the number of fields")
+    .keys(&[Keys::first(READ)])
+    .doc(
+        "key field [field ...]",
+        "Returns the values of fields of a hash.",
+    ),
+    row("hdel", -3, "2.0.0", FAST_WRITE, hdel)
+        .cost("O(N) where N is the number of fields")
         .keys(&[Keys::first(DELETE)])
         .doc("key field [field ...]", "Removes fields of a hash.")
         .history(&[("2.4.0", "Several fields.")]),
-    Spec::new("hlen", 2, hlen)
-        .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("hlen", 2, "2.0.0", FAST_READ, hlen)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many fields a hash has."),
-    Spec::new("hexists", 3, hexists)
-        .of(Group::Hash, "2.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("hexists", 3, "2.0.0", FAST_READ, hexists)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key field", "Checks whether a hash has a field."),
-    Spec::new("hstrlen", 3, hstrlen)
-        .of(Group::Hash, "3.2.0", "O(1)")
-        .flags(FAST_READ)
+    row("hstrlen", 3, "3.2.0", FAST_READ, hstrlen)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key field",
             "Returns the length of the value of a field of a hash.",
         ),
-    lister("hkeys", hkeys)
+    lister("hkeys", |ctx, args| reply_all(ctx, args, Halves::Fields))
         .doc("key", "Returns all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED),
-    lister("hvals", hvals)
+    lister("hvals", |ctx, args| reply_all(ctx, args, Halves::Values))
         .doc("key", "Returns the values of all fields of a hash.")
         .traits(Traits::LISTS_UNORDERED),
-    lister("hgetall", hgetall).doc("key", "Returns all fields of a hash with their values."),
+    lister("hgetall", |ctx, args| reply_all(ctx, args, Halves::Both))
+        .doc("key", "Returns all fields of a hash with their values."),
 ];
 
 /// Replies: how many fields were added, not counting those that were overwritten.
@@ -107,7 +94,7 @@ fn hmset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 #[inline]
 fn set_pairs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<usize, CmdError> {
     if args.len() % 2 == 1 {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(ctx.arity_error());
     }
     let key = ctx.key(args.get(1));
     set_fields(ctx, &key, args.iter_from(2), "hset")
@@ -135,8 +122,12 @@ fn hget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-fn hmget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let fields = args.iter_from(2);
+/// Replies with the values of `fields` in the hash at word 1, and null for each missing field.
+pub(super) fn reply_fields<'a>(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    fields: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+) -> Outcome {
     let missing = |reply: &mut Reply<'_>| {
         reply.array(fields.len());
         fields.clone().for_each(|_| reply.null());
@@ -151,7 +142,6 @@ fn hmget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Writes a value or null to the reply.
 #[inline]
 fn reply_value(reply: &mut Reply<'_>, value: Option<Item<'_>>) {
     match value {
@@ -192,41 +182,25 @@ enum Halves {
     Both,
 }
 
-fn hkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_all(ctx, args, Halves::Fields)
-}
-
-fn hvals(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_all(ctx, args, Halves::Values)
-}
-
-fn hgetall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_all(ctx, args, Halves::Both)
-}
-
 fn reply_all(ctx: &mut Ctx<'_>, args: &Args<'_>, halves: Halves) -> Outcome {
     let head = |reply: &mut Reply<'_>, len| match halves {
         Halves::Both => reply.map(len),
         Halves::Fields | Halves::Values => reply.array(len),
     };
-    read(
-        ctx,
-        args,
-        |reply| head(reply, 0),
-        |entry, reply| {
-            let (hash, mut shown) = (hash_of(entry)?, 0);
-            head(reply, hash.len());
-            hash.for_each(|field, value| {
-                shown += 1;
-                if halves != Halves::Values {
-                    reply_item(reply, field);
-                }
-                if halves != Halves::Fields {
-                    reply_item(reply, value);
-                }
-            });
-            debug_assert_eq!(shown, hash.len(), "the fields in the reply");
-            Ok(())
-        },
-    )
+    let missing = |reply: &mut Reply<'_>| head(reply, 0);
+    read(ctx, args, missing, |entry, reply| {
+        let (hash, mut shown) = (hash_of(entry)?, 0);
+        head(reply, hash.len());
+        hash.for_each(|field, value| {
+            shown += 1;
+            if halves != Halves::Values {
+                reply_item(reply, field);
+            }
+            if halves != Halves::Fields {
+                reply_item(reply, value);
+            }
+        });
+        debug_assert_eq!(shown, hash.len(), "the fields in the reply");
+        Ok(())
+    })
 }

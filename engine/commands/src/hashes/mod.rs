@@ -9,15 +9,28 @@ pub(crate) mod fields;
 pub(crate) mod scan;
 
 use dovetail_context::collections::notify_write;
-use dovetail_context::{CmdError, Ctx};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::{self, HashRef, Limits};
 use dovetail_memory::Lookup;
 
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Hash, since, "O(1)")
+}
+
 /// Returns the hash in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn hash_of(entry: Entry<'_>) -> Result<HashRef<'_>, CmdError> {
-    let hash = HashRef::of(entry).ok_or(CmdError::WrongType)?;
+    let hash = CmdError::unless_wrong_type(HashRef::of(entry))?;
     debug_assert!(!hash.is_empty(), "a key holds an empty hash");
     Ok(hash)
 }
@@ -62,8 +75,6 @@ fn set_fields<'w>(
     };
     debug_assert!(added <= pairs, "{added} of {pairs} fields are new");
     db.changed(key.bytes);
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, key, stored, EventClasses::HASH, event);
-    }
+    notify_write(ctx, key, stored, EventClasses::HASH, event);
     Ok(added)
 }

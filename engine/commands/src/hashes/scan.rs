@@ -1,6 +1,6 @@
 //! Hashes: HSCAN, and random fields.
 
-use super::hash_of;
+use super::{hash_of, row};
 use crate::rows::{READ, VARIES};
 use dovetail_base::rng::Rng;
 use dovetail_context::collections::{read, reply_item};
@@ -8,32 +8,22 @@ use dovetail_context::sample::SampleRequest;
 use dovetail_context::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("hscan", -3, hscan)
-        .of(
-            Group::Hash,
-            "2.8.0",
-            "O(1) for a call, O(N) for a walk over all N fields",
-        )
-        .flags(Flags::READONLY)
+    row("hscan", -3, "2.8.0", Flags::READONLY, hscan)
+        .cost("O(1) for a call, O(N) for a walk over all N fields")
         .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count] [NOVALUES]",
             "Iterates over the fields of a hash, a few at a time.",
         )
         .tips(VARIES),
-    Spec::new("hrandfield", -2, hrandfield)
-        .of(
-            Group::Hash,
-            "6.2.0",
-            "O(N) where N is the number of fields returned",
-        )
-        .flags(Flags::READONLY)
+    row("hrandfield", -2, "6.2.0", Flags::READONLY, hrandfield)
+        .cost("O(N) where N is the number of fields returned")
         .keys(&[Keys::first(READ)])
         .doc(
             "key [count [WITHVALUES]]",
@@ -88,7 +78,13 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withvalues")?;
     let show = |reply: &mut Reply<'_>, field: Item<'_>, value: Item<'_>| {
-        reply_pair(reply, field, request.is_paired.then_some(value));
+        if request.is_paired && reply.is_resp3() {
+            reply.array(2);
+        }
+        reply_item(reply, field);
+        if request.is_paired {
+            reply_item(reply, value);
+        }
     };
     request.sample(ctx, args, |entry, sampler| {
         let hash = hash_of(entry)?;
@@ -104,29 +100,15 @@ fn hrandfield(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 show(reply, field, value);
             }
         };
-        sampler.answer(
-            || hash.len(),
-            one,
-            |count, reply, rng| {
-                let mut shown = 0;
-                hash.sample_distinct(count, &mut || rng.bits(), |field, value| {
-                    show(reply, field, value);
-                    shown += 1;
-                });
-                debug_assert_eq!(shown, count, "the fields in the reply");
-            },
-        );
+        let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
+            let mut shown = 0;
+            hash.sample_distinct(count, &mut || rng.bits(), |field, value| {
+                show(reply, field, value);
+                shown += 1;
+            });
+            debug_assert_eq!(shown, count, "the fields in the reply");
+        };
+        sampler.answer(|| hash.len(), one, several);
         Ok(())
     })
-}
-
-/// Writes a field, and its value if given, to the reply. In RESP3 they form an array of two.
-fn reply_pair(reply: &mut Reply<'_>, field: Item<'_>, value: Option<Item<'_>>) {
-    if value.is_some() && reply.is_resp3() {
-        reply.array(2);
-    }
-    reply_item(reply, field);
-    if let Some(value) = value {
-        reply_item(reply, value);
-    }
 }

@@ -1,10 +1,10 @@
 //! Keys: DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
-use super::{delete, notify_key_miss};
+use super::{delete, notify_key_miss, row};
 use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_context::batch::each_key;
 use dovetail_context::spec::Traits;
-use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
@@ -13,53 +13,41 @@ const SUMMED: &[&str] = &["request_policy:multi_shard", "response_policy:agg_sum
 const REMOVED: &[Keys] = &[Keys::all(KeyFlags::RM.union(KeyFlags::DELETE))];
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("del", -2, del)
+    row("del", -2, "1.0.0", Flags::WRITE, del)
         .traits(Traits::ONLY_DELETES)
-        .of(
-            Group::Generic,
-            "1.0.0",
-            "O(N) for N keys, and O(M) for the M elements of each collection",
-        )
-        .flags(Flags::WRITE)
+        .cost("O(N) for N keys, and O(M) for the M elements of each collection")
         .keys(REMOVED)
         .tips(SUMMED)
         .doc("key [key ...]", "Removes keys."),
-    Spec::new("unlink", -2, del)
+    row("unlink", -2, "4.0.0", FAST_WRITE, del)
         .traits(Traits::ONLY_DELETES)
-        .of(
-            Group::Generic,
-            "4.0.0",
-            "O(1) for each key; destroying the values is not counted",
-        )
-        .flags(FAST_WRITE)
+        .cost("O(1) for each key; destroying the values is not counted")
         .keys(REMOVED)
         .tips(SUMMED)
         .doc(
             "key [key ...]",
             "Removes keys and frees large values later.",
         ),
-    Spec::new("exists", -2, exists)
+    row("exists", -2, "1.0.0", FAST_READ, exists)
         .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, "1.0.0", PER_KEY)
-        .flags(FAST_READ)
+        .cost(PER_KEY)
         .keys(&[Keys::all(KeyFlags::RO)])
         .tips(SUMMED)
         .doc("key [key ...]", "Counts how many of the keys exist.")
         .history(&[("3.0.3", "More than one `key`.")]),
-    Spec::new("touch", -2, touch)
+    row("touch", -2, "3.2.1", FAST_READ, |ctx, args| {
+        count_found(ctx, args, Db::touch)
+    })
+    .traits(Traits::IGNORES_VALUES)
+    .cost(PER_KEY)
+    .keys(&[Keys::all(KeyFlags::RO)])
+    .tips(SUMMED)
+    .doc(
+        "key [key ...]",
+        "Updates the access time of keys, and counts how many of them exist.",
+    ),
+    row("type", 2, "1.0.0", FAST_READ, type_of)
         .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, "3.2.1", PER_KEY)
-        .flags(FAST_READ)
-        .keys(&[Keys::all(KeyFlags::RO)])
-        .tips(SUMMED)
-        .doc(
-            "key [key ...]",
-            "Updates the access time of keys, and counts how many of them exist.",
-        ),
-    Spec::new("type", 2, type_of)
-        .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns the type of a key's value."),
 ];
@@ -82,10 +70,6 @@ fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many of the keys exist; a key that is given twice counts twice.
 fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     count_found(ctx, args, |db, key| db.inspect(key).is_some())
-}
-
-fn touch(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    count_found(ctx, args, Db::touch)
 }
 
 fn count_found(

@@ -1,6 +1,6 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
-use super::notify_key_miss;
+use super::{notify_key_miss, row};
 use crate::common::compression;
 use crate::rows::{GROW, OVERWRITE, READ, VARIES};
 use bytes::Bytes;
@@ -9,7 +9,9 @@ use dovetail_connections::computation::{STEP_BYTES, Steps};
 use dovetail_context::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_context::expire::{Unit, to_unix_ms};
 use dovetail_context::options::integer;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{
+    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
+};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::rdb::Usage;
 use dovetail_dataset::rdb::dump::{
@@ -20,13 +22,8 @@ use dovetail_dataset::value::restore::Limits;
 use dovetail_resp::Args;
 use std::borrow::Cow;
 
-const RESTORE: Spec = Spec::new("restore", -4, restore)
-    .of(
-        Group::Generic,
-        "2.6.0",
-        "O(N) where N is the size of the value in bytes, times log(N) for a sorted set",
-    )
-    .flags(GROW)
+const RESTORE: Spec = row("restore", -4, "2.6.0", GROW, restore)
+    .cost("O(N) where N is the size of the value in bytes, times log(N) for a sorted set")
     .categories(Categories::DANGEROUS)
     .keys(&[Keys::first(OVERWRITE)])
     .doc(
@@ -39,13 +36,8 @@ const RESTORE: Spec = Spec::new("restore", -4, restore)
     ]);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("dump", 2, dump)
-        .of(
-            Group::Generic,
-            "2.6.0",
-            "O(N) where N is the size of the value in bytes",
-        )
-        .flags(Flags::READONLY)
+    row("dump", 2, "2.6.0", Flags::READONLY, dump)
+        .cost("O(N) where N is the size of the value in bytes")
         .keys(&[Keys::first(READ)])
         .tips(VARIES)
         .doc("key", "Returns the value of a key as bytes for RESTORE."),
@@ -85,7 +77,6 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The options of RESTORE.
 #[derive(Clone, Copy, Debug, Default)]
 struct RestoreOptions {
     replaces: bool,
@@ -104,16 +95,12 @@ impl RestoreOptions {
             } else if options.take("absttl") {
                 found.is_absolute = true;
             } else if options.left() > 1 && found.frequency.is_none() && options.take("idletime") {
-                let secs = u64::try_from(options.integer()?);
-                found.idle_secs =
-                    Some(secs.map_err(|_| {
-                        CmdError::fixed("ERR Invalid IDLETIME value, must be >= 0")
-                    })?);
+                let secs = u64::try_from(options.integer()?).ok();
+                found.idle_secs = Some(secs.ok_or("ERR Invalid IDLETIME value, must be >= 0")?);
             } else if options.left() > 1 && found.idle_secs.is_none() && options.take("freq") {
-                let frequency = u8::try_from(options.integer()?);
-                found.frequency = Some(frequency.map_err(|_| {
-                    CmdError::fixed("ERR Invalid FREQ value, must be >= 0 and <= 255")
-                })?);
+                let frequency = u8::try_from(options.integer()?).ok();
+                let invalid = "ERR Invalid FREQ value, must be >= 0 and <= 255";
+                found.frequency = Some(frequency.ok_or(invalid)?);
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -166,20 +153,19 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let is_there = ctx.keyspace.peek_db(ctx.db).find(&key).is_some();
     if is_there && !options.replaces {
-        return Err(CmdError::fixed("BUSYKEY Target key name already exists."));
+        return refuse("BUSYKEY Target key name already exists.");
     }
     let ttl = integer(args.get(2))?;
     if ttl < 0 {
-        return Err(CmdError::fixed("ERR Invalid TTL value, must be >= 0"));
+        return refuse("ERR Invalid TTL value, must be >= 0");
     }
     let limits = ctx.keyspace.limits(&ctx.config.encodings);
     let Some(value) = decode(ctx, args, limits)? else {
         return Ok(());
     };
-    let unit = if options.is_absolute {
-        Unit::PXAT
-    } else {
-        Unit::PX
+    let unit = match options.is_absolute {
+        true => Unit::PXAT,
+        false => Unit::PX,
     };
     let deadline = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
         None => Deadline::Clear,

@@ -1,113 +1,96 @@
 //! Keys: reading, setting and removing expire times.
 
-use super::{delete, notify_key_miss};
+use super::{delete, notify_key_miss, row};
 use crate::rows::{FAST_READ, FAST_WRITE, READ, UPDATE, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::expire::{Unit, add_jitter, to_unix_ms};
+use dovetail_context::expire::{ExpireCondition, Unit, add_jitter, to_unix_ms};
 use dovetail_context::options::{integer, is};
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::spec::{Handler, Traits};
+use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 
 const HISTORY: &[(&str, &str)] = &[("7.0.0", "`NX`, `XX`, `GT` and `LT`.")];
 
-const fn setter(name: &'static str, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, -3, run)
+const fn setter(name: &'static str, since: &'static str, run: Handler) -> Spec {
+    row(name, -3, since, FAST_WRITE, run)
         .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, since, "O(1)")
-        .flags(FAST_WRITE)
         .keys(const { &[Keys::first(UPDATE)] })
         .history(HISTORY)
 }
 
-const fn getter(name: &'static str, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, 2, run)
+const fn getter(name: &'static str, since: &'static str, run: Handler) -> Spec {
+    row(name, 2, since, FAST_READ, run)
         .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, since, "O(1)")
-        .flags(FAST_READ)
         .keys(const { &[Keys::first(READ)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    setter("expire", expire, "1.0.0").doc(
+    setter("expire", "1.0.0", |ctx, args| {
+        set_deadline(ctx, args, Unit::EX)
+    })
+    .doc(
         "key seconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in seconds from now.",
     ),
-    setter("pexpire", pexpire, "2.6.0").doc(
+    setter("pexpire", "2.6.0", |ctx, args| {
+        set_deadline(ctx, args, Unit::PX)
+    })
+    .doc(
         "key milliseconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in milliseconds from now.",
     ),
-    setter("expireat", expireat, "1.2.0").doc(
+    setter("expireat", "1.2.0", |ctx, args| {
+        set_deadline(ctx, args, Unit::EXAT)
+    })
+    .doc(
         "key unix-time-seconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in seconds since the unix epoch.",
     ),
-    setter("pexpireat", pexpireat, "2.6.0").doc(
+    setter("pexpireat", "2.6.0", |ctx, args| {
+        set_deadline(ctx, args, Unit::PXAT)
+    })
+    .doc(
         "key unix-time-milliseconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in milliseconds since the unix epoch.",
     ),
-    getter("ttl", ttl, "1.0.0")
-        .tips(VARIES)
-        .doc(
-            "key",
-            "Returns how many seconds are left until a key expires.",
-        )
-        .history(&[("2.8.0", "-2 for a key that does not exist.")]),
-    getter("pttl", pttl, "2.6.0")
-        .tips(VARIES)
-        .doc(
-            "key",
-            "Returns how many milliseconds are left until a key expires.",
-        )
-        .history(&[("2.8.0", "-2 for a key that does not exist.")]),
-    getter("expiretime", expiretime, "7.0.0").doc(
+    getter("ttl", "1.0.0", |ctx, args| {
+        reply_deadline(ctx, args, Unit::EX)
+    })
+    .tips(VARIES)
+    .doc(
+        "key",
+        "Returns how many seconds are left until a key expires.",
+    )
+    .history(&[("2.8.0", "-2 for a key that does not exist.")]),
+    getter("pttl", "2.6.0", |ctx, args| {
+        reply_deadline(ctx, args, Unit::PX)
+    })
+    .tips(VARIES)
+    .doc(
+        "key",
+        "Returns how many milliseconds are left until a key expires.",
+    )
+    .history(&[("2.8.0", "-2 for a key that does not exist.")]),
+    getter("expiretime", "7.0.0", |ctx, args| {
+        reply_deadline(ctx, args, Unit::EXAT)
+    })
+    .doc(
         "key",
         "Returns the expire time of a key, in seconds since the unix epoch.",
     ),
-    getter("pexpiretime", pexpiretime, "7.0.0").doc(
+    getter("pexpiretime", "7.0.0", |ctx, args| {
+        reply_deadline(ctx, args, Unit::PXAT)
+    })
+    .doc(
         "key",
         "Returns the expire time of a key, in milliseconds since the unix epoch.",
     ),
-    Spec::new("persist", 2, persist)
+    row("persist", 2, "2.2.0", FAST_WRITE, persist)
         .traits(Traits::IGNORES_VALUES)
-        .of(Group::Generic, "2.2.0", "O(1)")
-        .flags(FAST_WRITE)
         .keys(&[Keys::first(UPDATE)])
         .doc("key", "Removes the expire time of a key."),
 ];
-
-fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_deadline(ctx, args, Unit::EX)
-}
-
-fn pexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_deadline(ctx, args, Unit::PX)
-}
-
-fn expireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_deadline(ctx, args, Unit::EXAT)
-}
-
-fn pexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_deadline(ctx, args, Unit::PXAT)
-}
-
-fn ttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadline(ctx, args, |at, now| in_seconds(at.saturating_sub(now)))
-}
-
-fn pttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadline(ctx, args, u64::saturating_sub)
-}
-
-fn expiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadline(ctx, args, |at, _| in_seconds(at))
-}
-
-fn pexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadline(ctx, args, |at, _| at)
-}
 
 /// Replies: 1 when the key had an expire time. Effects: notifies `persist`.
 fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -123,57 +106,24 @@ fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The options NX, XX, GT and LT of EXPIRE. The expire time is set only if all given conditions hold.
-#[derive(Clone, Copy, Debug, Default)]
-struct Conditions {
-    /// NX: the key has no expire time.
-    absent: bool,
-    /// XX: the key has an expire time.
-    present: bool,
-    /// GT: the new time must be later. A key without an expire time counts as expiring later than any time.
-    later: bool,
-    /// LT: the new time is earlier.
-    earlier: bool,
-}
-
-impl Conditions {
-    fn read(args: &Args<'_>) -> Result<Self, CmdError> {
-        let mut found = Self::default();
-        for word in args.iter_from(3) {
-            let flags = [
-                ("nx", &mut found.absent),
-                ("xx", &mut found.present),
-                ("gt", &mut found.later),
-                ("lt", &mut found.earlier),
-            ];
-            let Some((_, flag)) = flags.into_iter().find(|(name, _)| is(word, name)) else {
-                let word = String::from_utf8_lossy(word);
-                return Err(CmdError::text(format!("ERR Unsupported option {word}")));
-            };
-            *flag = true;
-        }
-        if found.absent && (found.present || found.later || found.earlier) {
-            return Err(CmdError::fixed(
-                "ERR NX and XX, GT or LT options at the same time are not compatible",
-            ));
-        }
-        if found.later && found.earlier {
-            return Err(CmdError::fixed(
-                "ERR GT and LT options at the same time are not compatible",
-            ));
-        }
-        Ok(found)
+/// Checks the options NX, XX, GT and LT of EXPIRE, and returns them. The expire time is set only if all of them hold.
+fn conditions<'a>(
+    args: &Args<'a>,
+) -> Result<impl Iterator<Item = ExpireCondition> + use<'a>, CmdError> {
+    let words = args.iter_from(3);
+    let is_unknown = |word: &&[u8]| ExpireCondition::named(word).is_none();
+    if let Some(word) = words.clone().find(is_unknown) {
+        let word = String::from_utf8_lossy(word);
+        return Err(CmdError::text(format!("ERR Unsupported option {word}")));
     }
-
-    /// Whether the conditions allow changing `old` to `new`; both in unix milliseconds.
-    fn allow(self, old: Option<u64>, new: i64) -> bool {
-        let is_later = |old: u64| u64::try_from(new).is_ok_and(|new| new > old);
-        let is_earlier = |old: u64| u64::try_from(new).map_or(true, |new| new < old);
-        !(self.absent && old.is_some()
-            || self.present && old.is_none()
-            || self.later && !old.is_some_and(is_later)
-            || self.earlier && !old.is_none_or(is_earlier))
+    let has = |name| words.clone().any(|word| is(word, name));
+    if has("nx") && (has("xx") || has("gt") || has("lt")) {
+        return refuse("ERR NX and XX, GT or LT options at the same time are not compatible");
     }
+    if has("gt") && has("lt") {
+        return refuse("ERR GT and LT options at the same time are not compatible");
+    }
+    Ok(words.filter_map(ExpireCondition::named))
 }
 
 /// Runs EXPIRE, PEXPIRE, EXPIREAT and PEXPIREAT.
@@ -181,13 +131,13 @@ impl Conditions {
 /// Replies: 1 when the expire time was set, or was in the past and the key was removed. Effects:
 /// notifies `expire` or `del`.
 fn set_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
-    let conditions = Conditions::read(args)?;
+    let mut conditions = conditions(args)?;
     let number = integer(args.get(2))?;
     let at = to_unix_ms(ctx, number, unit);
     let at = at.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))?;
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-    if !entry.is_some_and(|entry| conditions.allow(entry.deadline(), at)) {
+    if !entry.is_some_and(|entry| conditions.all(|it| it.allows(entry.deadline(), at.into()))) {
         ctx.reply.integer(0);
         return Ok(());
     }
@@ -211,28 +161,22 @@ fn set_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     Ok(())
 }
 
-/// Replies with `shown(expire time, now)`, both in unix milliseconds; -1 when the key has no expire
-/// time, -2 when it does not exist.
-fn reply_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, shown: fn(u64, u64) -> u64) -> Outcome {
+/// Replies with the expire time in `unit`, rounded to the nearest; -1 when the key has no expire time, -2 when it does
+/// not exist.
+fn reply_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     let key = ctx.key(args.get(1));
-    let deadline = ctx
-        .keyspace
-        .peek_db(ctx.db)
-        .inspect(&key)
-        .map(|entry| entry.deadline());
-    let answer = match deadline {
+    let entry = ctx.keyspace.peek_db(ctx.db).inspect(&key);
+    let answer = match entry.map(|entry| entry.deadline()) {
         None => {
             notify_key_miss(ctx, &key);
             -2
         }
         Some(None) => -1,
-        Some(Some(at)) => i64::try_from(shown(at, ctx.now.unix_ms())).unwrap_or(i64::MAX),
+        Some(Some(at)) => {
+            let millis = at.saturating_sub(unit.origin_ms(ctx));
+            i64::try_from(millis.saturating_add(unit.millis / 2) / unit.millis).unwrap_or(i64::MAX)
+        }
     };
     ctx.reply.integer(answer);
     Ok(())
-}
-
-/// Converts milliseconds to seconds, rounded to the nearest.
-fn in_seconds(millis: u64) -> u64 {
-    millis.saturating_add(500) / 1000
 }

@@ -1,43 +1,30 @@
 //! MIGRATE: moves keys to another server.
 
-use super::notify_key_miss;
+use super::{notify_key_miss, row};
 use crate::rows::{TAKE, VARIES};
 use bytes::Bytes;
-use dovetail_base::{Endpoint, Micros};
+use dovetail_base::Micros;
 use dovetail_context::ctx::BlockedOn;
 use dovetail_context::migration::{Migration, OnConflict, SourceKeys};
 use dovetail_context::options::integer;
-use dovetail_context::spec::{Begin, Find, Traits};
+use dovetail_context::spec::Traits;
 use dovetail_context::{
-    Categories, CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, Wait,
+    Categories, CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, Wait, refuse,
 };
 use dovetail_resp::Args;
+use std::ops::Range;
 
 /// The default timeout, in milliseconds.
 const TIMEOUT_MS: u64 = 1000;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
-    .of(
-        Group::Generic,
-        "2.6.0",
-        "O(N) where N is the size of the values in bytes, and what it costs to send them",
-    )
-    .flags(Flags::WRITE)
+pub(crate) const SPECS: &[Spec] = &[row("migrate", -6, "2.6.0", Flags::WRITE, migrate)
+    .cost("O(N) where N is the size of the values in bytes, and what it costs to send them")
     // The executor fetches each cold value only when it sends its key.
     .traits(Traits::MOVES_KEYS.union(Traits::IGNORES_VALUES))
     .categories(Categories::DANGEROUS)
     .keys(&[
         Keys::at(3, TAKE),
-        Keys {
-            flags: TAKE.union(KeyFlags::INCOMPLETE),
-            begin: Begin::Keyword("KEYS", -2),
-            find: Find::Range {
-                last: -1,
-                step: 1,
-                limit: 0,
-            },
-            notes: "",
-        },
+        Keys::all_after("KEYS", -2, 0, TAKE.union(KeyFlags::INCOMPLETE)),
     ])
     .tips(VARIES)
     .doc(
@@ -52,14 +39,13 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("migrate", -6, migrate)
         ("6.0.0", "`AUTH2`."),
     ])];
 
-/// The options of MIGRATE.
 #[derive(Debug)]
 struct MigrateOptions {
     source_keys: SourceKeys,
     on_conflict: OnConflict,
     auth_args: Vec<Bytes>,
-    /// The index of the first key after the option KEYS, if it is given.
-    keys: Option<usize>,
+    /// The indexes of the keys in the request.
+    keys: Range<usize>,
 }
 
 impl MigrateOptions {
@@ -68,7 +54,7 @@ impl MigrateOptions {
             source_keys: SourceKeys::Remove,
             on_conflict: OnConflict::Refuse,
             auth_args: Vec::new(),
-            keys: None,
+            keys: 3..4,
         };
         let mut options = Options::from(args, 6);
         while options.left() > 0 {
@@ -78,20 +64,19 @@ impl MigrateOptions {
             } else if options.take("replace") {
                 found.on_conflict = OnConflict::Replace;
             } else if options.left() > 1 && options.take("auth") {
-                options.value()?;
+                options.skip(1);
                 found.auth_args = vec![args.keep(at + 1)];
             } else if options.left() > 2 && options.take("auth2") {
-                options.value()?;
-                options.value()?;
+                options.skip(2);
                 found.auth_args = vec![args.keep(at + 1), args.keep(at + 2)];
             } else if options.take("keys") {
                 if !args.get(3).is_empty() {
-                    return Err(CmdError::fixed(
+                    return refuse(
                         "ERR When using MIGRATE KEYS option, the key argument must be set to the \
                          empty string",
-                    ));
+                    );
                 }
-                found.keys = Some(options.position());
+                found.keys = options.position()..args.len();
                 break;
             } else {
                 return Err(CmdError::Syntax);
@@ -116,20 +101,31 @@ fn migrate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let target_db = integer(args.get(4))?;
     let timeout_ms = u64::try_from(timeout).ok().filter(|millis| *millis > 0);
     if !ctx.may_block() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client",
-        ));
+        );
     }
-    let keys = existing_keys(ctx, args, options.keys);
+    let mut keys = Vec::new();
+    for index in options.keys {
+        let key = ctx.keyspace.key(args.get(index));
+        match ctx.keyspace.peek_db(ctx.db).read(&key) {
+            Some(_) => keys.push(args.keep(index)),
+            None => notify_key_miss(ctx, &key),
+        }
+    }
     if keys.is_empty() {
         ctx.reply.simple("NOKEY");
         return Ok(());
     }
-    let peer = parse_peer(ctx, args.get(1), args.get(2))?;
-    let host = String::from_utf8_lossy(args.get(1)).into_owned();
+    let [host, port] = [1, 2].map(|word| str::from_utf8(args.get(word)));
+    let (Ok(host), Ok(Ok(port))) = (host, port.map(str::parse::<u16>)) else {
+        return refuse("IOERR error or timeout connecting to the client");
+    };
+    let unreachable = |why| CmdError::text(format!("IOERR can't connect to the target: {why}"));
+    let peer = ctx.host.parse_endpoint(host, port).map_err(unreachable)?;
     let migration = Migration {
         peer,
-        tls_host: ctx.config.tls.tls_cluster.then_some(host),
+        tls_host: ctx.config.tls.tls_cluster.then(|| host.to_owned()),
         auth_args: options.auth_args,
         target_db,
         db: ctx.db,
@@ -142,37 +138,4 @@ fn migrate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     effects.migrate = Some(Box::new(migration));
     effects.wait = Some(Wait::Event(BlockedOn::Migration, None));
     Ok(())
-}
-
-/// The keys to migrate that exist. They are the words from `first` on, or word 3 if `first` is `None`.
-fn existing_keys(ctx: &mut Ctx<'_>, args: &Args<'_>, first: Option<usize>) -> Vec<Bytes> {
-    let words = match first {
-        Some(first) => first..args.len(),
-        None => 3..4,
-    };
-    let mut found = Vec::new();
-    for index in words {
-        let key = ctx.keyspace.key(args.get(index));
-        if ctx.keyspace.peek_db(ctx.db).read(&key).is_some() {
-            found.push(args.keep(index));
-        } else {
-            notify_key_miss(ctx, &key);
-        }
-    }
-    found
-}
-
-/// Parses the address of the other server.
-fn parse_peer(ctx: &mut Ctx<'_>, host: &[u8], port: &[u8]) -> Result<Endpoint, CmdError> {
-    let words = (
-        std::str::from_utf8(host).ok(),
-        std::str::from_utf8(port).ok(),
-    );
-    let (Some(host), Some(Ok(port))) = (words.0, words.1.map(str::parse::<u16>)) else {
-        let text = "IOERR error or timeout connecting to the client";
-        return Err(CmdError::fixed(text));
-    };
-    ctx.host
-        .parse_endpoint(host, port)
-        .map_err(|why| CmdError::text(format!("IOERR can't connect to the target: {why}")))
 }

@@ -11,9 +11,22 @@ pub(crate) mod transfer;
 pub(crate) mod wait;
 
 use dovetail_base::DbIndex;
-use dovetail_context::Ctx;
 use dovetail_context::collections::notify_key_miss;
+use dovetail_context::spec::Handler;
+use dovetail_context::{Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Generic, since, "O(1)")
+}
 
 /// Whether `key` is stored in `db`. This does not count as an access to the key, so assertions can use it.
 fn is_stored(keyspace: &Keyspace, db: DbIndex, key: &Key<'_>) -> bool {

@@ -1,9 +1,10 @@
 //! OBJECT: encoding, access statistics and reference count of a value.
 
+use super::row;
 use crate::rows::{VARIES, container, help};
 use dovetail_context::cold::with_value;
 use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
 use dovetail_memory::Body;
@@ -11,10 +12,8 @@ use dovetail_resp::Args;
 
 const KEY: &[Keys] = &[Keys::at(2, KeyFlags::RO)];
 
-const fn sub(name: &'static str, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, 3, run)
-        .of(Group::Generic, since, "O(1)")
-        .flags(Flags::READONLY)
+const fn sub(name: &'static str, since: &'static str, run: Handler) -> Spec {
+    row(name, 3, since, Flags::READONLY, run)
         .keys(KEY)
         .tips(VARIES)
 }
@@ -22,18 +21,18 @@ const fn sub(name: &'static str, run: Handler, since: &'static str) -> Spec {
 pub(crate) const SPECS: &[Spec] = &[container("object", Group::Generic, "2.2.3")
     .doc("", "Inspects how values are stored.")
     .subcommands(&[
-        sub("encoding", encoding, "2.2.3").doc("key", "Returns the encoding of a key's value."),
-        sub("freq", freq, "4.0.0")
+        sub("encoding", "2.2.3", encoding).doc("key", "Returns the encoding of a key's value."),
+        sub("freq", "4.0.0", freq)
             .traits(Traits::IGNORES_VALUES)
             .doc("key", "Returns the logarithmic access frequency of a key."),
         help(Group::Generic, "6.2.0"),
-        sub("idletime", idletime, "2.2.3")
+        sub("idletime", "2.2.3", idletime)
             .traits(Traits::IGNORES_VALUES)
             .doc(
                 "key",
                 "Returns how many seconds ago a key was last accessed.",
             ),
-        sub("refcount", refcount, "2.2.3")
+        sub("refcount", "2.2.3", refcount)
             .traits(Traits::IGNORES_VALUES)
             .doc("key", "Returns the reference count of a key's value."),
     ])];
@@ -57,16 +56,14 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     if !ctx.config.memory.maxmemory_policy.counts_frequency() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
              note that when switching between policies at runtime LRU and LFU data will take some \
              time to adjust.",
-        ));
+        );
     }
     if ctx.keyspace.tier().is_some() && !ctx.keyspace.peek_db(ctx.db).counts_frequency() {
-        return Err(CmdError::fixed(
-            "ERR tiered-policy is neither auto nor lfu, access frequency not tracked.",
-        ));
+        return refuse("ERR tiered-policy is neither auto nor lfu, access frequency not tracked.");
     }
     ctx.reply.integer(frequency.into());
     Ok(())
@@ -78,18 +75,18 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     if ctx.config.memory.maxmemory_policy.counts_frequency() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
              when switching between policies at runtime LRU and LFU data will take some time to \
              adjust.",
-        ));
+        );
     }
     if !ctx.keyspace.peek_db(ctx.db).tracks_idle_time() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR A hyperbolic maxmemory policy is selected, idle time not tracked. Please note \
              that when switching between policies at runtime ages and idle times will take some \
              time to adjust.",
-        ));
+        );
     }
     ctx.reply.integer(idle.cast_signed());
     Ok(())

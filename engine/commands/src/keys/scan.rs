@@ -1,43 +1,32 @@
 //! KEYS, SCAN and RANDOMKEY.
 
+use super::row;
 use crate::rows::SPECIAL;
-use dovetail_base::glob::{CaseFold, matches};
+use dovetail_base::glob::{CaseFold, is_pattern, matches};
 use dovetail_context::options::is;
 use dovetail_context::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
 use dovetail_context::spec::Traits;
-use dovetail_context::{Categories, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{Categories, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("keys", 2, keys)
-        .of(
-            Group::Generic,
-            "1.0.0",
-            "O(N) where N is the number of keys in the database",
-        )
-        .flags(Flags::READONLY)
+    row("keys", 2, "1.0.0", Flags::READONLY, keys)
+        .cost("O(N) where N is the number of keys in the database")
         .categories(Categories::DANGEROUS)
         .traits(Traits::LISTS_UNORDERED)
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .doc("pattern", "Returns all keys that match a pattern."),
-    Spec::new("randomkey", 1, randomkey)
-        .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(Flags::READONLY)
+    row("randomkey", 1, "1.0.0", Flags::READONLY, randomkey)
         .tips(&[
             "request_policy:all_shards",
             "response_policy:special",
             "nondeterministic_output",
         ])
         .doc("", "Returns a random key."),
-    Spec::new("scan", -2, scan)
-        .of(
-            Group::Generic,
-            "2.8.0",
-            "O(1) for a call, O(N) for a walk over all N keys of the database",
-        )
-        .flags(Flags::READONLY)
+    row("scan", -2, "2.8.0", Flags::READONLY, scan)
+        .cost("O(1) for a call, O(N) for a walk over all N keys of the database")
         .tips(SPECIAL)
         .doc(
             "cursor [MATCH pattern] [COUNT count] [TYPE type]",
@@ -55,10 +44,7 @@ const DRAWS: usize = 100;
 fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let pattern = args.get(1);
     let db = ctx.keyspace.peek_db(ctx.db);
-    if !pattern
-        .iter()
-        .any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\'))
-    {
+    if !is_pattern(pattern) && !pattern.contains(&b'\\') {
         let found = db.peek(&ctx.key(pattern)).is_some() && !ctx.keyspace.is_hidden(pattern);
         ctx.reply.array(usize::from(found));
         if found {

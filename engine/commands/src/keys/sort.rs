@@ -1,9 +1,8 @@
 //! SORT: sorts the elements of a list, a set or a sorted set by their own value or by the values of
 //! other keys.
 
-use super::notify_key_miss;
+use super::{notify_key_miss, row};
 use crate::rows::{GROW, OVERWRITE, READ};
-use dovetail_base::DbIndex;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_context::cold::{await_values, with_value};
@@ -11,15 +10,15 @@ use dovetail_context::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
 };
 use dovetail_context::options::is;
+use dovetail_context::sorted_sets::zset_of;
 use dovetail_context::spec::Traits;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::{Entry, EventClasses, Keyspace, Stored};
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_dataset::keyspace::{Entry, EventClasses, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::string::StringRef;
-use dovetail_dataset::value::zset::ZsetRef;
-use dovetail_dataset::value::{Kind, kind_of, with_text};
+use dovetail_dataset::value::with_text;
 use dovetail_memory::Lookup;
 use dovetail_resp::Args;
 use std::cmp::Ordering;
@@ -34,10 +33,9 @@ const CATEGORIES: Categories = Categories::LIST
     .union(Categories::DANGEROUS);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("sort", -2, sort)
+    row("sort", -2, "1.0.0", GROW, sort)
         .traits(Traits::MAY_ONLY_READ)
-        .of(Group::Generic, "1.0.0", COST)
-        .flags(GROW)
+        .cost(COST)
         .categories(CATEGORIES)
         .keys(&[
             Keys::first(READ),
@@ -50,25 +48,25 @@ pub(crate) const SPECS: &[Spec] = &[
              [ALPHA] [STORE destination]",
             "Sorts the elements of a list, a set or a sorted set, and returns or stores them.",
         ),
-    Spec::new("sort_ro", -2, sort_ro)
-        .of(Group::Generic, "7.0.0", COST)
-        .flags(Flags::READONLY)
-        .categories(CATEGORIES)
-        .keys(&[
-            Keys::first(READ),
-            Keys::unknown(READ).note("the keys that BY and GET name depend on the elements"),
-        ])
-        .doc(
-            "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] \
-             [ALPHA]",
-            "Sorts the elements of a list, a set or a sorted set, and returns them.",
-        ),
+    row("sort_ro", -2, "7.0.0", Flags::READONLY, |ctx, args| {
+        run(ctx, args, &SortOptions::read(args, false)?)
+    })
+    .cost(COST)
+    .categories(CATEGORIES)
+    .keys(&[
+        Keys::first(READ),
+        Keys::unknown(READ).note("the keys that BY and GET name depend on the elements"),
+    ])
+    .doc(
+        "key [BY pattern] [LIMIT offset count] [GET pattern [GET pattern ...]] [ASC|DESC] \
+         [ALPHA]",
+        "Sorts the elements of a list, a set or a sorted set, and returns them.",
+    ),
 ];
 
 /// An element, or the value that it is sorted by.
 type Element = Box<[u8]>;
 
-/// The options of SORT.
 #[derive(Default)]
 struct SortOptions<'a> {
     by: Option<&'a [u8]>,
@@ -84,20 +82,18 @@ impl<'a> SortOptions<'a> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
         while let Some(word) = options.next() {
-            if is(word, "asc") {
-                request.descending = false;
-            } else if is(word, "desc") {
-                request.descending = true;
+            if is(word, "asc") || is(word, "desc") {
+                request.descending = is(word, "desc");
             } else if is(word, "alpha") {
                 request.alpha = true;
             } else if is(word, "limit") && options.left() >= 2 {
                 request.limit = Some((options.integer()?, options.integer()?));
-            } else if is(word, "store") && may_store && options.left() > 0 {
-                request.store = options.next();
-            } else if is(word, "by") && options.left() > 0 {
-                request.by = options.next();
-            } else if is(word, "get") && options.left() > 0 {
-                request.gets.extend(options.next());
+            } else if is(word, "store") && may_store {
+                request.store = Some(options.value()?);
+            } else if is(word, "by") {
+                request.by = Some(options.value()?);
+            } else if is(word, "get") {
+                request.gets.push(options.value()?);
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -155,24 +151,16 @@ impl<'a> SortOptions<'a> {
         let Some((offset, count)) = self.limit else {
             return 0..len;
         };
-        let start = usize::try_from(offset.max(0))
-            .unwrap_or(usize::MAX)
-            .min(len);
-        let end = match usize::try_from(count) {
-            Ok(count) => start.saturating_add(count).min(len),
-            Err(_) => len,
-        };
-        start..end
+        // A negative offset counts as 0, and a negative count takes all elements.
+        let start = usize::try_from(offset).unwrap_or(0).min(len);
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        start..start.saturating_add(count).min(len)
     }
 }
 
 /// Replies: the elements, or the values of the GET patterns; with STORE how many there are.
 fn sort(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     run(ctx, args, &SortOptions::read(args, true)?)
-}
-
-fn sort_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    run(ctx, args, &SortOptions::read(args, false)?)
 }
 
 /// The slot of all keys that a pattern of SORT can name; `None` if the slot depends on the elements.
@@ -201,7 +189,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
                 return Ok(());
             }
             let count = elements.len();
-            let sorted = order(ctx.keyspace, ctx.db, elements, request)?;
+            let sorted = order(ctx, elements, request)?;
             debug_assert_eq!(sorted.len(), count, "sorting loses no element");
             sorted
         }
@@ -235,7 +223,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     Ok(())
 }
 
-/// Whether the request waits for cold values of the keys that `patterns` name for `elements`. It then runs again.
+/// Starts to fetch the cold values of the keys that `patterns` name for `elements`. Returns true if the request must
+/// wait for them: it runs again when they have arrived.
 fn must_wait(ctx: &mut Ctx<'_>, elements: &[Element], patterns: &[&[u8]]) -> bool {
     let names = elements.iter().flat_map(|element| {
         let named = patterns.iter().filter_map(|it| key_and_field(it, element));
@@ -257,32 +246,21 @@ fn elements_of(
 ) -> Result<Vec<Element>, CmdError> {
     let mut elements: Vec<Element> = Vec::new();
     let mut add = |text: &[u8]| elements.push(text.into());
-    match kind_of(entry) {
-        Kind::List => {
-            if let Some(list) = ListRef::of(entry) {
-                list.range(0..list.len(), |item| with_text(item, &mut add));
-            }
+    if let Some(list) = ListRef::of(entry) {
+        list.range(0..list.len(), |item| with_text(item, &mut add));
+    } else if let Some(set) = SetRef::of(entry) {
+        set.visit(|member| {
+            with_text(member, &mut add);
+            true
+        });
+        if orders_sets {
+            elements.sort_unstable();
         }
-        Kind::Set => {
-            if let Some(set) = SetRef::of(entry) {
-                set.visit(|member| {
-                    with_text(member, &mut add);
-                    true
-                });
-                if orders_sets {
-                    elements.sort_unstable();
-                }
-            }
-        }
-        Kind::SortedSet => {
-            if let Some(zset) = ZsetRef::of(entry) {
-                zset.visit(&mut |member, _| {
-                    with_text(member, &mut add);
-                    true
-                });
-            }
-        }
-        Kind::String | Kind::Hash | Kind::Stream | Kind::Module => return Err(CmdError::WrongType),
+    } else {
+        zset_of(entry)?.visit(&mut |member, _| {
+            with_text(member, &mut add);
+            true
+        });
     }
     debug_assert_eq!(
         Some(elements.len()),
@@ -295,13 +273,9 @@ fn elements_of(
     Ok(elements)
 }
 
-/// Sorts the elements.
-///
-/// # Errors
-/// When a value to sort by is not a number, and ALPHA is not given, or when a cold value cannot be read.
+/// Sorts the elements. Without ALPHA, it is an error if a value to sort by is not a number.
 fn order(
-    keyspace: &Keyspace,
-    db: DbIndex,
+    ctx: &Ctx<'_>,
     elements: Vec<Element>,
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
@@ -309,15 +283,19 @@ fn order(
         return Ok(elements);
     }
     let weight = |element: &Element| match request.by {
-        Some(by) => look_up(keyspace, db, by, element),
+        Some(by) => look_up(ctx, by, element),
         None => Ok(Some(element.clone())),
+    };
+    let directed = |order: Ordering| match request.descending {
+        true => order.reverse(),
+        false => order,
     };
     if request.alpha {
         let mut weighed = Vec::with_capacity(elements.len());
         for element in elements {
             weighed.push((weight(&element)?, element));
         }
-        weighed.sort_by(|one, other| with_direction(one.0.cmp(&other.0), request));
+        weighed.sort_by(|one, other| directed(one.0.cmp(&other.0)));
         return Ok(weighed.into_iter().map(|(_, element)| element).collect());
     }
     let mut weighed = Vec::with_capacity(elements.len());
@@ -326,17 +304,9 @@ fn order(
     }
     weighed.sort_unstable_by(|one, other| {
         let by_weight = one.0.partial_cmp(&other.0).unwrap_or(Ordering::Equal);
-        with_direction(by_weight.then_with(|| one.1.cmp(&other.1)), request)
+        directed(by_weight.then_with(|| one.1.cmp(&other.1)))
     });
     Ok(weighed.into_iter().map(|(_, element)| element).collect())
-}
-
-fn with_direction(order: Ordering, request: &SortOptions<'_>) -> Ordering {
-    if request.descending {
-        order.reverse()
-    } else {
-        order
-    }
 }
 
 /// Parses a weight as a score, with optional leading spaces. An empty or missing value counts as 0.
@@ -345,9 +315,8 @@ fn number_of(weight: Option<Element>) -> Result<f64, CmdError> {
     if text.is_empty() {
         return Ok(0.0);
     }
-    parse_score(after_space(text)).ok_or(CmdError::fixed(
-        "ERR One or more scores can't be converted into double",
-    ))
+    let score = parse_score(after_space(text));
+    Ok(score.ok_or("ERR One or more scores can't be converted into double")?)
 }
 
 /// The key that `pattern` names when its first `*` is replaced by `element`, and the field of a hash if the pattern ends
@@ -363,25 +332,17 @@ fn key_and_field<'p>(pattern: &'p [u8], element: &[u8]) -> Option<(Vec<u8>, Opti
 }
 
 /// The string or the field that `pattern` names for `element`; see [`key_and_field`]. `#` is the element itself.
-///
-/// # Errors
-/// When the value is cold and cannot be read.
-fn look_up(
-    keyspace: &Keyspace,
-    db: DbIndex,
-    pattern: &[u8],
-    element: &[u8],
-) -> Result<Option<Element>, CmdError> {
+fn look_up(ctx: &Ctx<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Element>, CmdError> {
     if pattern == b"#" {
         return Ok(Some(element.into()));
     }
     let Some((name, field)) = key_and_field(pattern, element) else {
         return Ok(None);
     };
-    let Some(entry) = keyspace.peek_db(db).find(&keyspace.key(&name)) else {
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&ctx.keyspace.key(&name)) else {
         return Ok(None);
     };
-    with_value(keyspace, entry, |entry| match field {
+    with_value(ctx.keyspace, entry, |entry| match field {
         Some(field) => {
             let value = HashRef::of(entry)?.get(field)?;
             Some(with_text(value, |text| text.into()))
@@ -401,7 +362,7 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) -> O
             ctx.reply.bulk(element);
         }
         for pattern in &request.gets {
-            let text = look_up(ctx.keyspace, ctx.db, pattern, element)?;
+            let text = look_up(ctx, pattern, element)?;
             ctx.reply.bulk_or_null(text);
         }
     }
@@ -424,7 +385,7 @@ fn found_for(
     let (mut found, mut bytes) = (Vec::new(), 0);
     for element in wanted {
         for pattern in &request.gets {
-            let text = look_up(ctx.keyspace, ctx.db, pattern, element)?.unwrap_or_default();
+            let text = look_up(ctx, pattern, element)?.unwrap_or_default();
             bytes += size_of::<Element>() + text.len();
             if request.gets.len() > 1 && bytes > ctx.reply.buf.most() {
                 return Err(CmdError::RESULT_TOO_LARGE);
@@ -439,27 +400,20 @@ fn found_for(
 ///
 /// Effects: notifies `sortstore` or `del`.
 fn store(ctx: &mut Ctx<'_>, target: &[u8], found: &[Element]) {
-    let encodings = &ctx.config.encodings;
-    let limits = list::Limits {
-        max_listpack_size: encodings.list_max_listpack_size,
-        compress_depth: encodings.list_compress_depth as usize,
-    };
+    let limits = ctx.keyspace.limits(&ctx.config.encodings).list;
     let target = ctx.keyspace.key(target);
     if found.is_empty() {
         remove_if_exists(ctx, &target);
     } else {
         let db = ctx.keyspace.db(ctx.db);
-        let was_there = db.find(&target).is_some();
+        let stored = db
+            .find(&target)
+            .map_or(Stored::Created, |_| Stored::Replaced);
         db.remove_emptied(&target);
         if let Lookup::Vacant(place) = db.entry(&target) {
             list::create(place, End::Tail, found.iter().map(AsRef::as_ref), limits);
         }
         db.changed(target.bytes);
-        let stored = if was_there {
-            Stored::Replaced
-        } else {
-            Stored::Created
-        };
         notify_write(ctx, &target, stored, EventClasses::LIST, "sortstore");
     }
     debug_assert!(

@@ -1,50 +1,36 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
-use super::{is_stored, notify_key_miss};
+use super::{is_stored, notify_key_miss, row};
+use crate::common::db_in_cluster;
 use crate::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
-use dovetail_context::options::db_index;
 use dovetail_context::spec::Databases;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("copy", -3, copy)
-        .of(
-            Group::Generic,
-            "6.2.0",
-            "O(N) for a collection of N elements, O(1) for a string",
-        )
-        .flags(GROW)
+    row("copy", -3, "6.2.0", GROW, copy)
+        .cost("O(N) for a collection of N elements, O(1) for a string")
         .keys(&[Keys::at(1, READ), Keys::at(2, OVERWRITE)])
         .databases(Databases::SelectedAndAfter("DB"))
         .doc(
             "source destination [DB destination-db] [REPLACE]",
             "Copies the value of a key to another key.",
         ),
-    Spec::new("move", -3, move_key)
+    row("move", -3, "1.0.0", FAST_WRITE, move_key)
         .may_end_with("REPLACE")
-        .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(FAST_WRITE)
         .keys(&[Keys::first(CHANGE)])
         .databases(Databases::SelectedAnd(2))
         .doc("key db [REPLACE]", "Moves a key to another database.")
         .history(&[("9.2.0", "`REPLACE`.")]),
-    Spec::new("rename", 3, rename)
-        .of(
-            Group::Generic,
-            "1.0.0",
-            "O(1), and what destroying the overwritten value costs",
-        )
-        .flags(Flags::WRITE)
+    row("rename", 3, "1.0.0", Flags::WRITE, rename)
+        .cost("O(1), and what destroying the overwritten value costs")
         .keys(&[Keys::at(1, TAKE), Keys::at(2, OVERWRITE)])
         .doc("key newkey", "Renames a key and overwrites the new name."),
-    Spec::new("renamenx", 3, renamenx)
-        .of(Group::Generic, "1.0.0", "O(1)")
-        .flags(FAST_WRITE)
+    row("renamenx", 3, "1.0.0", FAST_WRITE, renamenx)
         .keys(&[Keys::at(1, TAKE), Keys::at(2, CREATE)])
         .doc(
             "key newkey",
@@ -61,7 +47,7 @@ fn copy(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     while options.left() > 0 {
         if options.take("replace") {
             replaces = true;
-        } else if options.left() > 1 && options.take("db") {
+        } else if options.take("db") {
             let text = "ERR Copying to another database is not allowed in cluster mode";
             to_db = other_db(ctx, options.value()?, text)?;
         } else {
@@ -114,13 +100,9 @@ fn propagate_copied_value(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
     select(ctx, from_db);
 }
 
-/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
-/// database 0.
+/// Like [`db_in_cluster`], and counts a request for another database as one that a cluster would refuse.
 fn other_db(ctx: &mut Ctx<'_>, word: &[u8], refusal: &'static str) -> Result<DbIndex, CmdError> {
-    let db = db_index(ctx, word).map_err(|error| match error {
-        CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),
-        error => error,
-    })?;
+    let db = db_in_cluster(ctx, word, refusal)?;
     if db != ctx.db {
         ctx.observed.count_incompatible();
     }
@@ -158,11 +140,8 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    let contents = ctx
-        .keyspace
-        .db(ctx.db)
-        .take(&key)
-        .expect("the key was just found");
+    let contents = ctx.keyspace.db(ctx.db).take(&key);
+    let contents = contents.expect("the key was just found");
     let stored = ctx.keyspace.db(to_db).place(&key, contents);
     debug_assert_eq!(
         stored == Stored::Replaced,

@@ -1,27 +1,25 @@
 //! WAIT and WAITAOF: waiting until replicas or disks have the writes of this connection.
 
+use super::row;
 use crate::common::timeout_deadline;
-use dovetail_base::number::parse_i64;
 use dovetail_context::ctx::{BlockedOn, WAITAOF_NEEDS_LOG};
-use dovetail_context::options::{integer, integer_within};
+use dovetail_context::options::{integer, integer_within, parse_as};
 use dovetail_context::spec::Handler;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
+use dovetail_context::{Categories, CmdError, Ctx, Flags, Outcome, Spec, Wait, refuse};
 use dovetail_resp::Args;
 
-const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Generic, since, "O(1)")
-        .flags(Flags::BLOCKING)
+const fn waiter(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, Flags::BLOCKING, run)
         .categories(Categories::CONNECTION)
         .tips(&["request_policy:all_shards", "response_policy:agg_min"])
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    row("wait", 3, wait, "3.0.0").doc(
+    waiter("wait", 3, "3.0.0", wait).doc(
         "numreplicas timeout",
         "Waits until a number of replicas have received all writes of this connection.",
     ),
-    row("waitaof", 4, waitaof, "7.2.0").doc(
+    waiter("waitaof", 4, "7.2.0", waitaof).doc(
         "numlocal numreplicas timeout",
         "Waits until all writes of this connection are on the local disk and on the disks of replicas.",
     ),
@@ -39,8 +37,7 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let count = ctx.replication.replicas.count_acked(offset);
     match u64::try_from(wanted) {
-        Ok(wanted) if count as u64 >= wanted => ctx.reply.count(count),
-        Ok(wanted) if ctx.may_block() => {
+        Ok(wanted) if (count as u64) < wanted && ctx.may_block() => {
             let on = BlockedOn::Replicas { offset, wanted };
             ctx.replication.wants_acks = true;
             ctx.wait(Wait::Event(on, deadline));
@@ -66,11 +63,10 @@ fn refuse_on_replica(ctx: &Ctx<'_>, name: &str) -> Outcome {
 fn waitaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     refuse_on_replica(ctx, "WAITAOF")?;
     let local = u64::try_from(integer_within(args.get(1), 0, 1)?).unwrap_or(0);
-    let replicas = parse_i64(args.get(2)).and_then(|count| u64::try_from(count).ok());
-    let replicas = replicas.ok_or(CmdError::NotPositive)?;
+    let replicas: u64 = parse_as(args.get(2)).ok_or(CmdError::NotPositive)?;
     let deadline = timeout_deadline(ctx, args.get(3))?;
     if local > 0 && !ctx.config.persistence.appendonly {
-        return Err(CmdError::fixed(WAITAOF_NEEDS_LOG));
+        return refuse(WAITAOF_NEEDS_LOG);
     }
     let offset = ctx.session().last_write_offset;
     let is_durable = ctx.persist.keeps_log() && ctx.persist.progress().durable_offset >= offset;

@@ -1,101 +1,66 @@
 //! Lists: reading and changing elements by index or value.
 
-use super::{has_len, is_emptied, limits, list_of};
+use super::{has_len, limits, list_of, row};
 use crate::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_context::collections::{
-    has_elements, non_negative_or, notify_key_miss, range_of, read, read_number, remove_emptied,
-    remove_key, reply_item,
+    finish_removal, has_elements, notify_key_miss, range_of, read, read_number, remove_key,
+    reply_item,
 };
-use dovetail_context::options::{integer, integer_within, is};
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::options::{choice, integer, integer_within, is, parse_as};
+use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("llen", 2, llen)
-        .of(Group::List, "1.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("llen", 2, "1.0.0", FAST_READ, llen)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many elements a list has."),
-    Spec::new("lindex", 3, lindex)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N) where N is the number of elements passed over; O(1) at both ends",
-        )
-        .flags(Flags::READONLY)
+    row("lindex", 3, "1.0.0", Flags::READONLY, lindex)
+        .cost("O(N) where N is the number of elements passed over; O(1) at both ends")
         .keys(&[Keys::first(READ)])
         .doc("key index", "Returns the element at an index of a list."),
-    Spec::new("lrange", 4, lrange)
-        .of(
-            Group::List,
-            "1.0.0",
+    row("lrange", 4, "1.0.0", Flags::READONLY, lrange)
+        .cost(
             "O(S+N) where S is the distance to the nearer end and N the number of elements \
              returned",
         )
-        .flags(Flags::READONLY)
         .keys(&[Keys::first(READ)])
         .doc(
             "key start stop",
             "Returns the elements between two indexes of a list.",
         ),
-    Spec::new("lset", 4, lset)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N) where N is the length of the list; O(1) at both ends",
-        )
-        .flags(GROW)
+    row("lset", 4, "1.0.0", GROW, lset)
+        .cost("O(N) where N is the length of the list; O(1) at both ends")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key index element",
             "Replaces the element at an index of a list.",
         ),
-    Spec::new("ltrim", 4, ltrim)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N) where N is the number of elements removed",
-        )
-        .flags(Flags::WRITE)
+    row("ltrim", 4, "1.0.0", Flags::WRITE, ltrim)
+        .cost("O(N) where N is the number of elements removed")
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key start stop",
             "Removes all elements of a list outside a range of indexes.",
         ),
-    Spec::new("lrem", 4, lrem)
-        .of(
-            Group::List,
-            "1.0.0",
-            "O(N+M) where N is the length of the list and M the number of elements removed",
-        )
-        .flags(Flags::WRITE)
+    row("lrem", 4, "1.0.0", Flags::WRITE, lrem)
+        .cost("O(N+M) where N is the length of the list and M the number of elements removed")
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key count element",
             "Removes the elements of a list that equal a value.",
         ),
-    Spec::new("linsert", 5, linsert)
-        .of(
-            Group::List,
-            "2.2.0",
-            "O(N) where N is the number of elements passed over to find the pivot",
-        )
-        .flags(GROW)
+    row("linsert", 5, "2.2.0", GROW, linsert)
+        .cost("O(N) where N is the number of elements passed over to find the pivot")
         .keys(&[Keys::first(INSERT)])
         .doc(
             "key <BEFORE|AFTER> pivot element",
             "Inserts an element before or after another element of a list.",
         ),
-    Spec::new("lpos", -3, lpos)
-        .of(
-            Group::List,
-            "6.0.6",
-            "O(N) where N is the number of elements compared",
-        )
-        .flags(Flags::READONLY)
+    row("lpos", -3, "6.0.6", Flags::READONLY, lpos)
+        .cost("O(N) where N is the number of elements compared")
         .keys(&[Keys::first(READ)])
         .doc(
             "key element [RANK rank] [COUNT num-matches] [MAXLEN len]",
@@ -187,9 +152,7 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     debug_assert!(
         has_elements(ctx, &key, kept.len()),
-        "of {len} elements, those from {} to {} must stay",
-        kept.start,
-        kept.end
+        "of {len} elements, those in {kept:?} must stay"
     );
     ctx.reply.ok();
     Ok(())
@@ -199,49 +162,28 @@ fn ltrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// matches.
 fn lrem(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let count = integer(args.get(2))?;
-    let (end, most) = match count {
-        0 => (End::Head, usize::MAX),
-        1.. => (End::Head, usize::try_from(count).unwrap_or(usize::MAX)),
-        _ => {
-            let most = usize::try_from(count.unsigned_abs());
-            (End::Tail, most.unwrap_or(usize::MAX))
-        }
+    let end = if count < 0 { End::Tail } else { End::Head };
+    let most = match count {
+        0 => usize::MAX,
+        _ => usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX),
     };
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
-    let db = ctx.keyspace.db(ctx.db);
-    let Some(mut entry) = db.edit(&key) else {
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) else {
         ctx.reply.integer(0);
         return Ok(());
     };
     let len = list_of(entry.as_ref())?.len();
     let removed = list::remove_equal(&mut entry, args.get(3), end, most, limits);
     debug_assert!(removed <= most, "LREM has removed {removed} of {most}");
-    let is_empty = is_emptied(&entry);
-    if removed > 0 {
-        db.changed(key.bytes);
-        ctx.notify(EventClasses::LIST, "lrem", key.bytes);
-    }
-    if is_empty {
-        remove_emptied(ctx, &key);
-    }
-    debug_assert!(
-        has_elements(ctx, &key, len - removed),
-        "a list of {len} elements has lost another number than {removed}"
-    );
+    finish_removal(ctx, &key, (EventClasses::LIST, "lrem"), removed, len);
     ctx.reply.count(removed);
     Ok(())
 }
 
 /// Replies: the length of the list; 0 if the key does not exist, -1 if the pivot is not found.
 fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let behind = if is(args.get(2), "after") {
-        1
-    } else if is(args.get(2), "before") {
-        0
-    } else {
-        return Err(CmdError::Syntax);
-    };
+    let behind = choice(args.get(2), &[("before", 0), ("after", 1)]).ok_or(CmdError::Syntax)?;
     let limits = limits(ctx);
     let key = ctx.key(args.get(1));
     let db = ctx.keyspace.db(ctx.db);
@@ -271,15 +213,14 @@ fn linsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The options of LPOS.
 struct Search {
     /// How many matches to skip, from the option RANK. The sign of RANK sets `end`, where the search starts.
     skip: u64,
     end: End,
     /// COUNT: how many indexes to return, 0 for all. `None`: return one index, not an array.
-    count: Option<u64>,
+    count: Option<usize>,
     /// MAXLEN: how many elements to compare at most, 0 for all.
-    most: u64,
+    most: usize,
 }
 
 impl Search {
@@ -292,24 +233,21 @@ impl Search {
         };
         let mut options = Options::from(args, 3);
         while let Some(word) = options.next() {
-            if is(word, "rank") && options.left() > 0 {
+            if is(word, "rank") {
                 let rank = integer_within(options.value()?, -i64::MAX, i64::MAX)?;
                 if rank == 0 {
-                    return Err(CmdError::fixed(
+                    return refuse(
                         "ERR RANK can't be zero: use 1 to start from the first match, 2 from the \
                          second ... or use negative to start from the end of the list",
-                    ));
+                    );
                 }
                 search.end = if rank > 0 { End::Head } else { End::Tail };
                 search.skip = rank.unsigned_abs() - 1;
-            } else if is(word, "count") && options.left() > 0 {
-                let count = options.value()?;
-                let count = non_negative_or(count, CmdError::fixed("ERR COUNT can't be negative"))?;
+            } else if is(word, "count") {
+                let count = parse_as(options.value()?).ok_or("ERR COUNT can't be negative")?;
                 search.count = Some(count);
-            } else if is(word, "maxlen") && options.left() > 0 {
-                let most = options.value()?;
-                search.most =
-                    non_negative_or(most, CmdError::fixed("ERR MAXLEN can't be negative"))?;
+            } else if is(word, "maxlen") {
+                search.most = parse_as(options.value()?).ok_or("ERR MAXLEN can't be negative")?;
             } else {
                 return Err(CmdError::Syntax);
             }
@@ -324,15 +262,14 @@ impl Search {
         let places = match self.count {
             None => 1,
             Some(0) => usize::MAX,
-            Some(count) => usize::try_from(count).unwrap_or(usize::MAX),
+            Some(count) => count,
         };
         list.visit_from(self.end, &mut |item| {
             if item == wanted {
                 if matches >= self.skip {
-                    let step = usize::try_from(compared).unwrap_or(usize::MAX);
                     found.push(match self.end {
-                        End::Head => step,
-                        End::Tail => list.len() - 1 - step,
+                        End::Head => compared,
+                        End::Tail => list.len() - 1 - compared,
                     });
                 }
                 matches += 1;

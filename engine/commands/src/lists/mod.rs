@@ -7,16 +7,29 @@ pub(crate) mod index;
 pub(crate) mod move_many;
 pub(crate) mod push_pop;
 
-use dovetail_context::{CmdError, Ctx};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::{Limits, ListRef};
 use dovetail_memory::EntryMut;
 
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::List, since, "O(1)")
+}
+
 /// Returns the list in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn list_of(entry: Entry<'_>) -> Result<ListRef<'_>, CmdError> {
-    let list = ListRef::of(entry).ok_or(CmdError::WrongType)?;
+    let list = CmdError::unless_wrong_type(ListRef::of(entry))?;
     debug_assert!(!list.is_empty(), "a key holds an empty list");
     Ok(list)
 }
@@ -34,11 +47,4 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
 /// For debug assertions: whether `entry` holds a list of `len` elements.
 fn has_len(entry: &EntryMut<'_, Value>, len: usize) -> bool {
     ListRef::of(entry.as_ref()).is_some_and(|list| list.len() == len)
-}
-
-/// Whether the list in `entry` has become empty.
-fn is_emptied(entry: &EntryMut<'_, Value>) -> bool {
-    let list = ListRef::of(entry.as_ref());
-    debug_assert!(list.is_some(), "removing elements does not change the type");
-    list.is_some_and(ListRef::is_empty)
 }

@@ -1,14 +1,14 @@
 //! Lists: LMOVEM and BLMOVEM, which move several elements at once.
 
-use super::push_pop::{end_of, pop_event, push_to};
-use super::{is_emptied, limits, list_of};
-use crate::rows::{GROW, MOVED};
-use dovetail_base::number::{Digits, parse_i64};
-use dovetail_context::collections::{has_elements, remove_emptied, wait_deadline};
+use super::push_pop::finish_move;
+use super::{limits, list_of, row};
+use crate::common::{PopEnd as _, pop_count};
+use crate::rows::{BLOCKING_GROW, GROW, MOVED};
+use dovetail_base::number::Digits;
+use dovetail_context::collections::{has_elements, propagate_list, wait_deadline};
 use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_context::options::{choice, is};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, Spec};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_resp::Args;
@@ -17,17 +17,15 @@ use std::ops::Range;
 const COST: &str = "O(N) where N is the number of elements moved";
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("lmovem", -5, lmovem)
-        .of(Group::List, "8.10.0", COST)
-        .flags(GROW)
+    row("lmovem", -5, "8.10.0", GROW, lmovem)
+        .cost(COST)
         .keys(MOVED)
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> [<COUNT count|EXACTLY count> <OBO|BULK>]",
             "Moves several elements from one list to another.",
         ),
-    Spec::new("blmovem", -6, blmovem)
-        .of(Group::List, "8.10.0", COST)
-        .flags(GROW.union(Flags::BLOCKING))
+    row("blmovem", -6, "8.10.0", BLOCKING_GROW, blmovem)
+        .cost(COST)
         .keys(MOVED)
         .doc(
             "source destination <LEFT|RIGHT> <LEFT|RIGHT> timeout \
@@ -71,7 +69,7 @@ struct BatchMove {
 impl BatchMove {
     /// Reads both ends, and the options from word `at` on.
     fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
-        let (from, to) = (end_of(args.get(3))?, end_of(args.get(4))?);
+        let (from, to) = (End::named(args.get(3))?, End::named(args.get(4))?);
         let mut request = Self {
             from,
             to,
@@ -87,19 +85,12 @@ impl BatchMove {
         if !is_exact && !is(word, "count") {
             return Err(CmdError::Syntax);
         }
-        let count = parse_i64(options.value()?).filter(|count| *count > 0);
-        let count = count.ok_or(CmdError::fixed("ERR count should be greater than 0"))?;
-        request.count = usize::try_from(count).unwrap_or(usize::MAX);
+        request.count = pop_count(options.value()?)?;
         request.at_least = if is_exact { request.count } else { 0 };
-        request.one_by_one = match options.value()? {
-            word if is(word, "obo") => true,
-            word if is(word, "bulk") => false,
-            _ => return Err(CmdError::Syntax),
-        };
-        match options.left() {
-            0 => Ok(request),
-            _ => Err(CmdError::Syntax),
-        }
+        let orders = [("obo", true), ("bulk", false)];
+        request.one_by_one = choice(options.value()?, &orders).ok_or(CmdError::Syntax)?;
+        options.end()?;
+        Ok(request)
     }
 
     /// Whether the moved elements end up in reverse order: with OBO, if both ends are LEFT or both are RIGHT.
@@ -152,11 +143,8 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
         return Ok(false);
     };
     let source = list_of(source)?;
-    let target_len = db
-        .find(&to)
-        .map(list_of)
-        .transpose()?
-        .map_or(0, ListRef::len);
+    let target = db.find(&to).map(list_of).transpose()?;
+    let target_len = target.map_or(0, ListRef::len);
     let len = source.len();
     if len < request.at_least {
         return Ok(false);
@@ -167,72 +155,43 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
         End::Tail => len - count..len,
     };
     let batch = Batch::copy_of(source, range.clone());
-    if from.bytes != to.bytes {
-        transfer(ctx, (&from, &to), request, range, pushed(&batch, request))?;
-        propagate(ctx, args, request, &batch);
-        debug_assert!(
-            has_elements(ctx, &from, len - count) && has_elements(ctx, &to, target_len + count),
-            "the source has not lost exactly the {count} elements that have arrived"
-        );
-    } else if moves_within(request, count, len) {
-        // When elements move to the end they came from, leave the first one in the list and push the others past it.
-        // So the list is never empty in between, and its key keeps its expire time.
-        let kept = usize::from(request.from == request.to);
+    let is_within = from.bytes == to.bytes;
+    let reorders = match request.from == request.to {
+        true => request.one_by_one && count > 1,
+        false => count < len,
+    };
+    if !is_within || reorders {
+        // When elements move to the end that they came from, leave the first one in the list and push the others past
+        // it. So the list is never empty in between, and its key keeps its expire time.
+        let kept = usize::from(is_within && request.from == request.to);
         let range = match request.from {
             End::Head => range.start + kept..range.end,
             End::Tail => range.start..range.end - kept,
         };
+        let (limits, is_emptied) = (limits(ctx), range.len() == len);
+        if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
+            list::remove(&mut entry, range, limits);
+        }
+        let (source, target) = ((&from, request.from), (&to, request.to));
         let elements = pushed(&batch, request).skip(kept);
-        transfer(ctx, (&from, &to), request, range, elements)?;
-        match count == len {
+        finish_move(ctx, source, target, elements, is_emptied)?;
+        match is_within && count == len {
             true => propagate_reversal(ctx, from.bytes, &batch),
             false => propagate(ctx, args, request, &batch),
         }
+        let moved = if is_within { 0 } else { count };
         debug_assert!(
-            has_elements(ctx, &from, len),
-            "a list has lost elements to itself"
+            has_elements(ctx, &from, len - moved) && has_elements(ctx, &to, target_len + moved),
+            "the source has not lost exactly the {moved} elements that have arrived"
         );
     }
     ctx.reply.bulks(batch.elements(request.reverses()));
     Ok(true)
 }
 
-/// For an LMOVEM whose source is also its destination: whether moving `count` of the `len` elements reorders the
-/// list.
-fn moves_within(request: BatchMove, count: usize, len: usize) -> bool {
-    match request.from == request.to {
-        true => request.one_by_one && count > 1,
-        false => count < len,
-    }
-}
-
 /// The elements of `batch` in the order in which they must be pushed to the destination.
 fn pushed(batch: &Batch, request: BatchMove) -> impl ExactSizeIterator<Item = &[u8]> + Clone {
     batch.elements(request.reverses() != (request.to == End::Head))
-}
-
-/// Removes the elements in `range` from the source list, and pushes `elements` to the destination list.
-fn transfer<'w>(
-    ctx: &mut Ctx<'_>,
-    (from, to): (&Key<'_>, &Key<'_>),
-    request: BatchMove,
-    range: Range<usize>,
-    elements: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
-) -> Outcome {
-    let limits = limits(ctx);
-    let db = ctx.keyspace.db(ctx.db);
-    let Some(mut entry) = db.edit(from) else {
-        return Ok(());
-    };
-    list::remove(&mut entry, range, limits);
-    let is_empty = is_emptied(&entry);
-    db.changed(from.bytes);
-    push_to(ctx, to, request.to, elements)?;
-    ctx.notify(EventClasses::LIST, pop_event(request.from), from.bytes);
-    if is_empty {
-        remove_emptied(ctx, from);
-    }
-    Ok(())
 }
 
 /// Propagates the move of the elements, in commands that older servers know.
@@ -251,24 +210,13 @@ fn propagate(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove, batch: &Bat
         End::Head => b"LPUSH",
         End::Tail => b"RPUSH",
     };
-    propagate_push(ctx, &[push, to], pushed(batch, request));
+    propagate_list(ctx, &[push, to], pushed(batch, request));
 }
 
 /// Propagates the reversal of a whole list. It must not remove all elements first, because a replica would then
 /// remove the key.
 fn propagate_reversal(ctx: &mut Ctx<'_>, key: &[u8], batch: &Batch) {
-    propagate_push(ctx, &[b"RPUSH", key], batch.elements(true));
+    propagate_list(ctx, &[b"RPUSH", key], batch.elements(true));
     let count = Digits::of_u64(batch.ends.len() as u64);
     ctx.propagate_as(&[b"LTRIM", key, count.as_bytes(), b"-1"]);
-}
-
-fn propagate_push<'w>(
-    ctx: &mut Ctx<'_>,
-    head: &[&'w [u8]],
-    elements: impl Iterator<Item = &'w [u8]>,
-) {
-    if ctx.propagation.is_recording() {
-        let words: Vec<&[u8]> = head.iter().copied().chain(elements).collect();
-        ctx.propagate_as(&words);
-    }
 }

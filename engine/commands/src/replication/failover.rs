@@ -3,14 +3,13 @@
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_connections::WritePause;
-use dovetail_context::options::{integer, is};
+use dovetail_context::options::is;
 use dovetail_context::roles::{self, replica_address};
-use dovetail_context::{CmdError, Ctx, Options, Outcome};
+use dovetail_context::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_replication::{Failover, Handover, Stage};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
 
-/// The arguments of FAILOVER.
 #[derive(Debug, Default)]
 struct FailoverRequest {
     target: Option<(String, u16)>,
@@ -27,11 +26,10 @@ impl FailoverRequest {
                 let host = String::from_utf8_lossy(options.value()?).into_owned();
                 let port = u16::try_from(options.integer()?).map_err(|_| CmdError::NotInteger)?;
                 request.target = Some((host, port));
-            } else if is(word, "timeout") && request.timeout.is_none() && options.left() >= 1 {
-                let millis = u64::try_from(integer(options.value()?)?).unwrap_or(0);
+            } else if is(word, "timeout") && request.timeout.is_none() {
+                let millis = u64::try_from(options.integer()?).unwrap_or(0);
                 if millis == 0 {
-                    let text = "ERR FAILOVER timeout must be greater than 0";
-                    return Err(CmdError::fixed(text));
+                    return refuse("ERR FAILOVER timeout must be greater than 0");
                 }
                 request.timeout = Some(Micros::from_millis(millis));
             } else if is(word, "force") && !request.is_forced {
@@ -50,9 +48,9 @@ impl FailoverRequest {
 /// offset.
 pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.cluster.is_some() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR FAILOVER not allowed in cluster mode. Use CLUSTER FAILOVER command instead.",
-        ));
+        );
     }
     if args.len() == 3 && is(args.get(1), "fence") {
         let epoch = parse_u64(args.get(2)).ok_or(CmdError::NotInteger)?;
@@ -62,14 +60,14 @@ pub(super) fn failover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let state = ctx.replication.failover();
     if request.is_abort {
         if state == Failover::None {
-            return Err(CmdError::fixed("ERR No failover in progress."));
+            return refuse("ERR No failover in progress.");
         }
         ctx.effects().abort_failover = true;
         ctx.reply.ok();
         return Ok(());
     }
     if let Some(text) = refusal(ctx, &request, state) {
-        return Err(CmdError::fixed(text));
+        return refuse(text);
     }
     let to = match &request.target {
         Some((host, port)) => format!("{host}:{port}"),

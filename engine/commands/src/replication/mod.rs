@@ -8,13 +8,25 @@ use dovetail_base::number::parse_u64;
 use dovetail_config::Text;
 use dovetail_connections::SessionFlags;
 use dovetail_context::options::{integer, is};
-use dovetail_context::spec::Categories;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, roles};
+use dovetail_context::spec::{Categories, Handler};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, refuse, roles};
 use dovetail_replication::{
-    COMPLETE, Failover, Offer, PrimaryConn, ReplicationId, Sacrifice, SnapshotParts, Stage,
+    COMPLETE, Failover, Offer, PrimaryConn, Replica, ReplicationId, Sacrifice, SnapshotParts, Stage,
 };
 use dovetail_resp::{Args, words};
 use dovetail_seam::log_event::{self, LogLevel};
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Server, since, "O(1)")
+}
 
 const OPERATORS: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
@@ -26,16 +38,11 @@ const REPLICAS: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("replicaof", 3, replicaof)
-        .of(Group::Server, "5.0.0", "O(1)")
-        .flags(OPERATORS)
-        .doc(
-            "<host port | NO ONE>",
-            "Makes this server a replica of another, or a primary.",
-        ),
-    Spec::new("slaveof", 3, replicaof)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(OPERATORS)
+    row("replicaof", 3, "5.0.0", OPERATORS, replicaof).doc(
+        "<host port | NO ONE>",
+        "Makes this server a replica of another, or a primary.",
+    ),
+    row("slaveof", 3, "1.0.0", OPERATORS, replicaof)
         .deprecated("5.0.0", "`REPLICAOF`")
         .doc(
             "<host port | NO ONE>",
@@ -48,9 +55,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [FENCE epoch]",
             "Promotes a replica to primary, and makes this server its replica.",
         ),
-    Spec::new("role", 1, role)
-        .of(Group::Server, "2.8.12", "O(1)")
-        .flags(CLIENTS_ONLY.union(Flags::FAST))
+    row("role", 1, "2.8.12", CLIENTS_ONLY.union(Flags::FAST), role)
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .doc("", "Returns the role of the server in replication."),
     Spec::new("replconf", -1, replconf)
@@ -60,29 +65,24 @@ pub(crate) const SPECS: &[Spec] = &[
             "",
             "Exchanges settings and offsets between replicas and primaries.",
         ),
-    Spec::new("psync", -3, psync)
-        .of(Group::Server, "2.8.0", "O(1)")
-        .flags(REPLICAS)
-        .doc(
-            "replicationid offset",
-            "Starts replication from an offset, or with a full resync.",
-        ),
-    Spec::new("sync", 1, sync)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(REPLICAS)
-        .doc("", "Starts replication with a full resync."),
+    row("psync", -3, "2.8.0", REPLICAS, psync).doc(
+        "replicationid offset",
+        "Starts replication from an offset, or with a full resync.",
+    ),
+    row("sync", 1, "1.0.0", REPLICAS, |ctx, _| {
+        start_sync(ctx, Stage::SyncRequested)
+    })
+    .doc("", "Starts replication with a full resync."),
 ];
 
 fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.cluster.is_some() {
-        let text = "ERR REPLICAOF not allowed in cluster mode.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR REPLICAOF not allowed in cluster mode.");
     }
     let (host, port) = (args.get(1), args.get(2));
     let client = ctx.session().peer_text();
     if ctx.replication.failover() != Failover::None {
-        let text = "ERR REPLICAOF not allowed while failing over.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR REPLICAOF not allowed while failing over.");
     }
     if is(host, "no") && is(port, "one") {
         if ctx.replication.is_replica() {
@@ -94,11 +94,10 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     if ctx.session().flags.intersects(SessionFlags::REPLICA) {
-        let text = "ERR Command is not valid when client is a replica.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Command is not valid when client is a replica.");
     }
     let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
-    let port = number.ok_or(CmdError::fixed("ERR Invalid master port"))?;
+    let port = number.ok_or("ERR Invalid master port")?;
     let is_same = |primary: &dovetail_replication::Primary| {
         primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
     };
@@ -120,10 +119,8 @@ fn replicaof(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.simple("OK Already connected to specified master");
         return Ok(());
     }
-    let line = format!(
-        "REPLICAOF {}:{port} enabled (user request from '{client}')",
-        String::from_utf8_lossy(host)
-    );
+    let name = String::from_utf8_lossy(host);
+    let line = format!("REPLICAOF {name}:{port} enabled (user request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
     let sacrifice = match ctx.session().is_sentinel() {
         true => Sacrifice::LastWrites,
@@ -147,16 +144,13 @@ fn role(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
         ctx.reply.integer(if has_data { offset } else { -1 });
         return Ok(());
     }
+    let describe = |replica: &Replica| {
+        let (port, offset) = (replica.port.to_string(), replica.acked_offset.to_string());
+        Some([roles::replica_address(replica, ctx.clients)?, port, offset])
+    };
     let online: Vec<_> = (ctx.replication.replicas.servers())
         .filter(|replica| matches!(replica.stage, Stage::Loading | Stage::Online))
-        .filter_map(|replica| {
-            let address = roles::replica_address(replica, ctx.clients)?;
-            Some([
-                address,
-                replica.port.to_string(),
-                replica.acked_offset.to_string(),
-            ])
-        })
+        .filter_map(describe)
         .collect();
     ctx.reply.array(3);
     ctx.reply.bulk(b"master");
@@ -190,11 +184,10 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             row.port = u16::try_from(integer(value)?).unwrap_or(0);
         } else if is(option, "ip-address") {
             if value.len() > ADDRESS_BYTES_MAX {
-                let text = format!(
-                    "ERR REPLCONF ip-address provided by replica instance is too long: {} bytes",
-                    value.len()
-                );
-                return Err(CmdError::text(text));
+                let len = value.len();
+                return Err(CmdError::text(format!(
+                    "ERR REPLCONF ip-address provided by replica instance is too long: {len} bytes"
+                )));
             }
             row.address = Bytes::copy_from_slice(value);
         } else if is(option, "capa") {
@@ -222,20 +215,13 @@ fn replconf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Parses the value of REPLCONF `rdb-filter-only`, which limits the contents of the snapshot. Only `functions` is
 /// valid.
 fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
-    let mut parts = SnapshotParts {
-        functions: false,
-        keys: false,
-    };
-    let names = words::split(names);
-    let wrong = |_| CmdError::fixed("ERR Missing rdb-filter-only values");
-    for name in names.map_err(wrong)? {
-        if !is(&name, "functions") {
-            let text = "ERR Unsupported rdb-filter-only option: ";
-            return Err(CmdError::quoting(text, &name, ""));
-        }
-        parts.functions = true;
+    let names = words::split(names).map_err(|_| "ERR Missing rdb-filter-only values")?;
+    if let Some(name) = names.iter().find(|name| !is(name, "functions")) {
+        let text = "ERR Unsupported rdb-filter-only option: ";
+        return Err(CmdError::quoting(text, name, ""));
     }
-    Ok(parts)
+    let (functions, keys) = (!names.is_empty(), false);
+    Ok(SnapshotParts { functions, keys })
 }
 
 /// Handles `REPLCONF keeps-data replicationid:offset`.
@@ -251,16 +237,14 @@ fn take_offer(ctx: &mut Ctx<'_>, position: &[u8]) -> Outcome {
         return Ok(());
     }
     if !ctx.may_run("replicaof") {
-        let text = "NOPERM Only a user who may run REPLICAOF can give data back";
-        return Err(CmdError::fixed(text));
+        return refuse("NOPERM Only a user who may run REPLICAOF can give data back");
     }
     let (conn, now) = (ctx.conn, ctx.now.monotonic);
     let row = ctx.replication.replicas.get_or_insert(conn, now);
     let (address, port) = (roles::replica_address(row, ctx.clients), row.port);
     let check = ctx.replication.restart_check.as_mut();
     let Some((check, address)) = check.zip(address) else {
-        let text = "ERR This server has served clients for too long to take over other data";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR This server has served clients for too long to take over other data");
     };
     let host = Text::from(address.as_str());
     let offer = Offer {
@@ -274,7 +258,6 @@ fn take_offer(ctx: &mut Ctx<'_>, position: &[u8]) -> Outcome {
     Ok(())
 }
 
-/// The longest address that a replica may announce.
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// Handles `REPLCONF ACK offset [FACK offset]`, with which a replica reports its replication offset.
@@ -293,18 +276,12 @@ fn acknowledge(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
 /// Replies: CONTINUE or FULLRESYNC, followed by the data; the executor sends this at the end of the
 /// turn.
 fn psync(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let next = match integer(args.get(2)) {
-        Ok(next) => next,
-        Err(error) => {
-            let replica = replica_name(ctx);
-            let line = format!("{replica} asks for synchronization but with a wrong offset");
-            ctx.host.log(log_event::REPLICA_REFUSED, &line);
-            return Err(error);
-        }
-    };
-    let offset = u64::try_from(next)
-        .ok()
-        .and_then(|next| next.checked_sub(1));
+    let next = integer(args.get(2)).inspect_err(|_| {
+        let replica = replica_name(ctx);
+        let line = format!("{replica} asks for synchronization but with a wrong offset");
+        ctx.host.log(log_event::REPLICA_REFUSED, &line);
+    })?;
+    let offset = u64::try_from(next.saturating_sub(1)).ok();
     let id = ReplicationId::parse(args.get(1));
     if args.try_get(3).is_some_and(|word| is(word, "failover")) {
         accept_failover(ctx, id)?;
@@ -320,15 +297,13 @@ fn accept_failover(ctx: &mut Ctx<'_>, id: Option<ReplicationId>) -> Outcome {
     ctx.host
         .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
     if id != Some(ctx.replication.history.id) {
-        let text = "ERR PSYNC FAILOVER replid must match my replid.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR PSYNC FAILOVER replid must match my replid.");
     }
     if ctx.replication.fence.is_active {
-        return Err(CmdError::fixed(FENCED));
+        return refuse(FENCED);
     }
     if ctx.replication.failover() != Failover::None {
-        let text = "ERR PSYNC FAILOVER not allowed while failing over.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR PSYNC FAILOVER not allowed while failing over.");
     }
     let line = format!("MASTER MODE enabled (failover request from '{client}')");
     ctx.host.log(log_event::ROLE_CHANGED, &line);
@@ -344,16 +319,12 @@ fn accept_failover(ctx: &mut Ctx<'_>, id: Option<ReplicationId>) -> Outcome {
 /// primary.
 const PRIMARY_IS_DISCONNECTED: &str = "NOMASTERLINK Can't SYNC while not connected with my master";
 
-/// The error when the connecting replica is this server's own primary: the two replicate from each
-/// other. The other server logs it, where the operator can see it.
+/// The error when the connecting replica is this server's own primary, so that each is the replica of the other. The
+/// server that gets this error writes it to its log.
 const PRIMARY_IS_CALLER: &str = "NOMASTERLINK Can't SYNC because I am your replica: run REPLICAOF NO ONE on one of the two servers";
 
 /// The error for a replica that connects while this server is fenced, that is, during a failover to another server.
 const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another server";
-
-fn sync(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    start_sync(ctx, Stage::SyncRequested)
-}
 
 /// The client as a replica, for log lines: its address, and the port on which it listens.
 fn replica_name(ctx: &mut Ctx<'_>) -> String {
@@ -378,23 +349,20 @@ fn start_sync(ctx: &mut Ctx<'_>, stage: Stage) -> Outcome {
         // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
         && !(primary.needs_data() && primary.is_served_by(&peer, port))
     {
-        let is_circle = primary.is_served_by(&peer, port);
-        return Err(CmdError::fixed(if is_circle {
-            PRIMARY_IS_CALLER
-        } else {
-            PRIMARY_IS_DISCONNECTED
-        }));
+        return match primary.is_served_by(&peer, port) {
+            true => refuse(PRIMARY_IS_CALLER),
+            false => refuse(PRIMARY_IS_DISCONNECTED),
+        };
     }
     if ctx.replication.fence.is_active {
-        return Err(CmdError::fixed(FENCED));
+        return refuse(FENCED);
     }
     let (conn, now) = (ctx.conn, ctx.now.monotonic);
     let row = ctx.replication.replicas.get_or_insert(conn, now);
     if row.parts != SnapshotParts::ALL && !row.supports_eof {
         // Only a diskless snapshot can be filtered, because an RDB file always has the whole dataset. The length of
         // a diskless snapshot is not known in advance, so the replica must support the EOF marker.
-        let text = "ERR Filtered replica requires EOF capability";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Filtered replica requires EOF capability");
     }
     let line = format!("{} asks for synchronization", replica_name(ctx));
     ctx.host.log(log_event::REPLICA_CONNECTED, &line);

@@ -3,14 +3,15 @@
 //! Commands that change libraries are propagated unchanged. For a function call, the log and the replicas get the
 //! changes that the function makes.
 
-use super::{Access, Kind, RUNS, error_line, key_count, kill_running};
-use crate::common::compression;
-use crate::rows::{ALL_SHARDS, CHANGE, PER_SHARD, READ, UNORDERED, container, help};
+use super::{ANY_READ, ANY_USE, Access, Kind, RUNS, error_line, key_count, kill_running};
+use crate::common::{compression, is_flush_mode};
+use crate::rows::{ALL_SHARDS, PER_SHARD, UNORDERED, container, help};
 use dovetail_base::glob::{self, CaseFold};
+use dovetail_context::collections::propagate_list;
 use dovetail_context::error::UNREADABLE_FOOTER;
 use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, refuse};
 use dovetail_dataset::rdb::dump::{
     FunctionPayloadError, dump_functions, for_older_servers, restore_functions,
 };
@@ -34,23 +35,18 @@ const fn calls(name: &'static str, run: Handler) -> Spec {
         .traits(Traits::RUNS_FUNCTION)
 }
 
-/// The commands that call functions.
 pub(crate) const SPECS: &[Spec] = &[
-    calls("fcall", fcall)
+    calls("fcall", |ctx, args| call(ctx, args, Access::ReadWrite))
         .flags(RUNS)
-        .keys(&[Keys::counted(2, CHANGE).note(
-            "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE",
-        )])
+        .keys(ANY_USE)
         .doc(SYNTAX, "Calls a function of a library."),
-    calls("fcall_ro", fcall_ro)
+    calls("fcall_ro", |ctx, args| call(ctx, args, Access::ReadOnly))
         .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READ).note(
-            "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
-        )])
+        .keys(ANY_READ)
         .doc(SYNTAX, "Calls a function of a library that may not write."),
 ];
 
-const fn sub(name: &'static str, arity: i16, run: Handler, flags: Flags) -> Spec {
+const fn sub(name: &'static str, arity: i16, flags: Flags, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Scripting, "7.0.0", "O(1)")
         .flags(flags)
@@ -59,67 +55,52 @@ const fn sub(name: &'static str, arity: i16, run: Handler, flags: Flags) -> Spec
 const CHANGES: Flags = Flags::NOSCRIPT.union(Flags::WRITE);
 const DURING_SCRIPTS: Flags = Flags::NOSCRIPT.union(Flags::ALLOW_BUSY);
 
-/// The commands that manage libraries.
 pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("function", Group::Scripting, "7.0.0")
     .doc("", "Manages the libraries of functions.")
     .subcommands(&[
-        sub("delete", 3, delete, CHANGES)
+        sub("delete", 3, CHANGES, delete)
             .tips(ALL_SHARDS)
             .doc("library-name", "Removes a library and its functions."),
-        sub("dump", 2, dump, Flags::NOSCRIPT)
-            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
+        sub("dump", 2, Flags::NOSCRIPT, dump)
+            .cost(PER_FUNCTION)
             .doc("", "Returns all libraries as bytes for FUNCTION RESTORE."),
-        sub("flush", -2, flush, CHANGES)
-            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
+        sub("flush", -2, CHANGES, flush)
+            .cost(PER_FUNCTION)
             .tips(ALL_SHARDS)
             .doc("[ASYNC | SYNC]", "Removes all libraries."),
         help(Group::Scripting, "7.0.0"),
-        sub("kill", 2, kill, DURING_SCRIPTS)
-            .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
-            .doc("", "Ends the running function if it has not written yet."),
-        sub("list", -2, list, Flags::NOSCRIPT)
-            .of(Group::Scripting, "7.0.0", PER_FUNCTION)
+        sub("kill", 2, DURING_SCRIPTS, |ctx, _| {
+            kill_running(ctx, Kind::Function)
+        })
+        .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
+        .doc("", "Ends the running function if it has not written yet."),
+        sub("list", -2, Flags::NOSCRIPT, list)
+            .cost(PER_FUNCTION)
             .tips(UNORDERED)
             .doc(
                 "[LIBRARYNAME library-name-pattern] [WITHCODE]",
                 "Lists the libraries with their functions.",
             ),
-        sub("load", -3, load, CHANGES.union(Flags::DENYOOM))
-            .of(
-                Group::Scripting,
-                "7.0.0",
-                "O(N) where N is the length of the code",
-            )
+        sub("load", -3, CHANGES.union(Flags::DENYOOM), load)
+            .cost("O(N) where N is the length of the code")
             .tips(ALL_SHARDS)
             .doc("[REPLACE] function-code", "Adds a library."),
-        sub("restore", -3, restore, CHANGES.union(Flags::DENYOOM))
-            .of(
-                Group::Scripting,
-                "7.0.0",
-                "O(N) where N is the number of functions in the payload",
-            )
+        sub("restore", -3, CHANGES.union(Flags::DENYOOM), restore)
+            .cost("O(N) where N is the number of functions in the payload")
             .tips(ALL_SHARDS)
             .doc(
                 "serialized-value [FLUSH | APPEND | REPLACE]",
                 "Adds the libraries that FUNCTION DUMP has returned.",
             ),
-        sub("stats", 2, stats, DURING_SCRIPTS)
+        sub("stats", 2, DURING_SCRIPTS, stats)
             .tips(PER_SHARD)
             .doc("", "Returns the running function, and how many there are."),
     ])];
 
-fn fcall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    call(ctx, args, Access::ReadWrite)
-}
-
-fn fcall_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    call(ctx, args, Access::ReadOnly)
-}
-
 fn call(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     let functions = &mut ctx.scripts.functions;
     let function = functions.find(args.get(1)).cloned();
-    let function = function.ok_or(CmdError::fixed("ERR Function not found"))?;
+    let function = function.ok_or("ERR Function not found")?;
     functions.revive().map_err(error_line)?;
     let keys = key_count(args, CmdError::fixed("ERR Bad number of keys provided"))?;
     super::prepare_run(ctx, args, Callee::Function(function), keys, access)
@@ -127,7 +108,7 @@ fn call(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
 
 fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !ctx.scripts.functions.delete(args.get(2)) {
-        return Err(CmdError::fixed("ERR Library not found"));
+        return refuse("ERR Library not found");
     }
     ctx.keyspace.count_change();
     ctx.reply.ok();
@@ -135,11 +116,8 @@ fn delete(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    let sources = ctx
-        .scripts
-        .functions
-        .libraries()
-        .map(|library| &*library.source);
+    let libraries = ctx.scripts.functions.libraries();
+    let sources = libraries.map(|library| &*library.source);
     let payload = dump_functions(sources, compression(ctx));
     ctx.reply.bulk(&payload);
     Ok(())
@@ -147,23 +125,16 @@ fn dump(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 
 /// FUNCTION FLUSH frees the memory at once even with ASYNC, because it only has to drop one Lua VM.
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    match (args.len(), args.try_get(2)) {
-        (2, _) => {}
-        (3, Some(word)) if is(word, "async") || is(word, "sync") => {}
-        (3, _) => {
-            let text = "ERR FUNCTION FLUSH only supports SYNC|ASYNC option";
-            return Err(CmdError::fixed(text));
-        }
-        _ => return Err(ctx.usage_error(args)),
+    if args.len() > 3 {
+        return Err(ctx.usage_error(args));
+    }
+    if !args.try_get(2).is_none_or(is_flush_mode) {
+        return refuse("ERR FUNCTION FLUSH only supports SYNC|ASYNC option");
     }
     ctx.scripts.functions.flush();
     ctx.keyspace.count_change();
     ctx.reply.ok();
     Ok(())
-}
-
-fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    kill_running(ctx, Kind::Function)
 }
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -173,7 +144,7 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if is(word, "withcode") && !has_code {
             has_code = true;
         } else if is(word, "libraryname") && pattern.is_none() {
-            let missing = CmdError::fixed("ERR library name argument was not given");
+            let missing = "ERR library name argument was not given";
             pattern = Some(words.next().ok_or(missing)?);
         } else {
             return Err(CmdError::quoting("ERR Unknown argument ", word, ""));
@@ -207,9 +178,8 @@ fn describe(function: &Function, reply: &mut Reply<'_>) {
     reply
         .field("description")
         .bulk_or_null(function.description.as_ref());
-    reply.bulk(b"flags");
     let flags = function.flags.names();
-    reply.set(flags.len());
+    reply.field("flags").set(flags.len());
     for flag in flags {
         reply.simple(flag);
     }
@@ -244,17 +214,16 @@ fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let policy = match (args.len(), args.try_get(3)) {
-        (3, _) => RestorePolicy::Append,
-        (4, Some(word)) if is(word, "append") => RestorePolicy::Append,
-        (4, Some(word)) if is(word, "replace") => RestorePolicy::Replace,
-        (4, Some(word)) if is(word, "flush") => RestorePolicy::Flush,
-        (4, _) => {
-            return Err(CmdError::fixed(
+    let policy = match args.try_get(3).unwrap_or(b"append") {
+        _ if args.len() > 4 => return Err(ctx.usage_error(args)),
+        word if is(word, "append") => RestorePolicy::Append,
+        word if is(word, "replace") => RestorePolicy::Replace,
+        word if is(word, "flush") => RestorePolicy::Flush,
+        _ => {
+            return refuse(
                 "ERR Wrong restore policy given, value should be either FLUSH, APPEND or REPLACE.",
-            ));
+            );
         }
-        _ => return Err(ctx.usage_error(args)),
     };
     let sources = restore_functions(args.get(2), ctx.footer_check());
     let sources = sources.map_err(|error| match error {
@@ -266,9 +235,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         functions.restore(&sources, policy, loader)
     })?;
     if let Some(Cow::Owned(payload)) = for_older_servers(args.get(2)) {
-        let mut words: Vec<&[u8]> = vec![b"FUNCTION", b"RESTORE", &payload];
-        words.extend(args.try_get(3));
-        ctx.propagate_as(&words);
+        propagate_list(ctx, &[b"FUNCTION", b"RESTORE", &payload], args.iter_from(3));
     }
     ctx.reply.ok();
     Ok(())
@@ -288,9 +255,8 @@ fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
             reply.map(3);
             reply.field("name").bulk(name);
             reply.field("command").bulks(words);
-            reply.bulk(b"duration_ms");
             let duration = ctx.now.monotonic.minus(since.monotonic);
-            reply.unsigned(duration.as_millis());
+            reply.field("duration_ms").unsigned(duration.as_millis());
         }
     }
     let functions = &ctx.scripts.functions;

@@ -4,12 +4,13 @@
 
 pub(crate) mod functions;
 
+use crate::common::is_flush_mode;
 use crate::rows::{ALL_NODES, CHANGE, READ, container, help};
 use dovetail_base::number::parse_i64;
 use dovetail_connections::SessionFlags;
 use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_resp::Args;
 use dovetail_scripting::{Callee, ScriptRun};
 
@@ -19,10 +20,14 @@ const RUNS: Flags = Flags::NOSCRIPT
     .union(Flags::NO_MANDATORY_KEYS)
     .union(Flags::MOVABLE_KEYS);
 
+const ANY_USE: &[Keys] = &[Keys::counted(2, CHANGE)
+    .note("We cannot tell how the keys will be used so we assume the worst, RW and UPDATE")];
+const ANY_READ: &[Keys] = &[Keys::counted(2, READ)
+    .note("We cannot tell how the keys will be used so we assume the worst, RO and ACCESS")];
 const SYNTAX: &str = "script numkeys [key [key ...]] [arg [arg ...]]";
 const SHA_SYNTAX: &str = "sha1 numkeys [key [key ...]] [arg [arg ...]]";
 
-const fn runs(name: &'static str, run: Handler, since: &'static str) -> Spec {
+const fn runs(name: &'static str, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, -3, run)
         .of(
             Group::Scripting,
@@ -32,75 +37,65 @@ const fn runs(name: &'static str, run: Handler, since: &'static str) -> Spec {
         .flags(RUNS)
 }
 
-/// The commands that run scripts.
 pub(crate) const SPECS: &[Spec] = &[
-    runs("eval", eval, "2.6.0")
-        .flags(RUNS.union(Flags::MAY_REPLICATE))
-        .keys(&[Keys::counted(2, CHANGE).note(
-            "We cannot tell how the keys will be used so we assume the worst, RW and UPDATE",
-        )])
-        .doc(SYNTAX, "Runs a Lua script."),
-    runs("eval_ro", eval_ro, "7.0.0")
-        .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READ).note(
-            "We cannot tell how the keys will be used so we assume the worst, RO and ACCESS",
-        )])
-        .doc(SYNTAX, "Runs a Lua script that may not write."),
-    runs("evalsha", evalsha, "2.6.0")
-        .traits(Traits::RUNS_CACHED_SCRIPT)
-        .flags(RUNS.union(Flags::MAY_REPLICATE))
-        .keys(&[Keys::counted(2, CHANGE)])
-        .doc(SHA_SYNTAX, "Runs a cached Lua script."),
-    runs("evalsha_ro", evalsha_ro, "7.0.0")
-        .traits(Traits::RUNS_CACHED_SCRIPT)
-        .flags(RUNS.union(Flags::READONLY))
-        .keys(&[Keys::counted(2, READ)])
-        .doc(SHA_SYNTAX, "Runs a cached Lua script that may not write."),
+    runs("eval", "2.6.0", |ctx, args| {
+        evaluate(ctx, args, Access::ReadWrite)
+    })
+    .flags(RUNS.union(Flags::MAY_REPLICATE))
+    .keys(ANY_USE)
+    .doc(SYNTAX, "Runs a Lua script."),
+    runs("eval_ro", "7.0.0", |ctx, args| {
+        evaluate(ctx, args, Access::ReadOnly)
+    })
+    .flags(RUNS.union(Flags::READONLY))
+    .keys(ANY_READ)
+    .doc(SYNTAX, "Runs a Lua script that may not write."),
+    runs("evalsha", "2.6.0", |ctx, args| {
+        evaluate_cached(ctx, args, Access::ReadWrite)
+    })
+    .traits(Traits::RUNS_CACHED_SCRIPT)
+    .flags(RUNS.union(Flags::MAY_REPLICATE))
+    .keys(&[Keys::counted(2, CHANGE)])
+    .doc(SHA_SYNTAX, "Runs a cached Lua script."),
+    runs("evalsha_ro", "7.0.0", |ctx, args| {
+        evaluate_cached(ctx, args, Access::ReadOnly)
+    })
+    .traits(Traits::RUNS_CACHED_SCRIPT)
+    .flags(RUNS.union(Flags::READONLY))
+    .keys(&[Keys::counted(2, READ)])
+    .doc(SHA_SYNTAX, "Runs a cached Lua script that may not write."),
 ];
 
-const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
+const fn sub(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     Spec::new(name, arity, run)
         .of(Group::Scripting, since, "O(1)")
         .flags(Flags::NOSCRIPT)
 }
 
-/// The commands that manage the script cache.
 pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("script", Group::Scripting, "2.6.0")
     .doc("", "Manages the cache of Lua scripts.")
     .subcommands(&[
-        sub("debug", 3, debug, "3.2.0")
+        sub("debug", 3, "3.2.0", debug)
             .doc("<YES | SYNC | NO>", "Lets the client debug its scripts."),
-        sub("exists", -3, exists, "2.6.0")
-            .of(
-                Group::Scripting,
-                "2.6.0",
-                "O(N) where N is the number of names",
-            )
+        sub("exists", -3, "2.6.0", exists)
+            .cost("O(N) where N is the number of names")
             .tips(&[
                 "request_policy:all_shards",
                 "response_policy:agg_logical_and",
             ])
             .doc("sha1 [sha1 ...]", "Checks which scripts are in the cache."),
-        sub("flush", -2, flush, "2.6.0")
-            .of(
-                Group::Scripting,
-                "2.6.0",
-                "O(N) where N is the number of scripts",
-            )
+        sub("flush", -2, "2.6.0", flush)
+            .cost("O(N) where N is the number of scripts")
             .tips(ALL_NODES)
             .history(&[("6.2.0", "`ASYNC` and `SYNC`.")])
             .doc("[ASYNC | SYNC]", "Removes all scripts from the cache."),
         help(Group::Scripting, "5.0.0"),
-        sub("kill", 2, kill, "2.6.0")
+        sub("kill", 2, "2.6.0", |ctx, _| kill_running(ctx, Kind::Script))
             .flags(Flags::NOSCRIPT.union(Flags::ALLOW_BUSY))
             .tips(&["request_policy:all_shards", "response_policy:one_succeeded"])
             .doc("", "Ends the running script if it has not written yet."),
-        sub("load", 3, load, "2.6.0")
-            .of(
-                Group::Scripting,
-                "2.6.0",
-                "O(N) where N is the length of the script",
-            )
+        sub("load", 3, "2.6.0", load)
+            .cost("O(N) where N is the length of the script")
             .flags(Flags::NOSCRIPT.union(Flags::STALE))
             .tips(ALL_NODES)
             .doc("script", "Adds a script to the cache."),
@@ -111,22 +106,6 @@ pub(crate) const CONTAINER_SPECS: &[Spec] = &[container("script", Group::Scripti
 enum Access {
     ReadWrite,
     ReadOnly,
-}
-
-fn eval(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    evaluate(ctx, args, Access::ReadWrite)
-}
-
-fn eval_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    evaluate(ctx, args, Access::ReadOnly)
-}
-
-fn evalsha(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    evaluate_cached(ctx, args, Access::ReadWrite)
-}
-
-fn evalsha_ro(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    evaluate_cached(ctx, args, Access::ReadOnly)
 }
 
 fn evaluate(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
@@ -156,28 +135,24 @@ fn find_or_compile(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcom
 
 fn evaluate_cached(ctx: &mut Ctx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     if ctx.session().flags.intersects(SessionFlags::DEBUGGER) {
-        let text = "ERR Please use EVAL instead of EVALSHA for debugging";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Please use EVAL instead of EVALSHA for debugging");
     }
-    let missing = || CmdError::fixed("NOSCRIPT No matching script. Please use EVAL.");
+    let missing = "NOSCRIPT No matching script. Please use EVAL.";
     let name = args.get(1);
     if name.len() != size_of::<dovetail_scripting::Sha>() {
-        return Err(missing());
+        return refuse(missing);
     }
     let keys = key_count(args, CmdError::NotInteger)?;
-    let script = ctx.scripts.find(name).ok_or_else(missing)?;
+    let script = ctx.scripts.find(name).ok_or(missing)?;
     prepare_run(ctx, args, Callee::Script(script), keys, access)
 }
 
 /// Parses the `numkeys` argument. `no_number` is the error if it is not a number.
 fn key_count(args: &Args<'_>, no_number: CmdError) -> Result<usize, CmdError> {
     let count = parse_i64(args.get(2)).ok_or(no_number)?;
-    let Ok(count) = usize::try_from(count) else {
-        return Err(CmdError::fixed("ERR Number of keys can't be negative"));
-    };
+    let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
     if count > args.len() - 3 {
-        let text = "ERR Number of keys can't be greater than number of args";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Number of keys can't be greater than number of args");
     }
     Ok(count)
 }
@@ -196,12 +171,10 @@ fn prepare_run(
     );
     let declared = ctx.scripts.declared_by(&callee);
     if access == Access::ReadOnly && declared.any && !declared.no_writes {
-        let text = "ERR Can not execute a script with write flag using *_ro command.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Can not execute a script with write flag using *_ro command.");
     }
     if declared.no_cluster && ctx.cluster.is_some() && !ctx.replays_records() {
-        let text = "ERR Can not run script on cluster, 'no-cluster' flag is set.";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR Can not run script on cluster, 'no-cluster' flag is set.");
     }
     let read_only = access == Access::ReadOnly || declared.no_writes;
     let vm = ctx.scripts.vm_of(&callee);
@@ -214,7 +187,7 @@ fn prepare_run(
         words.clear();
         for word in args.iter_from(3) {
             if !words.push(word) {
-                return Err(CmdError::fixed("ERR the request is too long"));
+                return refuse("ERR the request is too long");
             }
         }
     }
@@ -236,23 +209,20 @@ fn error_line(line: Vec<u8>) -> CmdError {
 }
 
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let has_unsent = ctx
-        .clients
-        .get(ctx.conn)
-        .is_some_and(|conn| conn.unsent > 0);
+    let conn = ctx.clients.get(ctx.conn);
+    let has_unsent = conn.is_some_and(|conn| conn.unsent > 0);
     if has_unsent || !ctx.reply.buf.is_empty() {
         // The client could mistake a pending reply for output of the debugger.
-        let text = "ERR SCRIPT DEBUG must be called outside a pipeline";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR SCRIPT DEBUG must be called outside a pipeline");
     }
     let mode = match args.get(2) {
         word if is(word, "no") => SessionFlags::default(),
         word if is(word, "yes") => SessionFlags::DEBUGS_COPY,
         word if is(word, "sync") => SessionFlags::DEBUGS_SYNC,
-        _ => return Err(CmdError::fixed("ERR Use SCRIPT DEBUG YES/SYNC/NO")),
+        _ => return refuse("ERR Use SCRIPT DEBUG YES/SYNC/NO"),
     };
     if mode != SessionFlags::default() && !ctx.scripts.has_debugger() {
-        return Err(CmdError::fixed("ERR The Lua debugger is not available"));
+        return refuse("ERR The Lua debugger is not available");
     }
     let session = ctx.session();
     session.flags.clear(SessionFlags::DEBUGGER);
@@ -271,13 +241,8 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    match (args.len(), args.try_get(2)) {
-        (2, _) => {}
-        (3, Some(word)) if is(word, "async") || is(word, "sync") => {}
-        _ => {
-            let text = "ERR SCRIPT FLUSH only support SYNC|ASYNC option";
-            return Err(CmdError::fixed(text));
-        }
+    if args.len() > 3 || !args.try_get(2).is_none_or(is_flush_mode) {
+        return refuse("ERR SCRIPT FLUSH only support SYNC|ASYNC option");
     }
     debug_assert!(
         !ctx.scripts.is_running,
@@ -286,10 +251,6 @@ fn flush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     ctx.scripts.flush();
     ctx.reply.ok();
     Ok(())
-}
-
-fn kill(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    kill_running(ctx, Kind::Script)
 }
 
 /// The target of a kill command: a script (SCRIPT KILL) or a function (FUNCTION KILL).
@@ -301,21 +262,19 @@ enum Kind {
 
 /// Ends the slow script or function, if it is of this kind and has not written yet.
 fn kill_running(ctx: &mut Ctx<'_>, kind: Kind) -> Outcome {
-    let Some(busy) = &mut ctx.scripts.busy else {
-        let text = "NOTBUSY No scripts in execution right now.";
-        return Err(CmdError::fixed(text));
-    };
+    let busy = ctx.scripts.busy.as_mut();
+    let busy = busy.ok_or("NOTBUSY No scripts in execution right now.")?;
     if busy.function.is_some() != (kind == Kind::Function) {
         return Err(CmdError::fixed(busy.error()));
     }
-    // A script in the debugger may be killed even after a write, because the debugger's `abort` can also end it
-    // halfway.
+    // A script in the debugger may be killed even after a write: the debugger's command `abort` could stop it at the
+    // same point.
     if busy.has_written && !busy.is_debugged {
-        return Err(CmdError::fixed(
+        return refuse(
             "UNKILLABLE Sorry the script already executed write commands against the dataset. You \
              can either wait the script termination or kill the server in a hard way using the \
              SHUTDOWN NOSAVE command.",
-        ));
+        );
     }
     busy.is_killed = true;
     ctx.reply.ok();

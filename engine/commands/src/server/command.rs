@@ -1,68 +1,62 @@
 //! COMMAND: descriptions of all commands, for clients and their libraries.
 
+use super::row;
 use crate::rows::{ANY_STATE, UNORDERED, help};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_context::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
-use dovetail_context::options::is;
+use dovetail_context::options::{choice, is};
 use dovetail_context::spec::{Begin, Categories, Find, Handler};
 use dovetail_context::table::Row;
 use dovetail_context::{
-    CmdError, CommandId, CommandTable, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, docs,
+    CmdError, CommandId, CommandTable, Ctx, Flags, Group, Keys, Outcome, Spec, docs, refuse,
 };
 use dovetail_resp::{Args, OwnedArgs, Reply};
 
 const PER_ARGUMENT: &str = "O(N) where N is the number of arguments";
 const PER_COMMAND: &str = "O(N) where N is the number of commands";
 
-const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Server, "7.0.0", cost)
-        .flags(ANY_STATE)
+const fn sub(name: &'static str, arity: i16, cost: &'static str, run: Handler) -> Spec {
+    row(name, arity, "7.0.0", ANY_STATE, run)
+        .cost(cost)
         .categories(Categories::CONNECTION)
 }
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("command", -1, command)
-    .of(Group::Server, "2.8.13", PER_COMMAND)
-    .flags(ANY_STATE)
+pub(crate) const SPECS: &[Spec] = &[row("command", -1, "2.8.13", ANY_STATE, info)
+    .cost(PER_COMMAND)
     .categories(Categories::CONNECTION)
     .tips(UNORDERED)
     .doc("", "Describes all commands.")
     .subcommands(&[
-        sub("count", 2, count, "O(1)")
-            .of(Group::Server, "2.8.13", "O(1)")
+        sub("count", 2, "O(1)", count)
+            .since("2.8.13")
             .doc("", "Counts the commands."),
-        sub("docs", -2, command_docs, PER_COMMAND)
+        sub("docs", -2, PER_COMMAND, command_docs)
             .tips(UNORDERED)
             .doc(
                 "[command-name [command-name ...]]",
                 "Returns the documentation of commands.",
             ),
-        sub("getkeys", -3, getkeys, PER_ARGUMENT)
-            .of(Group::Server, "2.8.13", PER_ARGUMENT)
+        sub("getkeys", -3, PER_ARGUMENT, getkeys)
+            .since("2.8.13")
             .doc(
                 "command [arg [arg ...]]",
                 "Returns the arguments of a request that are keys.",
             ),
-        sub("getkeysandflags", -3, getkeysandflags, PER_ARGUMENT).doc(
+        sub("getkeysandflags", -3, PER_ARGUMENT, getkeysandflags).doc(
             "command [arg [arg ...]]",
             "Returns the arguments of a request that are keys, and how they are used.",
         ),
         help(Group::Server, "5.0.0").categories(Categories::CONNECTION),
-        sub("info", -2, info, PER_COMMAND)
-            .of(Group::Server, "2.8.13", PER_COMMAND)
+        sub("info", -2, PER_COMMAND, info)
+            .since("2.8.13")
             .tips(UNORDERED)
             .history(&[("7.0.0", "All commands without a name.")])
             .doc("[command-name [command-name ...]]", "Describes commands."),
-        sub("list", -2, list, PER_COMMAND).tips(UNORDERED).doc(
+        sub("list", -2, PER_COMMAND, list).tips(UNORDERED).doc(
             "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
             "Lists the names of commands.",
         ),
     ])];
-
-fn command(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    describe_all(ctx);
-    Ok(())
-}
 
 fn count(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.reply.count(ctx.commands.top_level().count());
@@ -75,9 +69,8 @@ fn command_docs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let rows: Vec<CommandId> = if args.len() == 2 {
         commands.top_level().map(|(id, _)| id).collect()
     } else {
-        args.iter_from(2)
-            .filter_map(|name| commands.find_full(name))
-            .collect()
+        let find = |name| commands.find_full(name);
+        args.iter_from(2).filter_map(find).collect()
     };
     docs::write_all(&mut ctx.reply, commands, &rows);
     Ok(())
@@ -99,15 +92,20 @@ fn getkeysandflags(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     for key in keys {
         ctx.reply.array(2);
         ctx.reply.bulk(request.get(key.index));
-        write_key_flags(&mut ctx.reply, resolved_flags(spec, key.flags, &request));
+        let flags = resolved_flags(spec, key.flags, &request);
+        write_words(&mut ctx.reply, flags.names(), "");
     }
     Ok(())
 }
 
-/// Replies: an array of descriptions, with null for unknown names.
+/// Runs COMMAND and COMMAND INFO. Replies: an array of descriptions, with null for unknown names; without names, the
+/// descriptions of all commands.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if args.len() == 2 {
-        describe_all(ctx);
+    if args.len() <= 2 {
+        ctx.reply.array(ctx.commands.top_level().count());
+        for (id, _) in ctx.commands.top_level() {
+            describe(&mut ctx.reply, ctx.commands, id);
+        }
         return Ok(());
     }
     ctx.reply.array(args.len() - 2);
@@ -121,45 +119,33 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let commands = ctx.commands;
-    let wanted: Filter<'_> = match args.len() {
-        2 => Box::new(|_| true),
-        5 if is(args.get(2), "filterby") => filter(args.get(3), args.get(4))?,
+    let what = args.try_get(4).unwrap_or_default();
+    let is_wanted: Filter = match args.len() {
+        2 => |_, _| true,
+        5 if is(args.get(2), "filterby") => choice(args.get(3), FILTERS).ok_or(CmdError::Syntax)?,
         _ => return Err(CmdError::Syntax),
     };
-    let names: Vec<&str> = commands
-        .rows()
-        .filter(|(_, row)| !row.current_name.is_empty() && wanted(row))
-        .map(|(_, row)| &*row.full_name)
-        .collect();
+    let rows = ctx.commands.rows().map(|(_, row)| row);
+    let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, what));
+    let names: Vec<&str> = rows.map(|row| &*row.full_name).collect();
     ctx.reply.bulks(names);
     Ok(())
 }
 
-/// The FILTERBY option of COMMAND LIST: returns true for the commands to list.
-type Filter<'w> = Box<dyn Fn(&Row) -> bool + 'w>;
+/// Whether COMMAND LIST shows a command, given the value of the option FILTERBY.
+type Filter = fn(&Row, &[u8]) -> bool;
 
-fn filter<'w>(by: &[u8], what: &'w [u8]) -> Result<Filter<'w>, CmdError> {
-    Ok(match by {
-        by if is(by, "module") => Box::new(|row| {
-            row.module
-                .is_some_and(|module| what.eq_ignore_ascii_case(module.name.as_bytes()))
-        }),
-        by if is(by, "pattern") => {
-            Box::new(|row| glob::matches(what, row.full_name.as_bytes(), CaseFold::Insensitive))
-        }
-        by if is(by, "aclcat") => {
-            let mut names = Categories::NAMES.iter();
-            let category = names
-                .find(|(_, name)| is(what, name))
-                .map(|(category, _)| *category);
-            Box::new(move |row| {
-                category.is_some_and(|category| row.spec.all_categories().intersects(category))
-            })
-        }
-        _ => return Err(CmdError::Syntax),
-    })
-}
+const FILTERS: &[(&str, Filter)] = &[
+    ("module", |row, name| {
+        row.module.is_some_and(|it| is(name, it.name))
+    }),
+    ("pattern", |row, pattern| {
+        glob::matches(pattern, row.full_name.as_bytes(), CaseFold::Insensitive)
+    }),
+    ("aclcat", |row, name| {
+        row.spec.all_categories().names().any(|it| is(name, it))
+    }),
+];
 
 /// Copies the command that COMMAND GETKEYS is asked about: the words from index 2 on.
 fn request(args: &Args<'_>) -> OwnedArgs {
@@ -176,17 +162,11 @@ fn keys(
     let unknown = |_| CmdError::fixed("ERR Invalid command specified");
     let row = commands.row(commands.resolve(request).map_err(unknown)?);
     let spec = row.spec;
-    if spec
-        .keys
-        .iter()
-        .all(|keys| keys.flags.intersects(KeyFlags::NOT_KEY))
-    {
-        return Err(CmdError::fixed("ERR The command has no key arguments"));
+    if !spec.keys.iter().any(Keys::are_real) {
+        return refuse("ERR The command has no key arguments");
     }
     if !spec.accepts(request) {
-        return Err(CmdError::fixed(
-            "ERR Invalid number of arguments specified for command",
-        ));
+        return refuse("ERR Invalid number of arguments specified for command");
     }
     let keys = keys_of(spec, request).unwrap_or_default();
     debug_assert!(
@@ -195,19 +175,9 @@ fn keys(
         spec.name
     );
     if keys.is_empty() && !spec.flags.intersects(Flags::NO_MANDATORY_KEYS) {
-        return Err(CmdError::fixed(
-            "ERR Invalid arguments specified for command",
-        ));
+        return refuse("ERR Invalid arguments specified for command");
     }
     Ok((spec, keys))
-}
-
-fn describe_all(ctx: &mut Ctx<'_>) {
-    let commands = ctx.commands;
-    ctx.reply.array(commands.top_level().count());
-    for (id, _) in commands.top_level() {
-        describe(&mut ctx.reply, commands, id);
-    }
 }
 
 /// Writes the ten fields that COMMAND returns for a command.
@@ -249,49 +219,36 @@ fn write_words<'n>(reply: &mut Reply<'_>, names: impl Iterator<Item = &'n str>, 
     }
 }
 
-fn write_key_flags(reply: &mut Reply<'_>, flags: KeyFlags) {
-    write_words(reply, flags.names(), "");
-}
-
-/// Writes one key specification.
 fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
     reply.map(if keys.notes.is_empty() { 3 } else { 4 });
     if !keys.notes.is_empty() {
         reply.field("notes").bulk(keys.notes.as_bytes());
     }
-    reply.bulk(b"flags");
-    write_key_flags(reply, keys.flags);
+    write_words(reply.field("flags"), keys.flags.names(), "");
     reply.bulk(b"begin_search");
     match keys.begin {
-        Begin::Index(index) => write_method(reply, "index", &[("index", i64::from(index))]),
+        Begin::Index(index) => write_method(reply, "index", &["index"], &[index.into()]),
         Begin::Keyword(word, from) => {
             head_of_method(reply, "keyword", 2);
             reply.field("keyword").bulk(word.as_bytes());
             reply.field("startfrom").integer(i64::from(from));
         }
-        Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[]),
+        Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[], &[]),
     }
     reply.bulk(b"find_keys");
     let is_untold = matches!(keys.begin, Begin::HiddenKeyword(..));
     match keys.find {
-        _ if is_untold => write_method(reply, "unknown", &[]),
+        _ if is_untold => write_method(reply, "unknown", &[], &[]),
         Find::Range { last, step, limit } => {
-            let range = [
-                ("lastkey", last.into()),
-                ("keystep", step.into()),
-                ("limit", limit.into()),
-            ];
-            write_method(reply, "range", &range);
+            let numbers = [last.into(), step.into(), limit.into()];
+            write_method(reply, "range", &["lastkey", "keystep", "limit"], &numbers);
         }
         Find::KeyNum { count, first, step } => {
-            let numbers = [
-                ("keynumidx", count.into()),
-                ("firstkey", first.into()),
-                ("keystep", step.into()),
-            ];
-            write_method(reply, "keynum", &numbers);
+            let names = ["keynumidx", "firstkey", "keystep"];
+            let numbers = [count, first, step].map(i64::from);
+            write_method(reply, "keynum", &names, &numbers);
         }
-        Find::Unknown => write_method(reply, "unknown", &[]),
+        Find::Unknown => write_method(reply, "unknown", &[], &[]),
     }
 }
 
@@ -301,9 +258,10 @@ fn head_of_method(reply: &mut Reply<'_>, kind: &str, fields: usize) {
     reply.field("spec").map(fields);
 }
 
-fn write_method(reply: &mut Reply<'_>, kind: &str, fields: &[(&str, i64)]) {
-    head_of_method(reply, kind, fields.len());
-    for (name, value) in fields {
-        reply.field(name).integer(*value);
+/// Writes the value of `begin_search` or `find_keys`: its type `kind`, and its parameters, which are all numbers.
+fn write_method(reply: &mut Reply<'_>, kind: &str, names: &[&str], numbers: &[i64]) {
+    head_of_method(reply, kind, names.len());
+    for (name, number) in names.iter().zip(numbers) {
+        reply.field(name).integer(*number);
     }
 }

@@ -1,10 +1,12 @@
 //! CONFIG: reads and changes settings, and writes them back to the configuration file.
 
+use super::row;
 use crate::rows::{ADMIN, ALL_NODES, container, help};
 use dovetail_config::{
     Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
 };
 use dovetail_context::ctx::HostError;
+use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
 use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec, roles};
 use dovetail_replication::ResyncCounts;
@@ -14,39 +16,37 @@ use dovetail_seam::log_event;
 const PER_LINE: &str = "O(N) where N is the length of the file";
 const PER_DIRECTIVE: &str = "O(N) where N is the number of directives";
 
-const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Server, "2.0.0", cost)
-        .flags(ADMIN)
+const fn sub(name: &'static str, arity: i16, cost: &'static str, run: Handler) -> Spec {
+    row(name, arity, "2.0.0", ADMIN, run).cost(cost)
 }
 
 pub(crate) const SPECS: &[Spec] = &[container("config", Group::Server, "2.0.0")
     .doc("", "Reads and changes the configuration.")
     .subcommands(&[
-        sub("get", -3, get, PER_DIRECTIVE)
+        sub("get", -3, PER_DIRECTIVE, get)
             .history(&[("7.0.0", "Several patterns in one call.")])
             .doc(
                 "parameter [parameter ...]",
                 "Returns the directives that match patterns.",
             ),
         help(Group::Server, "5.0.0"),
-        sub("info", -3, info, PER_DIRECTIVE)
-            .of(Group::Server, "9.2.0", PER_DIRECTIVE)
+        sub("info", -3, PER_DIRECTIVE, info)
+            .since("9.2.0")
             .doc(
                 "parameter [parameter ...]",
                 "Describes the directives that match patterns: their values, ranges, defaults and purpose.",
             ),
-        sub("resetstat", 2, resetstat, "O(1)")
+        sub("resetstat", 2, "O(1)", resetstat)
             .tips(ALL_NODES)
             .doc("", "Resets the statistics to zero."),
-        sub("rewrite", 2, rewrite, PER_LINE)
-            .of(Group::Server, "2.8.0", PER_LINE)
+        sub("rewrite", 2, PER_LINE, rewrite)
+            .since("2.8.0")
             .tips(ALL_NODES)
             .doc(
                 "",
                 "Writes the current configuration to the configuration file.",
             ),
-        sub("set", -4, set, PER_DIRECTIVE)
+        sub("set", -4, PER_DIRECTIVE, set)
             .tips(ALL_NODES)
             .history(&[("7.0.0", "Several directives in one call.")])
             .doc(
@@ -115,10 +115,7 @@ fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
         Kind::Memory { low, high } => number(format!("{low}..{high}")),
         Kind::SignedMemory => number(format!("-1..{}", i64::MAX)),
         Kind::MemoryOrPercent => number(String::new()),
-        Kind::OrAuto(inner) => {
-            let (_, _, range) = syntax_of(inner);
-            ("special", "auto".to_owned(), range)
-        }
+        Kind::OrAuto(inner) => ("special", "auto".to_owned(), syntax_of(inner).2),
         Kind::Choice(words) | Kind::Choices(words) => ("enum", words.join(" "), String::new()),
         Kind::Text | Kind::PlainText | Kind::Checked { .. } | Kind::Secret => {
             ("string", String::new(), String::new())
@@ -127,7 +124,6 @@ fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
     }
 }
 
-/// The flags of a directive in CONFIG INFO.
 fn flags_of(row: &Directive) -> String {
     let flags = [
         ("modifiable", row.mutability == Mutability::Mutable),
@@ -164,7 +160,6 @@ fn rewrite(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 /// users.
 type Rewrite = fn(&Config, &[u8], Option<&[Vec<u8>]>) -> Vec<u8>;
 
-/// Rewrites the configuration file, and replies.
 pub(super) fn rewrite_file(ctx: &mut Ctx<'_>, rewrite: Rewrite) -> Outcome {
     let done = rewrite_quietly(ctx, rewrite);
     done.map_err(|HostError(why)| CmdError::text(format!("ERR {why}")))?;
@@ -194,10 +189,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let words: Vec<&[u8]> = args.iter_from(2).collect();
     let pairs: Vec<(&[u8], &[u8])> = words.chunks(2).map(|pair| (pair[0], pair[1])).collect();
-    let needs_dataset = |name: &[u8]| {
-        let mut refused = REFUSED_WHILE_LOADING.iter();
-        refused.any(|refused| name.eq_ignore_ascii_case(refused.as_bytes()))
-    };
+    let needs_dataset = |name| REFUSED_WHILE_LOADING.iter().any(|it| is(name, it));
     debug_assert!(
         (REFUSED_WHILE_LOADING.iter())
             .all(|name| find(name.as_bytes()).is_some_and(|(_, row)| row.aliases.is_empty())),
@@ -211,9 +203,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let refused = |error: SetError| CmdError::text(format!("ERR {error}"));
     let changes = ctx.config.set(&pairs, locality).map_err(refused)?;
     // Setting the name of a certificate file again asks the server to read the file again.
-    let sets_tls = pairs
-        .iter()
-        .any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
+    let sets_tls = (pairs.iter()).any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
     if changes.is_empty() && !sets_tls {
         ctx.reply.ok();
         return Ok(());
@@ -280,30 +270,22 @@ fn apply_to_process(
             "the error would name another directive, because one of these does not exist: {suspects:?}"
         );
         let suspect = changes.iter().find(|(_, row)| suspects.contains(&row.name));
-        suspect
-            .or_else(|| changes.iter().next())
-            .map_or("", |(name, _)| name)
+        let suspect = suspect.or_else(|| changes.iter().next());
+        suspect.map_or("", |(name, _)| name)
     };
     let mut poller = None;
     if changes.contains("poller") {
         let name = ctx.config.network.poller.word();
-        poller = Some(
-            ctx.host
-                .choose_poller(name)
-                .map_err(|why| ("poller", why))?,
-        );
+        let chosen = ctx.host.choose_poller(name);
+        poller = Some(chosen.map_err(|why| ("poller", why))?);
     }
     if !ctx.keyspace.is_policy_available(&ctx.config.memory) {
         let why = HostError("this server does not have this eviction policy".into());
         return Err(("maxmemory-policy", why));
     }
     let done = ctx.host.reconfigure(ctx.config);
-    done.map_err(|why| {
-        (
-            blame(&["maxclients", "oom-score-adj-values", "oom-score-adj", "dir"]),
-            why,
-        )
-    })?;
+    let suspects = ["maxclients", "oom-score-adj-values", "oom-score-adj", "dir"];
+    done.map_err(|why| (blame(&suspects), why))?;
     if sets_tls {
         let done = ctx.host.update_certificates(ctx.config);
         done.map_err(|why| (blame(&[]), why))?;
@@ -318,11 +300,8 @@ fn apply_to_process(
 
 /// Whether a change of the directive `name` affects the cluster bus or the other nodes.
 fn concerns_cluster(name: &str) -> bool {
-    name.starts_with("cluster-")
-        || matches!(
-            name,
-            "port" | "tls-port" | "tls-cluster" | "availability-zone"
-        )
+    let others = ["port", "tls-port", "tls-cluster", "availability-zone"];
+    name.starts_with("cluster-") || others.contains(&name)
 }
 
 /// Applies the changes to the engine, which cannot fail. Directives that are read from the

@@ -1,7 +1,6 @@
 //! A digest of the dataset: equal datasets have equal digests, in whatever order they were written.
 
 use crate::common::db_indexes;
-use dovetail_base::DbIndex;
 use dovetail_context::CmdError;
 use dovetail_context::cold::with_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
@@ -96,36 +95,28 @@ fn digest(prefix: &[&[u8]], entry: Entry<'_>) -> Digest {
     sha.digest().bytes()
 }
 
-/// The digest of one value.
 pub(super) fn of_value(entry: Entry<'_>) -> Digest {
     digest(&[], entry)
 }
 
 /// The digest of all keys of all databases.
-///
-/// # Errors
-/// When a cold value cannot be read.
 pub(super) fn of_all(keyspace: &Keyspace) -> Result<Digest, CmdError> {
-    let mut sum = Digest::default();
+    let (mut sum, mut failure) = (Digest::default(), None);
     for index in db_indexes(keyspace) {
-        add(&mut sum, of_db(keyspace, index)?);
-    }
-    Ok(sum)
-}
-
-fn of_db(keyspace: &Keyspace, index: DbIndex) -> Result<Digest, CmdError> {
-    let of_key = |entry: Entry<'_>| digest(&[&index.0.to_le_bytes(), entry.key()], entry);
-    let (mut sum, mut cursor, mut failure) = (Digest::default(), 0, None);
-    loop {
-        let mut visit = |entry: Entry<'_>| match with_value(keyspace, entry, of_key) {
-            Ok(digest) => add(&mut sum, digest),
-            Err(error) => failure = Some(error),
-        };
-        cursor = keyspace.peek_db(index).scan(cursor, &mut visit);
-        if cursor == 0 || failure.is_some() {
-            return failure.map_or(Ok(sum), Err);
+        let of_key = |entry: Entry<'_>| digest(&[&index.0.to_le_bytes(), entry.key()], entry);
+        let mut cursor = 0;
+        while failure.is_none() {
+            let mut visit = |entry: Entry<'_>| match with_value(keyspace, entry, of_key) {
+                Ok(digest) => add(&mut sum, digest),
+                Err(error) => failure = Some(error),
+            };
+            cursor = keyspace.peek_db(index).scan(cursor, &mut visit);
+            if cursor == 0 {
+                break;
+            }
         }
     }
+    failure.map_or(Ok(sum), Err)
 }
 
 /// The digest as 40 hex digits.

@@ -1,35 +1,31 @@
 //! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
 
+use super::row;
+use crate::common::is_flush_mode;
 use crate::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
 use dovetail_base::DbIndex;
-use dovetail_base::number::parse_i64;
-use dovetail_context::options::is;
-use dovetail_context::spec::Traits;
-use dovetail_context::spec::{Categories, Databases};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_context::options::{existing_db, is, parse_as};
+use dovetail_context::spec::{Categories, Databases, Traits};
+use dovetail_context::{CmdError, Ctx, Flags, Outcome, Spec, module, refuse};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("dbsize", 1, dbsize)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("dbsize", 1, "1.0.0", FAST_READ, dbsize)
         .categories(Categories::KEYSPACE)
         .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
         .doc("", "Counts the keys of the selected database."),
-    Spec::new("flushall", -1, flushall)
+    row("flushall", -1, "1.0.0", Flags::WRITE, flushall)
         .traits(Traits::ONLY_DELETES)
-        .of(Group::Server, "1.0.0", PER_KEY)
-        .flags(Flags::WRITE)
+        .cost(PER_KEY)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .tips(ALL_SHARDS)
         .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
         .databases(Databases::All)
         .doc("[ASYNC | SYNC]", "Removes all keys of all databases."),
-    Spec::new("flushdb", -1, flushdb)
+    row("flushdb", -1, "1.0.0", Flags::WRITE, flushdb)
         .traits(Traits::ONLY_DELETES)
-        .of(Group::Server, "1.0.0", PER_KEY)
-        .flags(Flags::WRITE)
+        .cost(PER_KEY)
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .tips(ALL_SHARDS)
         .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
@@ -37,13 +33,8 @@ pub(crate) const SPECS: &[Spec] = &[
             "[ASYNC | SYNC]",
             "Removes all keys of the selected database.",
         ),
-    Spec::new("swapdb", 3, swapdb)
-        .of(
-            Group::Server,
-            "4.0.0",
-            "O(N) where N is the number of watched keys",
-        )
-        .flags(FAST_WRITE)
+    row("swapdb", 3, "4.0.0", FAST_WRITE, swapdb)
+        .cost("O(N) where N is the number of watched keys")
         .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
         .databases(Databases::Named(1, 2))
         .doc("index1 index2", "Swaps the contents of two databases."),
@@ -57,14 +48,14 @@ fn dbsize(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mode = flush_mode(ctx, args)?;
+    let is_lazy = is_lazy(ctx, args)?;
     ctx.keyspace.flush_all();
     module::dataset_replaced(ctx);
     debug_assert!(
         ctx.keyspace.iter().all(Db::is_empty),
         "FLUSHALL leaves no key"
     );
-    finish(ctx, mode);
+    finish(ctx, is_lazy);
     // Stop a running snapshot, because it still has the removed keys. Replicas that wait for it will ask again.
     let (persist, mut context) = ctx.save_context();
     persist.kill_snapshot(&mut context);
@@ -77,7 +68,7 @@ fn flushall(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn flushdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mode = flush_mode(ctx, args)?;
+    let is_lazy = is_lazy(ctx, args)?;
     ctx.keyspace.flush(ctx.db);
     if ctx.db == DbIndex(0) {
         module::drop_blocks(ctx);
@@ -87,27 +78,18 @@ fn flushdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.keyspace.peek_db(ctx.db).is_empty(),
         "FLUSHDB leaves no key"
     );
-    finish(ctx, mode);
+    finish(ctx, is_lazy);
     Ok(())
 }
 
 fn swapdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.cluster.is_some() {
-        let text = "ERR SWAPDB is not allowed in cluster mode";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR SWAPDB is not allowed in cluster mode");
     }
     ctx.observed.count_incompatible();
-    let index = |word, text| {
-        let index = parse_i64(word).and_then(|index| i32::try_from(index).ok());
-        index.ok_or(CmdError::fixed(text))
-    };
-    let first = index(args.get(1), "ERR invalid first DB index")?;
-    let second = index(args.get(2), "ERR invalid second DB index")?;
-    let known = |index: i32| {
-        let db = u32::try_from(index).ok().map(DbIndex);
-        db.filter(|db| db.index() < ctx.keyspace.count())
-            .ok_or(CmdError::DbOutOfRange)
-    };
+    let first = parse_as(args.get(1)).ok_or("ERR invalid first DB index")?;
+    let second = parse_as(args.get(2)).ok_or("ERR invalid second DB index")?;
+    let known = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
     let (first, second) = (known(first)?, known(second)?);
     let len = |keyspace: &Keyspace, db| keyspace.peek_db(db).len();
     let lens = (len(ctx.keyspace, first), len(ctx.keyspace, second));
@@ -124,36 +106,26 @@ fn swapdb(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The option SYNC or ASYNC of FLUSHALL and FLUSHDB: when the memory of the removed values is freed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FlushMode {
-    /// The memory is freed before the reply.
-    Sync,
-    /// The memory is freed in the background, a little in each turn of the event loop.
-    Async,
-}
-
-fn flush_mode(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<FlushMode, CmdError> {
-    match (args.len(), args.try_get(1)) {
-        (1, _) if ctx.config.memory.lazyfree_lazy_user_flush => Ok(FlushMode::Async),
-        (1, _) => Ok(FlushMode::Sync),
-        (2, Some(word)) if is(word, "async") => Ok(FlushMode::Async),
-        (2, Some(word)) if is(word, "sync") => Ok(FlushMode::Sync),
+/// Parses the option SYNC or ASYNC. Returns true if the memory of the removed values is freed in the background, and
+/// false if it is freed before the reply.
+fn is_lazy(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    match args.len() {
+        1 => Ok(ctx.config.memory.lazyfree_lazy_user_flush),
+        2 if is_flush_mode(args.get(1)) => Ok(is(args.get(1), "async")),
         _ => Err(CmdError::Syntax),
     }
 }
 
-/// Frees the removed values now if the mode is `Sync`, and replies. The flush is propagated even if it removed
+/// Frees the removed values now unless `is_lazy`, and replies. The flush is propagated even if it removed
 /// nothing here, because operators use it to empty the replicas too.
-fn finish(ctx: &mut Ctx<'_>, mode: FlushMode) {
+fn finish(ctx: &mut Ctx<'_>, is_lazy: bool) {
     ctx.propagation.force();
     // Fail all running slot imports, because the flush has removed their keys. Slot exports detect the flush
     // themselves.
     ctx.migrations
         .fail_imports("a client has removed all keys", ctx.now.unix_ms());
-    if mode == FlushMode::Sync {
-        // Freeing increments `lazily_freed`, but a SYNC flush is not lazy: save the counter, and restore it
-        // afterwards.
+    if !is_lazy {
+        // `free_some` adds to `lazily_freed`. A SYNC flush must not count as lazy, so the counter is restored.
         let counted = ctx.keyspace.stats.lazily_freed;
         while ctx.keyspace.free_some(u32::MAX) {}
         debug_assert_eq!(

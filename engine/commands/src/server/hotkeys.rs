@@ -5,10 +5,9 @@
 
 use crate::rows::{SPECIAL, container, help};
 use dovetail_base::Micros;
-use dovetail_base::number::parse_i64;
-use dovetail_context::options::{Options, is};
+use dovetail_context::options::{Options, is, parse_as, parse_positive};
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, refuse};
 use dovetail_monitoring::hot_keys::{Session, SessionOptions, SessionUsage};
 use dovetail_monitoring::top_keys::TopKey;
 use dovetail_resp::{Args, Reply};
@@ -17,12 +16,10 @@ const COST: &str = "O(K) where K is the number of keys";
 
 /// The default COUNT of HOTKEYS START: how many keys are reported.
 const COUNT: usize = 10;
-/// The largest COUNT that HOTKEYS START accepts.
-const COUNT_MAX: i64 = 64;
+const COUNT_MAX: u64 = 64;
 /// The largest DURATION that HOTKEYS START accepts, in seconds.
-const DURATION_MAX: i64 = 1_000_000;
-/// The largest SAMPLE ratio that HOTKEYS START accepts.
-const SAMPLE_MAX: i64 = i32::MAX as i64;
+const DURATION_MAX: u64 = 1_000_000;
+const SAMPLE_MAX: u64 = i32::MAX as u64;
 
 const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
     Spec::new(name, arity, run)
@@ -35,12 +32,12 @@ pub(crate) const SPECS: &[Spec] = &[container("hotkeys", Group::Server, "8.6.0")
     .doc("", "Shows the keys that clients use most.")
     .subcommands(&[
         sub("get", 2, get)
-            .of(Group::Server, "8.6.0", COST)
+            .cost(COST)
             .tips(SPECIAL)
             .doc("", "Returns what the session has counted so far."),
         help(Group::Server, "8.6.0"),
         sub("list", 2, list)
-            .of(Group::Server, "8.6.0", COST)
+            .cost(COST)
             .tips(&["nondeterministic_output", "request_policy:special"])
             .doc(
                 "",
@@ -58,36 +55,28 @@ pub(crate) const SPECS: &[Spec] = &[container("hotkeys", Group::Server, "8.6.0")
 fn start(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let session = ctx.observed.hot_keys.session.as_ref();
     if session.is_some_and(|session| session.is_active()) {
-        let text = "ERR hotkey tracking session already in progress";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR hotkey tracking session already in progress");
     }
     let mut words = Options::from(args, 2);
     if !words.take("metrics") || words.left() == 0 {
-        return Err(CmdError::fixed("ERR METRICS parameter is required"));
+        return refuse("ERR METRICS parameter is required");
     }
-    let mut options = SessionOptions {
-        count: COUNT,
-        duration: None,
-        sample_ratio: 1,
-        ..metrics(&mut words)?
-    };
+    let mut options = metrics(&mut words)?;
     while let Some(word) = words.next() {
-        let mut number = |low: i64, high: i64, refusal: &'static str| {
-            let number = parse_i64(words.value()?).filter(|number| (low..=high).contains(number));
-            let number = number.and_then(|number| u64::try_from(number).ok());
+        let mut number = |most: u64, refusal: &'static str| {
+            let number = parse_as(words.value()?).filter(|number| (1..=most).contains(number));
             number.ok_or(CmdError::fixed(refusal))
         };
         if is(word, "count") {
-            let count = number(1, COUNT_MAX, "ERR COUNT must be between 1 and 64")?;
+            let count = number(COUNT_MAX, "ERR COUNT must be between 1 and 64")?;
             options.count = usize::try_from(count).unwrap_or(COUNT);
         } else if is(word, "duration") {
             let refusal = "ERR DURATION must be between 1 and 1000000";
-            options.duration = Some(Micros::from_secs(number(1, DURATION_MAX, refusal)?));
+            options.duration = Some(Micros::from_secs(number(DURATION_MAX, refusal)?));
         } else if is(word, "sample") {
-            options.sample_ratio = number(1, SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
+            options.sample_ratio = number(SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
         } else if is(word, "slots") && words.left() > 0 {
-            let text = "ERR SLOTS parameter cannot be used in non-cluster mode";
-            return Err(CmdError::fixed(text));
+            return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
         } else {
             return Err(CmdError::Syntax);
         }
@@ -98,15 +87,13 @@ fn start(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses the option METRICS of HOTKEYS START: a count, followed by CPU, NET or both.
+/// Parses the option METRICS of HOTKEYS START: a count, followed by CPU, NET or both. The other options get their
+/// defaults.
 fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
-    let count = parse_i64(words.value()?).filter(|count| (1..=2).contains(count));
-    let count = count.and_then(|count| usize::try_from(count).ok());
-    let count = count.ok_or(CmdError::fixed("ERR METRICS count must be > 0 and <= 2"))?;
+    let count = parse_positive(words.value()?).filter(|count| *count <= 2);
+    let count = count.ok_or("ERR METRICS count must be > 0 and <= 2")?;
     if words.left() < count {
-        return Err(CmdError::fixed(
-            "ERR METRICS count does not match number of metric types provided",
-        ));
+        return refuse("ERR METRICS count does not match number of metric types provided");
     }
     let (mut cpu, mut net) = (false, false);
     for _ in 0..count {
@@ -116,12 +103,10 @@ fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
         } else if is(word, "net") {
             (&mut net, "ERR METRICS NET defined more than once!")
         } else {
-            return Err(CmdError::fixed(
-                "ERR METRICS no valid metrics passed. Supported: CPU|NET",
-            ));
+            return refuse("ERR METRICS no valid metrics passed. Supported: CPU|NET");
         };
         if *metric {
-            return Err(CmdError::fixed(twice));
+            return refuse(twice);
         }
         *metric = true;
     }
@@ -147,8 +132,7 @@ fn stop(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 fn reset(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let session = &mut ctx.observed.hot_keys.session;
     if session.as_ref().is_some_and(|session| session.is_active()) {
-        let text = "ERR hotkey tracking session in progress, stop tracking first";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR hotkey tracking session in progress, stop tracking first");
     }
     *session = None;
     ctx.reply.ok();
@@ -185,30 +169,23 @@ fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) 
     let fields = 7 + 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
     reply.array(1);
     reply.map(fields);
-    reply
-        .field("tracking-active")
-        .unsigned(u64::from(session.is_active()));
-    reply
-        .field("sample-ratio")
-        .unsigned(session.options.sample_ratio);
+    let (is_active, ratio) = (session.is_active(), session.options.sample_ratio);
+    reply.field("tracking-active").unsigned(is_active.into());
+    reply.field("sample-ratio").unsigned(ratio);
     // Outside of a cluster, all slots are selected.
     reply.field("selected-slots").array(1);
     reply.array(2);
     reply.integer(0);
     reply.integer(16383);
     let all_micros = session.all_nanos.div_ceil(1000);
-    let started = session.started.unix_ms();
-    reply
-        .field("all-commands-all-slots-us")
-        .unsigned(all_micros);
-    reply
-        .field("net-bytes-all-commands-all-slots")
-        .unsigned(session.all_bytes);
-    reply
-        .field("collection-start-time-unix-ms")
-        .unsigned(started);
-    let duration = usage.duration.as_millis();
-    reply.field("collection-duration-ms").unsigned(duration);
+    for (name, number) in [
+        ("all-commands-all-slots-us", all_micros),
+        ("net-bytes-all-commands-all-slots", session.all_bytes),
+        ("collection-start-time-unix-ms", session.started.unix_ms()),
+        ("collection-duration-ms", usage.duration.as_millis()),
+    ] {
+        reply.field(name).unsigned(number);
+    }
     if by_cpu.is_some() {
         let [system, user] = usage.cpu.map(millis);
         reply.field("total-cpu-time-user-ms").unsigned(user);

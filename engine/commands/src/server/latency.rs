@@ -1,5 +1,6 @@
 //! LATENCY: slow events, and histograms of command durations.
 
+use super::row;
 use crate::rows::{ADMIN, container, help};
 use dovetail_context::spec::Handler;
 use dovetail_context::{CmdError, CommandId, Ctx, Group, Outcome, Spec};
@@ -8,33 +9,30 @@ use dovetail_resp::Args;
 
 const PER_COMMAND: &str = "O(N) where N is the number of commands";
 
-const fn sub(name: &'static str, arity: i16, run: Handler, cost: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Server, "2.8.13", cost)
-        .flags(ADMIN)
-        .tips(&[
-            "nondeterministic_output",
-            "request_policy:all_nodes",
-            "response_policy:special",
-        ])
+const fn sub(name: &'static str, arity: i16, cost: &'static str, run: Handler) -> Spec {
+    row(name, arity, "2.8.13", ADMIN, run).cost(cost).tips(&[
+        "nondeterministic_output",
+        "request_policy:all_nodes",
+        "response_policy:special",
+    ])
 }
 
 pub(crate) const SPECS: &[Spec] = &[container("latency", Group::Server, "2.8.13")
     .doc("", "Reports slow events and command durations.")
     .subcommands(&[
-        sub("doctor", 2, doctor, "O(1)")
+        sub("doctor", 2, "O(1)", doctor)
             .doc("", "Explains which events were slow, and what helps."),
-        sub("graph", 3, graph, "O(1)").doc("event", "Draws a graph of the samples of an event."),
+        sub("graph", 3, "O(1)", graph).doc("event", "Draws a graph of the samples of an event."),
         help(Group::Server, "2.8.13"),
-        sub("histogram", -2, histogram, PER_COMMAND)
-            .of(Group::Server, "7.0.0", PER_COMMAND)
+        sub("histogram", -2, PER_COMMAND, histogram)
+            .since("7.0.0")
             .doc(
                 "[command [command ...]]",
                 "Returns histograms of command durations.",
             ),
-        sub("history", 3, history, "O(1)").doc("event", "Returns the samples of an event."),
-        sub("latest", 2, latest, "O(1)").doc("", "Returns the last sample of every event."),
-        sub("reset", -2, reset, "O(1)")
+        sub("history", 3, "O(1)", history).doc("event", "Returns the samples of an event."),
+        sub("latest", 2, "O(1)", latest).doc("", "Returns the last sample of every event."),
+        sub("reset", -2, "O(1)", reset)
             .tips(&["request_policy:all_nodes", "response_policy:agg_sum"])
             .doc(
                 "[event [event ...]]",
@@ -164,10 +162,8 @@ fn draw_graph(times: &EventTimes, now: u64) -> String {
         text.push('\n');
     }
     text.push('\n');
-    let ages: Vec<String> = samples
-        .iter()
-        .map(|(at, _)| age(now.saturating_sub(*at)))
-        .collect();
+    let age_of = |(at, _): &(u64, u32)| age(now.saturating_sub(*at));
+    let ages: Vec<String> = samples.iter().map(age_of).collect();
     for line in 0..ages.iter().map(String::len).max().unwrap_or(0) {
         let letter = |age: &String| age.chars().nth(line).unwrap_or(' ');
         text.extend(ages.iter().map(letter));
@@ -194,10 +190,7 @@ fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() == 2 {
         wanted.extend(commands.rows().map(|(id, _)| id));
     }
-    for id in args
-        .iter_from(2)
-        .filter_map(|word| commands.find_full(word))
-    {
+    for id in args.iter_from(2).filter_map(|it| commands.find_full(it)) {
         wanted.push(id);
         wanted.extend(&commands.row(id).subcommands);
     }
@@ -231,11 +224,8 @@ fn histogram(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: an array of pairs: unix seconds and duration in milliseconds.
 fn history(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let samples = ctx
-        .observed
-        .latency
-        .event(args.get(2))
-        .map_or(&[][..], |times| &times.samples);
+    let times = ctx.observed.latency.event(args.get(2));
+    let samples = times.map_or(&[][..], |times| &times.samples);
     ctx.reply.array(samples.len());
     for (second, millis) in samples {
         ctx.reply.array(2);

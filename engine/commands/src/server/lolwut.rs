@@ -1,19 +1,17 @@
 //! LOLWUT: a random drawing and the version.
 
+use super::row;
 use crate::rows::FAST_READ;
 use dovetail_base::rng::Rng;
 use dovetail_config::REDIS_VERSION;
 use dovetail_context::options::{integer, is};
-use dovetail_context::{Ctx, Group, Outcome, Spec};
+use dovetail_context::{Ctx, Outcome, Spec};
 use dovetail_resp::Args;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("lolwut", -1, lolwut)
-    .of(Group::Server, "5.0.0", "O(1)")
-    .flags(FAST_READ)
-    .doc(
-        "[VERSION version]",
-        "Draws a picture and shows the version.",
-    )];
+pub(crate) const SPECS: &[Spec] = &[row("lolwut", -1, "5.0.0", FAST_READ, lolwut).doc(
+    "[VERSION version]",
+    "Draws a picture and shows the version.",
+)];
 
 /// Columns of the drawing.
 const WIDTH: usize = 64;

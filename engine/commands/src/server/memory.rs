@@ -1,18 +1,19 @@
 //! MEMORY: memory use of keys and of the server.
 
-use super::info::{difference, human, ratio};
+use super::info::{human, ratio};
+use super::row;
 use crate::rows::{ALL_SHARDS, PER_SHARD, container, help};
 use dovetail_connections::SessionFlags;
 use dovetail_context::ctx::ProcessStats;
-use dovetail_context::options::{integer, is};
+use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::{Value, string};
 use dovetail_memory::{Body, heap_bytes};
-use dovetail_resp::Args;
+use dovetail_resp::{Args, Reply};
 
-const fn sub(name: &'static str, run: Handler, cost: &'static str) -> Spec {
+const fn sub(name: &'static str, cost: &'static str, run: Handler) -> Spec {
     Spec::new(name, 2, run)
         .of(Group::Server, "4.0.0", cost)
         .tips(PER_SHARD)
@@ -21,21 +22,16 @@ const fn sub(name: &'static str, run: Handler, cost: &'static str) -> Spec {
 pub(crate) const SPECS: &[Spec] = &[container("memory", Group::Server, "4.0.0")
     .doc("", "Reports memory use.")
     .subcommands(&[
-        sub("doctor", doctor, "O(1)").doc("", "Explains whether the use of memory looks healthy."),
+        sub("doctor", "O(1)", doctor).doc("", "Explains whether the use of memory looks healthy."),
         help(Group::Server, "4.0.0"),
-        sub("malloc-stats", malloc_stats, "Depends on the allocator")
+        sub("malloc-stats", "Depends on the allocator", malloc_stats)
             .doc("", "Returns the report of the allocator."),
-        sub("purge", purge, "Depends on the allocator")
+        sub("purge", "Depends on the allocator", purge)
             .tips(ALL_SHARDS)
             .doc("", "Returns unused memory to the system."),
-        sub("stats", stats, "O(1)").doc("", "Returns detailed figures about memory use."),
-        Spec::new("usage", -3, usage)
-            .of(
-                Group::Server,
-                "4.0.0",
-                "O(N) where N is the number of samples",
-            )
-            .flags(Flags::READONLY)
+        sub("stats", "O(1)", stats).doc("", "Returns detailed figures about memory use."),
+        row("usage", -3, "4.0.0", Flags::READONLY, usage)
+            .cost("O(N) where N is the number of samples")
             .traits(Traits::IGNORES_VALUES)
             .keys(&[Keys::at(2, KeyFlags::RO)])
             .doc(
@@ -86,7 +82,6 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    /// Collects the current figures.
     pub(super) fn of(ctx: &Ctx<'_>, facts: &ProcessStats) -> Self {
         let stats = &ctx.observed.stats;
         let sum = |of: fn(&Db) -> usize| ctx.keyspace.iter().map(of).sum::<usize>() as u64;
@@ -176,10 +171,12 @@ impl Usage {
             (rss, resident),
             (rss, self.used),
         ];
+        let difference = |large: u64, small: u64| large.cast_signed() - small.cast_signed();
         pairs.map(|(large, small)| (ratio(large, small), difference(large, small)))
     }
 
-    fn since_startup(&self) -> u64 {
+    /// The memory that the server has taken since its start.
+    pub(super) fn since_startup(&self) -> u64 {
         self.used.saturating_sub(self.startup)
     }
 }
@@ -187,11 +184,10 @@ impl Usage {
 fn doctor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = ctx.facts();
     let usage = Usage::of(ctx, &facts);
-    let counts = (ctx.clients.len() as u64, ctx.scripts.len());
     let problems = ctx.observed.conditions.present().iter();
     let problems = problems.filter(|it| it.name.starts_with("tiered-"));
     let problems = problems.map(|it| format!("* Tiering: {}.\n", it.text));
-    let text = diagnosis(&usage, facts.rss, counts, problems.collect()) + &where_values_are(ctx);
+    let text = diagnosis(ctx, &usage, facts.rss, problems.collect()) + &where_values_are(ctx);
     ctx.reply.verbatim("txt", text.as_bytes());
     Ok(())
 }
@@ -225,13 +221,8 @@ const CLIENT_BYTES: u64 = 200 << 10;
 /// MEMORY DOCTOR reports a script cache with more scripts than this.
 const SCRIPTS: usize = 1000;
 
-/// The text of MEMORY DOCTOR. `clients` and `scripts` are their numbers. `lines` has the problems that are known already.
-fn diagnosis(
-    usage: &Usage,
-    rss: u64,
-    (clients, scripts): (u64, usize),
-    mut lines: String,
-) -> String {
+/// The text of MEMORY DOCTOR. `lines` has the problems that are known already.
+fn diagnosis(ctx: &Ctx<'_>, usage: &Usage, rss: u64, mut lines: String) -> String {
     if usage.used < SMALL_BYTES && lines.is_empty() {
         return "Too little memory is in use for a diagnosis.\n".to_owned();
     }
@@ -264,12 +255,12 @@ fn diagnosis(
             "Process: much of the resident memory does not belong to the allocator.",
         ),
         (
-            usage.clients > CLIENT_BYTES.saturating_mul(clients),
+            usage.clients > CLIENT_BYTES.saturating_mul(ctx.clients.len() as u64),
             "Clients: the buffers of connections are large. Look for clients with very large \
              requests or replies, or that do not read their replies; maxmemory-clients limits them.",
         ),
         (
-            scripts > SCRIPTS,
+            ctx.scripts.len() > SCRIPTS,
             "Scripts: there are very many, probably because the client generates their source. \
              Pass the changing parts as KEYS and ARGV instead.",
         ),
@@ -296,143 +287,110 @@ fn purge(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// A value in the reply of MEMORY STATS.
-enum Figure {
-    Bytes(u64),
-    Difference(i64),
-    Ratio(f64),
-    /// Bytes of a database's hash table, of its index by expire time, and of its index by hash slot. Only the nodes of a
-    /// cluster have the last one.
-    Tables([u64; 3]),
+/// The map that MEMORY STATS replies with, while it is being written.
+struct Figures<'a, 'r> {
+    reply: &'a mut Reply<'r>,
+    names: Vec<String>,
+}
+
+impl<'r> Figures<'_, 'r> {
+    /// Writes the name of the next figure. The caller writes its value.
+    fn field(&mut self, name: &str) -> &mut Reply<'r> {
+        debug_assert!(
+            self.names.iter().all(|known| known != name),
+            "{name} is in the map twice"
+        );
+        self.names.push(name.to_owned());
+        self.reply.field(name)
+    }
+
+    fn put(&mut self, name: &str, number: u64) {
+        self.field(name).unsigned(number);
+    }
+
+    /// Writes the bytes of a database's hash table and of its indexes. Only a cluster node has an index by hash slot.
+    fn put_tables(&mut self, index: usize, db: &Db) {
+        let (reply, store) = (self.field(&format!("db.{index}")), db.store());
+        let (table, deadlines) = (store.table_memory(), store.deadlines_memory());
+        let slots = store.groups_memory();
+        reply.map(2 + usize::from(slots > 0));
+        reply.field("overhead.hashtable.main").count(table);
+        reply.field("overhead.hashtable.expires").count(deadlines);
+        if slots > 0 {
+            reply.field("overhead.hashtable.slot-to-keys").count(slots);
+        }
+    }
 }
 
 /// Replies: a map from names to values.
 fn stats(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let facts = ctx.facts();
     let usage = Usage::of(ctx, &facts);
-    let figures = figures(ctx, &usage, &facts);
-    let is_unique = |at: usize| {
-        figures[at + 1..]
-            .iter()
-            .all(|other| other.0 != figures[at].0)
-    };
-    debug_assert!(
-        (0..figures.len()).all(is_unique),
-        "a name is in the map twice"
-    );
-    let reply = &mut ctx.reply;
-    reply.map(figures.len());
-
-    for (name, figure) in &figures {
-        reply.bulk(name.as_bytes());
-        match figure {
-            Figure::Bytes(bytes) => reply.unsigned(*bytes),
-            Figure::Difference(bytes) => reply.integer(*bytes),
-            Figure::Ratio(ratio) => reply.double(*ratio),
-            Figure::Tables([table, deadlines, slots]) => {
-                reply.map(2 + usize::from(*slots > 0));
-                reply.field("overhead.hashtable.main").unsigned(*table);
-                reply
-                    .field("overhead.hashtable.expires")
-                    .unsigned(*deadlines);
-                if *slots > 0 {
-                    reply
-                        .field("overhead.hashtable.slot-to-keys")
-                        .unsigned(*slots);
-                }
-            }
-        }
-    }
-    Ok(())
-}
-
-fn figures(ctx: &Ctx<'_>, usage: &Usage, facts: &ProcessStats) -> Vec<(String, Figure)> {
-    let mut all: Vec<(String, Figure)> = Vec::new();
-    let mut put = |name: &str, figure| all.push((name.to_owned(), figure));
-    put("peak.allocated", Figure::Bytes(usage.peak));
-    put("total.allocated", Figure::Bytes(usage.used));
-    put("startup.allocated", Figure::Bytes(usage.startup));
-    put("replication.backlog", Figure::Bytes(usage.backlog));
-    put("clients.slaves", Figure::Bytes(usage.replicas));
-    put("clients.normal", Figure::Bytes(usage.clients));
-    put("cluster.links", Figure::Bytes(usage.links));
-    put("aof.buffer", Figure::Bytes(usage.log));
-    let scripts = ctx.scripts.cache_memory() as u64;
-    put("lua.caches", Figure::Bytes(scripts));
+    let (start, names, reply) = (ctx.reply.position(), Vec::new(), &mut ctx.reply);
+    let mut out = Figures { reply, names };
+    out.put("peak.allocated", usage.peak);
+    out.put("total.allocated", usage.used);
+    out.put("startup.allocated", usage.startup);
+    out.put("replication.backlog", usage.backlog);
+    out.put("clients.slaves", usage.replicas);
+    out.put("clients.normal", usage.clients);
+    out.put("cluster.links", usage.links);
+    out.put("aof.buffer", usage.log);
+    out.put("lua.caches", ctx.scripts.cache_memory() as u64);
     let functions = &ctx.scripts.functions;
-    put("functions.caches", Figure::Bytes(functions.memory() as u64));
+    out.put("functions.caches", functions.memory() as u64);
     let machines = ctx.scripts.vm_memory() + functions.vm_memory();
-    put("script.VMs", Figure::Bytes(machines as u64));
-    put("tracked.keys", Figure::Bytes(usage.tracked_keys));
+    out.put("script.VMs", machines as u64);
+    out.put("tracked.keys", usage.tracked_keys);
     if let Some(tier) = ctx.keyspace.tier() {
-        let cold = ctx.keyspace.cold_counts().cold as u64;
-        put("tiered.index", Figure::Bytes(usage.tiered_index));
-        put("tiered.buffers", Figure::Bytes(usage.tiered_buffers));
-        put("tiered.cold-keys", Figure::Bytes(cold));
-        put("tiered.disk-bytes", Figure::Bytes(tier.sizes().disk_bytes));
+        out.put("tiered.index", usage.tiered_index);
+        out.put("tiered.buffers", usage.tiered_buffers);
+        out.put("tiered.cold-keys", ctx.keyspace.cold_counts().cold as u64);
+        out.put("tiered.disk-bytes", tier.sizes().disk_bytes);
     }
-    for (index, db) in ctx
-        .keyspace
-        .iter()
-        .enumerate()
-        .filter(|(_, db)| !db.is_empty())
-    {
-        let store = db.store();
-        let tables = [
-            store.table_memory(),
-            store.deadlines_memory(),
-            store.groups_memory(),
-        ];
-        let tables = tables.map(|bytes| bytes as u64);
-        put(&format!("db.{index}"), Figure::Tables(tables));
+    let all = ctx.keyspace.iter().enumerate();
+    for (index, db) in all.filter(|(_, db)| !db.is_empty()) {
+        out.put_tables(index, db);
     }
-    put("pages.idle", Figure::Bytes(usage.idle));
-    put("overhead.total", Figure::Bytes(usage.overhead()));
-    put("keys.count", Figure::Bytes(usage.keys));
+    out.put("pages.idle", usage.idle);
+    out.put("overhead.total", usage.overhead());
+    out.put("keys.count", usage.keys);
     let per_key = usage.since_startup().checked_div(usage.keys).unwrap_or(0);
-    put("keys.bytes-per-key", Figure::Bytes(per_key));
-    put("dataset.bytes", Figure::Bytes(usage.dataset()));
-    let percentage = |part, whole| Figure::Ratio(100.0 * ratio(part, whole));
-    put(
-        "dataset.percentage",
-        percentage(usage.dataset(), usage.since_startup()),
-    );
-    put("peak.percentage", percentage(usage.used, usage.peak));
-    allocator_figures(usage, facts.rss, &mut put);
-    all
-}
-
-fn allocator_figures(usage: &Usage, rss: u64, put: &mut dyn FnMut(&str, Figure)) {
+    out.put("keys.bytes-per-key", per_key);
+    out.put("dataset.bytes", usage.dataset());
+    let of_dataset = ratio(usage.dataset(), usage.since_startup());
+    out.field("dataset.percentage").double(100.0 * of_dataset);
+    let of_peak = ratio(usage.used, usage.peak);
+    out.field("peak.percentage").double(100.0 * of_peak);
     let [allocated, active, resident, muzzy] = usage.allocator;
-    put("allocator.allocated", Figure::Bytes(allocated));
-    put("allocator.active", Figure::Bytes(active));
-    put("allocator.resident", Figure::Bytes(resident));
-    put("allocator.muzzy", Figure::Bytes(muzzy));
+    out.put("allocator.allocated", allocated);
+    out.put("allocator.active", active);
+    out.put("allocator.resident", resident);
+    out.put("allocator.muzzy", muzzy);
     let names = [
         ("allocator-fragmentation", ".ratio"),
         ("allocator-rss", ".ratio"),
         ("rss-overhead", ".ratio"),
         ("fragmentation", ""),
     ];
-    for ((name, suffix), (ratio, bytes)) in names.iter().zip(usage.excesses(rss)) {
-        put(&format!("{name}{suffix}"), Figure::Ratio(ratio));
-        put(&format!("{name}.bytes"), Figure::Difference(bytes));
+    for ((name, suffix), (ratio, bytes)) in names.iter().zip(usage.excesses(facts.rss)) {
+        out.field(&format!("{name}{suffix}")).double(ratio);
+        out.field(&format!("{name}.bytes")).integer(bytes);
     }
+    out.reply.map_since(start, out.names.len());
+    Ok(())
 }
 
 /// Replies: bytes, or null when the key does not exist. The size is exact, so SAMPLES has no effect.
 fn usage(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let mut index = 3;
-    while let Some(word) = args.try_get(index) {
-        let count = args.try_get(index + 1).filter(|_| is(word, "samples"));
-        if integer(count.ok_or(CmdError::Syntax)?)? < 0 {
+    let mut options = Options::from(args, 3);
+    while let Some(word) = options.next() {
+        if !is(word, "samples") || options.integer()? < 0 {
             return Err(CmdError::Syntax);
         }
-        index += 2;
     }
     let key = ctx.key(args.get(2));
-    let found = ctx.keyspace.peek_db(ctx.db).peek(&key);
-    let Some(entry) = found else {
+    let Some(entry) = ctx.keyspace.peek_db(ctx.db).peek(&key) else {
         ctx.reply.null();
         return Ok(());
     };
@@ -440,7 +398,11 @@ fn usage(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let spare = match object_in_memory(entry) {
         Some(Value::String(text)) => {
             let len = text.len();
-            spare_capacity(ctx, args.get(2), len)
+            // Editing a long string leaves spare capacity.
+            let room = string_capacity(ctx, args.get(2)).filter(|room| *room != len);
+            room.map_or(0, |room| {
+                heap_bytes(room) - heap_bytes(len) + heap_bytes(HEAD_BYTES)
+            })
         }
         _ => 0,
     };
@@ -476,14 +438,6 @@ fn object_in_memory(entry: Entry<'_>) -> Option<&Value> {
     }
 }
 
-/// The bytes that the long string at the key `word` uses beyond its length `len`: editing leaves spare capacity.
-fn spare_capacity(ctx: &mut Ctx<'_>, word: &[u8], len: usize) -> usize {
-    match string_capacity(ctx, word) {
-        Some(room) if room != len => heap_bytes(room) - heap_bytes(len) + heap_bytes(HEAD_BYTES),
-        _ => 0,
-    }
-}
-
 /// The capacity of the long string at the key `word`; see [`string::capacity`].
 pub(super) fn string_capacity(ctx: &mut Ctx<'_>, word: &[u8]) -> Option<usize> {
     let conn = ctx.clients.get(ctx.conn);
@@ -497,5 +451,5 @@ pub(super) fn string_capacity(ctx: &mut Ctx<'_>, word: &[u8]) -> Option<usize> {
     room
 }
 
-/// The size of the extra header allocation of a string with spare capacity; MEMORY USAGE counts it.
+/// A string with spare capacity has a second allocation of this size, for its header.
 const HEAD_BYTES: usize = 24;

@@ -1,9 +1,9 @@
 //! TIME, MONITOR and MODULE.
 
-use crate::rows::{ADMIN, ANY_STATE, UNORDERED, VARIES, container, help};
+use super::row;
+use crate::rows::{ADMIN, FAST_ANY_STATE, UNORDERED, VARIES, container, help};
 use dovetail_connections::SessionFlags;
-use dovetail_context::module;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Group, Outcome, Spec, module, refuse};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -23,13 +23,9 @@ pub(crate) const SPECS: &[Spec] = &[
                     "Lists the modules that add types of values, with their versions.",
                 ),
         ]),
-    Spec::new("monitor", 1, monitor)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(ADMIN)
+    row("monitor", 1, "1.0.0", ADMIN, monitor)
         .doc("", "Streams every command that the server runs."),
-    Spec::new("time", 1, time)
-        .of(Group::Server, "2.6.0", "O(1)")
-        .flags(ANY_STATE.union(Flags::FAST))
+    row("time", 1, "2.6.0", FAST_ANY_STATE, time)
         .tips(VARIES)
         .doc(
             "",
@@ -46,9 +42,7 @@ fn monitor(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     let conn = ctx.conn;
     let session = ctx.session();
     if session.flags.intersects(SessionFlags::EXECUTING) {
-        return Err(CmdError::fixed(
-            "ERR MONITOR isn't allowed for DENY BLOCKING client",
-        ));
+        return refuse("ERR MONITOR isn't allowed for DENY BLOCKING client");
     }
     session.flags.set(SessionFlags::MONITOR);
     if !ctx.clients.monitors.contains(&conn) {

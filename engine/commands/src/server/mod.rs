@@ -18,32 +18,26 @@ pub(crate) mod shutdown;
 pub(crate) mod slowlog;
 pub(crate) mod status;
 
-use dovetail_config::{Locality, Permission};
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_config::Locality;
+use dovetail_context::spec::Handler;
+use dovetail_context::{Ctx, Flags, Group, Spec};
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Server, since, "O(1)")
+}
 
 /// Classifies the client's connection as local or remote, for directives such as `enable-debug-command`.
 fn locality(ctx: &mut Ctx<'_>) -> Locality {
-    if ctx.session().is_local() {
-        Locality::Local
-    } else {
-        Locality::Remote
+    match ctx.session().is_local() {
+        true => Locality::Local,
+        false => Locality::Remote,
     }
-}
-
-/// Returns an error unless `permission`, the value of `directive`, allows the client to run the command
-/// `name`.
-fn check_permission(
-    ctx: &mut Ctx<'_>,
-    permission: Permission,
-    name: &str,
-    directive: &str,
-) -> Outcome {
-    if permission.allows(locality(ctx)) {
-        return Ok(());
-    }
-    Err(CmdError::text(format!(
-        "ERR {name} command not allowed. If the {directive} option is set to \"local\", you can \
-         run it from a local connection, otherwise you need to set this option in the \
-         configuration file, and then restart the server."
-    )))
 }

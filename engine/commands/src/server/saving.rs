@@ -1,39 +1,32 @@
 //! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
 
-use crate::rows::{ANY_STATE, PER_KEY, VARIES};
+use super::row;
+use crate::rows::{FAST_ANY_STATE, PER_KEY, VARIES};
 use dovetail_context::ctx::BackgroundSave;
 use dovetail_context::options::is;
 use dovetail_context::spec::Categories;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Outcome, Spec, refuse};
 use dovetail_resp::Args;
 
-/// The flags of all commands that start a save.
 const SAVES: Flags = Flags::ADMIN
     .union(Flags::NOSCRIPT)
     .union(Flags::NO_ASYNC_LOADING);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("bgrewriteaof", 1, bgrewriteaof)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(SAVES)
+    row("bgrewriteaof", 1, "1.0.0", SAVES, bgrewriteaof)
         .doc("", "Rewrites the append-only file in the background."),
-    Spec::new("bgsave", -1, bgsave)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(SAVES)
+    row("bgsave", -1, "1.0.0", SAVES, bgsave)
         .history(&[("3.2.2", "`SCHEDULE`.")])
         .doc("[SCHEDULE]", "Saves the dataset in the background."),
-    Spec::new("lastsave", 1, lastsave)
-        .of(Group::Server, "1.0.0", "O(1)")
-        .flags(ANY_STATE.union(Flags::FAST))
+    row("lastsave", 1, "1.0.0", FAST_ANY_STATE, lastsave)
         .categories(Categories::ADMIN.union(Categories::DANGEROUS))
         .tips(VARIES)
         .doc(
             "",
             "Returns when the dataset was last saved, in unix seconds.",
         ),
-    Spec::new("save", 1, save)
-        .of(Group::Server, "1.0.0", PER_KEY)
-        .flags(SAVES.union(Flags::NO_MULTI))
+    row("save", 1, "1.0.0", SAVES.union(Flags::NO_MULTI), save)
+        .cost(PER_KEY)
         .doc("", "Saves the dataset and blocks the server meanwhile."),
 ];
 
@@ -67,7 +60,7 @@ fn save(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     ctx.flush_propagation();
     let (persist, mut context) = ctx.save_context();
     if persist.is_saving_snapshot() {
-        return Err(CmdError::fixed("ERR Background save already in progress"));
+        return refuse("ERR Background save already in progress");
     }
     let saved = persist.save_blocking(&mut context);
     saved.map_err(|why| CmdError::text(format!("ERR Can't save: {why}")))?;

@@ -5,7 +5,7 @@ use dovetail_config::ShutdownOptions;
 use dovetail_context::ctx::BlockedOn;
 use dovetail_context::options::is;
 use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait, roles};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait, refuse, roles};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
@@ -37,7 +37,7 @@ fn shutdown(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if abort {
         let waits_for_log = ctx.persist.shutdown_after_rewrite.take().is_some();
         if ctx.replication.pending_shutdown.is_none() && !waits_for_log {
-            return Err(CmdError::fixed("ERR No shutdown in progress."));
+            return refuse("ERR No shutdown in progress.");
         }
         ctx.effects().abort_shutdown = true;
         ctx.reply.ok();

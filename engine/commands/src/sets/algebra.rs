@@ -1,13 +1,13 @@
 //! Sets: union, intersection and difference.
 
-use super::{limits, set_of};
+use super::{limits, reply_members, row, set_of};
 use crate::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_base::DbIndex;
 use dovetail_context::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
 use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
@@ -20,54 +20,58 @@ pub(super) const COST: &str = "O(N) where N is the number of members of all sets
 const STORED: &[Keys] = &[Keys::first(OVERWRITE), Keys::range(2, -1, 1, READ)];
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("sinter", -2, sinter)
-        .of(Group::Set, "1.0.0", INTER_COST)
-        .flags(Flags::READONLY)
+    row("sinter", -2, "1.0.0", Flags::READONLY, sinter)
+        .cost(INTER_COST)
         .keys(&[Keys::all(READ)])
         .doc("key [key ...]", "Returns the intersection of several sets.")
         .traits(Traits::LISTS_UNORDERED)
         .tips(UNORDERED),
-    Spec::new("sunion", -2, sunion)
-        .of(Group::Set, "1.0.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::all(READ)])
-        .doc("key [key ...]", "Returns the union of several sets.")
-        .traits(Traits::LISTS_UNORDERED)
-        .tips(UNORDERED),
-    Spec::new("sdiff", -2, sdiff)
-        .of(Group::Set, "1.0.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::all(READ)])
-        .doc(
-            "key [key ...]",
-            "Returns the members of the first set that are in no other set.",
-        )
-        .traits(Traits::LISTS_UNORDERED)
-        .tips(UNORDERED),
-    Spec::new("sinterstore", -3, sinterstore)
-        .of(Group::Set, "1.0.0", INTER_COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination key [key ...]",
-            "Stores the intersection of several sets.",
-        ),
-    Spec::new("sunionstore", -3, sunionstore)
-        .of(Group::Set, "1.0.0", COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination key [key ...]",
-            "Stores the union of several sets.",
-        ),
-    Spec::new("sdiffstore", -3, sdiffstore)
-        .of(Group::Set, "1.0.0", COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination key [key ...]",
-            "Stores the members of the first set that are in no other set.",
-        ),
+    row("sunion", -2, "1.0.0", Flags::READONLY, |ctx, args| {
+        reply_combined(ctx, args, unite)
+    })
+    .cost(COST)
+    .keys(&[Keys::all(READ)])
+    .doc("key [key ...]", "Returns the union of several sets.")
+    .traits(Traits::LISTS_UNORDERED)
+    .tips(UNORDERED),
+    row("sdiff", -2, "1.0.0", Flags::READONLY, |ctx, args| {
+        reply_combined(ctx, args, subtract)
+    })
+    .cost(COST)
+    .keys(&[Keys::all(READ)])
+    .doc(
+        "key [key ...]",
+        "Returns the members of the first set that are in no other set.",
+    )
+    .traits(Traits::LISTS_UNORDERED)
+    .tips(UNORDERED),
+    row("sinterstore", -3, "1.0.0", GROW, |ctx, args| {
+        store(ctx, args, common, "sinterstore")
+    })
+    .cost(INTER_COST)
+    .keys(STORED)
+    .doc(
+        "destination key [key ...]",
+        "Stores the intersection of several sets.",
+    ),
+    row("sunionstore", -3, "1.0.0", GROW, |ctx, args| {
+        store(ctx, args, unite, "sunionstore")
+    })
+    .cost(COST)
+    .keys(STORED)
+    .doc(
+        "destination key [key ...]",
+        "Stores the union of several sets.",
+    ),
+    row("sdiffstore", -3, "1.0.0", GROW, |ctx, args| {
+        store(ctx, args, subtract, "sdiffstore")
+    })
+    .cost(COST)
+    .keys(STORED)
+    .doc(
+        "destination key [key ...]",
+        "Stores the members of the first set that are in no other set.",
+    ),
 ];
 
 fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -88,14 +92,6 @@ fn sinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn sunion(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_combined(ctx, args, unite)
-}
-
-fn sdiff(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_combined(ctx, args, subtract)
-}
-
 /// Computes one set from several.
 type Combine = for<'l> fn(&[Option<SetRef<'_>>], &'l Limits) -> SetBuilder<'l>;
 
@@ -103,37 +99,12 @@ fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine) -> Outco
     let limits = limits(ctx);
     notify_key_misses(ctx, args, 1..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 1..args.len())?;
-    let result = combine(&sets, &limits);
-    let (reply, mut shown) = (&mut ctx.reply, 0);
-    reply.set(result.len());
-    result.as_ref().visit(|member| {
-        reply_item(reply, member);
-        shown += 1;
-        true
-    });
-    debug_assert_eq!(shown, result.len(), "the members in the reply");
+    reply_members(&mut ctx.reply, combine(&sets, &limits).as_ref());
     Ok(())
 }
 
-fn sinterstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, common, "sinterstore")
-}
-
-fn sunionstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, unite, "sunionstore")
-}
-
-fn sdiffstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, subtract, "sdiffstore")
-}
-
 /// Replies: how many members the destination has. An empty result removes the destination.
-fn store_combined(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    combine: Combine,
-    event: &'static str,
-) -> Outcome {
+fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static str) -> Outcome {
     let limits = limits(ctx);
     notify_key_misses(ctx, args, 2..args.len());
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..args.len())?;
@@ -178,9 +149,6 @@ pub(super) fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range
 }
 
 /// Looks up the sets whose keys are in a range of the arguments; `None` for a missing key.
-///
-/// # Errors
-/// When one of the keys holds another type.
 pub(super) fn sets_at<'k>(
     keyspace: &'k Keyspace,
     db: DbIndex,
@@ -188,13 +156,8 @@ pub(super) fn sets_at<'k>(
     words: Range<usize>,
 ) -> Result<Vec<Option<SetRef<'k>>>, CmdError> {
     let db = keyspace.peek_db(db);
-    words
-        .map(|word| {
-            db.read(&keyspace.key(args.get(word)))
-                .map(set_of)
-                .transpose()
-        })
-        .collect()
+    let read = |word| db.read(&keyspace.key(args.get(word))).map(set_of);
+    words.map(|word| read(word).transpose()).collect()
 }
 
 /// Visits the members that are in all sets, until `visit` returns false.
@@ -210,7 +173,6 @@ pub(super) fn intersect(sets: &[Option<SetRef<'_>>], mut visit: impl FnMut(Item<
     }
 }
 
-/// The intersection of all sets.
 fn common<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> SetBuilder<'l> {
     let mut result = SetBuilder::new(0, limits);
     intersect(sets, |member| {
@@ -225,7 +187,6 @@ fn common<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> SetBuilder<'l>
     result
 }
 
-/// The union of all sets.
 pub(super) fn unite<'l>(sets: &[Option<SetRef<'_>>], limits: &'l Limits) -> SetBuilder<'l> {
     let mut result = SetBuilder::new(0, limits);
     for set in sets.iter().flatten() {

@@ -1,119 +1,102 @@
 //! Sets: members with expire times.
 
+use super::row;
 use crate::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
 use dovetail_context::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};
 use dovetail_context::expire::Unit;
 use dovetail_context::spec::Handler;
-use dovetail_context::{Ctx, Group, Keys, Outcome, Spec};
-use dovetail_resp::Args;
+use dovetail_context::{Keys, Spec};
 
 const COST: &str = "O(N) where N is the number of members named";
 
 const fn setter(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, -6, run)
-        .of(Group::Set, "8.12.0", COST)
-        .flags(FAST_WRITE)
+    row(name, -6, "8.12.0", FAST_WRITE, run)
+        .cost(COST)
         .keys(const { &[Keys::first(UPDATE)] })
 }
 
 const fn getter(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, -5, run)
-        .of(Group::Set, "8.12.0", COST)
-        .flags(FAST_READ)
+    row(name, -5, "8.12.0", FAST_READ, run)
+        .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    setter("sexpire", sexpire).doc(
+    setter("sexpire", |ctx, args| {
+        elements::expire(ctx, args, MEMBERS, Unit::EX)
+    })
+    .doc(
         "key seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in seconds from now.",
     ),
-    setter("spexpire", spexpire).doc(
+    setter("spexpire", |ctx, args| {
+        elements::expire(ctx, args, MEMBERS, Unit::PX)
+    })
+    .doc(
         "key milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in milliseconds from now.",
     ),
-    setter("sexpireat", sexpireat).doc(
+    setter("sexpireat", |ctx, args| {
+        elements::expire(ctx, args, MEMBERS, Unit::EXAT)
+    })
+    .doc(
         "key unix-time-seconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in seconds since the unix epoch.",
     ),
-    setter("spexpireat", spexpireat).doc(
+    setter("spexpireat", |ctx, args| {
+        elements::expire(ctx, args, MEMBERS, Unit::PXAT)
+    })
+    .doc(
         "key unix-time-milliseconds [NX | XX | GT | LT] MEMBERS nummembers member [member ...]",
         "Sets the expire time of members, in milliseconds since the unix epoch.",
     ),
-    getter("sttl", sttl).tips(VARIES).doc(
+    getter("sttl", |ctx, args| {
+        reply_deadlines(ctx, args, MEMBERS, Unit::EX)
+    })
+    .tips(VARIES)
+    .doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns how many seconds are left until members expire.",
     ),
-    getter("spttl", spttl).tips(VARIES).doc(
+    getter("spttl", |ctx, args| {
+        reply_deadlines(ctx, args, MEMBERS, Unit::PX)
+    })
+    .tips(VARIES)
+    .doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns how many milliseconds are left until members expire.",
     ),
-    getter("sexpiretime", sexpiretime).doc(
+    getter("sexpiretime", |ctx, args| {
+        reply_deadlines(ctx, args, MEMBERS, Unit::EXAT)
+    })
+    .doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns the expire time of members, in seconds since the unix epoch.",
     ),
-    getter("spexpiretime", spexpiretime).doc(
+    getter("spexpiretime", |ctx, args| {
+        reply_deadlines(ctx, args, MEMBERS, Unit::PXAT)
+    })
+    .doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns the expire time of members, in milliseconds since the unix epoch.",
     ),
-    Spec::new("spersist", -5, spersist)
-        .of(Group::Set, "8.12.0", COST)
-        .flags(FAST_WRITE)
-        .keys(&[Keys::first(UPDATE)])
-        .doc(
-            "key MEMBERS nummembers member [member ...]",
-            "Removes the expire time of members.",
-        ),
-    Spec::new("saddex", -5, saddex)
-        .of(Group::Set, "8.12.0", COST)
-        .flags(FAST_GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc(
-            "key [MNX | MXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
-             PXAT unix-time-milliseconds | KEEPTTL] MEMBERS nummembers member [member ...]",
-            "Adds members to a set together with their expire time.",
-        ),
-];
-
-fn sexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, MEMBERS, Unit::EX)
-}
-
-fn spexpire(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, MEMBERS, Unit::PX)
-}
-
-fn sexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, MEMBERS, Unit::EXAT)
-}
-
-fn spexpireat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::expire(ctx, args, MEMBERS, Unit::PXAT)
-}
-
-fn sttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, MEMBERS, |at, now| {
-        at.saturating_sub(now).div_ceil(1000)
+    row("spersist", -5, "8.12.0", FAST_WRITE, |ctx, args| {
+        elements::persist(ctx, args, MEMBERS)
     })
-}
-
-fn spttl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, MEMBERS, u64::saturating_sub)
-}
-
-fn sexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, MEMBERS, |at, _| at.div_ceil(1000))
-}
-
-fn spexpiretime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_deadlines(ctx, args, MEMBERS, |at, _| at)
-}
-
-fn spersist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    elements::persist(ctx, args, MEMBERS)
-}
-
-/// Replies: 1 when the set was changed.
-fn saddex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add_with_deadline(ctx, args, MEMBERS)
-}
+    .cost(COST)
+    .keys(&[Keys::first(UPDATE)])
+    .doc(
+        "key MEMBERS nummembers member [member ...]",
+        "Removes the expire time of members.",
+    ),
+    row("saddex", -5, "8.12.0", FAST_GROW, |ctx, args| {
+        add_with_deadline(ctx, args, MEMBERS)
+    })
+    .cost(COST)
+    .keys(&[Keys::first(INSERT)])
+    .doc(
+        "key [MNX | MXX] [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
+         PXAT unix-time-milliseconds | KEEPTTL] MEMBERS nummembers member [member ...]",
+        "Adds members to a set together with their expire time.",
+    ),
+];

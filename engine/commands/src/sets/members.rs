@@ -1,62 +1,46 @@
 //! Sets: adding, removing, moving and finding members.
 
-use super::{has_len, limits, set_of};
+use super::{has_len, limits, reply_members, row, set_of};
 use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED};
 use dovetail_context::collections::{
-    has_elements, notify_write, read, read_number, remove_elements, remove_emptied, reply_item,
+    finish_removal, has_elements, notify_write, read, read_number, remove_elements,
 };
 use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("sadd", -3, sadd)
-        .of(Group::Set, "1.0.0", "O(N) where N is the number of members")
-        .flags(FAST_GROW)
+    row("sadd", -3, "1.0.0", FAST_GROW, sadd)
+        .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(INSERT)])
         .doc("key member [member ...]", "Adds members to a set.")
         .history(&[("2.4.0", "Several members.")]),
-    Spec::new("srem", -3, srem)
-        .of(Group::Set, "1.0.0", "O(N) where N is the number of members")
-        .flags(FAST_WRITE)
+    row("srem", -3, "1.0.0", FAST_WRITE, srem)
+        .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(DELETE)])
         .doc("key member [member ...]", "Removes members of a set.")
         .history(&[("2.4.0", "Several members.")]),
-    Spec::new("smove", 4, smove)
-        .of(Group::Set, "1.0.0", "O(1)")
-        .flags(FAST_WRITE)
-        .keys(MOVED)
-        .doc(
-            "source destination member",
-            "Moves a member from one set to another.",
-        ),
-    Spec::new("sismember", -3, sismember)
+    row("smove", 4, "1.0.0", FAST_WRITE, smove).keys(MOVED).doc(
+        "source destination member",
+        "Moves a member from one set to another.",
+    ),
+    row("sismember", -3, "1.0.0", FAST_READ, sismember)
         .may_end_with("XX")
-        .of(Group::Set, "1.0.0", "O(1)")
-        .flags(FAST_READ)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key member [XX]", "Checks whether a set has a member.")
         .history(&[("9.2.0", "`XX`.")]),
-    Spec::new("smismember", -3, smismember)
-        .of(
-            Group::Set,
-            "6.2.0",
-            "O(N) where N is the number of members asked for",
-        )
-        .flags(FAST_READ)
+    row("smismember", -3, "6.2.0", FAST_READ, smismember)
+        .cost("O(N) where N is the number of members asked for")
         .keys(&[Keys::first(READ)])
         .doc("key member [member ...]", "Checks which members a set has."),
-    Spec::new("scard", 2, scard)
-        .of(Group::Set, "1.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("scard", 2, "1.0.0", FAST_READ, scard)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a set has."),
-    Spec::new("smembers", 2, smembers)
-        .of(Group::Set, "1.0.0", "O(N) where N is the size of the set")
-        .flags(Flags::READONLY)
+    row("smembers", 2, "1.0.0", Flags::READONLY, smembers)
+        .cost("O(N) where N is the size of the set")
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns all members of a set.")
         .traits(Traits::LISTS_UNORDERED)
@@ -96,9 +80,7 @@ fn add_to<'w>(
     debug_assert!(added <= most, "{added} of {most} members are new");
     if added > 0 {
         db.changed(key.bytes);
-        if !ctx.keyspace.notifies().is_empty() {
-            notify_write(ctx, key, stored, EventClasses::SET, "sadd");
-        }
+        notify_write(ctx, key, stored, EventClasses::SET, "sadd");
     }
     Ok(added)
 }
@@ -128,22 +110,13 @@ fn smove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let (len, is_new) = (source.len(), target.is_none_or(|set| !set.contains(member)));
     let len_of_target = target.map_or(0, SetRef::len);
-    let db = ctx.keyspace.db(ctx.db);
-    if let Some(mut entry) = db.edit(&from) {
+    if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&from) {
         set::remove(&mut entry, member);
     }
-    db.changed(from.bytes);
-    ctx.notify(EventClasses::SET, "srem", from.bytes);
-    if len == 1 {
-        remove_emptied(ctx, &from);
-    }
+    finish_removal(ctx, &from, (EventClasses::SET, "srem"), 1, len);
     if is_new {
         add_to(ctx, &to, std::iter::once(member))?;
     }
-    debug_assert!(
-        has_elements(ctx, &from, len - 1),
-        "the source still has the member, or has lost others"
-    );
     debug_assert!(
         has_elements(ctx, &to, len_of_target + usize::from(is_new)),
         "the member has not arrived"
@@ -183,20 +156,9 @@ fn scard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn smembers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(
-        ctx,
-        args,
-        |reply| reply.set(0),
-        |entry, reply| {
-            let (set, mut shown) = (set_of(entry)?, 0);
-            reply.set(set.len());
-            set.visit(|member| {
-                reply_item(reply, member);
-                shown += 1;
-                true
-            });
-            debug_assert_eq!(shown, set.len(), "the members in the reply");
-            Ok(())
-        },
-    )
+    let missing = |reply: &mut Reply<'_>| reply.set(0);
+    read(ctx, args, missing, |entry, reply| {
+        reply_members(reply, set_of(entry)?);
+        Ok(())
+    })
 }

@@ -9,16 +9,31 @@ pub(crate) mod members;
 pub(crate) mod scan;
 pub(crate) mod sizes;
 
-use dovetail_context::{CmdError, Ctx};
+use dovetail_context::collections::reply_item;
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::set::{Limits, SetRef};
 use dovetail_memory::EntryMut;
+use dovetail_resp::Reply;
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::Set, since, "O(1)")
+}
 
 /// Returns the set in `entry`, or WRONGTYPE for another type.
 #[inline]
 fn set_of(entry: Entry<'_>) -> Result<SetRef<'_>, CmdError> {
-    let set = SetRef::of(entry).ok_or(CmdError::WrongType)?;
+    let set = CmdError::unless_wrong_type(SetRef::of(entry))?;
     debug_assert!(!set.is_empty(), "a key holds an empty set");
     Ok(set)
 }
@@ -39,4 +54,16 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
         value_bytes: size(encodings.set_max_listpack_value),
         hasher: ctx.keyspace.hasher().clone(),
     }
+}
+
+/// Writes all members of `set` to the reply.
+fn reply_members(reply: &mut Reply<'_>, set: SetRef<'_>) {
+    let mut shown = 0;
+    reply.set(set.len());
+    set.visit(|member| {
+        reply_item(reply, member);
+        shown += 1;
+        true
+    });
+    debug_assert_eq!(shown, set.len(), "the members in the reply");
 }

@@ -1,51 +1,38 @@
 //! Sets: SSCAN, SRANDMEMBER and SPOP.
 
-use super::set_of;
+use super::{row, set_of};
 use crate::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_base::rng::Rng;
-use dovetail_context::collections::{has_elements, non_negative, read, remove_emptied, reply_item};
+use dovetail_context::collections::{
+    finish_removal, non_negative, propagate_list, read, reply_item,
+};
 use dovetail_context::sample::SampleRequest;
 use dovetail_context::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("sscan", -3, sscan)
-        .of(
-            Group::Set,
-            "2.8.0",
-            "O(1) for a call, O(N) for a walk over all N members",
-        )
-        .flags(Flags::READONLY)
+    row("sscan", -3, "2.8.0", Flags::READONLY, sscan)
+        .cost("O(1) for a call, O(N) for a walk over all N members")
         .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count]",
             "Iterates over the members of a set, a few at a time.",
         )
         .tips(VARIES),
-    Spec::new("srandmember", -2, srandmember)
-        .of(
-            Group::Set,
-            "1.0.0",
-            "O(N) where N is the number of members returned",
-        )
-        .flags(Flags::READONLY)
+    row("srandmember", -2, "1.0.0", Flags::READONLY, srandmember)
+        .cost("O(N) where N is the number of members returned")
         .keys(&[Keys::first(READ)])
         .doc("key [count]", "Returns random members of a set.")
         .tips(VARIES)
         .history(&[("2.6.0", "`count`.")]),
-    Spec::new("spop", -2, spop)
-        .of(
-            Group::Set,
-            "1.0.0",
-            "O(N) where N is the number of members taken",
-        )
-        .flags(FAST_WRITE)
+    row("spop", -2, "1.0.0", FAST_WRITE, spop)
+        .cost("O(N) where N is the number of members taken")
         .keys(&[Keys::first(TAKE)])
         .doc(
             "key [count]",
@@ -111,18 +98,15 @@ fn srandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 reply_item(reply, member);
             }
         };
-        sampler.answer(
-            || set.len(),
-            one,
-            |count, reply, rng| {
-                let mut shown = 0;
-                set.sample_distinct(count, &mut || rng.bits(), |member| {
-                    reply_item(reply, member);
-                    shown += 1;
-                });
-                debug_assert_eq!(shown, count, "the members in the reply");
-            },
-        );
+        let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
+            let mut shown = 0;
+            set.sample_distinct(count, &mut || rng.bits(), |member| {
+                reply_item(reply, member);
+                shown += 1;
+            });
+            debug_assert_eq!(shown, count, "the members in the reply");
+        };
+        sampler.answer(|| set.len(), one, several);
         Ok(())
     })
 }
@@ -142,14 +126,10 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let len = set_of(entry)?.len();
-    let taken = match count {
-        None => 1,
-        Some(count) => {
-            let taken = len.min(usize::try_from(count).unwrap_or(usize::MAX));
-            ctx.reply.set(taken);
-            taken
-        }
-    };
+    let taken = len.min(count.unwrap_or(1));
+    if count.is_some() {
+        ctx.reply.set(taken);
+    }
     if taken > 0 {
         pop_members(ctx, &key, taken, len);
     }
@@ -159,8 +139,7 @@ fn spop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Pops `count` random members from a set of `len` members and writes them to the reply.
 fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
     debug_assert!(count <= len, "a set of {len} members has no {count}");
-    let db = ctx.keyspace.db(ctx.db);
-    let Some(mut entry) = db.edit(key) else {
+    let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return;
     };
     let Some(set) = SetRef::of(entry.as_ref()) else {
@@ -180,21 +159,11 @@ fn pop_members(ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, len: usize) {
     for member in &taken {
         set::remove(&mut entry, member);
     }
-    db.changed(key.bytes);
     if count == len {
         let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
         ctx.propagate_removal(key.bytes, is_lazy);
-    } else if ctx.propagation.is_recording() {
-        let head = [b"SREM".as_slice(), key.bytes];
-        let words: Vec<&[u8]> = head.into_iter().chain(taken.iter().map(|m| &**m)).collect();
-        ctx.propagate_as(&words);
+    } else {
+        propagate_list(ctx, &[b"SREM", key.bytes], taken.iter().map(AsRef::as_ref));
     }
-    ctx.notify(EventClasses::SET, "spop", key.bytes);
-    if count == len {
-        remove_emptied(ctx, key);
-    }
-    debug_assert!(
-        has_elements(ctx, key, len - count),
-        "a set of {len} members has lost another number than {count}"
-    );
+    finish_removal(ctx, key, (EventClasses::SET, "spop"), count, len);
 }

@@ -1,17 +1,16 @@
 //! Sets: SINTERCARD, SUNIONCARD and SDIFFCARD, which count members without returning them.
 
 use super::algebra::{COST, INTER_COST, intersect, notify_key_misses, sets_at, subtract, unite};
-use super::limits;
+use super::{limits, row};
 use crate::rows::READ;
 use dovetail_context::collections::{count_limit, key_count};
 use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::with_text;
 use dovetail_resp::Args;
 use std::cmp::Reverse;
-use std::ops::Range;
 
 const COUNTED: &[Keys] = &[Keys::counted(1, READ)];
 /// For up to this many sets, SUNIONCARD counts by looking up each member in the other sets. For more, it builds the
@@ -19,25 +18,22 @@ const COUNTED: &[Keys] = &[Keys::counted(1, READ)];
 const COMPARED_SETS_MAX: usize = 8;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("sintercard", -3, sintercard)
-        .of(Group::Set, "7.0.0", INTER_COST)
-        .flags(Flags::READONLY)
+    row("sintercard", -3, "7.0.0", Flags::READONLY, sintercard)
+        .cost(INTER_COST)
         .keys(COUNTED)
         .doc(
             "numkeys key [key ...] [LIMIT limit]",
             "Returns the size of the intersection of several sets.",
         ),
-    Spec::new("sunioncard", -3, sunioncard)
-        .of(Group::Set, "8.10.0", COST)
-        .flags(Flags::READONLY)
+    row("sunioncard", -3, "8.10.0", Flags::READONLY, sunioncard)
+        .cost(COST)
         .keys(COUNTED)
         .doc(
             "numkeys key [key ...] [APPROX] [LIMIT limit]",
             "Returns the size of the union of several sets, or with `APPROX` an estimate.",
         ),
-    Spec::new("sdiffcard", -3, sdiffcard)
-        .of(Group::Set, "8.10.0", COST)
-        .flags(Flags::READONLY)
+    row("sdiffcard", -3, "8.10.0", Flags::READONLY, sdiffcard)
+        .cost(COST)
         .keys(COUNTED)
         .doc(
             "numkeys key [key ...] [LIMIT limit]",
@@ -45,56 +41,14 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// The arguments of SINTERCARD, SUNIONCARD and SDIFFCARD.
-#[derive(Clone, Debug)]
-struct SizeQuery {
-    /// The indexes of the keys in the request.
-    keys: Range<usize>,
-    /// How many members to count at most; 0 for all.
-    limit: u64,
-    /// APPROX: an estimate will do.
-    approximates: bool,
-}
-
-/// Tells the argument parser whether the command accepts the option APPROX.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Estimates {
-    Allowed,
-    Refused,
-}
-
-impl SizeQuery {
-    fn read(args: &Args<'_>, estimates: Estimates) -> Result<Self, CmdError> {
-        let keys = key_count(args, 1)?;
-        if keys > args.len() - 2 {
-            return Err(CmdError::fixed(
-                "ERR Number of keys can't be greater than number of args",
-            ));
-        }
-        let mut request = Self {
-            keys: 2..2 + keys,
-            limit: 0,
-            approximates: false,
-        };
-        let mut options = Options::from(args, request.keys.end);
-        while let Some(word) = options.next() {
-            if is(word, "limit") && options.left() > 0 {
-                request.limit = count_limit(&mut options)?;
-            } else if estimates == Estimates::Allowed && is(word, "approx") {
-                request.approximates = true;
-            } else {
-                return Err(CmdError::Syntax);
-            }
-        }
-        Ok(request)
-    }
-}
-
 /// Counts the members of a result, up to a limit.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Counter {
     count: u64,
+    /// LIMIT: how many members to count at most; 0 for all.
     limit: u64,
+    /// APPROX: an estimate is good enough.
+    approximates: bool,
 }
 
 impl Counter {
@@ -109,19 +63,29 @@ impl Counter {
     }
 }
 
-/// Looks up the sets of the request, calls `count` to count the members of the result, and replies with that number.
+/// Reads the request and looks up its sets. Replies with the number of members that `count` has counted.
 fn reply_count(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    request: SizeQuery,
-    count: impl FnOnce(&Ctx<'_>, &[Option<SetRef<'_>>], &mut Counter),
+    accepts_approx: bool,
+    count: fn(&Ctx<'_>, &[Option<SetRef<'_>>], &mut Counter),
 ) -> Outcome {
-    notify_key_misses(ctx, args, request.keys.clone());
-    let sets = sets_at(ctx.keyspace, ctx.db, args, request.keys)?;
-    let mut counter = Counter {
-        count: 0,
-        limit: request.limit,
-    };
+    let keys = key_count(args, 1)?;
+    if keys > args.len() - 2 {
+        return refuse("ERR Number of keys can't be greater than number of args");
+    }
+    let (mut counter, mut options) = (Counter::default(), Options::from(args, 2 + keys));
+    while let Some(word) = options.next() {
+        if is(word, "limit") {
+            counter.limit = count_limit(&mut options)?;
+        } else if accepts_approx && is(word, "approx") {
+            counter.approximates = true;
+        } else {
+            return Err(CmdError::Syntax);
+        }
+    }
+    notify_key_misses(ctx, args, 2..2 + keys);
+    let sets = sets_at(ctx.keyspace, ctx.db, args, 2..2 + keys)?;
     count(ctx, &sets, &mut counter);
     ctx.reply.unsigned(counter.count);
     Ok(())
@@ -129,8 +93,7 @@ fn reply_count(
 
 /// Replies: how many members are in all sets, at most the limit.
 fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = SizeQuery::read(args, Estimates::Refused)?;
-    reply_count(ctx, args, request, |_, sets, counter| {
+    reply_count(ctx, args, false, |_, sets, counter| {
         intersect(sets, |_| counter.add(1));
     })
 }
@@ -138,10 +101,8 @@ fn sintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: how many members are in any of the sets, at most the limit. With APPROX it is the estimate of a
 /// HyperLogLog, which needs the same memory for any number of members.
 fn sunioncard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = SizeQuery::read(args, Estimates::Allowed)?;
-    let approximates = request.approximates;
-    reply_count(ctx, args, request, |ctx, sets, counter| {
-        if approximates {
+    reply_count(ctx, args, true, |ctx, sets, counter| {
+        if counter.approximates {
             counter.add(estimate_union(sets));
             return;
         }
@@ -185,8 +146,7 @@ fn estimate_union(sets: &[Option<SetRef<'_>>]) -> usize {
 
 /// Replies: how many members of the first set are in no other set, at most the limit.
 fn sdiffcard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = SizeQuery::read(args, Estimates::Refused)?;
-    reply_count(ctx, args, request, |ctx, sets, counter| {
+    reply_count(ctx, args, false, |ctx, sets, counter| {
         let Some((Some(first), others)) = sets.split_first() else {
             return;
         };

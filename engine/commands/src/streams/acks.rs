@@ -3,39 +3,32 @@
 use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
 use super::removal::{DELETED, MISSING, NEEDED, Removed};
-use super::{edit, edit_group, find_group, id};
+use super::{edit, edit_group, find_group, row};
 use crate::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::EventClasses;
-use dovetail_dataset::value::stream::{DELIVERIES_MAX, StreamId};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::value::stream::DELIVERIES_MAX;
 use dovetail_resp::Args;
 
-const fn row(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(
-            Group::Stream,
-            since,
-            "O(log P) for each id, with P pending entries",
-        )
-        .flags(FAST_WRITE)
+const fn per_id(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, FAST_WRITE, run).cost("O(log P) for each id, with P pending entries")
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    row("xack", -4, xack, "5.0.0")
+    per_id("xack", -4, "5.0.0", xack)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group id [id ...]",
             "Acknowledges entries: they are no longer pending in the group.",
         ),
-    row("xackdel", -6, xackdel, "8.2.0")
+    per_id("xackdel", -6, "8.2.0", xackdel)
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key group [<KEEPREF|DELREF|ACKED>] IDS numids id [id ...]",
             "Acknowledges entries and deletes them.",
         ),
-    row("xnack", -7, xnack, "8.8.0")
+    per_id("xnack", -7, "8.8.0", xnack)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key group <SILENT|FAIL|FATAL> IDS numids id [id ...] [RETRYCOUNT count] [FORCE]",
@@ -55,7 +48,7 @@ fn xack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    let ids: Vec<StreamId> = args.iter_from(3).map(id).collect::<Result<_, _>>()?;
+    let ids = ids_at(args, 3..args.len())?;
     let acknowledged = edit_group(ctx, (&key, group), |group| {
         ids.iter().filter_map(|id| group.acknowledge(*id)).count()
     });
@@ -90,15 +83,7 @@ fn xackdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !removed.is_empty() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
     }
-    if removed.has_entries() {
-        ctx.keyspace.db(ctx.db).changed(key.bytes);
-        ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
-    }
-    removed.record(ctx, key.bytes);
-    ctx.reply.array(results.len());
-    results
-        .into_iter()
-        .for_each(|result| ctx.reply.integer(result));
+    removed.finish(ctx, &key, &results);
     Ok(())
 }
 
@@ -111,7 +96,7 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         mode if is(mode, "silent") => Deliveries::OneLess,
         mode if is(mode, "fail") => Deliveries::Same,
         mode if is(mode, "fatal") => Deliveries::Exactly(DELIVERIES_MAX),
-        _ => return Err(CmdError::fixed("ERR mode must be SILENT, FAIL, or FATAL")),
+        _ => return refuse("ERR mode must be SILENT, FAIL, or FATAL"),
     };
     let mut options = Options::from(args, 4);
     let mut words = None;
@@ -120,9 +105,8 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if is(word, "ids") && has_value {
             words = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
         } else if is(word, "retrycount") && has_value {
-            const NEGATIVE: CmdError =
-                CmdError::fixed("ERR Invalid RETRYCOUNT value, must be >= 0");
-            let count = u64::try_from(options.integer()?).map_err(|_| NEGATIVE)?;
+            let count = u64::try_from(options.integer()?).ok();
+            let count = count.ok_or("ERR Invalid RETRYCOUNT value, must be >= 0")?;
             claimer.deliveries = Deliveries::Exactly(count);
         } else if is(word, "force") {
             claimer.is_forced = true;
@@ -131,7 +115,7 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting(before, word, "'"));
         }
     }
-    let words = words.ok_or(CmdError::fixed("ERR syntax error, expected IDS keyword"))?;
+    let words = words.ok_or("ERR syntax error, expected IDS keyword")?;
     let ids = ids_at(args, words)?;
     let mut found = 0;
     for id in ids {

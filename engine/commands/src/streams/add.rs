@@ -3,12 +3,11 @@
 use super::idempotent::{Origin, is_addition};
 use super::removal::{MISSING, Removed};
 use super::trim::{References, TrimOptions, Trimmed};
-use super::{INVALID_ID, find, id, node_limits, reply_id, stream_mut, stream_of};
+use super::{INVALID_ID, find, id, node_limits, reply_id, row, stream_mut, stream_of};
 use crate::rows::{DELETE, FAST_GROW, FAST_WRITE, UPDATE, VARIES};
-use dovetail_base::number::parse_i64;
 use dovetail_context::collections::notify_write;
-use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::{is, parse_positive};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
@@ -17,13 +16,8 @@ use dovetail_resp::Args;
 use std::ops::Range;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("xadd", -5, xadd)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(1) to add an entry, O(N) to trim N entries",
-        )
-        .flags(FAST_GROW)
+    row("xadd", -5, "5.0.0", FAST_GROW, xadd)
+        .cost("O(1) to add an entry, O(N) to trim N entries")
         .keys(&[Keys::first(UPDATE)])
         .tips(VARIES)
         .doc(
@@ -38,13 +32,8 @@ pub(crate) const SPECS: &[Spec] = &[
             ("8.2.0", "`KEEPREF`, `DELREF` and `ACKED`."),
             ("8.6.0", "`IDMP` and `IDMPAUTO`."),
         ]),
-    Spec::new("xtrim", -4, xtrim)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(N) where N is the number of removed entries",
-        )
-        .flags(Flags::WRITE)
+    row("xtrim", -4, "5.0.0", Flags::WRITE, xtrim)
+        .cost("O(N) where N is the number of removed entries")
         .keys(&[Keys::first(DELETE)])
         .tips(VARIES)
         .doc(
@@ -55,26 +44,18 @@ pub(crate) const SPECS: &[Spec] = &[
             ("6.2.0", "`MINID` and `LIMIT`."),
             ("8.2.0", "`KEEPREF`, `DELREF` and `ACKED`."),
         ]),
-    Spec::new("xdel", -3, xdel)
-        .of(Group::Stream, "5.0.0", "O(1) for each entry")
-        .flags(FAST_WRITE)
+    row("xdel", -3, "5.0.0", FAST_WRITE, xdel)
+        .cost("O(1) for each entry")
         .keys(&[Keys::first(DELETE)])
         .doc("key id [id ...]", "Deletes entries of a stream."),
-    Spec::new("xdelex", -5, xdelex)
-        .of(
-            Group::Stream,
-            "8.2.0",
-            "O(G) for each entry, where G is the number of groups",
-        )
-        .flags(FAST_WRITE)
+    row("xdelex", -5, "8.2.0", FAST_WRITE, xdelex)
+        .cost("O(G) for each entry, where G is the number of groups")
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key [<KEEPREF|DELREF|ACKED>] IDS numids id [id ...]",
             "Deletes entries of a stream, and decides what happens to references of groups.",
         ),
-    Spec::new("xsetid", -3, xsetid)
-        .of(Group::Stream, "5.0.0", "O(1)")
-        .flags(FAST_GROW)
+    row("xsetid", -3, "5.0.0", FAST_GROW, xsetid)
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key last-id [ENTRIESADDED entries-added] [MAXDELETEDID max-deleted-id]",
@@ -111,9 +92,9 @@ impl NewId {
 
     /// Computes the id of the new entry, which must be greater than `last`, the last id of the stream.
     fn after(self, last: StreamId, now_ms: u64) -> Result<StreamId, CmdError> {
-        let next = last.next().ok_or(CmdError::fixed(
-            "ERR The stream has exhausted the last possible ID, unable to add more items",
-        ))?;
+        let next = last
+            .next()
+            .ok_or("ERR The stream has exhausted the last possible ID, unable to add more items")?;
         let id = match self {
             Self::Auto if now_ms > last.ms => StreamId { ms: now_ms, seq: 0 },
             Self::Auto => next,
@@ -148,14 +129,8 @@ fn record(
         trimmed.removed.record(ctx, key);
     }
     if let Some(origin) = origin {
-        let words = [
-            b"XIDMPRECORD",
-            key,
-            origin.producer,
-            &origin.id,
-            id.as_bytes(),
-        ];
-        ctx.propagation.replace_with_optional(&words);
+        let (producer, id) = (origin.producer, id.as_bytes());
+        ctx.propagate_optional(&[b"XIDMPRECORD", key, producer, &origin.id, id]);
     }
 }
 
@@ -175,8 +150,7 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(no_fields());
     }
     if matches!(new_id, NewId::Given(StreamId::MIN)) {
-        let text = "ERR The ID specified in XADD must be greater than 0-0";
-        return Err(CmdError::fixed(text));
+        return refuse("ERR The ID specified in XADD must be greater than 0-0");
     }
     let trim = options.trim(ctx)?;
     let origin = options.origin.map(|words| words.read(ctx, args, first));
@@ -191,11 +165,8 @@ fn xadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         Lookup::Vacant(place) => {
             new_id.after(StreamId::MIN, now_ms)?;
-            let stream = Value::Stream(Box::default());
-            (
-                place.insert(TAG_STREAM, NewBody::Object(Box::new(stream)), None),
-                Stored::Created,
-            )
+            let stream = NewBody::Object(Box::new(Value::Stream(Box::default())));
+            (place.insert(TAG_STREAM, stream, None), Stored::Created)
         }
     };
     let stream = stream_mut(&mut entry)?;
@@ -264,7 +235,7 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.integer(0);
         return Ok(());
     }
-    let ids: Vec<StreamId> = args.iter_from(2).map(id).collect::<Result<_, _>>()?;
+    let ids = ids_at(args, 2..args.len())?;
     let delete = |stream: &mut Stream| ids.iter().filter(|id| stream.delete(**id)).count();
     let deleted = super::edit(ctx, &key, delete).unwrap_or(0);
     if deleted > 0 {
@@ -284,16 +255,11 @@ pub(super) fn references_and_ids(
     let mut options = Options::from(args, from);
     let (mut references, mut words) = (None, None);
     while let Some(word) = options.next() {
-        if let Some(policy) = References::parse(word) {
-            if references.replace(policy).is_some() {
-                return Err(CmdError::Syntax);
-            }
-            continue;
+        match References::parse(word) {
+            Some(policy) if references.is_none() => references = Some(policy),
+            None if is(word, "ids") => words = Some(counted_ids(&mut options, &ERRORS)?),
+            _ => return Err(CmdError::Syntax),
         }
-        if !is(word, "ids") {
-            return Err(CmdError::Syntax);
-        }
-        words = Some(counted_ids(&mut options, &ERRORS)?);
     }
     let words = words.ok_or(CmdError::Syntax)?;
     Ok((references.unwrap_or_default(), words))
@@ -316,14 +282,10 @@ pub(super) fn counted_ids(
     options: &mut Options<'_>,
     errors: &CountErrors,
 ) -> Result<Range<usize>, CmdError> {
-    let count = options
-        .next()
-        .and_then(parse_i64)
-        .and_then(|count| usize::try_from(count).ok());
-    let count = count.filter(|count| *count > 0);
-    let count = count.ok_or(CmdError::fixed(errors.not_positive))?;
+    let count = options.next().and_then(parse_positive);
+    let count = count.ok_or(errors.not_positive)?;
     if options.left() < count {
-        return Err(CmdError::fixed(errors.too_high));
+        return refuse(errors.too_high);
     }
     let first = options.position();
     options.skip(count);
@@ -350,15 +312,10 @@ fn xdelex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         };
         super::edit(ctx, &key, delete);
     }
-    if removed.has_entries() {
-        ctx.keyspace.db(ctx.db).changed(key.bytes);
-        ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
-    } else if !removed.is_empty() {
+    if !removed.has_entries() && !removed.is_empty() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
     }
-    removed.record(ctx, key.bytes);
-    ctx.reply.array(results.len());
-    results.iter().for_each(|result| ctx.reply.integer(*result));
+    removed.finish(ctx, &key, &results);
     Ok(())
 }
 
@@ -368,14 +325,14 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut added, mut deleted) = (None, None);
     while let Some(word) = options.next() {
         if is(word, "entriesadded") {
-            let count = u64::try_from(integer(options.value()?)?);
-            added = Some(count.map_err(|_| CmdError::fixed("ERR entries_added must be positive"))?);
+            let count = u64::try_from(options.integer()?).ok();
+            added = Some(count.ok_or("ERR entries_added must be positive")?);
         } else if is(word, "maxdeletedid") {
             let max_deleted = id(options.value()?)?;
             if last_id < max_deleted {
-                return Err(CmdError::fixed(
+                return refuse(
                     "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
-                ));
+                );
             }
             // As in Redis, 0-0 leaves the highest deleted id as it is.
             deleted = Some(max_deleted).filter(|id| *id != StreamId::MIN);
@@ -388,19 +345,17 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut entry = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_of(entry.as_ref())?;
     if last_id < stream.max_deleted_id() {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-        ));
+        );
     }
     if stream.last().is_some_and(|last| last_id < last.id) {
-        return Err(CmdError::fixed(
-            "ERR The ID specified in XSETID is smaller than the target stream top item",
-        ));
+        return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
     if added.is_some_and(|added| added < stream.len()) {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR The entries_added specified in XSETID is smaller than the target stream length",
-        ));
+        );
     }
     stream_mut(&mut entry)?.set_counters(last_id, added, deleted);
     db.count_change(key.bytes);

@@ -1,26 +1,21 @@
 //! Streams: taking over the pending entries of other consumers.
 
-use super::read_group::Claimed;
+use super::read_group::record_delivery;
 use super::{
     edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
-    reply_entry, reply_id,
+    reply_entry, reply_id, row,
 };
 use crate::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
 use dovetail_base::number::parse_i64;
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::{is, parse_positive};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("xclaim", -6, xclaim)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(log P) for each id, with P pending entries",
-        )
-        .flags(FAST_WRITE)
+    row("xclaim", -6, "5.0.0", FAST_WRITE, xclaim)
+        .cost("O(log P) for each id, with P pending entries")
         .keys(&[Keys::first(UPDATE)])
         .tips(VARIES)
         .doc(
@@ -28,9 +23,8 @@ pub(crate) const SPECS: &[Spec] = &[
              [RETRYCOUNT count] [FORCE] [JUSTID] [LASTID lastid]",
             "Gives pending entries to another consumer of the group.",
         ),
-    Spec::new("xautoclaim", -6, xautoclaim)
-        .of(Group::Stream, "6.2.0", "O(N) where N is the count")
-        .flags(FAST_WRITE)
+    row("xautoclaim", -6, "6.2.0", FAST_WRITE, xautoclaim)
+        .cost("O(N) where N is the count")
         .keys(&[Keys::first(DELETE)])
         .tips(VARIES)
         .doc(
@@ -43,13 +37,9 @@ pub(crate) const SPECS: &[Spec] = &[
 /// The new delivery count of an entry that is claimed or released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deliveries {
-    /// One delivery more than before.
     OneMore,
-    /// The delivery count stays unchanged.
     Same,
-    /// One delivery less than before.
     OneLess,
-    /// The delivery count is set to this number.
     Exactly(u64),
 }
 
@@ -82,7 +72,6 @@ pub(super) struct Claimer<'a> {
     only_ids: bool,
 }
 
-/// The result of an attempt to take over an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Claim {
     Taken {
@@ -97,7 +86,6 @@ pub(super) enum Claim {
 }
 
 impl<'a> Claimer<'a> {
-    /// Creates a `Claimer` from the key, group and consumer arguments of XCLAIM or XAUTOCLAIM.
     fn new(ctx: &Ctx<'_>, args: &Args<'a>) -> Self {
         let now_ms = ctx.now.unix_ms();
         Self {
@@ -135,7 +123,6 @@ impl<'a> Claimer<'a> {
         is_release(self.consumer, self.time_ms)
     }
 
-    /// Returns an error unless the group exists.
     pub(super) fn check(&self, ctx: &Ctx<'_>) -> Outcome {
         match find_group(ctx, &self.key, self.group)? {
             Some(_) => Ok(()),
@@ -153,19 +140,10 @@ impl<'a> Claimer<'a> {
                 let text = id.text();
                 ctx.propagate_as(&[b"XACK", self.key.bytes, self.group, text.as_bytes()]);
             }
-            Claim::Taken { count, last } if ctx.propagation.is_recording() => {
-                let claimed = Claimed {
-                    key: self.key.bytes,
-                    group: self.group,
-                    consumer: self.consumer,
-                    id,
-                    time_ms: self.time_ms,
-                    count,
-                    last,
-                };
-                claimed.record(ctx);
+            Claim::Taken { count, last } => {
+                let names = [self.key.bytes, self.group, self.consumer];
+                record_delivery(ctx, names, id, (self.time_ms, count), last);
             }
-            Claim::Taken { .. } => {}
         }
         ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
         claim
@@ -232,19 +210,14 @@ impl<'a> Claimer<'a> {
     }
 }
 
-/// Replies: the entries that were taken over, or their ids.
-///
-/// A release by XNACK is also propagated as XCLAIM.
+/// Replies: the entries that were taken over, or their ids. XNACK is propagated as XCLAIM, so on replay this command
+/// may also release entries.
 fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut claimer = Claimer::new(ctx, args);
     claimer.check(ctx)?;
     claimer.set_min_idle(args.get(4), "XCLAIM")?;
-    let is_id = |word: &&[u8]| StreamId::parse(word, 0).is_some();
-    let mut ids: Vec<StreamId> = args
-        .iter_from(5)
-        .take_while(is_id)
-        .map(id)
-        .collect::<Result<_, _>>()?;
+    let ids = args.iter_from(5).map_while(|word| StreamId::parse(word, 0));
+    let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
@@ -271,11 +244,9 @@ impl Claimer<'_> {
         let (mut last, mut count) = (None, None);
         while let Some(word) = options.next() {
             let number = |options: &mut Options<'_>, name: &str| {
-                let invalid = || format!("ERR Invalid {name} option argument for XCLAIM");
-                options
-                    .next()
-                    .and_then(parse_i64)
-                    .ok_or_else(|| CmdError::text(invalid()))
+                let invalid =
+                    || CmdError::text(format!("ERR Invalid {name} option argument for XCLAIM"));
+                options.next().and_then(parse_i64).ok_or_else(invalid)
             };
             let has_value = options.left() > 0;
             if is(word, "force") {
@@ -300,19 +271,16 @@ impl Claimer<'_> {
             } else if is(word, "lastid") && has_value {
                 last = Some(id(options.value()?)?);
             } else {
-                return Err(CmdError::quoting(
-                    "ERR Unrecognized XCLAIM option '",
-                    word,
-                    "'",
-                ));
+                let before = "ERR Unrecognized XCLAIM option '";
+                return Err(CmdError::quoting(before, word, "'"));
             }
         }
         // Recognize a propagated XCLAIM by RETRYCOUNT, FORCE and JUSTID, not by its sender: a client may also replay
         // a log file.
         let is_record = count.is_some() && self.is_forced && self.only_ids;
         if !is_record {
-            // Never use the delivery time 0: together with an empty consumer name, it marks an entry that XNACK has
-            // released.
+            // A client must not set the delivery time 0. With an empty consumer name, that time marks an entry that
+            // XNACK has released.
             self.time_ms = self.time_ms.max(1);
         }
         self.deliveries = match count {
@@ -353,12 +321,10 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if is(word, "justid") {
             claimer.only_ids = true;
             claimer.deliveries = Deliveries::Same;
-        } else if is(word, "count") && options.left() > 0 {
-            let most = i64::MAX.unsigned_abs() / ATTEMPTS as u64;
-            let given = parse_i64(options.value()?).and_then(|count| u64::try_from(count).ok());
-            let given = given.filter(|count| (1..=most).contains(count));
-            let given = given.ok_or(CmdError::fixed("ERR COUNT must be > 0"))?;
-            count = usize::try_from(given).unwrap_or(usize::MAX);
+        } else if is(word, "count") {
+            let given = parse_positive(options.value()?);
+            let given = given.filter(|count| *count <= isize::MAX.unsigned_abs() / ATTEMPTS);
+            count = given.ok_or("ERR COUNT must be > 0")?;
         } else {
             return Err(CmdError::Syntax);
         }
@@ -366,15 +332,11 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     claimer.check(ctx)?;
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     let group = find_group(ctx, &claimer.key, claimer.group)?;
-    let pending = group
-        .into_iter()
-        .flat_map(|group| group.pending().range(start..=StreamId::MAX));
+    let pending = group.map(|group| group.pending().range(start..=StreamId::MAX));
     // Fetch one more entry than is examined: its id is the next cursor.
     let looked_at = count.saturating_mul(ATTEMPTS);
-    let ids: Vec<StreamId> = pending
-        .take(looked_at.saturating_add(1))
-        .map(|it| it.id)
-        .collect();
+    let ids = pending.into_iter().flatten().map(|it| it.id);
+    let ids: Vec<StreamId> = ids.take(looked_at.saturating_add(1)).collect();
     let (mut taken, mut deleted, mut next) = (Vec::new(), Vec::new(), StreamId::MIN);
     for (at, id) in ids.into_iter().enumerate() {
         if at == looked_at || taken.len() + deleted.len() == count {
@@ -391,8 +353,6 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_id(&mut ctx.reply, next);
     claimer.reply(ctx, &taken);
     ctx.reply.array(deleted.len());
-    deleted
-        .into_iter()
-        .for_each(|id| reply_id(&mut ctx.reply, id));
+    deleted.iter().for_each(|id| reply_id(&mut ctx.reply, *id));
     Ok(())
 }

@@ -1,21 +1,19 @@
 //! XGROUP: creating and removing consumer groups and their consumers.
 
-use super::{edit, edit_group, find, id};
+use super::{edit, edit_group, find, id, note_change, row};
 use crate::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
 use dovetail_context::collections::notify_write;
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
 use dovetail_memory::NewBody;
 use dovetail_resp::Args;
 
-const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Stream, since, "O(1)")
-        .flags(Flags::WRITE)
+const fn sub(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, Flags::WRITE, run)
 }
 
 const INSERTS: &[Keys] = &[Keys::at(2, INSERT)];
@@ -25,7 +23,7 @@ const DELETES: &[Keys] = &[Keys::at(2, DELETE)];
 pub(crate) const SPECS: &[Spec] = &[container("xgroup", Group::Stream, "5.0.0")
     .doc("", "Manages consumer groups.")
     .subcommands(&[
-        sub("create", -5, create, "5.0.0")
+        sub("create", -5, "5.0.0", create)
             .flags(GROW)
             .keys(INSERTS)
             .doc(
@@ -33,26 +31,22 @@ pub(crate) const SPECS: &[Spec] = &[container("xgroup", Group::Stream, "5.0.0")
                 "Creates a consumer group.",
             )
             .history(&[("7.0.0", "`ENTRIESREAD`.")]),
-        sub("createconsumer", 5, create_consumer, "6.2.0")
+        sub("createconsumer", 5, "6.2.0", create_consumer)
             .flags(GROW)
             .keys(INSERTS)
             .doc("key group consumer", "Creates a consumer in a group."),
-        sub("delconsumer", 5, delete_consumer, "5.0.0")
+        sub("delconsumer", 5, "5.0.0", delete_consumer)
             .keys(DELETES)
             .doc(
                 "key group consumer",
                 "Deletes a consumer of a group, with its pending entries.",
             ),
-        sub("destroy", 4, destroy, "5.0.0")
-            .of(
-                Group::Stream,
-                "5.0.0",
-                "O(N) where N is the number of pending entries of the group",
-            )
+        sub("destroy", 4, "5.0.0", destroy)
+            .cost("O(N) where N is the number of pending entries of the group")
             .keys(DELETES)
             .doc("key group", "Deletes a consumer group."),
         help(Group::Stream, "5.0.0"),
-        sub("setid", -5, set_id, "5.0.0")
+        sub("setid", -5, "5.0.0", set_id)
             .keys(UPDATES)
             .doc(
                 "key group <id|$> [ENTRIESREAD entries-read]",
@@ -71,16 +65,9 @@ fn existing<'c>(ctx: &'c Ctx<'_>, key: &Key<'_>) -> Result<&'c Stream, CmdError>
     find(ctx, key)?.ok_or(NEEDS_KEY)
 }
 
-/// The error for a group that does not exist.
 pub(super) fn no_such_group(group: &[u8], key: &[u8]) -> CmdError {
-    let parts = [
-        b"NOGROUP No such consumer group '",
-        group,
-        b"' for key name '",
-        key,
-        b"'",
-    ];
-    CmdError::Bytes(parts.concat().into())
+    let names = [group, b"' for key name '", key].concat();
+    CmdError::quoting("NOGROUP No such consumer group '", &names, "'")
 }
 
 /// The options of CREATE and SETID.
@@ -100,9 +87,8 @@ impl GroupOptions {
             } else if is(word, "entriesread") && options.left() > 0 {
                 parsed.entries_read = match options.integer()? {
                     -1 => None,
-                    read => Some(u64::try_from(read).map_err(|_| {
-                        CmdError::fixed("ERR value for ENTRIESREAD must be positive or -1")
-                    })?),
+                    ..-1 => return refuse("ERR value for ENTRIESREAD must be positive or -1"),
+                    read => Some(read.cast_unsigned()),
                 };
             } else {
                 return Err(ctx.usage_error(args));
@@ -150,8 +136,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_taken = stream.is_some_and(|stream| stream.groups().get(name).is_some());
     let group = stream::Group::new(group_id(args.get(4), stream)?, options.read_of(ctx, stream));
     if is_taken {
-        let text = "BUSYGROUP Consumer Group name already exists";
-        return Err(CmdError::fixed(text));
+        return refuse("BUSYGROUP Consumer Group name already exists");
     }
     if stream.is_none() {
         let stream = Box::new(Value::Stream(Box::default()));
@@ -159,8 +144,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let stored = db.put(&key, TAG_STREAM, NewBody::Object(stream), Deadline::Clear);
         notify_write(ctx, &key, stored, EventClasses::STREAM, "xgroup-create");
     } else {
-        ctx.keyspace.db(ctx.db).count_change(key.bytes);
-        ctx.notify(EventClasses::STREAM, "xgroup-create", key.bytes);
+        note_change(ctx, &key, "xgroup-create");
     }
     edit(ctx, &key, |stream| stream.groups_mut().insert(name, group));
     ctx.reply.ok();
@@ -181,8 +165,7 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     edit_group(ctx, (&key, name), |group| {
         (group.last_delivered, group.entries_read) = (last, read);
     });
-    ctx.keyspace.db(ctx.db).count_change(key.bytes);
-    ctx.notify(EventClasses::STREAM, "xgroup-setid", key.bytes);
+    note_change(ctx, &key, "xgroup-setid");
     ctx.reply.ok();
     Ok(())
 }
@@ -221,8 +204,7 @@ fn create_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     });
     let is_new = consumer.is_some_and(|(_, is_new)| is_new);
     if is_new {
-        ctx.keyspace.db(ctx.db).count_change(key.bytes);
-        ctx.notify(EventClasses::STREAM, "xgroup-createconsumer", key.bytes);
+        note_change(ctx, &key, "xgroup-createconsumer");
     }
     ctx.reply.integer(i64::from(is_new));
     Ok(())
@@ -237,8 +219,7 @@ fn delete_consumer(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     });
     let removed = removed.flatten();
     if removed.is_some() {
-        ctx.keyspace.db(ctx.db).count_change(key.bytes);
-        ctx.notify(EventClasses::STREAM, "xgroup-delconsumer", key.bytes);
+        note_change(ctx, &key, "xgroup-delconsumer");
     }
     ctx.reply.count(removed.unwrap_or(0));
     Ok(())

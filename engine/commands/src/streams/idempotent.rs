@@ -3,11 +3,11 @@
 //! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The log and the
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
-use super::{Stream, find, id, stream_mut};
+use super::{Stream, find, id, row, stream_mut};
 use crate::rows::{FAST_GROW, FAST_WRITE, UPDATE};
 use dovetail_base::number::Digits;
-use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::options::is;
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::stream::{Producers, Retention, StreamId};
 use dovetail_resp::Args;
 use std::borrow::Cow;
@@ -15,21 +15,15 @@ use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_128;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("xcfgset", -2, xcfgset)
-        .of(
-            Group::Stream,
-            "8.6.0",
-            "O(N) where N is the number of forgotten idempotent ids",
-        )
-        .flags(FAST_WRITE)
+    row("xcfgset", -2, "8.6.0", FAST_WRITE, xcfgset)
+        .cost("O(N) where N is the number of forgotten idempotent ids")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [IDMP-DURATION duration] [IDMP-MAXSIZE maxsize]",
             "Sets for how long a stream remembers idempotent ids, and how many.",
         ),
-    Spec::new("xidmprecord", 5, xidmprecord)
-        .of(Group::Stream, "8.6.2", "O(log N)")
-        .flags(FAST_GROW)
+    row("xidmprecord", 5, "8.6.2", FAST_GROW, xidmprecord)
+        .cost("O(log N)")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key pid iid stream-id",
@@ -67,8 +61,7 @@ impl OriginWords {
             }));
         }
         if last.is_empty() {
-            let text = "ERR syntax error, IDMP requires a non-empty idempotent ID";
-            return Err(CmdError::fixed(text));
+            return refuse("ERR syntax error, IDMP requires a non-empty idempotent ID");
         }
         Ok(Some(words))
     }
@@ -91,15 +84,15 @@ impl OriginWords {
     }
 }
 
-/// Whether an XADD with IDMP or IDMPAUTO may add an entry. `is_auto` means that the entry id is `*`, which clients
-/// must use. In a propagated XADD, `*` marks a duplicate, and a real addition has an explicit id.
+/// Whether an XADD with IDMP or IDMPAUTO may add an entry. `is_auto` means that the entry id is `*`. A client must use
+/// `*`. In the log or the replication stream, a new entry has an explicit id, and `*` marks a duplicate.
 pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError> {
     match (ctx.replays_records(), is_auto) {
         (true, _) => Ok(!is_auto),
         (false, true) => Ok(true),
-        (false, false) => Err(CmdError::fixed(
-            "ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs",
-        )),
+        (false, false) => {
+            refuse("ERR syntax error, IDMP/IDMPAUTO can be used only with auto-generated IDs")
+        }
     }
 }
 
@@ -172,15 +165,16 @@ impl Setting {
     fn read(&self, options: &mut Options<'_>, known: Option<u32>) -> Result<Option<u32>, CmdError> {
         let Self { name, range, unit } = self;
         if known.is_some() {
-            return Err(CmdError::Text(
-                format!("ERR {name} specified multiple times").into(),
-            ));
+            let text = format!("ERR {name} specified multiple times");
+            return Err(CmdError::text(text));
         }
-        let value = u32::try_from(integer(options.value()?)?).ok();
+        let value = u32::try_from(options.integer()?).ok();
         let value = value.filter(|value| range.contains(value));
         let out_of_range = || {
             let (low, high) = (range.start(), range.end());
-            CmdError::Text(format!("ERR {name} must be between {low} and {high} {unit}").into())
+            CmdError::text(format!(
+                "ERR {name} must be between {low} and {high} {unit}"
+            ))
         };
         value.ok_or_else(out_of_range).map(Some)
     }
@@ -203,9 +197,7 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     if secs.is_none() && ids.is_none() {
-        return Err(CmdError::fixed(
-            "ERR At least one parameter must be specified",
-        ));
+        return refuse("ERR At least one parameter must be specified");
     }
     let former = known.unwrap_or_else(|| retention(ctx));
     let wanted = Retention {
@@ -217,18 +209,16 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     // If the stream had no retention setting yet, XCFGSET is a change even if it sets the current defaults.
     if has_changed || known.is_none() {
         ctx.keyspace.db(ctx.db).count_change(key.bytes);
-        if ctx.propagation.is_recording() {
-            // Propagate both values, because a replica may have other defaults.
-            let [secs, ids] = [wanted.secs, wanted.ids].map(|value| Digits::of_u64(value.into()));
-            ctx.propagation.replace_with_optional(&[
-                b"XCFGSET",
-                key.bytes,
-                DURATION.name.as_bytes(),
-                secs.as_bytes(),
-                MAXSIZE.name.as_bytes(),
-                ids.as_bytes(),
-            ]);
-        }
+        // Propagate both values, because a replica may have other defaults.
+        let [secs, ids] = [wanted.secs, wanted.ids].map(|value| Digits::of_u64(value.into()));
+        ctx.propagate_optional(&[
+            b"XCFGSET",
+            key.bytes,
+            DURATION.name.as_bytes(),
+            secs.as_bytes(),
+            MAXSIZE.name.as_bytes(),
+            ids.as_bytes(),
+        ]);
     }
     ctx.reply.ok();
     Ok(())
@@ -238,10 +228,10 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, producer, name) = (ctx.key(args.get(1)), args.get(2), args.get(3));
     let entry = id(args.get(4))?;
     if producer.is_empty() {
-        return Err(CmdError::fixed("ERR producer ID must be non-empty"));
+        return refuse("ERR producer ID must be non-empty");
     }
     if name.is_empty() {
-        return Err(CmdError::fixed("ERR idempotent ID must be non-empty"));
+        return refuse("ERR idempotent ID must be non-empty");
     }
     let (now_ms, retention) = (ctx.now.unix_ms(), retention(ctx));
     // A command from the log or the primary may name a deleted entry: its idempotent id still matters, as the
@@ -251,14 +241,13 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut found = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_mut(&mut found)?;
     if needs_entry && stream.range(entry, entry).next().is_none() {
-        return Err(CmdError::fixed("ERR No such message in stream"));
+        return refuse("ERR No such message in stream");
     }
     let producers = stream.producers_mut(retention);
     match producers.find(producer, name, now_ms) {
         Some(known) if known == entry => {}
         Some(_) if needs_entry => {
-            let text = "ERR IID already exists for this producer with a different stream ID";
-            return Err(CmdError::fixed(text));
+            return refuse("ERR IID already exists for this producer with a different stream ID");
         }
         _ => {
             producers.remember(producer, name, entry, now_ms);

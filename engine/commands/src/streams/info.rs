@@ -2,24 +2,20 @@
 
 use super::groups::no_such_group;
 use super::idempotent::retention;
-use super::{reply_entries, reply_entry, reply_id, stream_of};
+use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
 use crate::rows::{READ, VARIES, container, help};
-use dovetail_base::DbIndex;
 use dovetail_config::ClaimedVersion;
 use dovetail_context::options::{integer, is};
 use dovetail_context::spec::Handler;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
 const KEY: &[Keys] = &[Keys::at(2, READ)];
 
 const fn sub(name: &'static str, arity: i16, run: Handler) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::Stream, "5.0.0", "O(1)")
-        .flags(Flags::READONLY)
-        .keys(KEY)
+    row(name, arity, "5.0.0", Flags::READONLY, run).keys(KEY)
 }
 
 pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
@@ -68,18 +64,13 @@ fn inner_nodes(stream: &Stream) -> u64 {
 }
 
 /// The stream that XINFO is asked about. Counts as an access to the key.
-fn existing<'k>(
-    keyspace: &'k Keyspace,
-    db: DbIndex,
-    key: &Key<'_>,
-) -> Result<&'k Stream, CmdError> {
-    let entry = keyspace.peek_db(db).read(key);
-    stream_of(entry.ok_or(CmdError::NoSuchKey)?)
+fn existing<'k>(db: &'k Db, key: &Key<'_>) -> Result<&'k Stream, CmdError> {
+    stream_of(db.read(key).ok_or(CmdError::NoSuchKey)?)
 }
 
 fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, retention) = (ctx.key(args.get(2)), retention(ctx));
-    let stream = existing(ctx.keyspace, ctx.db, &key)?;
+    let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let full = match args.len() {
         3 => None,
         4 | 6 if is(args.get(3), "full") => Some(match args.try_get(5) {
@@ -189,11 +180,7 @@ fn reply_full_group(
         reply.map(5);
         reply.field("name").bulk(&consumer.name);
         reply.field("seen-time").unsigned(consumer.seen_ms);
-        reply.field("active-time").integer(
-            consumer
-                .active_ms
-                .map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)),
-        );
+        reply_millis(reply.field("active-time"), consumer.active_ms);
         reply.field("pel-count").count(consumer.pending);
         reply.field("pending").array(consumer.pending.min(count));
         for entry in group.pending_of(number_of, all.clone()).take(count) {
@@ -212,7 +199,7 @@ fn reply_delivery(reply: &mut Reply<'_>, delivery: stream::Delivery) {
 
 fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
-    let stream = existing(ctx.keyspace, ctx.db, &key)?;
+    let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let reply = &mut ctx.reply;
     reply.array(stream.groups().len());
     for (group_name, group) in stream.groups().iter() {
@@ -230,7 +217,7 @@ fn groups(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn consumers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let now_ms = ctx.now.unix_ms();
-    let stream = existing(ctx.keyspace, ctx.db, &key)?;
+    let stream = existing(ctx.keyspace.peek_db(ctx.db), &key)?;
     let group = stream.groups().get(args.get(3));
     let group = group.ok_or_else(|| no_such_group(args.get(3), key.bytes))?;
     let reply = &mut ctx.reply;
@@ -239,14 +226,9 @@ fn consumers(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reply.map(4);
         reply.field("name").bulk(&consumer.name);
         reply.field("pending").count(consumer.pending);
-        reply
-            .field("idle")
-            .unsigned(now_ms.saturating_sub(consumer.seen_ms));
-        reply.bulk(b"inactive");
-        let inactive = consumer
-            .active_ms
-            .map(|active_ms| now_ms.saturating_sub(active_ms));
-        reply.integer(inactive.map_or(-1, |ms| i64::try_from(ms).unwrap_or(i64::MAX)));
+        let since = |ms| now_ms.saturating_sub(ms);
+        reply.field("idle").unsigned(since(consumer.seen_ms));
+        reply_millis(reply.field("inactive"), consumer.active_ms.map(since));
     }
     Ok(())
 }

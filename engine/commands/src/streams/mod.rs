@@ -20,12 +20,25 @@ mod trim;
 
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
-use dovetail_context::{CmdError, Ctx};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Flags, Spec};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};
 use dovetail_memory::Body;
 use dovetail_resp::Reply;
+
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(dovetail_context::Group::Stream, since, "O(1)")
+}
 
 const INVALID_ID: CmdError =
     CmdError::fixed("ERR Invalid stream ID specified as stream command argument");
@@ -102,8 +115,7 @@ fn note_seen(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
 
 /// Notifies `xgroup-createconsumer` and propagates XGROUP CREATECONSUMER for a consumer that a command has created.
 fn report_new_consumer(ctx: &mut Ctx<'_>, key: &Key<'_>, group: &[u8], consumer: &[u8]) {
-    ctx.keyspace.db(ctx.db).count_change(key.bytes);
-    ctx.notify(EventClasses::STREAM, "xgroup-createconsumer", key.bytes);
+    note_change(ctx, key, "xgroup-createconsumer");
     ctx.propagate_as(&[b"XGROUP", b"CREATECONSUMER", key.bytes, group, consumer]);
 }
 
@@ -122,15 +134,8 @@ fn record_progress(
 /// The NOGROUP error for a missing key or group. `suffix` is appended to the message, for commands that name
 /// themselves.
 fn no_group(key: &[u8], group: &[u8], suffix: &str) -> CmdError {
-    let parts = [
-        b"NOGROUP No such key '",
-        key,
-        b"' or consumer group '",
-        group,
-        b"'",
-        suffix.as_bytes(),
-    ];
-    CmdError::Bytes(parts.concat().into())
+    let names = [key, b"' or consumer group '", group, b"'"].concat();
+    CmdError::quoting("NOGROUP No such key '", &names, suffix)
 }
 
 /// The limits `stream-node-max-bytes` and `stream-node-max-entries`.
@@ -151,33 +156,35 @@ fn id(word: &[u8]) -> Result<StreamId, CmdError> {
 
 /// Parses the start of a range: `-`, `+`, an id, or `(id` for an exclusive bound.
 fn range_start(word: &[u8]) -> Result<StreamId, CmdError> {
-    const EMPTY: CmdError = CmdError::fixed("ERR invalid start ID for the interval");
-    match word {
-        b"-" => Ok(StreamId::MIN),
-        b"+" => Ok(StreamId::MAX),
-        [b'(', id @ ..] => StreamId::parse(id, 0)
-            .ok_or(INVALID_ID)?
-            .next()
-            .ok_or(EMPTY),
-        _ => StreamId::parse(word, 0).ok_or(INVALID_ID),
-    }
+    Ok(range_bound(word, 0, StreamId::next)?.ok_or("ERR invalid start ID for the interval")?)
 }
 
 /// Parses the end of a range. An id without a sequence number includes all entries of its millisecond.
 fn range_end(word: &[u8]) -> Result<StreamId, CmdError> {
-    const EMPTY: CmdError = CmdError::fixed("ERR invalid end ID for the interval");
-    match word {
-        b"-" => Ok(StreamId::MIN),
-        b"+" => Ok(StreamId::MAX),
-        [b'(', id @ ..] => {
-            let id = StreamId::parse(id, u64::MAX).ok_or(INVALID_ID)?;
-            id.previous().ok_or(EMPTY)
-        }
-        _ => StreamId::parse(word, u64::MAX).ok_or(INVALID_ID),
-    }
+    let end = range_bound(word, u64::MAX, StreamId::previous)?;
+    Ok(end.ok_or("ERR invalid end ID for the interval")?)
 }
 
-/// Writes an id.
+/// Parses a bound, in which `seq` stands for a missing sequence number. `inward` makes an exclusive bound inclusive.
+fn range_bound(
+    word: &[u8],
+    seq: u64,
+    inward: fn(StreamId) -> Option<StreamId>,
+) -> Result<Option<StreamId>, CmdError> {
+    Ok(match word {
+        b"-" => Some(StreamId::MIN),
+        b"+" => Some(StreamId::MAX),
+        [b'(', id @ ..] => inward(StreamId::parse(id, seq).ok_or(INVALID_ID)?),
+        _ => Some(StreamId::parse(word, seq).ok_or(INVALID_ID)?),
+    })
+}
+
+/// Counts a change of the stream at `key` that leaves its entries as they are, and adds the notification `event`.
+fn note_change(ctx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str) {
+    ctx.keyspace.db(ctx.db).count_change(key.bytes);
+    ctx.notify(EventClasses::STREAM, event, key.bytes);
+}
+
 #[inline]
 fn reply_id(reply: &mut Reply<'_>, id: StreamId) {
     reply.bulk(id.text().as_bytes());
@@ -200,12 +207,12 @@ fn reply_id_and_fields(reply: &mut Reply<'_>, entry: &stream::Entry<'_>) {
     }
 }
 
-/// Writes at most `most` entries as an array. Returns how many.
+/// Writes at most `most` entries as an array.
 fn reply_entries<'a>(
     reply: &mut Reply<'_>,
     entries: impl Iterator<Item = stream::Entry<'a>>,
     most: usize,
-) -> usize {
+) {
     let start = reply.position();
     let mut count = 0;
     for entry in entries.take(most) {
@@ -213,5 +220,9 @@ fn reply_entries<'a>(
         count += 1;
     }
     reply.array_since(start, count);
-    count
+}
+
+/// Writes a time in milliseconds, or -1 if there is none.
+fn reply_millis(reply: &mut Reply<'_>, millis: Option<u64>) {
+    reply.integer(millis.map_or(-1, |millis| i64::try_from(millis).unwrap_or(i64::MAX)));
 }

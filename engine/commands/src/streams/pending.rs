@@ -1,19 +1,14 @@
 //! Streams: XPENDING, the entries of a consumer group that no consumer has acknowledged.
 
-use super::{no_group, range_end, range_start, reply_id, stream_of};
+use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
 use crate::rows::{READ, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
-use dovetail_dataset::value::stream::{self, Delivery, Pending, StreamId};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_dataset::value::stream::{self, Pending, StreamId};
 use dovetail_resp::{Args, Reply};
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("xpending", -3, xpending)
-    .of(
-        Group::Stream,
-        "5.0.0",
-        "O(N) for N entries, O(C) for C consumers without a range",
-    )
-    .flags(Flags::READONLY)
+pub(crate) const SPECS: &[Spec] = &[row("xpending", -3, "5.0.0", Flags::READONLY, xpending)
+    .cost("O(N) for N entries, O(C) for C consumers without a range")
     .keys(&[Keys::first(READ)])
     .tips(VARIES)
     .doc(
@@ -31,10 +26,8 @@ fn xpending(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, name) = (ctx.key(args.get(1)), args.get(2));
     let now_ms = ctx.now.unix_ms();
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
-    let group = entry
-        .map(stream_of)
-        .transpose()?
-        .and_then(|stream| stream.groups().get(name));
+    let stream = entry.map(stream_of).transpose()?;
+    let group = stream.and_then(|stream| stream.groups().get(name));
     let group = group.ok_or_else(|| no_group(key.bytes, name, ""))?;
     match range {
         Some(range) => range.reply(&mut ctx.reply, group, now_ms),
@@ -56,11 +49,7 @@ fn reply_summary(reply: &mut Reply<'_>, group: &stream::Group) {
     };
     reply_id(reply, first);
     reply_id(reply, last);
-    let busy = || {
-        group
-            .consumers()
-            .filter(|(_, consumer)| consumer.pending > 0)
-    };
+    let busy = || group.consumers().filter(|(_, it)| it.pending > 0);
     reply.array(busy().count());
     for (_, consumer) in busy() {
         reply.array(2);
@@ -107,14 +96,12 @@ impl<'a> PendingRange<'a> {
             reply.array(4);
             reply_id(reply, pending.id);
             reply.bulk(group.owner(pending.delivery));
-            let Delivery {
-                consumer,
-                time_ms,
-                count,
-            } = pending.delivery;
-            let idle_ms = i64::try_from(now_ms.saturating_sub(time_ms)).unwrap_or(i64::MAX);
-            reply.integer(if consumer.is_some() { idle_ms } else { -1 });
-            reply.unsigned(count);
+            let delivery = pending.delivery;
+            let idle_ms = delivery
+                .consumer
+                .map(|_| now_ms.saturating_sub(delivery.time_ms));
+            reply_millis(reply, idle_ms);
+            reply.unsigned(delivery.count);
             written += 1;
         };
         let until_ms = now_ms.saturating_sub(self.min_idle_ms);
@@ -131,11 +118,8 @@ impl<'a> PendingRange<'a> {
             }
             // Without IDLE, do not filter by time: the delivery time of an entry may be in the future.
             None if self.min_idle_ms == 0 => {
-                group
-                    .pending()
-                    .range(range)
-                    .take(self.count)
-                    .for_each(write);
+                let pending = group.pending().range(range);
+                pending.take(self.count).for_each(write);
             }
             None => {
                 let idle = group.pending().delivered_until(until_ms, range);

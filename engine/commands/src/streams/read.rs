@@ -1,33 +1,28 @@
 //! Streams: reading entries by their ids, and waiting for new ones.
 
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
-use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, stream_of};
+use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
 use crate::rows::{FAST_READ, READ};
 use dovetail_context::collections::{read, read_number};
 use dovetail_context::ctx::WakeOn;
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::{
+    CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
+};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use dovetail_resp::{Args, OwnedArgs, Reply};
 
 const fn range_reader(name: &'static str, run: Handler) -> Spec {
-    Spec::new(name, -4, run)
-        .of(
-            Group::Stream,
-            "5.0.0",
-            "O(log S + N) for N entries of a stream of S",
-        )
-        .flags(Flags::READONLY)
+    row(name, -4, "5.0.0", Flags::READONLY, run)
+        .cost("O(log S + N) for N entries of a stream of S")
         .keys(const { &[Keys::first(READ)] })
         .history(&[("6.2.0", "Exclusive ranges.")])
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("xlen", 2, xlen)
-        .of(Group::Stream, "5.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("xlen", 2, "5.0.0", FAST_READ, xlen)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns the number of entries of a stream."),
     range_reader("xrange", xrange).doc(
@@ -78,7 +73,7 @@ fn xrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn reply_range(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    write: impl FnOnce(&Stream, &mut Reply<'_>, usize) -> usize,
+    write: impl FnOnce(&Stream, &mut Reply<'_>, usize),
 ) -> Outcome {
     let mut options = Options::from(args, 4);
     let mut most = usize::MAX;
@@ -88,19 +83,15 @@ fn reply_range(
         }
         most = usize::try_from(options.integer()?).unwrap_or(0);
     }
-    read(
-        ctx,
-        args,
-        |reply| reply.array(0),
-        |entry, reply| {
-            let stream = stream_of(entry)?;
-            match most {
-                0 => reply.null_array(),
-                _ => drop(write(stream, reply, most)),
-            }
-            Ok(())
-        },
-    )
+    let missing = |reply: &mut Reply<'_>| reply.array(0);
+    read(ctx, args, missing, |entry, reply| {
+        let stream = stream_of(entry)?;
+        match most {
+            0 => reply.null_array(),
+            _ => write(stream, reply, most),
+        }
+        Ok(())
+    })
 }
 
 /// The id argument of XREAD: the position in a stream at which reading begins.
@@ -118,10 +109,10 @@ impl Start {
         match word {
             b"$" => Ok(Self::End),
             b"+" => Ok(Self::LastEntry),
-            b">" => Err(CmdError::fixed(
+            b">" => refuse(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
                  <consumer> option.",
-            )),
+            ),
             _ => id(word).map(Self::After),
         }
     }
@@ -188,10 +179,8 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[
         for (at, start) in request.keys.clone().zip(starts) {
             if *start == Start::End {
                 let key = ctx.key(args.get(at));
-                let last = find(ctx, &key)
-                    .ok()
-                    .flatten()
-                    .map_or(StreamId::MIN, Stream::last_id);
+                let stream = find(ctx, &key).ok().flatten();
+                let last = stream.map_or(StreamId::MIN, Stream::last_id);
                 words[at + starts.len()] = last.text().as_bytes().to_vec();
             }
         }

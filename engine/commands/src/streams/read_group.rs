@@ -3,27 +3,24 @@
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
     find_group, id, no_group, record_progress, reply_entry, reply_id, reply_id_and_fields,
-    report_new_consumer, stream_mut,
+    report_new_consumer, row, stream_mut,
 };
+use crate::rows::BLOCKING_WRITE;
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
+use dovetail_context::collections::propagate_list;
 use dovetail_context::ctx::WakeOn;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
 use dovetail_resp::{Args, Reply};
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("xreadgroup", -7, xreadgroup)
-    .of(
-        Group::Stream,
-        "5.0.0",
-        "O(log P) for each entry, with P pending entries",
-    )
-    .flags(Flags::WRITE.union(Flags::BLOCKING))
+pub(crate) const SPECS: &[Spec] = &[row("xreadgroup", -7, "5.0.0", BLOCKING_WRITE, xreadgroup)
+    .cost("O(log P) for each entry, with P pending entries")
     .keys(&[stream_keys(4)])
     .doc(
         "GROUP group consumer [COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] \
-             [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
+         [CLAIM min-idle-time] [NOACK] STREAMS key [key ...] id [id ...]",
         "Returns entries that no other consumer of the group has got, or those that are pending for this one.",
     )
     .history(&[
@@ -66,7 +63,6 @@ impl Wanted {
     }
 }
 
-/// A consumer that reads from streams.
 #[derive(Debug)]
 struct Reader<'a> {
     group: &'a [u8],
@@ -85,7 +81,6 @@ struct Reader<'a> {
 /// The result of a consumer's read from one stream.
 #[derive(Debug, Default)]
 struct Reading {
-    /// The number of entries in the reply.
     shown: usize,
     /// The entries that are pending for the consumer now, and how often each was delivered.
     delivered: Vec<(StreamId, u64)>,
@@ -227,9 +222,8 @@ impl Reader<'_> {
                 let Delivery { time_ms, count, .. } = pending.delivery;
                 reply_claimable(reply, &entry, self.now_ms.saturating_sub(time_ms), count);
                 reading.shown += 1;
-                reading
-                    .delivered
-                    .push((pending.id, (count + 1).min(DELIVERIES_MAX)));
+                let count = (count + 1).min(DELIVERIES_MAX);
+                reading.delivered.push((pending.id, count));
             }
             let deleted = &reading.deleted[known..];
             if let Some(group) = stream.group_mut(self.group) {
@@ -355,21 +349,12 @@ impl Reader<'_> {
         }
         if !reading.deleted.is_empty() {
             let ids: Vec<_> = reading.deleted.iter().map(|id| id.text()).collect();
-            let mut words = vec![&b"XACK"[..], key.bytes, self.group];
-            words.extend(ids.iter().map(|id| id.as_bytes()));
-            ctx.propagate_as(&words);
+            let ids = ids.iter().map(|id| id.as_bytes());
+            propagate_list(ctx, &[b"XACK", key.bytes, self.group], ids);
         }
         for (id, count) in &reading.delivered {
-            let claimed = Claimed {
-                key: key.bytes,
-                group: self.group,
-                consumer: self.consumer,
-                id: *id,
-                time_ms: self.now_ms,
-                count: *count,
-                last,
-            };
-            claimed.record(ctx);
+            let names = [key.bytes, self.group, self.consumer];
+            record_delivery(ctx, names, *id, (self.now_ms, *count), last);
         }
         if let Some(progress) = reading.progress {
             record_progress(ctx, key.bytes, self.group, progress);
@@ -385,38 +370,34 @@ fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u6
     reply.unsigned(count);
 }
 
-/// A delivered entry, which is propagated to the log and the replicas as an XCLAIM that always succeeds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Claimed<'a> {
-    pub(super) key: &'a [u8],
-    pub(super) group: &'a [u8],
-    pub(super) consumer: &'a [u8],
-    pub(super) id: StreamId,
-    pub(super) time_ms: u64,
-    pub(super) count: u64,
-    /// The last id that the group has delivered.
-    pub(super) last: StreamId,
-}
-
-impl Claimed<'_> {
-    pub(super) fn record(&self, ctx: &mut Ctx<'_>) {
-        let (id, last) = (self.id.text(), self.last.text());
-        let (time, count) = (Digits::of_u64(self.time_ms), Digits::of_u64(self.count));
-        ctx.propagate_as(&[
-            b"XCLAIM",
-            self.key,
-            self.group,
-            self.consumer,
-            b"0",
-            id.as_bytes(),
-            b"TIME",
-            time.as_bytes(),
-            b"RETRYCOUNT",
-            count.as_bytes(),
-            b"FORCE",
-            b"JUSTID",
-            b"LASTID",
-            last.as_bytes(),
-        ]);
+/// Propagates the delivery of the entry `id` as an XCLAIM that always succeeds. `count` is how often the entry was
+/// delivered, and `last` is the last id that the group has delivered.
+pub(super) fn record_delivery(
+    ctx: &mut Ctx<'_>,
+    [key, group, consumer]: [&[u8]; 3],
+    id: StreamId,
+    (time_ms, count): (u64, u64),
+    last: StreamId,
+) {
+    if !ctx.propagation.is_recording() {
+        return;
     }
+    let (id, last) = (id.text(), last.text());
+    let (time, count) = (Digits::of_u64(time_ms), Digits::of_u64(count));
+    ctx.propagate_as(&[
+        b"XCLAIM",
+        key,
+        group,
+        consumer,
+        b"0",
+        id.as_bytes(),
+        b"TIME",
+        time.as_bytes(),
+        b"RETRYCOUNT",
+        count.as_bytes(),
+        b"FORCE",
+        b"JUSTID",
+        b"LASTID",
+        last.as_bytes(),
+    ]);
 }

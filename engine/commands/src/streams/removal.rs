@@ -3,6 +3,8 @@
 
 use super::trim::References;
 use dovetail_context::Ctx;
+use dovetail_context::collections::propagate_list;
+use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use std::collections::BTreeMap;
 
@@ -75,6 +77,17 @@ impl Removed {
         }
     }
 
+    /// Ends XDELEX or XACKDEL: reports and propagates the removals, and replies with the status codes in `results`.
+    pub(super) fn finish(&self, ctx: &mut Ctx<'_>, key: &Key<'_>, results: &[i64]) {
+        if self.has_entries() {
+            ctx.keyspace.db(ctx.db).changed(key.bytes);
+            ctx.notify(EventClasses::STREAM, "xdel", key.bytes);
+        }
+        self.record(ctx, key.bytes);
+        ctx.reply.array(results.len());
+        results.iter().for_each(|result| ctx.reply.integer(*result));
+    }
+
     /// Propagates these removals instead of the running command.
     pub(super) fn record(&self, ctx: &mut Ctx<'_>, key: &[u8]) {
         if !ctx.propagation.is_recording() {
@@ -86,9 +99,7 @@ impl Removed {
         for (head, ids) in references.chain([entries]) {
             for part in ids.chunks(RECORD_IDS) {
                 let ids: Vec<_> = part.iter().map(|id| id.text()).collect();
-                let ids = ids.iter().map(|id| id.as_bytes());
-                let words: Vec<&[u8]> = head.iter().copied().chain(ids).collect();
-                ctx.propagation.replace_with(&words);
+                propagate_list(ctx, &head, ids.iter().map(|id| id.as_bytes()));
             }
         }
     }

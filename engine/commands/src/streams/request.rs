@@ -6,27 +6,16 @@ use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
 use dovetail_context::ctx::{NullReply, WakeOn};
 use dovetail_context::options::is;
-use dovetail_context::spec::{Begin, Find};
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
 /// The key specification of XREAD and XREADGROUP: the first half of the arguments after STREAMS are keys.
 pub(super) const fn stream_keys(from: i16) -> Keys {
-    Keys {
-        flags: READ,
-        begin: Begin::Keyword("STREAMS", from),
-        find: Find::Range {
-            last: -1,
-            step: 1,
-            limit: 2,
-        },
-        notes: "",
-    }
+    Keys::all_after("STREAMS", from, 2, READ)
 }
 
-/// The arguments of XREAD and XREADGROUP.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ReadRequest<'a> {
     /// The maximum number of entries of each stream.
     pub(super) count: usize,
@@ -53,11 +42,7 @@ impl<'a> ReadRequest<'a> {
             count: usize::MAX,
             max_count: usize::MAX,
             max_size: usize::MAX,
-            block: None,
-            keys: 0..0,
-            group: None,
-            without_ack: false,
-            min_idle_ms: None,
+            ..Self::default()
         };
         let mut options = Options::from(args, 1);
         loop {
@@ -69,20 +54,18 @@ impl<'a> ReadRequest<'a> {
         }
         let streams = options.left();
         if !streams.is_multiple_of(2) {
-            return Err(CmdError::fixed(match is_group {
+            return refuse(match is_group {
                 true => UNBALANCED_GROUP,
                 false => UNBALANCED,
-            }));
+            });
         }
         let first = options.position();
         request.keys = first..first + streams / 2;
         if is_group && request.group.is_none() {
-            let text = "ERR Missing GROUP option for XREADGROUP";
-            return Err(CmdError::fixed(text));
+            return refuse("ERR Missing GROUP option for XREADGROUP");
         }
         if request.count != usize::MAX && request.max_count < request.count {
-            let text = "ERR MAXCOUNT must be greater than or equal to COUNT";
-            return Err(CmdError::fixed(text));
+            return refuse("ERR MAXCOUNT must be greater than or equal to COUNT");
         }
         Ok(request)
     }
@@ -167,11 +150,8 @@ fn limit(options: &mut Options<'_>, option: &str) -> Result<usize, CmdError> {
 
 /// Parses the value of the option CLAIM: the minimum idle time in milliseconds.
 fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
-    let millis = parse_i64(word).ok_or(CmdError::fixed(
-        "ERR min-idle-time is not an integer or out of range",
-    ))?;
-    let negative = CmdError::fixed("ERR min-idle-time must be a positive integer");
-    u64::try_from(millis).map_err(|_| negative)
+    let millis = parse_i64(word).ok_or("ERR min-idle-time is not an integer or out of range")?;
+    u64::try_from(millis).or(refuse("ERR min-idle-time must be a positive integer"))
 }
 
 /// The remaining budget of entries (MAXCOUNT) and bytes (MAXSIZE) of a reply, for all its streams together.

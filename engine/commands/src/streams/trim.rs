@@ -2,10 +2,10 @@
 
 use super::idempotent::OriginWords;
 use super::removal::Removed;
-use super::{INVALID_ID, node_limits};
+use super::{id, node_limits};
 use dovetail_base::number::Digits;
-use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx};
+use dovetail_context::options::{choice, integer, is};
+use dovetail_context::{CmdError, Ctx, refuse};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 
@@ -23,13 +23,12 @@ pub(super) enum References {
 
 impl References {
     pub(super) fn parse(word: &[u8]) -> Option<Self> {
-        [
+        let policies = [
             ("keepref", Self::Keep),
             ("delref", Self::Delete),
             ("acked", Self::Acknowledged),
-        ]
-        .into_iter()
-        .find_map(|(name, policy)| is(word, name).then_some(policy))
+        ];
+        choice(word, &policies)
     }
 }
 
@@ -94,15 +93,13 @@ impl TrimOptions {
         };
         if let Some(origin) = OriginWords::parse(args, at)? {
             if self.origin.replace(origin).is_some() {
-                let text = "ERR syntax error, IDMP/IDMPAUTO specified multiple times";
-                return Err(CmdError::fixed(text));
+                return refuse("ERR syntax error, IDMP/IDMPAUTO specified multiple times");
             }
             return Ok(Some(origin.end()));
         }
         if is(word, "limit") {
-            let limit = u64::try_from(integer(value)?)
-                .map_err(|_| CmdError::fixed("ERR The LIMIT argument must be >= 0."))?;
-            self.limit = Some(limit);
+            let limit = u64::try_from(integer(value)?).ok();
+            self.limit = Some(limit.ok_or("ERR The LIMIT argument must be >= 0.")?);
             return Ok(Some(at + 2));
         }
         let is_length = is(word, "maxlen");
@@ -118,36 +115,28 @@ impl TrimOptions {
             value = next;
             at += 1;
         }
-        let threshold = match is_length {
-            true => Threshold::MaxLen(
-                u64::try_from(integer(value)?)
-                    .map_err(|_| CmdError::fixed("ERR The MAXLEN argument must be >= 0."))?,
-            ),
-            false => Threshold::MinId(StreamId::parse(value, 0).ok_or(INVALID_ID)?),
-        };
-        self.threshold = Some(threshold);
+        self.threshold = Some(if is_length {
+            let most = u64::try_from(integer(value)?).ok();
+            Threshold::MaxLen(most.ok_or("ERR The MAXLEN argument must be >= 0.")?)
+        } else {
+            Threshold::MinId(id(value)?)
+        });
         Ok(Some(at + 1))
     }
 
     /// Validates the trimming options. Returns `None` if there is neither MAXLEN nor MINID.
-    ///
-    /// # Errors
-    ///
-    /// When there is a LIMIT without an approximate threshold.
     pub(super) fn trim(&self, ctx: &Ctx<'_>) -> Result<Option<Trim>, CmdError> {
         let Some(threshold) = self.threshold else {
             return match self.limit {
-                Some(_) => Err(CmdError::fixed(
+                Some(_) => refuse(
                     "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
-                )),
+                ),
                 None => Ok(None),
             };
         };
         // Accept this from a log or a primary: Redis propagates an exact threshold together with the client's LIMIT.
         if self.limit.is_some() && !self.is_approximate && !ctx.replays_records() {
-            return Err(CmdError::fixed(
-                "ERR syntax error, LIMIT cannot be used without the special ~ option",
-            ));
+            return refuse("ERR syntax error, LIMIT cannot be used without the special ~ option");
         }
         let default = match node_limits(ctx).entries {
             0 => 10_000,
@@ -167,7 +156,6 @@ impl TrimOptions {
     }
 }
 
-/// The result of trimming.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Trimmed {
     /// How many entries were removed.
@@ -235,8 +223,8 @@ impl Trim {
         count
     }
 
-    /// Trims with ACKED: removes only entries that no group needs. In place of an entry that must stay, it may
-    /// remove a newer one.
+    /// Trims with ACKED: removes only entries that no group needs. If an old entry must stay, a newer entry may be
+    /// removed instead, so that the stream still reaches its MAXLEN.
     fn remove_free(&self, stream: &mut Stream) -> Trimmed {
         let most = match self.accuracy {
             Accuracy::Nodes { most: most @ 1.. } => usize::try_from(most).unwrap_or(usize::MAX),
@@ -245,12 +233,9 @@ impl Trim {
         let (groups, surplus) = (stream.groups(), self.surplus(stream));
         // Keep all entries that some group has not read yet: stop at the last id that every group has read.
         let read = groups.read_by_all();
-        let candidates = self
-            .candidates(stream)
-            .take_while(|id| *id <= read)
-            .take(most);
-        let free = candidates.filter(|id| !groups.need(*id)).take(surplus);
-        let free: Vec<StreamId> = free.collect();
+        let candidates = self.candidates(stream).take_while(|id| *id <= read);
+        let free = candidates.take(most).filter(|id| !groups.need(*id));
+        let free: Vec<StreamId> = free.take(surplus).collect();
         let oldest = self.candidates(stream).zip(&free);
         let oldest = oldest.take_while(|(id, free)| id == *free && *id < StreamId::MAX);
         let (oldest, others) = free.split_at(oldest.count());

@@ -3,14 +3,13 @@
 //! A digest is XXH3 with 64 bits and the seed 0, as 16 hexadecimal digits. With it, a client can compare a long
 //! string without sending it.
 
-use super::{delete, text_of};
+use super::{delete, row, text_of};
 use crate::rows::{FAST_READ, FAST_WRITE, READ};
 use dovetail_context::collections::read;
 use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
-use dovetail_resp::Args;
-use dovetail_resp::Reply;
+use dovetail_resp::{Args, Reply};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The length of a digest in a request and in a reply.
@@ -21,34 +20,22 @@ const DIGEST_DIGITS: usize = 16;
 const COMPARED: KeyFlags = KeyFlags::RM.union(KeyFlags::ACCESS).union(KeyFlags::DELETE);
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("digest", 2, digest)
-        .of(
-            Group::String,
-            "8.4.0",
-            "O(N) where N is the length of the string",
-        )
-        .flags(FAST_READ)
+    row("digest", 2, "8.4.0", FAST_READ, digest)
+        .cost("O(N) where N is the length of the string")
         .keys(&[Keys::first(READ)])
         .doc(
             "key",
             "Returns the XXH3 digest of the string at a key, for `IFDEQ` and `IFDNE`.",
         ),
-    Spec::new("delex", -2, delex)
-        .of(
-            Group::String,
-            "8.4.0",
-            "O(1), or O(N) for the digest of a string of N bytes",
-        )
-        .flags(FAST_WRITE)
+    row("delex", -2, "8.4.0", FAST_WRITE, delex)
+        .cost("O(1), or O(N) for the digest of a string of N bytes")
         .keys(&[Keys::first(COMPARED.union(KeyFlags::VARIABLE_FLAGS))
             .note("ACCESS because of the conditions")])
         .doc(
             "key [IFEQ comparison-value | IFNE comparison-value | IFDEQ digest | IFDNE digest]",
             "Removes a key if the string that it holds meets a condition.",
         ),
-    Spec::new("delifeq", 3, delifeq)
-        .of(Group::String, "9.0.0", "O(1)")
-        .flags(FAST_WRITE)
+    row("delifeq", 3, "9.0.0", FAST_WRITE, delifeq)
         .keys(&[Keys::first(COMPARED)])
         .doc("key value", "Removes a key if it holds this string."),
 ];
@@ -70,20 +57,19 @@ fn digest(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: 1 when it was removed, 0 when the key does not exist or the condition does not hold.
 fn delex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 2);
-    let mut comparison = None;
-    if let Some(word) = options.next() {
-        comparison = Comparison::read(word, &mut options)?;
-        if comparison.is_none() || options.left() > 0 {
-            return Err(CmdError::Syntax);
-        }
-    }
+    let comparison = match options.next() {
+        Some(word) => Some(Comparison::read(word, &mut options)?.ok_or(CmdError::Syntax)?),
+        None => None,
+    };
+    options.end()?;
     delete_if(ctx, args, comparison)
 }
 
 /// Replies: 1 when it was removed, 0 when the key does not exist or holds another string.
 fn delifeq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let comparison = Comparison {
-        operand: Operand::Text(args.get(2)),
+        operand: args.get(2),
+        is_digest: false,
         wants_equal: true,
     };
     delete_if(ctx, args, Some(comparison))
@@ -107,62 +93,46 @@ fn delete_if(ctx: &mut Ctx<'_>, args: &Args<'_>, comparison: Option<Comparison<'
 /// A condition that compares the string at a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Comparison<'a> {
-    operand: Operand<'a>,
+    operand: &'a [u8],
+    /// Whether `operand` is a digest in hexadecimal digits. DELEX validates them only if the key holds a string.
+    is_digest: bool,
     wants_equal: bool,
-}
-
-/// The value that the string is compared with.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Operand<'a> {
-    Text(&'a [u8]),
-    /// A digest in hexadecimal digits. DELEX validates them only if the key holds a string.
-    Digest(&'a [u8]),
 }
 
 impl<'a> Comparison<'a> {
     /// Parses the condition `word`, such as IFEQ, and its operand. `None` if `word` is not a condition.
     pub(super) fn read(word: &[u8], options: &mut Options<'a>) -> Result<Option<Self>, CmdError> {
-        let (has_digest, wants_equal) = match word {
+        let (is_digest, wants_equal) = match word {
             _ if is(word, "ifeq") => (false, true),
             _ if is(word, "ifne") => (false, false),
             _ if is(word, "ifdeq") => (true, true),
             _ if is(word, "ifdne") => (true, false),
             _ => return Ok(None),
         };
-        let value = options.value()?;
-        let operand = match has_digest {
-            true => Operand::Digest(value),
-            false => Operand::Text(value),
-        };
         Ok(Some(Self {
-            operand,
+            operand: options.value()?,
+            is_digest,
             wants_equal,
         }))
     }
 
-    /// Checks the format of the digest.
-    ///
-    /// # Errors
-    /// When it has the wrong length, or characters that are not hexadecimal digits.
+    /// Checks that a digest has 16 hexadecimal digits.
     pub(super) fn check(self) -> Result<Self, CmdError> {
-        if let Operand::Digest(word) = self.operand {
-            parse_digest(word)?;
+        if self.is_digest {
+            parse_digest(self.operand)?;
         }
         Ok(self)
     }
 
     /// Whether the condition holds for `entry`. A missing key differs from every string.
-    ///
-    /// # Errors
-    /// When the key holds another type, or the digest is malformed.
     pub(super) fn holds(self, entry: Option<Entry<'_>>) -> Result<bool, CmdError> {
         let Some(entry) = entry else {
             return Ok(!self.wants_equal);
         };
         let text = text_of(entry)?;
-        let is_equal = match self.operand {
-            Operand::Text(wanted) => text.as_bytes() == wanted,
-            Operand::Digest(wanted) => xxh3_64(text.as_bytes()) == parse_digest(wanted)?,
+        let is_equal = match self.is_digest {
+            true => xxh3_64(text.as_bytes()) == parse_digest(self.operand)?,
+            false => text.as_bytes() == self.operand,
         };
         Ok(is_equal == self.wants_equal)
     }
@@ -172,10 +142,8 @@ impl<'a> Comparison<'a> {
 fn parse_digest(word: &[u8]) -> Result<u64, CmdError> {
     let is_digest = word.len() == DIGEST_DIGITS && word.iter().all(u8::is_ascii_hexdigit);
     let text = str::from_utf8(word).ok().filter(|_| is_digest);
-    text.and_then(|text| u64::from_str_radix(text, 16).ok())
-        .ok_or(CmdError::fixed(
-            "ERR digest must be exactly 16 hexadecimal characters",
-        ))
+    let digest = text.and_then(|text| u64::from_str_radix(text, 16).ok());
+    Ok(digest.ok_or("ERR digest must be exactly 16 hexadecimal characters")?)
 }
 
 #[cfg(test)]

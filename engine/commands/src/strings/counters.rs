@@ -1,66 +1,49 @@
 //! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT.
 
-use super::{notify_write, propagate_set, text_of};
+use super::{notify_write, propagate_set, row, text_of};
 use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_context::options::integer;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::EventClasses;
-use dovetail_dataset::keyspace::{Deadline, Stored};
+use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{Deadline, EventClasses, Stored};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::Args;
 
-const fn counter(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::String, since, "O(1)")
-        .flags(FAST_GROW)
-        .keys(const { &[Keys::first(CHANGE)] })
+const fn counter(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, FAST_GROW, run).keys(const { &[Keys::first(CHANGE)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    counter("incr", 2, incr, "1.0.0").doc(
+    counter("incr", 2, "1.0.0", |ctx, args| add(ctx, args, 1)).doc(
         "key",
         "Adds one to the integer at a key; a missing key counts as 0.",
     ),
-    counter("decr", 2, decr, "1.0.0").doc(
+    counter("decr", 2, "1.0.0", |ctx, args| add(ctx, args, -1)).doc(
         "key",
         "Subtracts one from the integer at a key; a missing key counts as 0.",
     ),
-    counter("incrby", 3, incrby, "1.0.0").doc(
+    counter("incrby", 3, "1.0.0", |ctx, args| {
+        add(ctx, args, integer(args.get(2))?)
+    })
+    .doc(
         "key increment",
         "Adds to the integer at a key; a missing key counts as 0.",
     ),
-    counter("decrby", 3, decrby, "1.0.0").doc(
+    counter("decrby", 3, "1.0.0", decrby).doc(
         "key decrement",
         "Subtracts from the integer at a key; a missing key counts as 0.",
     ),
-    counter("incrbyfloat", 3, incrbyfloat, "2.6.0").doc(
+    counter("incrbyfloat", 3, "2.6.0", incrbyfloat).doc(
         "key increment",
         "Adds to the number at a key; a missing key counts as 0.",
     ),
 ];
 
-fn incr(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add(ctx, args, 1)
-}
-
-fn decr(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    add(ctx, args, -1)
-}
-
-fn incrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let by = integer(args.get(2))?;
-    add(ctx, args, by)
-}
-
 fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let by = integer(args.get(2))?;
-    let by = by
-        .checked_neg()
-        .ok_or(CmdError::fixed("ERR decrement would overflow"))?;
-    add(ctx, args, by)
+    let by = integer(args.get(2))?.checked_neg();
+    add(ctx, args, by.ok_or("ERR decrement would overflow")?)
 }
 
 /// Replies: the sum, with at most 17 digits after the decimal point.
@@ -86,9 +69,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             stored
         }
     };
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, EventClasses::STRING, "incrbyfloat");
-    }
+    notify_write(ctx, &key, stored, EventClasses::STRING, "incrbyfloat");
     debug_assert!(
         LongDouble::parse(&text).is_some(),
         "the next INCRBYFLOAT could not read the sum"
@@ -123,9 +104,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
             (by, stored)
         }
     };
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, EventClasses::STRING, "incrby");
-    }
+    notify_write(ctx, &key, stored, EventClasses::STRING, "incrby");
     ctx.reply.integer(sum);
     Ok(())
 }

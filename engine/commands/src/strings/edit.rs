@@ -1,28 +1,21 @@
 //! APPEND, SETRANGE, GETRANGE and STRLEN.
 
-use super::{body_of_word, notify_write, text_of};
+use super::{body_of_word, notify_write, row, text_of};
 use crate::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_context::collections::{read, read_number};
 use dovetail_context::options::integer;
 use dovetail_context::spec::Handler;
 use dovetail_context::string_edits::{LengthLimit, clip, create_padded, is_reversed};
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::EventClasses;
-use dovetail_dataset::keyspace::{Deadline, Stored};
+use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{Deadline, EventClasses, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, append as append_to, edit};
 use dovetail_memory::EntryMut;
-use dovetail_resp::Args;
-use dovetail_resp::Reply;
+use dovetail_resp::{Args, Reply};
 
-const fn part_reader(name: &'static str, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, 4, run)
-        .of(
-            Group::String,
-            since,
-            "O(N) where N is the length of the part",
-        )
-        .flags(Flags::READONLY)
+const fn part_reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
+    row(name, 4, since, Flags::READONLY, run)
+        .cost("O(N) where N is the length of the part")
         .keys(const { &[Keys::first(READ)] })
         .doc(
             "key start end",
@@ -31,35 +24,23 @@ const fn part_reader(name: &'static str, run: Handler, since: &'static str) -> S
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("append", 3, append)
-        .of(
-            Group::String,
-            "2.0.0",
-            "O(1), amortised: a string that grows makes room to grow further",
-        )
-        .flags(FAST_GROW)
+    row("append", 3, "2.0.0", FAST_GROW, append)
+        .cost("O(1), amortised: a string that grows makes room to grow further")
         .keys(&[Keys::first(INSERT)])
         .doc(
             "key value",
             "Appends to the string at a key; a missing key counts as empty.",
         ),
-    Spec::new("setrange", 4, setrange)
-        .of(
-            Group::String,
-            "2.2.0",
-            "O(1), or O(M) for a value of M bytes",
-        )
-        .flags(GROW)
+    row("setrange", 4, "2.2.0", GROW, setrange)
+        .cost("O(1), or O(M) for a value of M bytes")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key offset value",
             "Overwrites part of the string at a key, and pads it with zero bytes if necessary.",
         ),
-    part_reader("getrange", getrange, "2.4.0"),
-    part_reader("substr", getrange, "1.0.0").deprecated("2.0.0", "`GETRANGE`"),
-    Spec::new("strlen", 2, strlen)
-        .of(Group::String, "2.2.0", "O(1)")
-        .flags(FAST_READ)
+    part_reader("getrange", "2.4.0", getrange),
+    part_reader("substr", "1.0.0", getrange).deprecated("2.0.0", "`GETRANGE`"),
+    row("strlen", 2, "2.2.0", FAST_READ, strlen)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc(
             "key",
@@ -67,7 +48,6 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// Replies: the new length.
 fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let more = args.get(2);
@@ -88,9 +68,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (more.len(), stored)
         }
     };
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, EventClasses::STRING, "append");
-    }
+    notify_write(ctx, &key, stored, EventClasses::STRING, "append");
     ctx.reply.count(len);
     Ok(())
 }
@@ -128,9 +106,7 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (end, create_padded(ctx, &key, offset, value))
         }
     };
-    if !ctx.keyspace.notifies().is_empty() {
-        notify_write(ctx, &key, stored, EventClasses::STRING, "setrange");
-    }
+    notify_write(ctx, &key, stored, EventClasses::STRING, "setrange");
     ctx.reply.count(len);
     Ok(())
 }

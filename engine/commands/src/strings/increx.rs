@@ -1,22 +1,20 @@
 //! INCREX: a counter with bounds and an expire time, so that a rate limiter needs only one command.
 
 use super::options::Timing;
-use super::{delete, notify_write, propagate_set, text_of};
+use super::{delete, notify_write, propagate_set, row, text_of};
 use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_double};
 use dovetail_context::expire::{Unit, add_jitter, deadline};
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Group, Keys, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::{Args, Reply};
 use std::cmp::Ordering;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("increx", -2, increx)
-    .of(Group::String, "8.8.0", "O(1)")
-    .flags(FAST_GROW)
+pub(crate) const SPECS: &[Spec] = &[row("increx", -2, "8.8.0", FAST_GROW, increx)
     .keys(&[Keys::first(CHANGE)])
     .doc(
         "key [BYINT increment | BYFLOAT increment] [LBOUND lower-bound] [UBOUND upper-bound] [SATURATE] \
@@ -46,7 +44,7 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(must_exist) if must_exist != entry.is_some() => None,
         _ => counter.step(old, request.saturates)?,
     };
-    let (sum, added) = step.map_or((old, counter.zero()), |step| (step.sum, step.added));
+    let (sum, added) = step.unwrap_or((old, counter.zero()));
     ctx.reply.array(2);
     sum.reply(&mut ctx.reply);
     added.reply(&mut ctx.reply);
@@ -81,31 +79,20 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, deadline: Deadline, had_
     let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, kept);
     notify_write(ctx, key, stored, EventClasses::STRING, event);
     match deadline {
-        _ if over => {
-            return delete(ctx, key, ctx.config.memory.lazyfree_lazy_expire);
-        }
+        _ if over => return delete(ctx, key, ctx.config.memory.lazyfree_lazy_expire),
         Deadline::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
-        Deadline::Clear if had_deadline => {
-            ctx.notify(EventClasses::GENERIC, "persist", key.bytes);
-        }
+        Deadline::Clear if had_deadline => ctx.notify(EventClasses::GENERIC, "persist", key.bytes),
         _ => {}
     }
     propagate_set(ctx, key.bytes, &text, deadline);
 }
 
-/// The number that INCREX adds.
-#[derive(Clone, Copy, Debug)]
-enum Increment<'a> {
-    /// The argument of BYINT, or 1 if the request has no increment.
-    Int(i64),
-    /// BYFLOAT; the word has not been checked yet.
-    Float(&'a [u8]),
-}
-
-/// The options of INCREX.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct IncrexOptions<'a> {
-    increment: Option<Increment<'a>>,
+    /// BYINT.
+    by_int: Option<i64>,
+    /// BYFLOAT; the word has not been checked yet.
+    by_float: Option<&'a [u8]>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
     saturates: bool,
@@ -119,21 +106,14 @@ struct IncrexOptions<'a> {
 impl<'a> IncrexOptions<'a> {
     /// Reads the words from 2 on. No option may be repeated.
     fn read(args: &Args<'a>) -> Result<Self, CmdError> {
-        let mut request = Self {
-            increment: None,
-            low: None,
-            high: None,
-            saturates: false,
-            must_exist: None,
-            timing: Timing::Plain,
-            only_first_deadline: false,
-        };
+        let mut request = Self::default();
         let mut options = Options::from(args, 2);
         while let Some(word) = options.next() {
-            if request.increment.is_none() && is(word, "byint") {
-                request.increment = Some(Increment::Int(options.integer()?));
-            } else if request.increment.is_none() && is(word, "byfloat") {
-                request.increment = Some(Increment::Float(options.value()?));
+            let lacks_increment = request.by_int.is_none() && request.by_float.is_none();
+            if lacks_increment && is(word, "byint") {
+                request.by_int = Some(options.integer()?);
+            } else if lacks_increment && is(word, "byfloat") {
+                request.by_float = Some(options.value()?);
             } else if request.low.is_none() && is(word, "lbound") {
                 request.low = Some(options.value()?);
             } else if request.high.is_none() && is(word, "ubound") {
@@ -162,21 +142,18 @@ impl<'a> IncrexOptions<'a> {
 
     /// Parses the increment and the bounds of INCREX: as floats with BYFLOAT, otherwise as integers.
     fn counter(&self) -> Result<Counter, CmdError> {
-        let counter = match self.increment.unwrap_or(Increment::Int(1)) {
-            Increment::Int(by) => Counter::Int {
-                by,
+        let counter = match self.by_float {
+            None => Counter::Int {
+                by: self.by_int.unwrap_or(1),
                 low: self.low.map_or(Ok(i64::MIN), integer)?,
                 high: self.high.map_or(Ok(i64::MAX), integer)?,
             },
-            Increment::Float(by) => {
+            Some(by) => {
                 let most = finite(LARGEST)?;
                 let within = |bound: Option<&[u8]>, most: LongDouble, beyond| {
                     let bound = bound.map_or(Ok(most), finite)?;
-                    Ok(if bound.compare(most) == beyond {
-                        most
-                    } else {
-                        bound
-                    })
+                    let is_beyond = bound.compare(most) == beyond;
+                    Ok::<_, CmdError>(if is_beyond { most } else { bound })
                 };
                 Counter::Float {
                     by: finite(by)?,
@@ -186,7 +163,7 @@ impl<'a> IncrexOptions<'a> {
             }
         };
         match counter.has_reversed_bounds() {
-            true => Err(CmdError::fixed("ERR LBOUND can't be greater than UBOUND")),
+            true => refuse("ERR LBOUND can't be greater than UBOUND"),
             false => Ok(counter),
         }
     }
@@ -219,13 +196,6 @@ impl Number {
             }
         }
     }
-}
-
-/// The new value of a counter, and the amount that was added.
-#[derive(Clone, Copy, Debug)]
-struct Step {
-    sum: Number,
-    added: Number,
 }
 
 /// The number that INCREX adds to a counter, and the bounds of the sum.
@@ -270,9 +240,9 @@ impl Counter {
         })
     }
 
-    /// Adds the increment to `old`; `None` if the sum is out of bounds. With `saturates`, such a sum becomes the
-    /// nearest bound.
-    fn step(self, old: Number, saturates: bool) -> Result<Option<Step>, CmdError> {
+    /// Adds the increment to `old`, and returns the sum and the amount that was added. `None` if the sum is out of
+    /// bounds. With `saturates`, such a sum becomes the nearest bound.
+    fn step(self, old: Number, saturates: bool) -> Result<Option<(Number, Number)>, CmdError> {
         match (self, old) {
             (Self::Int { by, low, high }, Number::Int(old)) => {
                 let exact = i128::from(old) + i128::from(by);
@@ -281,26 +251,18 @@ impl Counter {
                     return Ok(None);
                 }
                 let narrow = |number| i64::try_from(number).map_err(|_| CmdError::Overflow);
-                Ok(Some(Step {
-                    sum: Number::Int(narrow(sum)?),
-                    added: Number::Int(narrow(sum - i128::from(old))?),
-                }))
+                let (sum, added) = (narrow(sum)?, narrow(sum - i128::from(old))?);
+                Ok(Some((Number::Int(sum), Number::Int(added))))
             }
             (Self::Float { by, low, high }, Number::Float(old)) => {
                 let exact = old.plus(by).ok_or(CmdError::NanOrInfinity)?;
                 let bound = match () {
                     () if exact.compare(low) == Ordering::Less => low,
                     () if exact.compare(high) == Ordering::Greater => high,
-                    () => {
-                        let (sum, added) = (Number::Float(exact), Number::Float(by));
-                        return Ok(Some(Step { sum, added }));
-                    }
+                    () => return Ok(Some((Number::Float(exact), Number::Float(by)))),
                 };
                 let added = bound.plus(old.negated()).ok_or(CmdError::NanOrInfinity)?;
-                Ok(saturates.then_some(Step {
-                    sum: Number::Float(bound),
-                    added: Number::Float(added),
-                }))
+                Ok(saturates.then_some((Number::Float(bound), Number::Float(added))))
             }
             _ => unreachable!("the old number has the kind of the increment"),
         }

@@ -4,21 +4,16 @@
 //! bit for each pair that says which string to shorten when walking back.
 //! Cost: O(n m) time, and one bit of memory for each pair; no bits if only the length is needed.
 
-use super::notify_key_miss;
+use super::{notify_key_miss, row};
 use crate::rows::READ;
-use dovetail_context::options::integer;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
+use bytes::Bytes;
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
-    .of(
-        Group::String,
-        "7.0.0",
-        "O(N*M) where N and M are the lengths of the strings",
-    )
-    .flags(Flags::READONLY)
+pub(crate) const SPECS: &[Spec] = &[row("lcs", -3, "7.0.0", Flags::READONLY, lcs)
+    .cost("O(N*M) where N and M are the lengths of the strings")
     .keys(&[Keys::range(1, 1, 1, READ)])
     .doc(
         "key1 key2 [LEN] [IDX] [MINMATCHLEN min-match-len] [WITHMATCHLEN]",
@@ -29,7 +24,6 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("lcs", -3, lcs)
 /// refuses the same requests as Redis.
 const PAIR_BYTES: u64 = 4;
 
-/// The options of LCS.
 #[derive(Clone, Copy, Debug, Default)]
 struct LcsRequest {
     length: bool,
@@ -77,28 +71,22 @@ fn compute(
     entries: [Option<Entry<'_>>; 2],
 ) -> Result<(LcsRequest, Common), CmdError> {
     let text = |entry: Option<Entry<'_>>| match entry {
-        None => Ok(None),
-        Some(entry) => StringRef::of(entry)
-            .map(|text| Some(text.to_bytes()))
-            .ok_or(CmdError::fixed(
-                "ERR The specified keys must contain string values",
-            )),
+        None => Some(Bytes::new()),
+        Some(entry) => StringRef::of(entry).map(|text| text.to_bytes()),
     };
-    let (a, b) = (
-        text(entries[0])?.unwrap_or_default(),
-        text(entries[1])?.unwrap_or_default(),
-    );
+    let [Some(a), Some(b)] = entries.map(text) else {
+        return refuse("ERR The specified keys must contain string values");
+    };
     let request = read_options(args)?;
     let pairs = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
     if pairs.saturating_mul(PAIR_BYTES) > limit {
-        return Err(CmdError::fixed(
+        return refuse(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
-        ));
+        );
     }
-    let detail = if request.length {
-        Detail::Length
-    } else {
-        Detail::Runs
+    let detail = match request.length {
+        true => Detail::Length,
+        false => Detail::Runs,
     };
     Ok((request, common(&a, &b, detail)))
 }
@@ -114,15 +102,13 @@ fn read_options(args: &Args<'_>) -> Result<LcsRequest, CmdError> {
         } else if options.take("withmatchlen") {
             request.with_lengths = true;
         } else if options.take("minmatchlen") {
-            request.length_min = integer(options.value()?)?.max(0);
+            request.length_min = options.integer()?.max(0);
         } else {
             return Err(CmdError::Syntax);
         }
     }
     if request.positions && request.length {
-        return Err(CmdError::fixed(
-            "ERR If you want both the length and indexes, please just use IDX.",
-        ));
+        return refuse("ERR If you want both the length and indexes, please just use IDX.");
     }
     Ok(request)
 }
@@ -157,7 +143,6 @@ enum Detail {
     Runs,
 }
 
-/// The longest common subsequence.
 #[derive(Debug, Default)]
 struct Common {
     len: usize,
@@ -166,26 +151,11 @@ struct Common {
     runs: Vec<Run>,
 }
 
-/// One bit per cell of the LCS table, for backtracking. Where the bytes differ, a set bit means: step back in the
-/// first string.
-struct Directions {
-    bits: Vec<u64>,
-    row_words: usize,
-}
-
-impl Directions {
-    fn is_a(&self, row: usize, column: usize) -> bool {
-        self.bits[row * self.row_words + column / 64] >> (column % 64) & 1 == 1
-    }
-}
-
 fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
     let row_words = b.len().div_ceil(64);
     let kept_rows = if detail == Detail::Runs { a.len() } else { 0 };
-    let mut directions = Directions {
-        bits: vec![0; row_words * kept_rows],
-        row_words,
-    };
+    // One bit for each cell of the table. Where the bytes differ, a set bit means: walk back in `a`, not in `b`.
+    let mut directions = vec![0_u64; row_words * kept_rows];
     // `lengths[j]` is the LCS length of the bytes of `a` so far and the first j bytes of `b`.
     let mut lengths = vec![0_u32; b.len() + 1];
     for (row, byte_a) in a.iter().enumerate() {
@@ -200,7 +170,7 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
                 above.max(left)
             };
             if detail == Detail::Runs && above > left {
-                directions.bits[row * row_words + column / 64] |= 1 << (column % 64);
+                directions[row * row_words + column / 64] |= 1 << (column % 64);
             }
             (diagonal, left) = (above, here);
             lengths[column + 1] = here;
@@ -211,22 +181,20 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
         len <= a.len().min(b.len()),
         "a common subsequence is longer than a string"
     );
-    match detail {
-        Detail::Length => Common {
-            len,
-            ..Common::default()
-        },
-        Detail::Runs => walk_back(a, b, &directions, len),
-    }
-}
-
-/// Collects the subsequence, starting at its end.
-fn walk_back(a: &[u8], b: &[u8], directions: &Directions, len: usize) -> Common {
     let mut found = Common {
         len,
-        bytes: Vec::with_capacity(len),
-        runs: Vec::new(),
+        ..Common::default()
     };
+    if detail == Detail::Runs {
+        walk_back(a, b, &directions, &mut found);
+    }
+    found
+}
+
+/// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.
+fn walk_back(a: &[u8], b: &[u8], directions: &[u64], found: &mut Common) {
+    let (len, row_words) = (found.len, b.len().div_ceil(64));
+    found.bytes.reserve_exact(len);
     let (mut i, mut j) = (a.len(), b.len());
     let mut run: Option<Run> = None;
     while found.bytes.len() < len {
@@ -242,7 +210,7 @@ fn walk_back(a: &[u8], b: &[u8], directions: &Directions, len: usize) -> Common 
             continue;
         }
         found.runs.extend(run.take());
-        if directions.is_a(i - 1, j - 1) {
+        if directions[(i - 1) * row_words + (j - 1) / 64] >> ((j - 1) % 64) & 1 == 1 {
             i -= 1;
         } else {
             j -= 1;
@@ -255,7 +223,6 @@ fn walk_back(a: &[u8], b: &[u8], directions: &Directions, len: usize) -> Common 
         "the runs are all of the subsequence"
     );
     found.bytes.reverse();
-    found
 }
 
 #[cfg(test)]

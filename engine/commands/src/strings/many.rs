@@ -1,30 +1,27 @@
 //! MGET, MSET, MSETNX and MSETEX.
 
 use super::options::{Accepts, SetOptions, When};
-use super::reply_missing;
-use super::{propagate_set, reply_text, store};
+use super::{propagate_set, reply_missing, reply_text, row, store};
 use crate::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
-use dovetail_base::number::parse_i64;
 use dovetail_context::batch::each_key;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::options::parse_positive;
+use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 use std::ops::Range;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("mget", -2, mget)
-        .of(Group::String, "1.0.0", PER_KEY)
-        .flags(FAST_READ)
+    row("mget", -2, "1.0.0", FAST_READ, mget)
+        .cost(PER_KEY)
         .keys(&[Keys::all(READ)])
         .tips(&["request_policy:multi_shard"])
         .doc(
             "key [key ...]",
             "Returns the strings at several keys at once.",
         ),
-    Spec::new("mset", -3, mset)
-        .of(Group::String, "1.0.1", PER_KEY)
-        .flags(GROW)
+    row("mset", -3, "1.0.1", GROW, mset)
+        .cost(PER_KEY)
         .keys(&[Keys::range(1, -1, 2, OVERWRITE)])
         .tips(&[
             "request_policy:multi_shard",
@@ -34,17 +31,15 @@ pub(crate) const SPECS: &[Spec] = &[
             "key value [key value ...]",
             "Stores several strings at once.",
         ),
-    Spec::new("msetnx", -3, msetnx)
-        .of(Group::String, "1.0.1", PER_KEY)
-        .flags(GROW)
+    row("msetnx", -3, "1.0.1", GROW, msetnx)
+        .cost(PER_KEY)
         .keys(&[Keys::range(1, -1, 2, CREATE)])
         .doc(
             "key value [key value ...]",
             "Stores several strings if none of the keys exists.",
         ),
-    Spec::new("msetex", -4, msetex)
-        .of(Group::String, "9.1.0", PER_KEY)
-        .flags(GROW)
+    row("msetex", -4, "9.1.0", GROW, msetex)
+        .cost(PER_KEY)
         .keys(&[Keys::counted_step(1, 2, OVERWRITE)])
         .tips(&[
             "request_policy:multi_shard",
@@ -95,9 +90,8 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: 1 when all were stored, 0 when the condition did not hold for all.
 fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let count = parse_i64(args.get(1)).filter(|count| (1..=i32::MAX.into()).contains(count));
-    let count = count.and_then(|count| usize::try_from(count).ok());
-    let count = count.ok_or(CmdError::fixed("ERR invalid numkeys value or out of range"))?;
+    let count = parse_positive(args.get(1)).filter(|count| i32::try_from(*count).is_ok());
+    let count = count.ok_or("ERR invalid numkeys value or out of range")?;
     let end = 2 + count * 2;
     if end > args.len() {
         return Err(CmdError::Syntax);
@@ -123,7 +117,7 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// The indexes of the key-value pairs in an MSET or MSETNX request.
 fn pairs(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Range<usize>, CmdError> {
     if args.len().is_multiple_of(2) {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(ctx.arity_error());
     }
     Ok(1..args.len())
 }

@@ -14,12 +14,11 @@ pub(crate) mod set;
 
 use crate::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_base::number::Digits;
-use dovetail_context::collections::notify_key_miss;
-use dovetail_context::collections::{notify_write, remove_key};
+use dovetail_context::collections::{notify_key_miss, notify_write, remove_key};
 use dovetail_context::expire::{add_jitter, deadline};
-use dovetail_context::spec::Traits;
+use dovetail_context::spec::{Handler, Traits};
 use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};
@@ -27,21 +26,27 @@ use dovetail_memory::NewBody;
 use dovetail_resp::{Args, Reply};
 use options::{Accepts, SetOptions, Timing};
 
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::String, since, "O(1)")
+}
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("get", 2, get)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FAST_READ)
+    row("get", 2, "1.0.0", FAST_READ, get)
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns the string at a key."),
-    Spec::new("getdel", 2, getdel)
-        .of(Group::String, "6.2.0", "O(1)")
-        .flags(FAST_WRITE)
+    row("getdel", 2, "6.2.0", FAST_WRITE, getdel)
         .keys(&[Keys::first(TAKE)])
         .doc("key", "Returns the string at a key and removes the key."),
-    Spec::new("getex", -2, getex)
+    row("getex", -2, "6.2.0", FAST_WRITE, getex)
         .traits(Traits::MAY_ONLY_READ)
-        .of(Group::String, "6.2.0", "O(1)")
-        .flags(FAST_WRITE)
         .keys(&[Keys::first(CHANGE).note("RW and UPDATE because the deadline may change")])
         .doc(
             "key [EX seconds | PX milliseconds | EXAT unix-time-seconds | \
@@ -59,7 +64,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Effects: the key is removed; notifies `del`.
 fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    if reply_read(ctx, &key)? == Found::Yes {
+    if reply_read(ctx, &key)? {
         delete(ctx, &key, ctx.config.memory.lazyfree_lazy_user_del);
     }
     Ok(())
@@ -106,24 +111,17 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Tells the caller of `reply_read` whether the key existed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Found {
-    Yes,
-    No,
-}
-
-/// Replies with the string at `key`, or null.
-#[inline]
-fn reply_read(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Result<Found, CmdError> {
+/// Replies with the string at `key`, or null. Returns whether the key exists.
+#[inline(always)]
+fn reply_read(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Result<bool, CmdError> {
     match ctx.keyspace.peek_db(ctx.db).read(key) {
         None => {
             reply_missing(ctx, key);
-            Ok(Found::No)
+            Ok(false)
         }
         Some(entry) => {
             reply_text(&mut ctx.reply, &text_of(entry)?);
-            Ok(Found::Yes)
+            Ok(true)
         }
     }
 }
@@ -151,7 +149,7 @@ fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
 }
 
 /// Turns word `index` of the request into a string value for the keyspace.
-#[inline]
+#[inline(always)]
 fn body_of_word<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
     if args.is_large(index) {
         body_of_shared(args.keep(index))

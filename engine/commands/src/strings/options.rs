@@ -19,8 +19,9 @@ pub(super) enum Accepts {
 }
 
 /// The condition under which a string is written: always, NX, XX, or a comparison such as IFEQ.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum When<'a> {
+    #[default]
     Always,
     Absent,
     Present,
@@ -28,9 +29,10 @@ pub(super) enum When<'a> {
 }
 
 /// The expiry option of a string command, such as EX or KEEPTTL.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Timing<'a> {
     /// No option is given.
+    #[default]
     Plain,
     /// KEEPTTL: the expire time stays.
     Keep,
@@ -40,8 +42,7 @@ pub(super) enum Timing<'a> {
     Set(Unit, &'a [u8]),
 }
 
-/// The parsed options.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SetOptions<'a> {
     pub(super) when: When<'a>,
     pub(super) returns_old: bool,
@@ -52,36 +53,27 @@ impl<'a> SetOptions<'a> {
     /// Reads the words from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
     /// the last one counts. MSETEX refuses repeated options.
     pub(super) fn read(args: &Args<'a>, from: usize, accepts: Accepts) -> Result<Self, CmdError> {
-        let mut found = Self {
-            when: When::Always,
-            returns_old: false,
-            timing: Timing::Plain,
-        };
+        let mut found = Self::default();
         let mut options = Options::from(args, from);
         while let Some(word) = options.next() {
             if accepts != Accepts::Persist && found.read_condition(word, accepts, &mut options)? {
                 continue;
             }
-            found.timing = match (found.timing, Unit::named(word)) {
-                (Timing::Plain, Some(unit)) => Timing::Set(unit, options.value()?),
-                (Timing::Set(known, _), Some(unit))
-                    if known == unit && accepts != Accepts::Presence =>
-                {
-                    Timing::Set(unit, options.value()?)
-                }
-                (Timing::Plain, None) if is(word, "keepttl") && accepts != Accepts::Persist => {
-                    Timing::Keep
-                }
-                (Timing::Keep, None) if is(word, "keepttl") && accepts == Accepts::Everything => {
-                    Timing::Keep
-                }
-                (Timing::Plain | Timing::Persist, None)
-                    if is(word, "persist") && accepts == Accepts::Persist =>
-                {
-                    Timing::Persist
-                }
-                _ => return Err(CmdError::Syntax),
+            let is_getex = accepts == Accepts::Persist;
+            let timing = match Unit::named(word) {
+                Some(unit) => Timing::Set(unit, options.value()?),
+                None if is(word, "keepttl") && !is_getex => Timing::Keep,
+                None if is(word, "persist") && is_getex => Timing::Persist,
+                None => return Err(CmdError::Syntax),
             };
+            let is_repeated = match (found.timing, timing) {
+                (Timing::Set(known, _), Timing::Set(unit, _)) => known == unit,
+                (known, _) => known == timing,
+            };
+            if found.timing != Timing::Plain && (!is_repeated || accepts == Accepts::Presence) {
+                return Err(CmdError::Syntax);
+            }
+            found.timing = timing;
         }
         debug_assert!(
             accepts == Accepts::Everything

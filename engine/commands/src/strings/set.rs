@@ -1,18 +1,15 @@
 //! SET and its variants, and GETSET.
 
 use super::options::{Accepts, SetOptions, When};
-use super::reply_missing;
-use super::{propagate_set, reply_read, reply_text, store, text_of};
+use super::{propagate_set, reply_missing, reply_read, reply_text, row, store, text_of};
 use crate::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
 use dovetail_context::expire::{Unit, add_jitter, deadline};
-use dovetail_context::{Ctx, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, Stored};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("set", -3, set)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(GROW)
+    row("set", -3, "1.0.0", GROW, set)
         .keys(&[Keys::first(CHANGE.union(KeyFlags::VARIABLE_FLAGS))
             .note("RW and ACCESS because of GET and the conditions on the old value")])
         .doc(
@@ -29,36 +26,32 @@ pub(crate) const SPECS: &[Spec] = &[
             ("7.0.0", "`NX` and `GET` may be used together."),
             ("8.4.0", "`IFEQ`, `IFNE`, `IFDEQ` and `IFDNE`."),
         ]),
-    Spec::new("setnx", 3, setnx)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FAST_GROW)
+    row("setnx", 3, "1.0.0", FAST_GROW, setnx)
         .keys(&[Keys::first(CREATE)])
         .doc(
             "key value",
             "Stores a string at a key that does not exist yet.",
         )
         .deprecated("2.6.12", "`SET` with `NX`"),
-    Spec::new("setex", 4, setex)
-        .of(Group::String, "2.0.0", "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(OVERWRITE)])
-        .doc(
-            "key seconds value",
-            "Stores a string that expires after a number of seconds.",
-        )
-        .deprecated("2.6.12", "`SET` with `EX`"),
-    Spec::new("psetex", 4, psetex)
-        .of(Group::String, "2.6.0", "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(OVERWRITE)])
-        .doc(
-            "key milliseconds value",
-            "Stores a string that expires after a number of milliseconds.",
-        )
-        .deprecated("2.6.12", "`SET` with `PX`"),
-    Spec::new("getset", 3, getset)
-        .of(Group::String, "1.0.0", "O(1)")
-        .flags(FAST_GROW)
+    row("setex", 4, "2.0.0", GROW, |ctx, args| {
+        set_with_deadline(ctx, args, Unit::EX)
+    })
+    .keys(&[Keys::first(OVERWRITE)])
+    .doc(
+        "key seconds value",
+        "Stores a string that expires after a number of seconds.",
+    )
+    .deprecated("2.6.12", "`SET` with `EX`"),
+    row("psetex", 4, "2.6.0", GROW, |ctx, args| {
+        set_with_deadline(ctx, args, Unit::PX)
+    })
+    .keys(&[Keys::first(OVERWRITE)])
+    .doc(
+        "key milliseconds value",
+        "Stores a string that expires after a number of milliseconds.",
+    )
+    .deprecated("2.6.12", "`SET` with `PX`"),
+    row("getset", 3, "1.0.0", FAST_GROW, getset)
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key value",
@@ -126,14 +119,6 @@ fn setnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.reply.integer(i64::from(is_free));
     Ok(())
-}
-
-fn setex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_with_deadline(ctx, args, Unit::EX)
-}
-
-fn psetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    set_with_deadline(ctx, args, Unit::PX)
 }
 
 fn set_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {

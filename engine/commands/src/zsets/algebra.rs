@@ -1,13 +1,11 @@
 //! Sorted sets: union, intersection and difference. The inputs may also be sets.
 
-use super::{Scores, reply_head, reply_member, score_at, store_result};
+use super::{reply_ranks, row, score_at, store_result};
 use crate::common::propagate_zadd;
 use crate::rows::{GROW, OVERWRITE, READ};
-use dovetail_base::DbIndex;
 use dovetail_context::collections::{count_limit, notify_key_miss};
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::Keyspace;
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
@@ -22,65 +20,66 @@ const INTER_COST: &str = "O(N*K)+O(M*log(M)) where N is the size of the smallest
 const STORED: &[Keys] = &[Keys::first(OVERWRITE), Keys::counted(2, READ)];
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("zunion", -3, zunion)
-        .of(Group::SortedSet, "6.2.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, READ)])
-        .doc(
-            "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
-             [WITHSCORES]",
-            "Returns the union of several sorted sets.",
-        ),
-    Spec::new("zinter", -3, zinter)
-        .of(Group::SortedSet, "6.2.0", INTER_COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, READ)])
-        .doc(
-            "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
-             [WITHSCORES]",
-            "Returns the intersection of several sorted sets.",
-        ),
-    Spec::new("zdiff", -3, zdiff)
-        .of(Group::SortedSet, "6.2.0", COST)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::counted(1, READ)])
-        .doc(
-            "numkeys key [key ...] [WITHSCORES]",
-            "Returns the members of the first sorted set that are in no other.",
-        ),
-    Spec::new("zunionstore", -4, zunionstore)
-        .of(Group::SortedSet, "2.0.0", COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
-             SUM|MIN|MAX|COUNT]",
-            "Stores the union of several sorted sets.",
-        ),
-    Spec::new("zinterstore", -4, zinterstore)
-        .of(Group::SortedSet, "2.0.0", INTER_COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
-             SUM|MIN|MAX|COUNT]",
-            "Stores the intersection of several sorted sets.",
-        ),
-    Spec::new("zdiffstore", -4, zdiffstore)
-        .of(Group::SortedSet, "6.2.0", COST)
-        .flags(GROW)
-        .keys(STORED)
-        .doc(
-            "destination numkeys key [key ...]",
-            "Stores the members of the first sorted set that are in no other.",
-        ),
-    Spec::new("zintercard", -3, zintercard)
-        .of(
-            Group::SortedSet,
-            "7.0.0",
-            "O(N*K) where N is the size of the smallest input and K the number of inputs",
-        )
-        .flags(Flags::READONLY)
+    row("zunion", -3, "6.2.0", Flags::READONLY, |ctx, args| {
+        reply_combined(ctx, args, Op::Union)
+    })
+    .cost(COST)
+    .keys(&[Keys::counted(1, READ)])
+    .doc(
+        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
+         [WITHSCORES]",
+        "Returns the union of several sorted sets.",
+    ),
+    row("zinter", -3, "6.2.0", Flags::READONLY, |ctx, args| {
+        reply_combined(ctx, args, Op::Inter)
+    })
+    .cost(INTER_COST)
+    .keys(&[Keys::counted(1, READ)])
+    .doc(
+        "numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE SUM|MIN|MAX|COUNT] \
+         [WITHSCORES]",
+        "Returns the intersection of several sorted sets.",
+    ),
+    row("zdiff", -3, "6.2.0", Flags::READONLY, |ctx, args| {
+        reply_combined(ctx, args, Op::Diff)
+    })
+    .cost(COST)
+    .keys(&[Keys::counted(1, READ)])
+    .doc(
+        "numkeys key [key ...] [WITHSCORES]",
+        "Returns the members of the first sorted set that are in no other.",
+    ),
+    row("zunionstore", -4, "2.0.0", GROW, |ctx, args| {
+        store_combined(ctx, args, Op::Union)
+    })
+    .cost(COST)
+    .keys(STORED)
+    .doc(
+        "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
+         SUM|MIN|MAX|COUNT]",
+        "Stores the union of several sorted sets.",
+    ),
+    row("zinterstore", -4, "2.0.0", GROW, |ctx, args| {
+        store_combined(ctx, args, Op::Inter)
+    })
+    .cost(INTER_COST)
+    .keys(STORED)
+    .doc(
+        "destination numkeys key [key ...] [WEIGHTS weight [weight ...]] [AGGREGATE \
+         SUM|MIN|MAX|COUNT]",
+        "Stores the intersection of several sorted sets.",
+    ),
+    row("zdiffstore", -4, "6.2.0", GROW, |ctx, args| {
+        store_combined(ctx, args, Op::Diff)
+    })
+    .cost(COST)
+    .keys(STORED)
+    .doc(
+        "destination numkeys key [key ...]",
+        "Stores the members of the first sorted set that are in no other.",
+    ),
+    row("zintercard", -3, "7.0.0", Flags::READONLY, zintercard)
+        .cost("O(N*K) where N is the size of the smallest input and K the number of inputs")
         .keys(&[Keys::counted(1, READ)])
         .doc(
             "numkeys key [key ...] [LIMIT limit]",
@@ -88,56 +87,32 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
-fn zunion(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_combined(ctx, args, Op::Union)
-}
-
-fn zinter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_combined(ctx, args, Op::Inter)
-}
-
-fn zdiff(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_combined(ctx, args, Op::Diff)
-}
-
 /// Replies: an array of members in the order of their scores, with the scores if WITHSCORES is given.
 fn reply_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let request = Combination::read(ctx, args, op, Form::Reply)?;
     let result = request.combine(ctx, args);
-    let (reply, len) = (&mut ctx.reply, result.len());
-    reply_head(reply, len, request.scores);
-    let mut shown = 0;
-    ZsetRef::Large(&result).range(0..len, Direction::Ascending, |member, score| {
-        reply_member(reply, member, score, request.scores);
-        shown += 1;
-    });
-    debug_assert_eq!(shown, len, "the members in the reply");
+    let (zset, with_scores) = (ZsetRef::Large(&result), request.with_scores);
+    let all = (0..result.len(), Direction::Ascending);
+    reply_ranks(&mut ctx.reply, zset, all, with_scores);
     Ok(())
 }
 
-fn zunionstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, Op::Union, "zunionstore")
-}
-
-fn zinterstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, Op::Inter, "zinterstore")
-}
-
-fn zdiffstore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    store_combined(ctx, args, Op::Diff, "zdiffstore")
-}
-
 /// Replies: how many members the destination has. An empty result removes the destination.
-fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static str) -> Outcome {
+fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let request = Combination::read(ctx, args, op, Form::Store)?;
+    let event = match op {
+        Op::Union => "zunionstore",
+        Op::Inter => "zinterstore",
+        Op::Diff => "zdiffstore",
+    };
     let result = request.combine(ctx, args);
     let target = ctx.key(args.get(1));
     let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
     // Propagate the result if a source set has expired members: the log and the replicas still have them.
-    let reads_less = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
+    let skips_expired = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
     // Older servers do not know AGGREGATE COUNT.
     let is_unknown = request.aggregate == Aggregate::Count;
-    if (is_unknown || reads_less) && ctx.propagation.is_recording() {
+    if (is_unknown || skips_expired) && ctx.propagation.is_recording() {
         ctx.propagate_as(&[b"DEL", target.bytes]);
         let members: Vec<(&[u8], f64)> = result.iter_from(0).collect();
         if !members.is_empty() {
@@ -151,7 +126,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, event: &'static st
 /// Replies: how many members are in all inputs, at most the limit.
 fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = Combination::read(ctx, args, Op::Inter, Form::Count)?;
-    let inputs = request.inputs(ctx.keyspace, ctx.db, args);
+    let inputs = request.inputs(ctx, args);
     let mut count = 0;
     intersect(&inputs, Aggregate::Sum, &mut |_, _| {
         count += 1;
@@ -166,7 +141,6 @@ fn zintercard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The set operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Op {
     Union,
@@ -238,7 +212,7 @@ struct Combination {
     /// The index of the first weight in the request, if WEIGHTS is given.
     weights: Option<usize>,
     aggregate: Aggregate,
-    scores: Scores,
+    with_scores: bool,
     /// How many members to count at most; 0 for all.
     limit: u64,
 }
@@ -269,7 +243,7 @@ impl Combination {
             keys: at + 1..at + 1 + count,
             weights: None,
             aggregate: Aggregate::Sum,
-            scores: Scores::Hidden,
+            with_scores: false,
             limit: 0,
         };
         for word in request.keys.clone() {
@@ -287,18 +261,17 @@ impl Combination {
         let mut options = Options::from(args, self.keys.end);
         let has_weights = self.op != Op::Diff && form != Form::Count;
         while let Some(word) = options.next() {
-            let left = options.left();
-            if has_weights && is(word, "weights") && left >= self.keys.len() {
+            if has_weights && is(word, "weights") && options.left() >= self.keys.len() {
                 self.weights = Some(options.position());
                 for _ in self.keys.clone() {
                     let weight = score_at(options.value()?);
-                    weight.map_err(|_| CmdError::fixed("ERR weight value is not a float"))?;
+                    weight.map_err(|_| "ERR weight value is not a float")?;
                 }
-            } else if has_weights && is(word, "aggregate") && left >= 1 {
+            } else if has_weights && is(word, "aggregate") {
                 self.aggregate = Aggregate::read(options.value()?)?;
             } else if form == Form::Reply && is(word, "withscores") {
-                self.scores = Scores::Shown;
-            } else if form == Form::Count && is(word, "limit") && left >= 1 {
+                self.with_scores = true;
+            } else if form == Form::Count && is(word, "limit") {
                 self.limit = count_limit(&mut options)?;
             } else {
                 return Err(CmdError::Syntax);
@@ -309,12 +282,8 @@ impl Combination {
 
     /// The input sets, with `None` for a missing key. They are sorted by size, smallest first, except for a
     /// difference.
-    fn inputs<'k>(
-        &self,
-        keyspace: &'k Keyspace,
-        db: DbIndex,
-        args: &Args<'_>,
-    ) -> Vec<Option<Input<'k>>> {
+    fn inputs<'k>(&self, ctx: &'k Ctx<'_>, args: &Args<'_>) -> Vec<Option<Input<'k>>> {
+        let (keyspace, db) = (&*ctx.keyspace, ctx.db);
         let input = |(index, word)| {
             let entry = keyspace.peek_db(db).peek(&keyspace.key(args.get(word)))?;
             let members = ScoredMembers::of(entry);
@@ -333,9 +302,8 @@ impl Combination {
         inputs
     }
 
-    /// Computes the result.
     fn combine(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Zset {
-        let inputs = self.inputs(ctx.keyspace, ctx.db, args);
+        let inputs = self.inputs(ctx, args);
         debug_assert_eq!(inputs.len(), self.keys.len(), "each key is an input");
         let mut result = Zset::new(ctx.keyspace.hasher().clone());
         match self.op {

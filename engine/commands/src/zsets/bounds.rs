@@ -1,13 +1,15 @@
 //! Sorted sets: the bounds of ranges by score and by name, such as `(5` and `[a`.
 
 use dovetail_base::double::parse_bound;
-use dovetail_context::CmdError;
+use dovetail_context::{CmdError, refuse};
 use dovetail_dataset::value::zset::ZsetRef;
 use std::ops::Range;
 
-/// The ranks from `start` to `end`; empty if the bounds are reversed.
-fn between(start: usize, end: usize) -> Range<usize> {
-    start..end.max(start)
+/// The ranks from `start` to `end` in `zset`; empty if the bounds are reversed.
+fn between(zset: ZsetRef<'_>, start: usize, end: usize) -> Range<usize> {
+    let end = end.max(start);
+    debug_assert!(end <= zset.len(), "the range ends after the last member");
+    start..end
 }
 
 /// The lower or upper bound of a range of scores.
@@ -23,7 +25,7 @@ impl ScoreBound {
             [b'(', text @ ..] => (text, true),
             _ => (word, false),
         };
-        let score = parse_bound(text).ok_or(CmdError::fixed("ERR min or max is not a float"))?;
+        let score = parse_bound(text).ok_or("ERR min or max is not a float")?;
         debug_assert!(!score.is_nan(), "no score is above or below this bound");
         Ok(Self {
             score,
@@ -32,7 +34,6 @@ impl ScoreBound {
     }
 }
 
-/// A range of scores.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ScoreRange {
     min: ScoreBound,
@@ -40,7 +41,6 @@ pub(super) struct ScoreRange {
 }
 
 impl ScoreRange {
-    /// Parses both bounds.
     pub(super) fn read(min: &[u8], max: &[u8]) -> Result<Self, CmdError> {
         let (min, max) = (ScoreBound::read(min)?, ScoreBound::read(max)?);
         Ok(Self { min, max })
@@ -55,11 +55,7 @@ impl ScoreRange {
         let end = zset.partition_point(&|score, _| {
             score < max.score || !max.is_exclusive && score == max.score
         });
-        debug_assert!(
-            start.max(end) <= zset.len(),
-            "the range ends after the last member"
-        );
-        between(start, end)
+        between(zset, start, end)
     }
 }
 
@@ -83,29 +79,18 @@ impl<'a> LexBound<'a> {
             b"+" => Ok(Self::Highest),
             [b'[', name @ ..] => Ok(Self::With(name)),
             [b'(', name @ ..] => Ok(Self::Without(name)),
-            _ => Err(CmdError::fixed(
-                "ERR min or max not valid string range item",
-            )),
+            _ => refuse("ERR min or max not valid string range item"),
         }
     }
 
-    /// Whether this lower bound is above `name`, so that `name` is not in the range.
-    fn is_above(self, name: &[u8]) -> bool {
-        match self {
-            Self::Lowest => false,
-            Self::Highest => true,
-            Self::With(bound) => name < bound,
-            Self::Without(bound) => name <= bound,
-        }
-    }
-
-    /// Whether this upper bound admits `name`: `name` is not above the range.
-    fn admits(self, name: &[u8]) -> bool {
-        match self {
-            Self::Lowest => false,
-            Self::Highest => true,
-            Self::With(bound) => name <= bound,
-            Self::Without(bound) => name < bound,
+    /// Whether `name` is before the place where this bound cuts the names. `is_upper` says which end of the range the
+    /// bound is: `[a` as a lower bound cuts before `a`, and as an upper bound after `a`.
+    fn cuts_after(self, name: &[u8], is_upper: bool) -> bool {
+        match (self, is_upper) {
+            (Self::Lowest, _) => false,
+            (Self::Highest, _) => true,
+            (Self::With(bound), false) | (Self::Without(bound), true) => name < bound,
+            (Self::With(bound), true) | (Self::Without(bound), false) => name <= bound,
         }
     }
 }
@@ -118,7 +103,6 @@ pub(super) struct LexRange<'a> {
 }
 
 impl<'a> LexRange<'a> {
-    /// Parses both bounds.
     pub(super) fn read(min: &'a [u8], max: &'a [u8]) -> Result<Self, CmdError> {
         let (min, max) = (LexBound::read(min)?, LexBound::read(max)?);
         Ok(Self { min, max })
@@ -127,12 +111,8 @@ impl<'a> LexRange<'a> {
     /// The ranks of the members in the range.
     pub(super) fn ranks(&self, zset: ZsetRef<'_>) -> Range<usize> {
         let Self { min, max } = *self;
-        let start = zset.partition_point(&|_, name| min.is_above(name));
-        let end = zset.partition_point(&|_, name| max.admits(name));
-        debug_assert!(
-            start.max(end) <= zset.len(),
-            "the range ends after the last member"
-        );
-        between(start, end)
+        let start = zset.partition_point(&|_, name| min.cuts_after(name, false));
+        let end = zset.partition_point(&|_, name| max.cuts_after(name, true));
+        between(zset, start, end)
     }
 }

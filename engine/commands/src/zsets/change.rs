@@ -1,13 +1,13 @@
 //! Sorted sets: adding and removing members, and changing scores.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{score_at, zset_of};
+use super::{row, score_at, zset_of};
 use crate::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
-use dovetail_context::collections::{has_elements, range_of, remove_elements, remove_emptied};
+use dovetail_context::collections::{finish_removal, range_of, remove_elements};
 use dovetail_context::options::{integer, is};
 use dovetail_context::sorted_sets::{AddOptions, add_members};
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;
@@ -16,21 +16,15 @@ use std::ops::Range;
 const RANGE_COST: &str =
     "O(log(N)+M) where N is the size of the sorted set and M the number of members removed";
 
-const fn remover(name: &'static str, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, 4, run)
-        .of(Group::SortedSet, since, RANGE_COST)
-        .flags(Flags::WRITE)
+const fn remover(name: &'static str, since: &'static str, run: Handler) -> Spec {
+    row(name, 4, since, Flags::WRITE, run)
+        .cost(RANGE_COST)
         .keys(const { &[Keys::first(DELETE)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("zadd", -4, zadd)
-        .of(
-            Group::SortedSet,
-            "1.2.0",
-            "O(log(N)) for each member, where N is the size of the sorted set",
-        )
-        .flags(FAST_GROW)
+    row("zadd", -4, "1.2.0", FAST_GROW, zadd)
+        .cost("O(log(N)) for each member, where N is the size of the sorted set")
         .keys(&[Keys::first(UPDATE)])
         .doc(
             "key [NX|XX] [GT|LT] [CH] [INCR] score member [score member ...]",
@@ -41,40 +35,30 @@ pub(crate) const SPECS: &[Spec] = &[
             ("3.0.2", "`XX`, `NX`, `CH` and `INCR`."),
             ("6.2.0", "`GT` and `LT`."),
         ]),
-    Spec::new("zincrby", 4, zincrby)
-        .of(
-            Group::SortedSet,
-            "1.2.0",
-            "O(log(N)) where N is the size of the sorted set",
-        )
-        .flags(FAST_GROW)
+    row("zincrby", 4, "1.2.0", FAST_GROW, zincrby)
+        .cost("O(log(N)) where N is the size of the sorted set")
         .keys(&[Keys::first(CHANGE)])
         .doc(
             "key increment member",
             "Increments the score of a member of a sorted set.",
         ),
-    Spec::new("zrem", -3, zrem)
-        .of(
-            Group::SortedSet,
-            "1.2.0",
-            "O(M*log(N)) where N is the size of the sorted set and M the number of members",
-        )
-        .flags(FAST_WRITE)
+    row("zrem", -3, "1.2.0", FAST_WRITE, zrem)
+        .cost("O(M*log(N)) where N is the size of the sorted set and M the number of members")
         .keys(&[Keys::first(DELETE)])
         .doc(
             "key member [member ...]",
             "Removes members of a sorted set.",
         )
         .history(&[("2.4.0", "Several members.")]),
-    remover("zremrangebyrank", zremrangebyrank, "2.0.0").doc(
+    remover("zremrangebyrank", "2.0.0", zremrangebyrank).doc(
         "key start stop",
         "Removes the members within a range of ranks.",
     ),
-    remover("zremrangebyscore", zremrangebyscore, "1.2.0").doc(
+    remover("zremrangebyscore", "1.2.0", zremrangebyscore).doc(
         "key min max",
         "Removes the members whose scores are within a range.",
     ),
-    remover("zremrangebylex", zremrangebylex, "2.8.9").doc(
+    remover("zremrangebylex", "2.8.9", zremrangebylex).doc(
         "key min max",
         "Removes the members within a range of names.",
     ),
@@ -83,43 +67,30 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: how many members are new; with CH how many are new or changed; with INCR the new score, or
 /// null if a condition prevented the change.
 fn zadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let request = AddRequest::read(args)?;
-    add(ctx, args, request)
+    add(ctx, args, AddRequest::read(args)?)
 }
 
-/// Replies: the new score.
 fn zincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let options = AddOptions {
-        is_increment: true,
-        ..AddOptions::default()
-    };
-    let request = AddRequest {
-        options,
-        counts_changed: false,
-        first: 2,
-    };
+    let mut request = AddRequest::default();
+    request.options.is_increment = true;
     add(ctx, args, request)
 }
 
-/// The arguments of ZADD.
 #[derive(Clone, Copy, Debug, Default)]
 struct AddRequest {
     options: AddOptions,
     /// CH: the reply also counts members that have a new score.
     counts_changed: bool,
-    /// The index in the request at which the score-member pairs begin.
-    first: usize,
+    /// How many options are between the key and the score-member pairs.
+    option_count: usize,
 }
 
 impl AddRequest {
     #[inline]
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
-        let mut request = Self {
-            first: 2,
-            ..Self::default()
-        };
+        let mut request = Self::default();
         let options = &mut request.options;
-        while let Some(word) = args.try_get(request.first) {
+        while let Some(word) = args.try_get(2 + request.option_count) {
             // A word that does not begin with a letter is a score.
             let is_option = word.first().is_some_and(u8::is_ascii_alphabetic);
             let option = match word {
@@ -133,9 +104,9 @@ impl AddRequest {
                 _ => break,
             };
             *option = true;
-            request.first += 1;
+            request.option_count += 1;
         }
-        let words = args.len() - request.first;
+        let words = args.len() - 2 - request.option_count;
         if words == 0 || !words.is_multiple_of(2) {
             return Err(CmdError::Syntax);
         }
@@ -147,20 +118,14 @@ impl AddRequest {
 /// Refuses options that exclude each other.
 fn check(options: AddOptions, pairs: usize) -> Outcome {
     if options.only_new && options.only_existing {
-        return Err(CmdError::fixed(
-            "ERR XX and NX options at the same time are not compatible",
-        ));
+        return refuse("ERR XX and NX options at the same time are not compatible");
     }
     let limits = [options.only_new, options.only_greater, options.only_less];
     if limits.iter().filter(|is_set| **is_set).count() > 1 {
-        return Err(CmdError::fixed(
-            "ERR GT, LT, and/or NX options at the same time are not compatible",
-        ));
+        return refuse("ERR GT, LT, and/or NX options at the same time are not compatible");
     }
     if options.is_increment && pairs > 1 {
-        return Err(CmdError::fixed(
-            "ERR INCR option supports a single increment-element pair",
-        ));
+        return refuse("ERR INCR option supports a single increment-element pair");
     }
     Ok(())
 }
@@ -168,7 +133,7 @@ fn check(options: AddOptions, pairs: usize) -> Outcome {
 /// Adds the score-member pairs of the request.
 #[inline]
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
-    let first = request.first;
+    let first = 2 + request.option_count;
     let pairs = (args.len() - first) / 2;
     debug_assert!(
         pairs > 0 && first + 2 * pairs == args.len(),
@@ -180,10 +145,9 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, request: AddRequest) -> Outcome {
     }
     let pair = |pair: usize| {
         let at = first + 2 * pair;
-        let score = if pair == 0 {
-            leading
-        } else {
-            score_at(args.get(at)).unwrap_or(0.0)
+        let score = match pair {
+            0 => leading,
+            _ => score_at(args.get(at)).unwrap_or(0.0),
         };
         (args.get(at + 1), score)
     };
@@ -232,9 +196,8 @@ fn remove_range(
     ranks: impl FnOnce(ZsetRef<'_>) -> Range<usize>,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
-    let db = ctx.keyspace.db(ctx.db);
     let mut removed = 0;
-    if let Some(mut entry) = db.edit(&key) {
+    if let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(&key) {
         let zset = zset_of(entry.as_ref())?;
         let (ranks, len) = (ranks(zset), zset.len());
         debug_assert!(ranks.end <= len, "{event} removes more than all members");
@@ -243,17 +206,7 @@ fn remove_range(
         if removed < len {
             zset::remove_range(&mut entry, ranks);
         }
-        if removed > 0 {
-            db.changed(key.bytes);
-            ctx.notify(EventClasses::ZSET, event, key.bytes);
-        }
-        if removed == len {
-            remove_emptied(ctx, &key);
-        }
-        debug_assert!(
-            has_elements(ctx, &key, len - removed),
-            "a sorted set of {len} members has lost another number than {removed}"
-        );
+        finish_removal(ctx, &key, (EventClasses::ZSET, event), removed, len);
     }
     ctx.reply.count(removed);
     Ok(())

@@ -15,40 +15,57 @@ pub(crate) mod scan;
 pub(crate) mod transfer;
 
 use dovetail_base::double::parse_score;
-use dovetail_context::CmdError;
 use dovetail_context::collections::reply_item;
-use dovetail_context::sorted_sets::{rules, store_result, zset_of};
+use dovetail_context::sorted_sets::{store_result, zset_of};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Flags, Group, Spec};
 use dovetail_dataset::value::Item;
+use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_resp::Reply;
+use std::ops::Range;
 
-/// Parses `word` as a score.
+/// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: Handler,
+) -> Spec {
+    let spec = Spec::new(name, arity, run).flags(flags);
+    spec.of(Group::SortedSet, since, "O(1)")
+}
+
 #[inline]
 fn score_at(word: &[u8]) -> Result<f64, CmdError> {
     parse_score(word).ok_or(CmdError::NotFloat)
 }
 
-/// Selects whether a reply has a score after each member, as with WITHSCORES.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Scores {
-    Shown,
-    Hidden,
-}
-
-/// Writes the array header for `count` members.
-#[inline]
-fn reply_head(reply: &mut Reply<'_>, count: usize, scores: Scores) {
-    let is_flat = scores == Scores::Shown && !reply.is_resp3();
+/// Writes an array of the members with these `ranks`, in the order `direction`.
+fn reply_ranks(
+    reply: &mut Reply<'_>,
+    zset: ZsetRef<'_>,
+    (ranks, direction): (Range<usize>, Direction),
+    with_scores: bool,
+) {
+    let (count, mut shown) = (ranks.len(), 0);
+    let is_flat = with_scores && !reply.is_resp3();
     reply.array(if is_flat { 2 * count } else { count });
+    zset.range(ranks, direction, |member, score| {
+        reply_member(reply, member, score, with_scores);
+        shown += 1;
+    });
+    debug_assert_eq!(shown, count, "the members in the reply");
 }
 
 /// Writes a member to the reply. In RESP3 a member with its score is an array of two.
 #[inline]
-fn reply_member(reply: &mut Reply<'_>, member: Item<'_>, score: f64, scores: Scores) {
-    if scores == Scores::Shown && reply.is_resp3() {
+fn reply_member(reply: &mut Reply<'_>, member: Item<'_>, score: f64, with_scores: bool) {
+    if with_scores && reply.is_resp3() {
         reply.array(2);
     }
     reply_item(reply, member);
-    if scores == Scores::Shown {
+    if with_scores {
         reply.double(score);
     }
 }

@@ -1,70 +1,63 @@
 //! Sorted sets: scores, ranks and counts.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::zset_of;
+use super::{row, zset_of};
 use crate::rows::{FAST_READ, READ};
 use dovetail_context::collections::{read, read_number};
-use dovetail_context::ctx::NullReply;
-use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, KeyFlags, Keys, Options, Outcome, Spec};
+use dovetail_dataset::value::zset::Direction;
 use dovetail_resp::{Args, Reply};
 
 const COST: &str = "O(log(N)) where N is the size of the sorted set";
 
-const fn ranker(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
-        .of(Group::SortedSet, since, COST)
-        .flags(FAST_READ)
+const fn ranker(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
+    row(name, arity, since, FAST_READ, run)
+        .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("zscore", 3, zscore)
-        .of(Group::SortedSet, "1.2.0", "O(1)")
-        .flags(FAST_READ)
+    row("zscore", 3, "1.2.0", FAST_READ, zscore)
         .keys(&[Keys::first(READ)])
         .doc(
             "key member",
             "Returns the score of a member of a sorted set.",
         ),
-    Spec::new("zmscore", -3, zmscore)
-        .of(
-            Group::SortedSet,
-            "6.2.0",
-            "O(N) where N is the number of members",
-        )
-        .flags(FAST_READ)
+    row("zmscore", -3, "6.2.0", FAST_READ, zmscore)
+        .cost("O(N) where N is the number of members")
         .keys(&[Keys::first(READ)])
         .doc(
             "key member [member ...]",
             "Returns the scores of members of a sorted set.",
         ),
-    Spec::new("zcard", 2, zcard)
-        .of(Group::SortedSet, "1.2.0", "O(1)")
-        .flags(FAST_READ)
+    row("zcard", 2, "1.2.0", FAST_READ, zcard)
         .keys(&[Keys::first(KeyFlags::RO)])
         .doc("key", "Returns how many members a sorted set has."),
-    ranker("zcount", 4, zcount, "2.0.0").doc(
+    ranker("zcount", 4, "2.0.0", zcount).doc(
         "key min max",
         "Returns how many members have scores within a range.",
     ),
-    ranker("zlexcount", 4, zlexcount, "2.8.9").doc(
+    ranker("zlexcount", 4, "2.8.9", zlexcount).doc(
         "key min max",
         "Returns how many members are within a range of names.",
     ),
-    ranker("zrank", -3, zrank, "2.0.0")
-        .doc(
-            "key member [WITHSCORE]",
-            "Returns the rank of a member, lowest score first.",
-        )
-        .history(&[("7.2.0", "`WITHSCORE`.")]),
-    ranker("zrevrank", -3, zrevrank, "2.0.0")
-        .doc(
-            "key member [WITHSCORE]",
-            "Returns the rank of a member, highest score first.",
-        )
-        .history(&[("7.2.0", "`WITHSCORE`.")]),
+    ranker("zrank", -3, "2.0.0", |ctx, args| {
+        rank(ctx, args, Direction::Ascending)
+    })
+    .doc(
+        "key member [WITHSCORE]",
+        "Returns the rank of a member, lowest score first.",
+    )
+    .history(&[("7.2.0", "`WITHSCORE`.")]),
+    ranker("zrevrank", -3, "2.0.0", |ctx, args| {
+        rank(ctx, args, Direction::Descending)
+    })
+    .doc(
+        "key member [WITHSCORE]",
+        "Returns the rank of a member, highest score first.",
+    )
+    .history(&[("7.2.0", "`WITHSCORE`.")]),
 ];
 
 /// Replies: the score; null when the key or the member does not exist.
@@ -92,7 +85,6 @@ fn zmscore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Writes a score or null to the reply.
 #[inline]
 fn reply_score(reply: &mut Reply<'_>, score: Option<f64>) {
     match score {
@@ -115,53 +107,36 @@ fn zlexcount(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_number(ctx, args, |entry| Ok(range.ranks(zset_of(entry)?).len()))
 }
 
-fn zrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    rank(ctx, args, |rank, _| rank)
-}
-
-fn zrevrank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    rank(ctx, args, |rank, len| len - 1 - rank)
-}
-
 /// Replies: the rank; with WITHSCORE an array of rank and score; null when the member does not exist.
-/// `counted` converts the rank, given the number of members.
-fn rank(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    counted: impl FnOnce(usize, usize) -> usize,
-) -> Outcome {
+fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>, direction: Direction) -> Outcome {
     if args.len() > 4 {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(ctx.arity_error());
     }
-    let has_score = match args.try_get(3) {
-        Some(word) if is(word, "withscore") => true,
-        Some(_) => return Err(CmdError::Syntax),
-        None => false,
+    let mut options = Options::from(args, 3);
+    let has_score = options.take("withscore");
+    options.end()?;
+    let missing = |reply: &mut Reply<'_>| match has_score {
+        true => reply.null_array(),
+        false => reply.null(),
     };
-    let null_reply = if has_score {
-        NullReply::NullArray
-    } else {
-        NullReply::Null
-    };
-    read(
-        ctx,
-        args,
-        |reply| null_reply.write(reply),
-        |entry, reply| {
-            let zset = zset_of(entry)?;
-            let Some((rank, score)) = zset.rank(args.get(2)) else {
-                null_reply.write(reply);
-                return Ok(());
-            };
-            debug_assert!(rank < zset.len(), "a member has a rank after the last one");
-            if has_score {
-                reply.array(2);
-            }
-            reply.count(counted(rank, zset.len()));
-            if has_score {
-                reply.double(score);
-            }
-            Ok(())
-        },
-    )
+    read(ctx, args, missing, |entry, reply| {
+        let zset = zset_of(entry)?;
+        let Some((rank, score)) = zset.rank(args.get(2)) else {
+            missing(reply);
+            return Ok(());
+        };
+        debug_assert!(rank < zset.len(), "a member has a rank after the last one");
+        let rank = match direction {
+            Direction::Ascending => rank,
+            Direction::Descending => zset.len() - 1 - rank,
+        };
+        if has_score {
+            reply.array(2);
+        }
+        reply.count(rank);
+        if has_score {
+            reply.double(score);
+        }
+        Ok(())
+    })
 }

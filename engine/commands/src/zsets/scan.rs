@@ -1,6 +1,6 @@
 //! Sorted sets: ZSCAN, and random members.
 
-use super::{Scores, reply_member, zset_of};
+use super::{reply_member, row, zset_of};
 use crate::rows::{READ, VARIES};
 use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
@@ -10,34 +10,26 @@ use dovetail_context::sample::SampleRequest;
 use dovetail_context::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("zrandmember", -2, zrandmember)
-        .of(
-            Group::SortedSet,
-            "6.2.0",
+    row("zrandmember", -2, "6.2.0", Flags::READONLY, zrandmember)
+        .cost(
             "O(N*log(S)) where N is the number of members returned and S the size of the sorted \
              set",
         )
-        .flags(Flags::READONLY)
         .keys(&[Keys::first(READ)])
         .doc(
             "key [count [WITHSCORES]]",
             "Returns random members of a sorted set.",
         )
         .tips(VARIES),
-    Spec::new("zscan", -3, zscan)
-        .of(
-            Group::SortedSet,
-            "2.8.0",
-            "O(1) for a call, O(N) for a walk over all N members",
-        )
-        .flags(Flags::READONLY)
+    row("zscan", -3, "2.8.0", Flags::READONLY, zscan)
+        .cost("O(1) for a call, O(N) for a walk over all N members")
         .keys(&[Keys::first(READ)])
         .doc(
             "key cursor [MATCH pattern] [COUNT count] [NOSCORES]",
@@ -49,42 +41,29 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Replies: a member or null; with a count an array, where a negative count allows repetitions.
 fn zrandmember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = SampleRequest::read_with_pairs(args, "withscores")?;
-    let scores = if request.is_paired {
-        Scores::Shown
-    } else {
-        Scores::Hidden
-    };
     request.sample(ctx, args, |entry, sampler| {
         let zset = zset_of(entry)?;
         let one = |reply: &mut Reply<'_>, rng: &mut Rng| {
-            let drawn = draw(zset, rng);
+            let drawn = random_index(zset.len(), &mut || rng.bits()).and_then(|rank| zset.at(rank));
             debug_assert!(drawn.is_some(), "the reply lacks a member");
             if let Some((member, score)) = drawn {
-                reply_member(reply, member, score, scores);
+                reply_member(reply, member, score, request.is_paired);
             }
         };
-        sampler.answer(
-            || zset.len(),
-            one,
-            |count, reply, rng| {
-                let mut shown = 0;
-                choose(zset, count, rng, |member, score| {
-                    reply_member(reply, member, score, scores);
-                    shown += 1;
-                });
-                debug_assert_eq!(shown, count, "the members in the reply");
-            },
-        );
+        let several = |count, reply: &mut Reply<'_>, rng: &mut Rng| {
+            let mut shown = 0;
+            choose(zset, count, rng, |member, score| {
+                reply_member(reply, member, score, request.is_paired);
+                shown += 1;
+            });
+            debug_assert_eq!(shown, count, "the members in the reply");
+        };
+        sampler.answer(|| zset.len(), one, several);
         Ok(())
     })
 }
 
-/// A random member with its score.
-fn draw<'z>(zset: ZsetRef<'z>, rng: &mut Rng) -> Option<(Item<'z>, f64)> {
-    zset.at(random_index(zset.len(), &mut || rng.bits())?)
-}
-
-/// Calls `show` for `wanted` distinct random members. It goes over all members if `wanted` is a large
+/// Calls `show` for `wanted` distinct random members. It visits all members if `wanted` is a large
 /// part of them; otherwise it draws ranks until it has enough distinct ones.
 fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(Item<'_>, f64)) {
     let len = zset.len();

@@ -1,20 +1,19 @@
 //! Sorted sets: ZMOVE, BZMOVE and ZMOVEMEMBER, which move members from one sorted set to another.
 
 use super::bounds::ScoreRange;
-use super::pops::end_of;
-use super::{rules, zset_of};
-use crate::common::propagate_zadd;
-use crate::rows::{GROW, TAKE, UPDATE};
-use dovetail_base::number::parse_i64;
+use super::{row, zset_of};
+use crate::common::{PopEnd as _, propagate_zadd};
+use crate::rows::{BLOCKING_GROW, GROW, TAKE, UPDATE};
 use dovetail_context::collections::{
-    has_elements, non_negative, notify_write, remove_emptied, wait_deadline,
+    has_elements, non_negative, propagate_list, remove_emptied, wait_deadline,
 };
 use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
-use dovetail_dataset::keyspace::{EventClasses, Key, Stored};
+use dovetail_context::options::parse_positive;
+use dovetail_context::sorted_sets::{AddOptions, add_members};
+use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
 use dovetail_dataset::value::{Kind, with_text};
-use dovetail_memory::Lookup;
 use dovetail_resp::Args;
 
 const COST: &str =
@@ -23,26 +22,23 @@ const COST: &str =
 const MOVED_MEMBERS: &[Keys] = &[Keys::first(TAKE), Keys::at(2, UPDATE)];
 
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("zmove", -4, zmove)
-        .of(Group::SortedSet, "8.12.0", COST)
-        .flags(GROW)
+    row("zmove", -4, "8.12.0", GROW, zmove)
+        .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
             "src dst <MIN|MAX|BYSCORE min max> [COUNT count]",
             "Moves the members with the lowest, the highest or some scores to another sorted set.",
         ),
-    Spec::new("bzmove", -5, bzmove)
-        .of(Group::SortedSet, "8.12.0", COST)
-        .flags(GROW.union(Flags::BLOCKING))
+    row("bzmove", -5, "8.12.0", BLOCKING_GROW, bzmove)
+        .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
             "src dst <MIN|MAX> timeout [COUNT count]",
             "Moves the members with the lowest or highest scores to another sorted set; blocks \
              until there is one.",
         ),
-    Spec::new("zmovemember", -6, zmovemember)
-        .of(Group::SortedSet, "8.12.0", COST)
-        .flags(GROW)
+    row("zmovemember", -6, "8.12.0", GROW, zmovemember)
+        .cost(COST)
         .keys(MOVED_MEMBERS)
         .doc(
             "src dst [NX|XX] MEMBERS nummembers member [member ...]",
@@ -63,25 +59,25 @@ fn zmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
     let (selection, usual_count) = if options.take("byscore") {
         let (min, max) = (options.value()?, options.value()?);
-        (Selection::Scores(ScoreRange::read(min, max)?), u64::MAX)
+        (Selection::Scores(ScoreRange::read(min, max)?), usize::MAX)
     } else {
-        (Selection::End(end_of(options.value()?)?), 1)
+        (Selection::End(Direction::named(options.value()?)?), 1)
     };
     let count = read_count(&mut options)?.unwrap_or(usual_count);
-    if move_selected(ctx, args, selection, count)? == Source::Missing {
+    if !move_selected(ctx, args, selection, count)? {
         ctx.reply.null_array();
     }
     Ok(())
 }
 
 fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let selection = Selection::End(end_of(args.get(3))?);
+    let selection = Selection::End(Direction::named(args.get(3))?);
     let count = read_count(&mut Options::from(args, 5))?.unwrap_or(1);
     if count == 0 {
-        return Err(CmdError::fixed("ERR count should be greater than 0"));
+        return refuse("ERR count should be greater than 0");
     }
     let deadline = wait_deadline(ctx, args.get(4))?;
-    if move_selected(ctx, args, selection, count)? == Source::Missing {
+    if !move_selected(ctx, args, selection, count)? {
         let wake = WakeOn::Value(Kind::SortedSet);
         ctx.block_on_keys(1..2, wake, NullReply::NullArray, deadline);
     }
@@ -89,38 +85,29 @@ fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Reads `[COUNT count]`, after which nothing may follow.
-fn read_count(options: &mut Options<'_>) -> Result<Option<u64>, CmdError> {
+fn read_count(options: &mut Options<'_>) -> Result<Option<usize>, CmdError> {
     let count = match options.take("count") {
         true => Some(non_negative(options.value()?)?),
         false => None,
     };
-    match options.left() {
-        0 => Ok(count),
-        _ => Err(CmdError::Syntax),
-    }
+    options.end()?;
+    Ok(count)
 }
 
-/// Tells the caller of `move_selected` whether the source key existed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Source {
-    Exists,
-    Missing,
-}
-
-/// Moves up to `count` members. If the source key is missing, it writes no reply and leaves that to the caller.
+/// Moves up to `most` members. Returns false, and writes no reply, if the source key does not exist.
 ///
 /// Replies: an array of member-score pairs; null when nothing has moved.
 fn move_selected(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     selection: Selection,
-    count: u64,
-) -> Result<Source, CmdError> {
+    most: usize,
+) -> Result<bool, CmdError> {
     let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     let Some((source, _)) = source_and_target(ctx, &from, &to)? else {
-        return Ok(Source::Missing);
+        return Ok(false);
     };
-    let (len, most) = (source.len(), usize::try_from(count).unwrap_or(usize::MAX));
+    let len = source.len();
     let (ranks, direction) = match selection {
         Selection::End(Direction::Ascending) => (0..most.min(len), Direction::Ascending),
         Selection::End(Direction::Descending) => (len - most.min(len)..len, Direction::Descending),
@@ -132,7 +119,7 @@ fn move_selected(
     };
     if from.bytes == to.bytes || ranks.is_empty() {
         ctx.reply.null_array();
-        return Ok(Source::Exists);
+        return Ok(true);
     }
     let mut copies: Vec<(Box<[u8]>, f64)> = Vec::with_capacity(ranks.len());
     source.range(ranks.clone(), direction, |member, score| {
@@ -144,12 +131,9 @@ fn move_selected(
     {
         zset::remove_range(&mut entry, ranks);
     }
-    let moved: Vec<(&[u8], f64)> = copies
-        .iter()
-        .map(|(name, score)| (&**name, *score))
-        .collect();
+    let moved: Vec<_> = copies.iter().map(|it| (&*it.0, it.1)).collect();
     finish_move(ctx, (&from, &to), &moved, len - moved.len())?;
-    Ok(Source::Exists)
+    Ok(true)
 }
 
 /// Looks up the source and the destination sorted set. `None` if the source does not exist; the destination is
@@ -178,14 +162,9 @@ fn zmovemember(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !options.take("members") {
         return Err(CmdError::Syntax);
     }
-    let count = parse_i64(options.value()?).filter(|count| *count > 0);
-    let count = count.ok_or(CmdError::fixed(
-        "ERR Number of members must be a positive integer",
-    ))?;
-    if usize::try_from(count) != Ok(options.left()) {
-        return Err(CmdError::fixed(
-            "ERR The `nummembers` parameter must match the number of arguments",
-        ));
+    let count = parse_positive(options.value()?);
+    if count.ok_or("ERR Number of members must be a positive integer")? != options.left() {
+        return refuse("ERR The `nummembers` parameter must match the number of arguments");
     }
     let names = args.iter_from(options.position());
     let (from, to) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
@@ -224,7 +203,12 @@ fn finish_move(
     left: usize,
 ) -> Outcome {
     ctx.keyspace.db(ctx.db).changed(from.bytes);
-    add_members(ctx, to, moved)?;
+    let tally = add_members(ctx, to, moved.len(), |at| moved[at], AddOptions::default())?;
+    if tally.added + tally.changed == 0 {
+        // Unlike ZADD, a move counts as a change even if the destination had all members with the same scores.
+        ctx.keyspace.db(ctx.db).changed(to.bytes);
+        ctx.notify(EventClasses::ZSET, "zadd", to.bytes);
+    }
     ctx.notify(EventClasses::ZSET, "zrem", from.bytes);
     if left == 0 {
         remove_emptied(ctx, from);
@@ -233,53 +217,14 @@ fn finish_move(
         has_elements(ctx, from, left),
         "the source has lost other members than those that have moved"
     );
-    if ctx.propagation.is_recording() {
-        let head = [b"ZREM".as_slice(), from.bytes];
-        let names = moved.iter().map(|(name, _)| *name);
-        let words: Vec<&[u8]> = head.into_iter().chain(names).collect();
-        ctx.propagate_as(&words);
-        propagate_zadd(ctx, to.bytes, None, moved);
-    }
+    let names = moved.iter().map(|(name, _)| *name);
+    propagate_list(ctx, &[b"ZREM", from.bytes], names);
+    propagate_zadd(ctx, to.bytes, None, moved);
     ctx.reply.array(moved.len());
     for (name, score) in moved {
         ctx.reply.array(2);
         ctx.reply.bulk(name);
         ctx.reply.double(*score);
     }
-    Ok(())
-}
-
-/// Sets the scores of members in the sorted set at `key`, which is created if necessary.
-fn add_members(ctx: &mut Ctx<'_>, key: &Key<'_>, members: &[(&[u8], f64)]) -> Outcome {
-    let Some((first, others)) = members.split_first() else {
-        return Ok(());
-    };
-    let rules = rules(ctx);
-    let expected = zset::NewMembers {
-        count: members.len(),
-        longest_bytes: members
-            .iter()
-            .map(|(name, _)| name.len())
-            .max()
-            .unwrap_or(0),
-    };
-    let db = ctx.keyspace.db(ctx.db);
-    let (mut entry, stored) = match db.entry(key) {
-        Lookup::Occupied(mut entry) => {
-            zset_of(entry.as_ref())?;
-            zset::expect_members(&mut entry, expected, &rules);
-            zset::insert(&mut entry, first.0, first.1, &rules);
-            (entry, Stored::Replaced)
-        }
-        Lookup::Vacant(place) => (
-            zset::create(place, *first, expected, &rules),
-            Stored::Created,
-        ),
-    };
-    for (name, score) in others {
-        zset::insert(&mut entry, name, *score, &rules);
-    }
-    db.changed(key.bytes);
-    notify_write(ctx, key, stored, EventClasses::ZSET, "zadd");
     Ok(())
 }

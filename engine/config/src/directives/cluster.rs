@@ -3,9 +3,9 @@
 use super::{COUNT, LONG, MEMORY, PORT, int};
 use crate::Config;
 use crate::choice::{ClusterConfigSave, EndpointType, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
-use crate::setting::{Kind, Setting, Text};
+use crate::setting::{Kind, Text};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The distance between the port for clients and that of the cluster bus, unless `cluster-port` is set.
@@ -13,17 +13,10 @@ const BUS_PORT_OFFSET: u16 = 10_000;
 
 fn check_hostname(name: &[u8]) -> Result<(), ConfigError> {
     let allowed = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
-    if name.len() >= 256 {
-        Err(ConfigError::Words(
-            "Hostnames must be less than 256 characters",
-        ))
-    } else if !name.iter().all(allowed) {
-        Err(ConfigError::Words(
-            "Hostnames may only contain alphanumeric characters, hyphens or dots",
-        ))
-    } else {
-        Ok(())
-    }
+    let too_long = "Hostnames must be less than 256 characters";
+    ConfigError::unless(name.len() < 256, too_long)?;
+    let bad_byte = "Hostnames may only contain alphanumeric characters, hyphens or dots";
+    ConfigError::unless(name.iter().all(allowed), bad_byte)
 }
 
 /// Whether this is empty, or an address of the type `T`.
@@ -32,24 +25,15 @@ fn is_address<T: std::str::FromStr>(text: &[u8]) -> bool {
 }
 
 fn check_ip(address: &[u8]) -> Result<(), ConfigError> {
-    match is_address::<IpAddr>(address) {
-        true => Ok(()),
-        false => Err(ConfigError::Words("Invalid IP address")),
-    }
+    ConfigError::unless(is_address::<IpAddr>(address), "Invalid IP address")
 }
 
 fn check_ipv4(address: &[u8]) -> Result<(), ConfigError> {
-    match is_address::<Ipv4Addr>(address) {
-        true => Ok(()),
-        false => Err(ConfigError::Words("Invalid IPv4 address")),
-    }
+    ConfigError::unless(is_address::<Ipv4Addr>(address), "Invalid IPv4 address")
 }
 
 fn check_ipv6(address: &[u8]) -> Result<(), ConfigError> {
-    match is_address::<Ipv6Addr>(address) {
-        true => Ok(()),
-        false => Err(ConfigError::Words("Invalid IPv6 address")),
-    }
+    ConfigError::unless(is_address::<Ipv6Addr>(address), "Invalid IPv6 address")
 }
 
 group! {

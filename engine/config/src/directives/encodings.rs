@@ -1,8 +1,7 @@
 //! Directives for the sizes up to which values keep their compact encoding.
 
 use super::{COUNT, LONG, MEMORY, int};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::Setting;
+use crate::directive::group;
 
 group! {
     /// The sizes up to which values keep their compact encoding.

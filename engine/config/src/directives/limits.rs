@@ -1,9 +1,9 @@
 //! Directives that limit connections, requests, replies and client memory.
 
 use super::{LONG, int, memory};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::lists::{ClientClass, OutputLimit, OutputLimits, STANDARD_OUTPUT_LIMITS};
-use crate::setting::{Kind, MemoryOrPercent, Setting};
+use crate::setting::{Kind, MemoryOrPercent};
 
 group! {
     /// Limits on connections, requests, replies and client memory.

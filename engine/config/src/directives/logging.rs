@@ -1,8 +1,8 @@
 //! Directives for logging: what the server logs, where, and in which format.
 
 use crate::choice::{LogFormat, LogLevel, LogTimestamp, SyslogFacility, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::{Kind, Setting, Text};
+use crate::directive::group;
+use crate::setting::{Kind, Text};
 
 group! {
     /// What the server logs, where, and in which format.

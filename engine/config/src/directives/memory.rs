@@ -2,9 +2,9 @@
 
 use super::{COUNT, int, memory};
 use crate::choice::{ExpiryCycle, MaxmemoryPolicy, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::memory_limit::MemoryLimit;
-use crate::setting::{Kind, Secret, Setting};
+use crate::setting::{Kind, Secret};
 
 group! {
     /// The memory limit, eviction, expiry and lazy freeing.

@@ -22,88 +22,34 @@ pub(super) mod test_aids;
 pub(super) mod tiered;
 pub(super) mod tls;
 
-use super::directive::{Directive, Group};
+use super::directive::Directive;
 use super::setting::Kind;
 
-/// All groups, in the order of the generated documents.
-pub static GROUPS: &[Group] = &[
-    Group {
-        title: "Network and event loop",
-        rows: network::ROWS,
-    },
-    Group {
-        title: "Limits",
-        rows: limits::ROWS,
-    },
-    Group {
-        title: "Security",
-        rows: security::ROWS,
-    },
-    Group {
-        title: "Process",
-        rows: process::ROWS,
-    },
-    Group {
-        title: "Logging",
-        rows: logging::ROWS,
-    },
-    Group {
-        title: "Slow log, latency, notifications",
-        rows: observe::ROWS,
-    },
-    Group {
-        title: "Memory, expiry, lazy freeing",
-        rows: memory::ROWS,
-    },
-    Group {
-        title: "Cold values on disk",
-        rows: tiered::ROWS,
-    },
-    Group {
-        title: "Value encodings",
-        rows: encodings::ROWS,
-    },
-    Group {
-        title: "Bloom and cuckoo filters",
-        rows: sketches::ROWS,
-    },
-    Group {
-        title: "Time series",
-        rows: series::ROWS,
-    },
-    Group {
-        title: "Search",
-        rows: search::ROWS,
-    },
-    Group {
-        title: "Persistence",
-        rows: persistence::ROWS,
-    },
-    Group {
-        title: "Replication",
-        rows: replication::ROWS,
-    },
-    Group {
-        title: "TLS",
-        rows: tls::ROWS,
-    },
-    Group {
-        title: "Cluster",
-        rows: cluster::ROWS,
-    },
-    Group {
-        title: "Configuration files only",
-        rows: startup::ROWS,
-    },
-    Group {
-        title: "Tests and debugging",
-        rows: test_aids::ROWS,
-    },
+/// The title and the directives of each section of the generated documents, in their order.
+pub(super) static GROUPS: &[(&str, &[Directive])] = &[
+    ("Network and event loop", network::ROWS),
+    ("Limits", limits::ROWS),
+    ("Security", security::ROWS),
+    ("Process", process::ROWS),
+    ("Logging", logging::ROWS),
+    ("Slow log, latency, notifications", observe::ROWS),
+    ("Memory, expiry, lazy freeing", memory::ROWS),
+    ("Cold values on disk", tiered::ROWS),
+    ("Value encodings", encodings::ROWS),
+    ("Bloom and cuckoo filters", sketches::ROWS),
+    ("Time series", series::ROWS),
+    ("Search", search::ROWS),
+    ("Persistence", persistence::ROWS),
+    ("Replication", replication::ROWS),
+    ("TLS", tls::ROWS),
+    ("Cluster", cluster::ROWS),
+    ("Configuration files only", startup::ROWS),
+    ("Tests and debugging", test_aids::ROWS),
 ];
 
 /// All directives, in the order of the generated documents.
 pub fn all() -> impl Iterator<Item = &'static Directive> {
-    GROUPS.iter().flat_map(|group| group.rows)
+    GROUPS.iter().flat_map(|(_, rows)| *rows)
 }
 
 /// Finds a directive by its name or an alias, ignoring case. Returns that name as the table spells it. A name
@@ -135,12 +81,7 @@ const MEMORY: Kind = memory(0);
 
 /// Bytes from `low` to 2^63-1.
 const fn memory(low: u64) -> Kind {
-    assert!(
-        low <= i64::MAX.unsigned_abs(),
-        "the lowest size is above the highest"
-    );
-    Kind::Memory {
-        low,
-        high: i64::MAX.unsigned_abs(),
-    }
+    let high = i64::MAX.unsigned_abs();
+    assert!(low <= high, "the lowest size is above the highest");
+    Kind::Memory { low, high }
 }

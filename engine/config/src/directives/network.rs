@@ -2,25 +2,21 @@
 
 use super::{COUNT, PORT, int};
 use crate::choice::{PollerChoice, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::Addresses;
-use crate::setting::{Kind, OrAuto, Setting, SourceAddress, Text};
+use crate::setting::{Kind, OrAuto, SourceAddress, Text};
 
 const NO_RDMA: &str = "clients connect over TCP";
 
 const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
     would miss its connections. Leave this setting out, and let the rules select by port or address.";
 
-/// Nodes of a cluster pass the name on, and drop one that would break their files.
+/// The name must not contain the separators of `nodes.conf`: the nodes of a cluster pass it on, and drop such a name.
 fn check_zone(name: &[u8]) -> Result<(), ConfigError> {
-    let is_forbidden = |byte: &u8| *byte <= b' ' || *byte == b',';
-    if name.len() > 255 || name.iter().any(is_forbidden) {
-        return Err(ConfigError::Words(
-            "Availability zones have at most 255 characters, without spaces and commas",
-        ));
-    }
-    Ok(())
+    let fits = |byte: &u8| *byte > b' ' && *byte != b',';
+    let refusal = "Availability zones have at most 255 characters, without spaces and commas";
+    ConfigError::unless(name.len() <= 255 && name.iter().all(fits), refusal)
 }
 
 group! {

@@ -1,10 +1,10 @@
 //! Directives for the slow log, latency monitoring and keyspace notifications.
 
 use super::{LONG, int};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::events::EventClasses;
 use crate::lists::Percentiles;
-use crate::setting::{Kind, Setting};
+use crate::setting::Kind;
 
 group! {
     /// The slow log, latency monitoring and keyspace notifications.

@@ -2,10 +2,10 @@
 
 use super::{COUNT, MEMORY};
 use crate::choice::{AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotBy, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::SavePoints;
-use crate::setting::{Kind, Setting, Text};
+use crate::setting::{Kind, Text};
 
 const fn bare_name(check: fn(&[u8]) -> Result<(), ConfigError>) -> Kind {
     Kind::Checked {
@@ -19,29 +19,17 @@ fn check_dbfilename(name: &[u8]) -> Result<(), ConfigError> {
 }
 
 fn check_appendfilename(name: &[u8]) -> Result<(), ConfigError> {
-    not_empty(name, "appendfilename can't be empty")?;
+    ConfigError::unless(!name.is_empty(), "appendfilename can't be empty")?;
     no_slash(name, "appendfilename can't be a path, just a filename")
 }
 
 fn check_appenddirname(name: &[u8]) -> Result<(), ConfigError> {
-    not_empty(name, "appenddirname can't be empty")?;
+    ConfigError::unless(!name.is_empty(), "appenddirname can't be empty")?;
     no_slash(name, "appenddirname can't be a path, just a dirname")
 }
 
-fn not_empty(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
-    if name.is_empty() {
-        Err(ConfigError::Words(refusal))
-    } else {
-        Ok(())
-    }
-}
-
 fn no_slash(name: &[u8], refusal: &'static str) -> Result<(), ConfigError> {
-    if name.contains(&b'/') {
-        Err(ConfigError::Words(refusal))
-    } else {
-        Ok(())
-    }
+    ConfigError::unless(!name.contains(&b'/'), refusal)
 }
 
 const KEEPS_SYNC_FILES: &str = "Dovetail does not delete these snapshots yet, so data would stay on \

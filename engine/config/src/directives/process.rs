@@ -2,10 +2,10 @@
 
 use super::COUNT;
 use crate::choice::{OomScoreAdj, Supervision, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::{ClaimedVersion, OomScores, ShutdownOptions};
-use crate::setting::{Kind, Setting, Text};
+use crate::setting::{Kind, Text};
 
 const WRONG_TITLE: ConfigError =
     ConfigError::Syntax("template format is invalid or contains unknown variables");

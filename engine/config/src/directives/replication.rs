@@ -3,9 +3,9 @@
 use super::{COUNT, LONG, MEMORY, PORT, int, memory};
 use crate::ConfigError;
 use crate::choice::{DisklessLoad, PropagationError, ReplicationMode, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::lists::ReplicaOf;
-use crate::setting::{Kind, OrAuto, Secret, Setting, Text};
+use crate::setting::{Kind, OrAuto, Secret, Text};
 
 const REPLICAS_CONTINUE: &str = "A replica of Dovetail always continues when it cannot write its \
     files, and logs the error. Leave this setting out, and watch rdb_last_bgsave_status and \
@@ -13,12 +13,8 @@ const REPLICAS_CONTINUE: &str = "A replica of Dovetail always continues when it 
 
 fn check_log_name(name: &[u8]) -> Result<(), ConfigError> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
-    match (1..=64).contains(&name.len()) && name.iter().all(fits) {
-        true => Ok(()),
-        false => Err(ConfigError::Words(
-            "must be 1 to 64 letters, digits, - and _",
-        )),
-    }
+    let is_valid = (1..=64).contains(&name.len()) && name.iter().all(fits);
+    ConfigError::unless(is_valid, "must be 1 to 64 letters, digits, - and _")
 }
 
 group! {

@@ -2,8 +2,7 @@
 
 use super::{LONG, int};
 use crate::choice::{Choice, OnSearchTimeout, Scorer, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::Setting;
+use crate::directive::group;
 
 const NEVER_CUT: &str = "long queries run in slices, and are never cut short";
 

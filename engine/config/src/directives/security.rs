@@ -2,17 +2,17 @@
 
 use super::LONG;
 use crate::choice::{Permission, PubsubDefault, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::directives::startup::{Declarations, Renames};
-use crate::setting::{Kind, Secret, Setting, Text};
+use crate::setting::{Kind, Secret, Text};
 use sha2::{Digest, Sha256};
 
 impl Security {
-    /// The first setting that defines users, as an error message may show it: without rules and passwords. A line that
-    /// only gives the default user all rights is none, also if it repeats the password in `requirepass`. Redis writes
-    /// such a line into every file that CONFIG REWRITE updates.
+    /// The first setting that defines users, as an error message may show it: without rules and passwords. Redis
+    /// writes a line that gives the default user all rights into every file that CONFIG REWRITE updates. Such a
+    /// line does not count, even if it has the hash of `requirepass`.
     #[must_use]
-    pub fn first_user(&self) -> Option<String> {
+    pub(crate) fn first_user(&self) -> Option<String> {
         let Declarations(lines) = &self.users;
         let hash = Sha256::digest(self.requirepass.expose());
         let hash: String = hash.iter().map(|byte| format!("{byte:02x}")).collect();

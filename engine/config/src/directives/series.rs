@@ -2,9 +2,9 @@
 
 use super::{LONG, int};
 use crate::choice::{ChunkEncoding, DuplicatePolicy, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
-use crate::setting::{Kind, Setting, Text};
+use crate::setting::{Kind, Text};
 
 group! {
     /// The defaults of time series.

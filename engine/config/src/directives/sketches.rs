@@ -2,7 +2,7 @@
 
 use super::{MEMORY, int};
 use crate::choice::{BloomFormat, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
 use crate::setting::{Kind, Setting, Source, single};
 

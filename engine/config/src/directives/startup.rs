@@ -1,10 +1,9 @@
 //! Directives that exist only in configuration files and on the command line, such as `include`.
 
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
+use crate::directive::group;
 use crate::error::ConfigError;
 use crate::modules::refuse_unknown_module;
-use crate::setting::{Kind, Line, Secret, Setting, Source, Text};
-use std::collections::BTreeMap;
+use crate::setting::{Kind, Line, Setting, Source, Text};
 
 /// All lines of one directive; each line is its words without the name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,32 +32,6 @@ impl Setting for Declarations {
     }
 }
 
-/// The `include` lines.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Includes {
-    lines: Declarations,
-    /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
-    /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
-    pub(crate) loaded: BTreeMap<&'static str, Secret>,
-}
-
-impl Setting for Includes {
-    fn parse(&self, kind: &Kind, words: &[&[u8]], source: Source) -> Result<Self, ConfigError> {
-        Ok(Self {
-            lines: self.lines.parse(kind, words, source)?,
-            loaded: self.loaded.clone(),
-        })
-    }
-
-    fn render(&self, kind: &Kind) -> Vec<u8> {
-        self.lines.render(kind)
-    }
-
-    fn lines(&self, kind: &Kind, default: &Self) -> Vec<Line> {
-        self.lines.lines(kind, &default.lines)
-    }
-}
-
 /// A `rename-command` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rename {
@@ -73,25 +46,14 @@ pub struct Rename {
 pub struct Renames(pub Vec<Rename>);
 
 impl Renames {
-    /// Whether a command has the name `name` after all renames. `known`: whether one has it before them.
+    /// Whether a command has the name `name` after all renames. `known` says whether a command has that name before
+    /// the first rename.
     #[must_use]
     pub fn is_taken(&self, name: &[u8], known: bool) -> bool {
         self.0.iter().fold(known, |taken, rename| {
             let is = |text: &String| text.as_bytes().eq_ignore_ascii_case(name);
             is(&rename.to) || taken && !is(&rename.from)
         })
-    }
-}
-
-impl<'a> IntoIterator for &'a Renames {
-    type Item = (&'a str, &'a str);
-    type IntoIter = std::iter::Map<std::slice::Iter<'a, Rename>, fn(&'a Rename) -> Self::Item>;
-
-    /// Pairs of old and new name.
-    fn into_iter(self) -> Self::IntoIter {
-        self.0
-            .iter()
-            .map(|rename| (rename.from.as_str(), rename.to.as_str()))
     }
 }
 
@@ -141,7 +103,7 @@ group! {
     Startup at startup {
         /// Reads another configuration file here. The name may be a pattern. Later lines override the
         /// lines of that file.
-        include: Includes = Includes::default(),
+        include: Declarations = Declarations::default(),
         "include", Kind::Checked { shape: "file name or pattern", check: |_| Ok(()) },
         StartOnly, Live, FileOnly;
 

@@ -1,8 +1,8 @@
 //! Directives for tests and debugging. CONFIG GET shows them by their exact name only.
 
 use super::int;
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::{Kind, Setting};
+use crate::directive::group;
+use crate::setting::Kind;
 
 group! {
     /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.

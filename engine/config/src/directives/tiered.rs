@@ -2,8 +2,8 @@
 
 use super::{MEMORY, int};
 use crate::choice::{TieredPolicy, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::{Kind, Setting, Text};
+use crate::directive::group;
+use crate::setting::{Kind, Text};
 
 group! {
     /// Cold values on disk (tiering).

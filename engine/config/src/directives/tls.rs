@@ -2,8 +2,8 @@
 
 use super::{COUNT, PORT};
 use crate::choice::{TlsAuthClients, TlsClientUser, choice};
-use crate::directive::{Directive, Effect, Mutability, Visibility, group, visibility};
-use crate::setting::{Kind, Secret, Setting, Text};
+use crate::directive::group;
+use crate::setting::{Kind, Secret, Text};
 
 const NO_DH: &str = "Dovetail exchanges keys over elliptic curves (ECDHE), which need no parameter file. Leave this \
     setting out.";

@@ -491,7 +491,8 @@ fn a_missing_feature_in_an_included_file_is_an_error() {
 #[test]
 fn renames_are_kept_in_order() {
     let config = load("rename-command GET \"\"\nrename-command set S").unwrap();
-    let renames: Vec<_> = config.security.rename_command.into_iter().collect();
+    let renames = config.security.rename_command.0.iter();
+    let renames: Vec<_> = renames.map(|it| (&*it.from, &*it.to)).collect();
     assert_eq!(renames, [("GET", ""), ("set", "S")]);
 }
 

@@ -204,12 +204,8 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
         return None;
     }
     let (used, most) = (view.used_memory, memory.maxmemory.bytes);
-    let used = used.saturating_sub(
-        view.ctx
-            .keyspace
-            .tier()
-            .map_or(0, |it| it.buffer_memory() as u64),
-    );
+    let tier = view.ctx.keyspace.tier();
+    let used = used.saturating_sub(tier.map_or(0, |it| it.buffer_memory() as u64));
     let is_near = memory.maxmemory_policy == MaxmemoryPolicy::NoEviction && used > most / 20 * 19;
     (most > 0 && is_near).then(|| {
         let percent = used * 100 / most;

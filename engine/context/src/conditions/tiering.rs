@@ -28,7 +28,8 @@ pub(super) fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
     ))
 }
 
-/// On a full disk the store works again whenever it has reclaimed some space, so a failure stays listed for a minute.
+/// The condition stays listed for a minute after a failure. On a full disk, the store works again each time that it has
+/// reclaimed some space, so the condition would otherwise come and go.
 pub(super) fn failed(view: &Look<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Free some space in tiered-dir, or repair its disk";
     if let Some(Refusal::Failed(error)) = view.ctx.keyspace.tier()?.refusal() {
@@ -50,7 +51,7 @@ pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
     ))
 }
 
-/// A cache that evicts keys at its limit works as intended, so that is reported only if writes get errors.
+/// A full store is reported only if writes get errors. A cache that evicts keys at its limit works as intended.
 pub(super) fn full(view: &Look<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
     let (tier, config) = (view.ctx.keyspace.tier()?, &view.ctx.config);
@@ -84,7 +85,7 @@ pub(super) fn keys_fill_memory(view: &Look<'_, '_>) -> Option<String> {
     })
 }
 
-/// Running waits count too, so this also holds while the disk does not answer at all.
+/// Waits that have not ended count too, so a disk that does not answer at all is also reported as slow.
 pub(super) fn slow(view: &Look<'_, '_>) -> Option<String> {
     let waits = view.growth(|it| it.cold_waits).unwrap_or(0) + view.before.cold_waits_running;
     let millis = view.growth(|it| it.cold_wait_us)?.checked_div(waits)? / 1000;

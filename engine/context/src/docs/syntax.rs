@@ -39,18 +39,6 @@ impl Kind {
     }
 }
 
-/// How many times an argument may occur.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Times {
-    /// Once.
-    #[default]
-    Once,
-    /// Any number of times.
-    Many,
-    /// Any number of times, with the keyword repeated before each value.
-    ManyWithToken,
-}
-
 /// One argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Argument {
@@ -62,8 +50,10 @@ pub struct Argument {
     pub token: Option<String>,
     /// Whether the argument is optional.
     pub is_optional: bool,
-    /// How many times it may occur.
-    pub times: Times,
+    /// Whether it may occur any number of times.
+    pub repeats: bool,
+    /// Whether the keyword is repeated before each value.
+    pub repeats_token: bool,
     /// The number of the key specification of the argument, if the argument is a key.
     pub key_spec: Option<usize>,
     /// The members of a block or a choice.
@@ -77,7 +67,8 @@ impl Argument {
             kind,
             token: None,
             is_optional: false,
-            times: Times::Once,
+            repeats: false,
+            repeats_token: false,
             key_spec: None,
             arguments,
         }
@@ -87,25 +78,21 @@ impl Argument {
     #[must_use]
     pub fn flags(&self) -> Vec<&'static str> {
         let mut flags = Vec::new();
-        if self.is_optional {
-            flags.push("optional");
-        }
-        match self.times {
-            Times::Once => {}
-            Times::Many => flags.push("multiple"),
-            Times::ManyWithToken => flags.extend(["multiple", "multiple_token"]),
-        }
+        flags.extend(self.is_optional.then_some("optional"));
+        flags.extend(self.repeats.then_some("multiple"));
+        flags.extend(self.repeats_token.then_some("multiple_token"));
         flags
     }
 }
 
-/// A node of the syntax tree.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Node {
     Word(String),
     Optional(Vec<Vec<Self>>),
     Choice(Vec<Vec<Self>>),
     Dots,
+    /// What [`join_repetitions`] makes of `x [x ...]`.
+    Repeated(Vec<Self>),
 }
 
 /// The arguments that `syntax` describes.
@@ -186,58 +173,36 @@ fn bracketed(rest: &mut &[&str], closing: &str) -> Result<Vec<Vec<Node>>, &'stat
     }
 }
 
-/// Adjacent nodes that form one argument, and whether it repeats.
-#[derive(Debug)]
-struct Item {
-    nodes: Vec<Node>,
-    repeats: bool,
-}
-
-/// Groups `nodes` into items, turning each `x [x ...]` into one item that repeats.
-fn items(nodes: &[Node]) -> Vec<Item> {
-    let mut items: Vec<Item> = Vec::new();
+/// Replaces each `x [x ...]` in `nodes` by one node that repeats. `x` may consist of several nodes.
+fn join_repetitions(nodes: &[Node]) -> Vec<Node> {
+    let mut joined = Vec::new();
     for node in nodes {
-        let body = match node {
-            Node::Optional(inner) => match inner.as_slice() {
-                [one] if one.last() == Some(&Node::Dots) => &one[..one.len() - 1],
-                _ => &[],
-            },
-            _ => &[],
-        };
-        let before = items.iter().rev().take(body.len());
-        let repeated = !body.is_empty()
-            && items.len() >= body.len()
-            && before.zip(body.iter().rev()).all(|(item, node)| {
-                !item.repeats && item.nodes.as_slice() == std::slice::from_ref(node)
-            });
-        if repeated {
-            items.truncate(items.len() - body.len());
-            items.push(Item {
-                nodes: body.to_vec(),
-                repeats: true,
-            });
+        if let Node::Optional(inner) = node
+            && let [only] = inner.as_slice()
+            && let [body @ .., Node::Dots] = only.as_slice()
+            && !body.is_empty()
+            && joined.ends_with(body)
+        {
+            joined.truncate(joined.len() - body.len());
+            joined.push(Node::Repeated(body.to_vec()));
         } else {
-            items.push(Item {
-                nodes: vec![node.clone()],
-                repeats: false,
-            });
+            joined.push(node.clone());
         }
     }
-    items
+    joined
 }
 
-/// Converts a sequence of nodes to arguments.
 fn sequence(nodes: &[Node]) -> Vec<Argument> {
-    let items = items(nodes);
+    let items = join_repetitions(nodes);
     let mut arguments = Vec::new();
     let mut at = 0;
     while let Some(item) = items.get(at) {
         at += 1;
         match token_of(item) {
             Some(token) => {
-                let values = items[at..]
-                    .iter()
-                    .take_while(|item| token_of(item).is_none() && !is_optional(item));
+                let is_value =
+                    |item: &&Node| token_of(item).is_none() && !matches!(item, Node::Optional(_));
+                let values = items[at..].iter().take_while(is_value);
                 let taken: Vec<Argument> = values.clone().filter_map(argument).collect();
                 debug_assert_eq!(
                     taken.len(),
@@ -254,15 +219,11 @@ fn sequence(nodes: &[Node]) -> Vec<Argument> {
 }
 
 /// The keyword, if `item` is a keyword such as LIMIT. Otherwise `None`.
-fn token_of(item: &Item) -> Option<&str> {
-    match item.nodes.as_slice() {
-        [Node::Word(word)] if !item.repeats && is_token(word) => Some(word),
+fn token_of(item: &Node) -> Option<&str> {
+    match item {
+        Node::Word(word) if is_token(word) => Some(word),
         _ => None,
     }
-}
-
-fn is_optional(item: &Item) -> bool {
-    matches!(item.nodes.as_slice(), [Node::Optional(_)])
 }
 
 /// Whether `word` is a token (a keyword such as LIMIT): it has no lower-case letter.
@@ -300,27 +261,15 @@ fn token_name(token: &str) -> String {
 }
 
 /// Converts an item that is not a token to an argument; `...` alone gives none.
-fn argument(item: &Item) -> Option<Argument> {
-    if item.repeats {
-        let mut inner = sequence(&item.nodes);
-        if inner.len() > 1 {
-            inner = vec![Argument::new("data", Kind::Block, inner)];
+fn argument(item: &Node) -> Option<Argument> {
+    match item {
+        Node::Word(word) => Some(Argument::new(word.trim_matches('"'), Kind::Unknown, vec![])),
+        Node::Repeated(nodes) => {
+            let mut argument = grouped(nodes)?;
+            argument.repeats = true;
+            argument.repeats_token = argument.token.is_some() && argument.kind != Kind::PureToken;
+            Some(argument)
         }
-        let mut argument = inner.pop()?;
-        let has_token = argument.token.is_some() && argument.kind != Kind::PureToken;
-        argument.times = if has_token {
-            Times::ManyWithToken
-        } else {
-            Times::Many
-        };
-        return Some(argument);
-    }
-    match item.nodes.first()? {
-        Node::Word(word) => Some(Argument::new(
-            word.trim_matches('"'),
-            Kind::Unknown,
-            Vec::new(),
-        )),
         Node::Optional(inner) => {
             let mut argument = one_of(inner)?;
             argument.is_optional = true;

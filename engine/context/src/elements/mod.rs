@@ -7,18 +7,19 @@
 mod expire;
 mod write;
 
-pub use expire::{ExpireConditions, expire, persist, reply_deadlines};
+pub use expire::{expire, persist, reply_deadlines};
 pub use write::add_with_deadline;
 
-use super::collections::remove_emptied;
-use super::expire::{Origin, Unit};
-use super::options::{integer, is};
-use super::{CmdError, Ctx};
+use super::collections::{propagate_list, remove_emptied};
+use super::expire::Unit;
+use super::options::{integer, parse_positive};
+use super::{CmdError, Ctx, Options};
+use crate::refuse;
 use dovetail_aof::write::OPTIONAL_ELEMENTS_MAX;
-use dovetail_base::number::{Digits, parse_i64};
+use dovetail_base::number::Digits;
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
 use dovetail_dataset::value::expiring::{DEADLINE_MAX, Editor, deadline_of, edit, is_expiring_tag};
-use dovetail_dataset::value::{Kind, hash, kind_of, set};
+use dovetail_dataset::value::{Kind, elements_of, hash, kind_of, set};
 use dovetail_resp::Args;
 
 /// The differences between the commands for hash fields and those for set members.
@@ -66,45 +67,36 @@ pub const MEMBERS: &Family = &Family {
     mismatch: "ERR The `nummembers` parameter must match the number of arguments",
 };
 
-const NOT_POSITIVE: CmdError = CmdError::fixed("ERR Number of fields must be a positive integer");
-
-/// Parses `FIELDS numfields field ...` or its MEMBERS form, from index `at` on, and returns the elements.
-/// `not_positive` is the error for a number that is not above 0.
-///
-/// # Errors
-/// When the keyword is missing, or the number is wrong.
-pub fn named_elements<'a>(
+/// Like [`elements_at`]. `not_positive` is the error for a number that is not above 0.
+fn named_elements<'a>(
     family: &Family,
     args: &Args<'a>,
     at: usize,
-    not_positive: CmdError,
+    not_positive: &'static str,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
-    if !args
-        .try_get(at)
-        .is_some_and(|word| is(word, family.keyword))
-    {
-        return Err(CmdError::fixed(family.no_keyword));
+    if !Options::from(args, at).take(family.keyword) {
+        return refuse(family.no_keyword);
     }
-    let count = args.try_get(at + 1).and_then(parse_i64);
-    let count = count.and_then(|count| usize::try_from(count).ok());
-    let count = count.filter(|count| *count > 0).ok_or(not_positive)?;
+    let count = args.try_get(at + 1).and_then(parse_positive);
+    let count = count.ok_or(not_positive)?;
     let elements = args.iter_from(at + 2);
     match elements.len() == count {
         true => Ok(elements),
-        false => Err(CmdError::fixed(family.mismatch)),
+        false => refuse(family.mismatch),
     }
 }
 
-/// Like [`named_elements`], with the usual error for a number of elements that is not above 0.
+/// Parses `FIELDS numfields field ...` or its MEMBERS form, from index `at` on, and returns the elements.
 ///
 /// # Errors
-/// See [`named_elements`].
+/// When the keyword is missing, or the number is wrong.
 pub fn elements_at<'a>(
     family: &Family,
     args: &Args<'a>,
     at: usize,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
-    named_elements(family, args, at, NOT_POSITIVE)
+    let not_positive = "ERR Number of fields must be a positive integer";
+    named_elements(family, args, at, not_positive)
 }
 
 /// Parses the deadline of an element. Returns unix milliseconds, which may have passed.
@@ -112,15 +104,10 @@ pub fn elements_at<'a>(
 /// # Errors
 /// When it is not an integer, negative, or too late.
 pub fn element_deadline(ctx: &Ctx<'_>, word: &[u8], unit: Unit) -> Result<u64, CmdError> {
-    let number = u64::try_from(integer(word)?)
-        .map_err(|_| CmdError::fixed("ERR invalid expire time, must be >= 0"))?;
-    let now_ms = match unit.origin {
-        Origin::Now => ctx.now.unix_ms(),
-        Origin::Epoch => 0,
-    };
-    let at = number
-        .checked_mul(unit.millis.unsigned_abs())
-        .and_then(|millis| millis.checked_add(now_ms));
+    let number =
+        u64::try_from(integer(word)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+    let millis = number.checked_mul(unit.millis);
+    let at = millis.and_then(|millis| millis.checked_add(unit.origin_ms(ctx)));
     at.filter(|at| *at <= DEADLINE_MAX)
         .ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))
 }
@@ -149,10 +136,7 @@ fn limits_of(ctx: &Ctx<'_>, family: &Family) -> (hash::Limits, Option<set::Limit
 
 /// Lets `change` edit the collection at `key`. Call [`finish`] afterwards. An intset is first converted to an
 /// encoding that can store deadlines, so call this only to set a deadline on such a set.
-///
-/// # Panics
-/// When the key does not exist.
-pub fn edit_elements<R>(
+fn edit_elements<R>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
     family: &Family,
@@ -169,9 +153,6 @@ pub fn edit_elements<R>(
 
 /// Removes those of `elements` from the collection at `key` for which `is_meant` returns true. Call [`finish`]
 /// afterwards.
-///
-/// # Panics
-/// When the key does not exist.
 fn remove_where<'a>(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -228,12 +209,12 @@ pub fn finish(
         ctx.notify(family.class, persisted_event, key.bytes);
     }
     if !removed.is_empty() {
-        if ctx.propagation.is_recording() {
-            let [_, _, remove, _] = family.records;
-            ctx.propagate_as(&[&[remove.as_bytes(), key.bytes], &removed[..]].concat());
-        }
+        let [_, _, remove, _] = family.records;
+        let head = [remove.as_bytes(), key.bytes];
+        propagate_list(ctx, &head, removed.iter().copied());
         ctx.notify(family.class, removed_event, key.bytes);
-        if is_empty(ctx, key) {
+        let store = ctx.keyspace.peek_db(ctx.db).store();
+        if store.find(key.hash, key.bytes).and_then(elements_of) == Some(0) {
             remove_emptied(ctx, key);
         }
     }
@@ -282,11 +263,4 @@ pub fn record_kept_deadlines<'a>(
             record_deadline(ctx, key, FIELDS, &[field], Some(at));
         }
     }
-}
-
-/// Whether `key` is still stored although its collection has no elements.
-fn is_empty(ctx: &Ctx<'_>, key: &Key<'_>) -> bool {
-    let store = ctx.keyspace.peek_db(ctx.db).store();
-    let found = store.find(key.hash, key.bytes);
-    found.and_then(dovetail_dataset::value::elements_of) == Some(0)
 }

@@ -4,10 +4,10 @@ use super::{
     ChangedElements, Family, edit_elements, element_deadline, finish, has_collection, limits_of,
     record_deadline, record_kept_deadlines, remove_where,
 };
+use crate::collections::propagate_list;
 use crate::expire::Unit;
-use crate::options::is;
-use crate::{CmdError, Ctx, Options, Outcome};
-use dovetail_base::number::parse_i64;
+use crate::options::{is, parse_positive};
+use crate::{CmdError, Ctx, Options, Outcome, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptDeadline, deadline_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
@@ -39,21 +39,11 @@ const TWO_DEADLINES: CmdError =
     CmdError::fixed("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
 
 impl WriteOptions {
-    /// Reads the options and the elements after them.
-    fn read<'a>(
-        ctx: &Ctx<'_>,
-        args: &Args<'a>,
-        family: &Family,
-    ) -> Result<
-        (
-            Self,
-            impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>,
-        ),
-        CmdError,
-    > {
+    /// Reads the options and the number of elements. Also returns the index of the first element in the request.
+    fn read(ctx: &Ctx<'_>, args: &Args<'_>, family: &Family) -> Result<(Self, usize), CmdError> {
         let mut found = Self::default();
         let mut options = Options::from(args, 2);
-        let too_few = || CmdError::Arity(ctx.command_name().into());
+        let too_few = || ctx.arity_error();
         loop {
             let word = options.next().ok_or_else(too_few)?;
             if is(word, family.keyword) {
@@ -73,63 +63,61 @@ impl WriteOptions {
                 found.read_condition(word, family)?;
             }
         }
-        let count = parse_i64(options.next().ok_or_else(too_few)?);
-        let count = count.and_then(|count| usize::try_from(count).ok());
-        let count = count.filter(|count| *count > 0);
-        let count = count.ok_or(CmdError::fixed(match family.kind {
+        let count = parse_positive(options.next().ok_or_else(too_few)?);
+        let count = count.ok_or(match family.kind {
             Kind::Hash => "ERR invalid number of fields",
             _ => "ERR invalid number of members",
-        }))?;
+        })?;
         if count.checked_mul(family.width) != Some(options.left()) {
             return Err(too_few());
         }
-        Ok((found, args.iter_from(options.position())))
+        Ok((found, options.position()))
     }
 
     fn read_condition(&mut self, word: &[u8], family: &Family) -> Result<(), CmdError> {
-        let (absent, present, both) = match family.kind {
-            Kind::Hash => (
-                "fnx",
-                "fxx",
-                "ERR Only one of FXX or FNX arguments can be specified",
-            ),
-            _ => (
-                "mnx",
-                "mxx",
-                "ERR Only one of MXX or MNX arguments can be specified",
-            ),
+        let (absent, present) = match family.kind {
+            Kind::Hash => ("fnx", "fxx"),
+            _ => ("mnx", "mxx"),
         };
-        let (place, both) = if is(word, absent) || is(word, present) {
-            (&mut self.elements, CmdError::fixed(both))
+        if is(word, absent) || is(word, present) {
+            if self.elements.replace(is(word, present)).is_some() {
+                return refuse(match family.kind {
+                    Kind::Hash => "ERR Only one of FXX or FNX arguments can be specified",
+                    _ => "ERR Only one of MXX or MNX arguments can be specified",
+                });
+            }
         } else if family.kind == Kind::Hash && (is(word, "nx") || is(word, "xx")) {
             // Valkey adds NX and XX to HSETEX; Redis does not have them.
-            (&mut self.key, CmdError::Syntax)
+            if self.key.replace(is(word, "xx")).is_some() {
+                return Err(CmdError::Syntax);
+            }
         } else {
             return Err(CmdError::quoting("ERR unknown argument: ", word, ""));
-        };
-        match place.replace(is(word, present) || is(word, "xx")) {
-            None => Ok(()),
-            Some(_) => Err(both),
         }
+        Ok(())
     }
 }
 
 /// HSETEX key [NX | XX] [FNX | FXX] [EX seconds | ... | KEEPTTL] FIELDS numfields field value [field value ...]
 ///
-/// Replies: 1 when all elements were written, 0 when a condition does not hold. An element that has already expired is
-/// removed.
+/// Replies: 1 when all elements were written; 0 when a condition does not hold, or when SADDEX has changed nothing. If
+/// the deadline has already passed, the elements are removed.
 ///
 /// # Errors
 /// When the key holds another type, or an argument is wrong.
 pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
-    let (options, words) = WriteOptions::read(ctx, args, family)?;
+    let (options, first) = WriteOptions::read(ctx, args, family)?;
+    let words = args.iter_from(first);
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let elements = words.clone().step_by(family.width);
-    let fits = options.key.is_none_or(|wanted| wanted == is_there)
-        && options
-            .elements
-            .is_none_or(|wanted| all_exist(ctx, &key, elements.clone(), wanted));
+    let all_are = |wanted| {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
+        let old = |element| entry.and_then(|entry| deadline_of(entry, element));
+        elements.clone().all(|it| old(it).is_some() == wanted)
+    };
+    let fits =
+        options.key.is_none_or(|wanted| wanted == is_there) && options.elements.is_none_or(all_are);
     if !fits {
         ctx.reply.integer(0);
         return Ok(());
@@ -145,18 +133,6 @@ pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) ->
     ctx.reply
         .integer((is_changed || family.kind == Kind::Hash).into());
     Ok(())
-}
-
-/// Checks the condition FXX or MXX (`wanted` is true: all elements exist), or FNX or MNX (false: none exists).
-fn all_exist<'a>(
-    ctx: &Ctx<'_>,
-    key: &Key<'_>,
-    mut elements: impl Iterator<Item = &'a [u8]>,
-    wanted: bool,
-) -> bool {
-    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-    let exists = |element| entry.is_some_and(|entry| deadline_of(entry, element).is_some());
-    elements.all(|element| exists(element) == wanted)
 }
 
 /// Handles a write whose deadline has already passed: removes the elements. Returns whether one of them existed.
@@ -202,8 +178,14 @@ fn write<'a>(
     let mut is_changed = is_new || family.kind == Kind::Hash;
     let mut freed = Vec::new();
     let has_new_deadline = matches!(deadline, NewDeadline::At(_));
-    if !is_new && !has_new_deadline && is_set_without_deadlines(ctx, key) {
-        is_changed = add_members(ctx, key, family, words.clone());
+    let is_plain_set = |entry| kind_of(entry) == Kind::Set && !is_expiring_tag(entry.tag());
+    let db = ctx.keyspace.peek_db(ctx.db);
+    if !is_new && !has_new_deadline && db.peek(key).is_some_and(is_plain_set) {
+        // No member has or gets a deadline, so the set keeps its encoding, as with SADD.
+        let (_, of_set) = limits_of(ctx, family);
+        let set = ctx.keyspace.db(ctx.db).edit(key).zip(of_set);
+        is_changed =
+            set.is_some_and(|(mut set, limits)| set::add(&mut set, words.clone(), &limits) > 0);
     } else if !is_new || has_new_deadline {
         // For a new collection, `create` has already stored the elements: only their deadlines remain to be set.
         edit_elements(ctx, key, family, |editor, limits| {
@@ -238,29 +220,10 @@ fn write<'a>(
         ctx.notify(EventClasses::NEW, "new", key.bytes);
     }
     ctx.notify(family.class, family.events[0], key.bytes);
-    if matches!(deadline, NewDeadline::At(_)) {
+    if has_new_deadline {
         ctx.notify(family.class, family.events[1], key.bytes);
     }
     true
-}
-
-/// Whether `key` holds a set, and no member has a deadline.
-fn is_set_without_deadlines(ctx: &Ctx<'_>, key: &Key<'_>) -> bool {
-    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
-    entry.is_some_and(|entry| kind_of(entry) == Kind::Set && !is_expiring_tag(entry.tag()))
-}
-
-/// Adds members without deadlines, as SADD does. Returns whether any of them is new.
-fn add_members<'a>(
-    ctx: &mut Ctx<'_>,
-    key: &Key<'_>,
-    family: &Family,
-    members: impl ExactSizeIterator<Item = &'a [u8]>,
-) -> bool {
-    let (_, of_set) = limits_of(ctx, family);
-    let entry = ctx.keyspace.db(ctx.db).edit(key);
-    let added = entry.zip(of_set);
-    added.is_some_and(|(mut entry, limits)| set::add(&mut entry, members, &limits) > 0)
 }
 
 /// Stores a new collection without deadlines. Returns false if the key exists.
@@ -293,18 +256,15 @@ fn record<'a>(
         return;
     }
     let [.., add] = family.records;
-    let mut record: Vec<&[u8]> = vec![add.as_bytes(), key.bytes];
-    for word in words.clone() {
-        record.push(word);
-    }
-    ctx.propagate_as(&record);
+    propagate_list(ctx, &[add.as_bytes(), key.bytes], words.clone());
     let elements = words.step_by(family.width);
     match deadline {
         NewDeadline::At(at) => {
             let elements: Vec<&[u8]> = elements.collect();
             record_deadline(ctx, key, family, &elements, Some(at));
         }
-        // HSET removes deadlines, and SADD keeps them.
+        // On replay, HSET removes the deadlines of its fields, and SADD keeps those of its members. So a hash needs a
+        // further command to keep deadlines, and a set needs one to remove them.
         NewDeadline::Kept if family.kind == Kind::Hash => record_kept_deadlines(ctx, key, elements),
         NewDeadline::None | NewDeadline::Kept => record_deadline(ctx, key, family, freed, None),
     }

@@ -138,6 +138,12 @@ pub struct AccessTracker {
     random: Cell<u64>,
 }
 
+impl Default for AccessTracker {
+    fn default() -> Self {
+        Self::new(0)
+    }
+}
+
 impl AccessTracker {
     /// Creates a tracker at time 0. `seed` seeds its random numbers.
     #[must_use]
@@ -217,13 +223,12 @@ impl AccessTracker {
     /// policy uses that kind of data.
     pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {
         let mut access_bits = self.initial_bits();
-        let counts = self.touch.get() == Touch::Frequency;
         match usage {
-            Some(Usage::Idle(secs)) if !counts => {
-                access_bits.clock = clock_for_idle(secs, self.now_secs())
+            Some(Usage::Idle(secs)) if !self.counts_frequency() => {
+                access_bits.clock = clock_for_idle(secs, self.now_secs());
             }
-            Some(Usage::Frequency(frequency)) if counts => {
-                access_bits.mark = frequency.into();
+            Some(Usage::Frequency(count)) if self.counts_frequency() => {
+                access_bits.mark = count.into()
             }
             _ => {}
         }
@@ -233,21 +238,19 @@ impl AccessTracker {
     /// Sets a key's idle time or LFU counter to `usage`. Does nothing if the current eviction policy does not track
     /// this kind of usage.
     pub(super) fn restore_access<T>(&self, entry: &EntryRef<'_, T>, usage: Usage) {
-        let counts = self.touch.get() == Touch::Frequency;
-        match usage {
-            Usage::Idle(_) if !counts => entry.touch(self.initial_bits_for(Some(usage)).clock),
-            Usage::Frequency(_) if counts => {
-                let access_bits = self.initial_bits_for(Some(usage));
-                entry.touch(access_bits.clock);
+        let is_frequency = matches!(usage, Usage::Frequency(_));
+        if is_frequency == self.counts_frequency() {
+            let access_bits = self.initial_bits_for(Some(usage));
+            entry.touch(access_bits.clock);
+            if is_frequency {
                 entry.set_mark(access_bits.mark);
             }
-            _ => {}
         }
     }
 
     /// Updates the key's eviction data (access clock and mark) after a write.
     #[inline]
-    pub fn touch_written(&self, entry: &impl AccessFields) {
+    pub(crate) fn touch_written(&self, entry: &impl AccessFields) {
         match self.touch.get() {
             Touch::FineClockOfWrites => self.set_fine_clock(entry),
             _ => self.touch(entry),

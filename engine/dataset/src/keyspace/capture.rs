@@ -23,25 +23,14 @@ pub trait DatasetCapture {
 
 /// Passes the records of one database to the [`DatasetCapture`] that takes a point-in-time copy of the dataset.
 pub(super) struct DbCapture {
-    db: DbIndex,
-    to: Rc<dyn DatasetCapture>,
-    common: Rc<Common>,
+    pub(super) db: DbIndex,
+    pub(super) to: Rc<dyn DatasetCapture>,
+    pub(super) common: Rc<Common>,
     /// When the capture began, in unix milliseconds. Data that expires after this time is still captured.
-    at_ms: u64,
+    pub(super) at_ms: u64,
 }
 
 impl DbCapture {
-    /// Starts a point-in-time copy of database `db`. Its records go to `to`.
-    pub(super) fn new(db: DbIndex, to: Rc<dyn DatasetCapture>, common: Rc<Common>) -> Self {
-        let at_ms = common.clock.get();
-        Self {
-            db,
-            to,
-            common,
-            at_ms,
-        }
-    }
-
     /// Calls `take` with the clock set back to the start of the capture, so that data which expired since is
     /// visible.
     fn at_instant<R>(&self, take: impl FnOnce() -> R) -> R {

@@ -164,10 +164,11 @@ pub(super) struct Observers {
     /// Blocked clients, by the keys that they wait for.
     pub(super) waiters: Waiters,
     /// Set while any client uses client-side caching. Every changed key is then noted, for invalidation messages.
-    has_copies: bool,
+    pub(super) is_cached: bool,
     /// Set while the state of a module follows the keys, as the indexes of search do.
     pub(super) is_followed: bool,
-    /// Set if any client watches, is blocked on or caches a key, or the keys are followed. If not, writes skip these checks.
+    /// Set if any client watches, is blocked on or caches a key, or if `is_followed` is set. If it is not set, a write
+    /// skips all these checks.
     any: bool,
 }
 
@@ -178,13 +179,13 @@ impl Observers {
             common,
             watch: Watch::new(hasher.clone()),
             waiters: Waiters::new(hasher.clone()),
-            has_copies: false,
+            is_cached: false,
             is_followed: false,
             any: false,
         }
     }
 
-    /// Whether any client watches a key (WATCH), is blocked on a key, or uses client-side caching, or the keys are followed.
+    /// Whether any client or module wants to know of changed keys; see the field `any`.
     #[inline]
     pub(super) fn has_any(&self) -> bool {
         self.any
@@ -196,12 +197,7 @@ impl Observers {
     }
 
     fn is_needed(&self) -> bool {
-        self.watch.len() + self.waiters.len() > 0 || self.has_copies || self.is_followed
-    }
-
-    pub(super) fn set_copies(&mut self, has_copies: bool) {
-        self.has_copies = has_copies;
-        self.note_clients();
+        self.watch.len() + self.waiters.len() > 0 || self.is_cached || self.is_followed
     }
 
     /// Notes that `key` was created, changed or removed, for the clients that watch, wait for or cache it.
@@ -212,19 +208,13 @@ impl Observers {
         }
     }
 
-    /// Like [`Self::key_changed`], for a key that the server itself has removed. An expired key may have been there
-    /// unseen at WATCH, or have come with SWAPDB. Its removal then aborts no transaction.
+    /// Like [`Self::key_changed`], for a key that the server itself has removed. The removal aborts no transaction of a
+    /// client for which the key did not exist at WATCH, for example because it had already expired.
     #[inline]
     pub(super) fn key_removed(&self, key: &[u8]) {
         if self.has_any() {
             self.note_change_for(key, &mut self.watch.witnesses(key));
         }
-    }
-
-    /// On a writable replica, records that a command has given `key` a deadline. Does nothing on other servers.
-    #[inline]
-    pub(super) fn deadline_set(&self, key: &[u8], at: u64) {
-        self.common.note_deadline(self.db, key, at);
     }
 
     #[inline(never)]
@@ -234,14 +224,14 @@ impl Observers {
 
     #[inline(never)]
     fn note_change_for(&self, key: &[u8], watchers: &mut dyn Iterator<Item = ConnId>) {
-        for conn in watchers {
-            self.common.changes.add(Change::Watched(conn));
-        }
-        if self.waiters.has(key) {
-            self.key_ready(key);
-        }
-        self.copies_changed(key);
+        self.abort_transactions(watchers);
+        self.wake_waiters(key);
+        self.cached_key_changed(key);
         self.followed_changed(key);
+    }
+
+    fn abort_transactions(&self, watchers: &mut dyn Iterator<Item = ConnId>) {
+        watchers.for_each(|conn| self.common.changes.add(Change::Watched(conn)));
     }
 
     fn followed_changed(&self, key: &[u8]) {
@@ -251,8 +241,8 @@ impl Observers {
     }
 
     /// Notes a change of `key` only for the clients that may have cached it.
-    pub(super) fn copies_changed(&self, key: &[u8]) {
-        if self.has_copies {
+    pub(super) fn cached_key_changed(&self, key: &[u8]) {
+        if self.is_cached {
             let name = (self.db, key.into());
             self.common.changes.add(Change::Changed(name));
         }
@@ -271,19 +261,14 @@ impl Observers {
             (EventClasses::TYPE_CHANGED, "type_changed", has_changed),
         ] {
             if is_so && self.common.notify.get().contains(class) {
-                self.common.changes.add(Change::Event(KeyEvent {
-                    class,
-                    event,
-                    db: self.db,
-                    key: key.into(),
-                }));
+                self.common.add_event(class, event, self.db, key);
             }
         }
     }
 
     /// Notes that the database was flushed or replaced, so that clients which cache its keys are told.
     pub(super) fn all_replaced(&self) {
-        if self.has_copies {
+        if self.is_cached {
             self.common.changes.add(Change::Replaced(self.db));
         }
     }
@@ -291,35 +276,30 @@ impl Observers {
     /// Notes that expired fields or members of `key` were removed; the last one expired at `latest`. A client that
     /// ran WATCH after that time sees no difference, so its EXEC does not fail.
     pub(super) fn elements_expired(&self, key: &[u8], latest: u64) {
-        for conn in self.watch.watchers_before(key, latest) {
-            self.common.changes.add(Change::Watched(conn));
-        }
-        if self.waiters.has(key) {
-            self.key_ready(key);
-        }
+        self.abort_transactions(&mut self.watch.watchers_before(key, latest));
+        self.wake_waiters(key);
         self.followed_changed(key);
     }
 
     /// Notes a change of each key that clients watch or are blocked on, if `has_changed` returns true for it.
     pub(super) fn keys_changed(&self, has_changed: &dyn Fn(&[u8]) -> bool) {
-        for conn in self.watch.watchers_where(has_changed) {
-            self.common.changes.add(Change::Watched(conn));
-        }
+        self.abort_transactions(&mut self.watch.watchers_where(has_changed).into_iter());
         for key in self.waiters.sorted_keys() {
             if has_changed(key) {
-                self.key_ready(key);
+                self.wake_waiters(key);
             }
         }
     }
 
-    /// Notes that `key` has changed, so that the clients blocked on it are tried again.
-    pub(super) fn key_ready(&self, key: &[u8]) {
-        debug_assert!(self.waiters.has(key), "no client waits for the key");
-        let changes = &self.common.changes;
-        let mut ready = changes.ready.borrow_mut();
-        let order = ready.len();
-        ready.entry((self.db, key.into())).or_insert(order);
-        changes.is_unread.set(true);
+    /// Notes that `key` has changed, so that any clients which are blocked on it are tried again.
+    pub(super) fn wake_waiters(&self, key: &[u8]) {
+        if self.waiters.has(key) {
+            let changes = &self.common.changes;
+            let mut ready = changes.ready.borrow_mut();
+            let order = ready.len();
+            ready.entry((self.db, key.into())).or_insert(order);
+            changes.is_unread.set(true);
+        }
     }
 
     /// Asserts that the lists of watching and blocked clients are consistent, and that the flag `any` matches them.
@@ -332,11 +312,8 @@ impl Observers {
     /// Notes that a lookup found `key` expired, so that the keyspace removes it later.
     #[cold]
     pub(super) fn expired_found(&self, key: &[u8]) {
-        let changes = &self.common.changes;
-        changes
-            .expired_found
-            .borrow_mut()
-            .push((self.db, key.into()));
+        let (changes, name) = (&self.common.changes, (self.db, key.into()));
+        changes.expired_found.borrow_mut().push(name);
         changes.is_unread.set(true);
     }
 }

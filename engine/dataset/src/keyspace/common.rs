@@ -24,7 +24,7 @@ pub struct SlowestRemovals {
 }
 
 /// State that all databases share.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Common {
     /// The current time in unix milliseconds, against which deadlines are compared.
     pub(super) now_ms: Cell<u64>,
@@ -60,21 +60,8 @@ pub(super) struct Common {
 impl Common {
     pub(super) fn new(seed: u64) -> Self {
         Self {
-            now_ms: Cell::default(),
-            clock: Rc::default(),
-            has_expired_elements: Cell::default(),
             access: AccessTracker::new(seed),
-            touching: Cell::default(),
-            notify: Cell::default(),
-            discarded: RefCell::default(),
-            discarded_labels: RefCell::default(),
-            stopwatch: Cell::default(),
-            slowest_removals: Cell::default(),
-            own_deadlines: RefCell::default(),
-            modules: RefCell::default(),
-            tier: RefCell::default(),
-            changes: Changes::default(),
-            change_count: Cell::default(),
+            ..Self::default()
         }
     }
 
@@ -94,7 +81,6 @@ impl Common {
         self.clock.set(now_ms);
     }
 
-    /// Adds a keyspace notification.
     pub(super) fn add_event(
         &self,
         class: EventClasses,

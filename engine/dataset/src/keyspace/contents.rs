@@ -19,18 +19,23 @@ enum OwnedBody {
     Object(Box<Value>),
 }
 
+impl OwnedBody {
+    fn of(body: Body<'_, Value>) -> Self {
+        match body {
+            Body::Int(number) => Self::Int(number),
+            Body::Bytes(bytes) => Self::Bytes(bytes.into()),
+            Body::Object(value) => Self::Object(Box::new(value.duplicate())),
+        }
+    }
+}
+
 impl Contents {
     /// Copies the value and the deadline of `entry`.
     #[must_use]
     pub fn copy_of(entry: Entry<'_>) -> Self {
-        let body = match entry.body() {
-            Body::Int(number) => OwnedBody::Int(number),
-            Body::Bytes(bytes) => OwnedBody::Bytes(bytes.into()),
-            Body::Object(value) => OwnedBody::Object(Box::new(value.duplicate())),
-        };
         Self {
             tag: entry.tag(),
-            body,
+            body: OwnedBody::of(entry.body()),
             deadline: entry.deadline(),
         }
     }
@@ -42,42 +47,29 @@ impl Db {
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
         let (tag, deadline) = (entry.tag(), entry.deadline());
-        let is_object = matches!(entry.body(), Body::Object(_));
-        let plain = match entry.body() {
-            Body::Int(number) => OwnedBody::Int(number),
-            Body::Bytes(bytes) => OwnedBody::Bytes(bytes.into()),
-            // A placeholder: `remove` below returns the value itself.
-            Body::Object(_) => OwnedBody::Int(0),
-        };
-        let body = entry.remove().map_or(plain, OwnedBody::Object);
-        debug_assert_eq!(
-            matches!(body, OwnedBody::Object(_)),
-            is_object,
-            "a large value is lost, and a placeholder would be stored instead"
-        );
+        // `remove` returns a large value itself. A small one must be copied out of the record first.
+        let is_small = !matches!(entry.body(), Body::Object(_));
+        let small = is_small.then(|| OwnedBody::of(entry.body()));
+        let body = entry.remove().map(OwnedBody::Object).or(small);
+        debug_assert!(body.is_some(), "a large value is lost");
         self.observers.key_changed(key.bytes);
         Some(Contents {
             tag,
-            body,
+            body: body?,
             deadline,
         })
     }
 
-    /// Tells the module values that the value at `to` is linked with that its key was renamed from `from`.
+    /// Call it after RENAME from `from` to `to`. Tells the new name to each module value that refers to the old one.
     pub fn update_links(&mut self, from: &Key<'_>, to: &Key<'_>) {
         let Some(Value::Module(renamed)) = self.large(to) else {
             return;
         };
         for name in renamed.linked_keys() {
-            let has_changed =
-                self.edit(&Key::new(&name, self.hasher()))
-                    .is_some_and(|mut entry| match entry.object_mut() {
-                        Some(Value::Module(value)) => {
-                            value.linked_key_renamed(from.bytes, to.bytes)
-                        }
-                        _ => false,
-                    });
-            if has_changed {
+            if let Some(mut entry) = self.edit(&Key::new(&name, &self.hasher))
+                && let Some(Value::Module(value)) = entry.object_mut()
+                && value.linked_key_renamed(from.bytes, to.bytes)
+            {
                 self.changed(&name);
             }
         }
@@ -90,14 +82,11 @@ impl Db {
             "an expired key was copied or moved"
         );
         let deadline = contents.deadline.map_or(Deadline::Clear, Deadline::At);
-        match contents.body {
-            OwnedBody::Int(number) => self.put(key, contents.tag, NewBody::Int(number), deadline),
-            OwnedBody::Bytes(bytes) => {
-                self.put(key, contents.tag, NewBody::Bytes(&bytes), deadline)
-            }
-            OwnedBody::Object(value) => {
-                self.put(key, contents.tag, NewBody::Object(value), deadline)
-            }
-        }
+        let body = match contents.body {
+            OwnedBody::Int(number) => NewBody::Int(number),
+            OwnedBody::Bytes(ref bytes) => NewBody::Bytes(bytes),
+            OwnedBody::Object(value) => NewBody::Object(value),
+        };
+        self.put(key, contents.tag, body, deadline)
     }
 }

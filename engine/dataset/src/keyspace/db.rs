@@ -15,9 +15,7 @@ use crate::value::expiring::{self, hidden_len, is_expiring_tag, is_hollow, note_
 use crate::value::{self, TAG_MODULE, Value};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_memory::{
-    AccessBits, Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry,
-};
+use dovetail_memory::{Body, EntryMut, EntryRef, Lookup, NewBody, PageSource, Store, VacantEntry};
 use dovetail_seam::cold::Handle;
 use dovetail_seam::value_type::{ModuleType, ModuleValue};
 use std::cell::Cell;
@@ -69,17 +67,24 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     store
 }
 
-/// Whether the key of `entry` exists for clients, that is, has not expired.
+/// Whether the deadline of the key of `entry` has passed.
+#[inline]
+fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
+    entry.deadline().is_some_and(|deadline| deadline <= now_ms)
+}
+
+/// Whether the key of `entry` exists for clients: neither the key nor all its elements have expired.
 fn is_alive(entry: Entry<'_>, now_ms: u64) -> bool {
-    entry.deadline().is_none_or(|deadline| deadline > now_ms) && !is_hollow(entry)
+    !has_expired(entry, now_ms) && !is_hollow(entry)
 }
 
 /// One database.
 #[derive(Debug)]
 pub struct Db {
-    store: Store<Value>,
-    hasher: KeyHasher,
-    common: Rc<Common>,
+    pub(super) store: Store<Value>,
+    pub(super) hasher: KeyHasher,
+    pub(super) common: Rc<Common>,
+    index: DbIndex,
     /// The clients that watch, are blocked on, or cache keys of this database.
     pub(super) observers: Observers,
     hits: Cell<u64>,
@@ -87,12 +92,11 @@ pub struct Db {
     /// Moving average of the time to live of keys with a deadline, in milliseconds.
     pub(super) ttl_mean_ms: f64,
     /// The eviction policy of this database.
-    evictor: Option<Evictor>,
+    pub(super) evictor: Option<Evictor>,
     labels: LabelIndex,
 }
 
 impl Db {
-    /// An empty database.
     #[must_use]
     pub(super) fn new(
         index: DbIndex,
@@ -105,29 +109,13 @@ impl Db {
             observers: Observers::new(index, hasher.state(), Rc::clone(&common)),
             hasher,
             common,
+            index,
             hits: Cell::default(),
             misses: Cell::default(),
             ttl_mean_ms: 0.0,
             evictor: None,
             labels: LabelIndex::default(),
         }
-    }
-
-    /// Borrows the store, the eviction policy and the shared state together, because eviction needs all three.
-    pub(super) fn eviction_parts(&mut self) -> (&mut Store<Value>, Option<&mut Evictor>, &Common) {
-        (&mut self.store, self.evictor.as_mut(), &self.common)
-    }
-
-    pub(super) fn evictor(&self) -> Option<&Evictor> {
-        self.evictor.as_ref()
-    }
-
-    pub(super) fn replace_evictor(&mut self, evictor: Option<Evictor>) -> Option<Evictor> {
-        std::mem::replace(&mut self.evictor, evictor)
-    }
-
-    pub(super) fn hasher(&self) -> &KeyHasher {
-        &self.hasher
     }
 
     /// The current time in unix milliseconds.
@@ -248,7 +236,7 @@ impl Db {
     }
 
     /// Looks a key up and updates the access clock.
-    #[inline]
+    #[inline(always)]
     pub fn find(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.peek(key)?;
         if self.common.touching.get() {
@@ -261,23 +249,18 @@ impl Db {
     #[inline]
     pub fn peek(&self, key: &Key<'_>) -> Option<Entry<'_>> {
         let entry = self.store.find(key.hash, key.bytes)?;
-        match entry.deadline() {
-            Some(deadline) if deadline <= self.now_ms() => {
-                self.observers.expired_found(key.bytes);
-                None
-            }
-            // All fields or members have expired, so the key counts as missing. Active expiry removes it soon.
-            _ if is_hollow(entry) => None,
-            _ => Some(entry),
+        if has_expired(entry, self.now_ms()) {
+            self.observers.expired_found(key.bytes);
+            return None;
         }
+        // If all fields or members have expired, the key counts as missing. Active expiry removes it soon.
+        (!is_hollow(entry)).then_some(entry)
     }
 
     /// Updates the key's access clock even if the client uses CLIENT NO-TOUCH. Counts a hit or a miss.
     pub fn touch(&self, key: &Key<'_>) -> bool {
         let entry = self.inspect(key);
-        entry
-            .inspect(|entry| self.common.access.touch(entry))
-            .is_some()
+        entry.inspect(|it| self.common.access.touch(it)).is_some()
     }
 
     /// Whether OBJECT IDLETIME works: under some eviction policies, keys store their creation time, not their last
@@ -305,13 +288,28 @@ impl Db {
         self.common.access.frequency(&entry)
     }
 
-    /// The eviction data of a new key, with the idle time or LFU counter in `usage` if a snapshot recorded one.
-    pub(super) fn initial_bits_for(&self, usage: Option<Usage>) -> AccessBits {
-        self.common.access.initial_bits_for(usage)
+    /// Sets the idle time or access frequency of a key; the idle time is capped at some years. Does nothing if the
+    /// current policy does not track this kind of usage.
+    pub fn set_usage(&self, key: &Key<'_>, usage: Usage) {
+        if let Some(entry) = self.peek(key) {
+            self.common.access.restore_access(&entry, usage);
+        }
     }
 
-    pub(super) fn restore_access(&self, entry: Entry<'_>, usage: Usage) {
-        self.common.access.restore_access(&entry, usage);
+    /// The record of the key `name`, even if the key has expired.
+    pub(super) fn stored(&self, name: &[u8]) -> Option<Entry<'_>> {
+        self.store.find(self.hasher.hash(name), name)
+    }
+
+    /// Like [`Self::stored`], for changes in place.
+    pub(super) fn stored_mut(&mut self, name: &[u8]) -> Option<Edited<'_>> {
+        self.store.find_mut(self.hasher.hash(name), name)
+    }
+
+    /// Whether the key `name` exists for clients.
+    fn has_alive(&self, name: &[u8]) -> bool {
+        let found = self.stored(name);
+        found.is_some_and(|entry| is_alive(entry, self.now_ms()))
     }
 
     /// Removes `key` if it has expired, so that a write treats it as a new key.
@@ -320,12 +318,8 @@ impl Db {
         if self.store.with_deadline() == 0 {
             return;
         }
-        let expired = self.store.find(key.hash, key.bytes).is_some_and(|entry| {
-            entry
-                .deadline()
-                .is_some_and(|deadline| deadline <= self.now_ms())
-        });
-        if expired {
+        let found = self.store.find(key.hash, key.bytes);
+        if found.is_some_and(|entry| has_expired(entry, self.now_ms())) {
             self.observers.expired_found(key.bytes);
             // Remove the expired key before the write. `take_changes` adds its `expired` event later.
             let object = self.remove_uncounted(key);
@@ -345,7 +339,7 @@ impl Db {
     pub fn edit(&mut self, key: &Key<'_>) -> Option<Edited<'_>> {
         let now_ms = self.now_ms();
         let entry = self.store.find_mut(key.hash, key.bytes)?;
-        if entry.deadline().is_some_and(|deadline| deadline <= now_ms) {
+        if has_expired(entry.as_ref(), now_ms) {
             let object = entry.remove();
             self.common.discard_expired(object);
             // The key has expired. `take_changes` adds its `expired` event later.
@@ -367,9 +361,7 @@ impl Db {
         match self.store.entry(key.hash, key.bytes) {
             Lookup::Occupied(entry) => {
                 debug_assert!(
-                    entry
-                        .deadline()
-                        .is_none_or(|at| at > self.common.now_ms.get()),
+                    !has_expired(entry.as_ref(), self.common.now_ms.get()),
                     "a write finds an expired key"
                 );
                 if self.common.touching.get() {
@@ -388,13 +380,11 @@ impl Db {
     /// If `key` does not exist, calls `create` to insert it. Returns false if the key exists already. The caller
     /// reports a change with [`Self::changed`].
     pub fn create(&mut self, key: &Key<'_>, create: impl FnOnce(VacantEntry<'_, Value>)) -> bool {
-        match self.entry(key) {
-            Lookup::Vacant(place) => {
-                create(place);
-                true
-            }
-            Lookup::Occupied(_) => false,
-        }
+        let Lookup::Vacant(place) = self.entry(key) else {
+            return false;
+        };
+        create(place);
+        true
     }
 
     /// Counts a change of `key`, and notes it for clients that watch or wait for the key.
@@ -408,14 +398,12 @@ impl Db {
     /// consumer group. The change is still noted for client-side caching.
     pub fn count_change(&mut self, key: &[u8]) {
         self.common.count_changes(1);
-        self.observers.copies_changed(key);
+        self.observers.cached_key_changed(key);
     }
 
     /// Marks `key` as ready, so that the clients blocked on it are tried again.
     pub fn wake_waiters(&self, key: &[u8]) {
-        if self.observers.waiters.has(key) {
-            self.observers.key_ready(key);
-        }
+        self.observers.wake_waiters(key);
     }
 
     /// Writes a value, whether the key exists or not.
@@ -461,10 +449,9 @@ impl Db {
             }
             Lookup::Vacant(place) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
-                let at = if let Deadline::At(at) = deadline {
-                    Some(at)
-                } else {
-                    None
+                let at = match deadline {
+                    Deadline::At(at) => Some(at),
+                    Deadline::Clear | Deadline::Keep => None,
                 };
                 let access_bits = self.common.access.initial_bits();
                 place.with_access(access_bits).insert(tag, body, at);
@@ -477,7 +464,7 @@ impl Db {
             self.index_labels(key);
         }
         if let Deadline::At(at) = deadline {
-            self.observers.deadline_set(key.bytes, at);
+            self.common.note_deadline(self.index, key.bytes, at);
         }
         self.changed(key.bytes);
         stored
@@ -503,12 +490,8 @@ impl Db {
         deadline: Deadline,
     ) -> Stored {
         let number = self.common.modules.borrow().types.number(of.name, bytes);
-        self.put(
-            key,
-            TAG_MODULE,
-            NewBody::Parts(&[&[number], bytes]),
-            deadline,
-        )
+        let parts = [&[number], bytes];
+        self.put(key, TAG_MODULE, NewBody::Parts(&parts), deadline)
     }
 
     /// Frees `part`, which a command has cut out of a module value. A large part is freed over several turns.
@@ -551,8 +534,7 @@ impl Db {
     fn note_elements(&mut self, key: &Key<'_>) {
         if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
             note_stored(&mut entry);
-            let has_expired = hidden_len(entry.as_ref()) > 0;
-            if has_expired {
+            if hidden_len(entry.as_ref()) > 0 {
                 self.common.has_expired_elements.set(true);
             }
         }
@@ -565,7 +547,7 @@ impl Db {
         };
         entry.set_deadline(deadline);
         if let Some(at) = deadline {
-            self.observers.deadline_set(key.bytes, at);
+            self.common.note_deadline(self.index, key.bytes, at);
         }
         self.changed(key.bytes);
         true
@@ -577,7 +559,7 @@ impl Db {
         let Some(entry) = self.store.find_mut(key.hash, key.bytes) else {
             return false;
         };
-        let was_expired = entry.deadline().is_some_and(|deadline| deadline <= now_ms);
+        let was_expired = has_expired(entry.as_ref(), now_ms);
         let object = entry.remove();
         self.common.discard(object);
         if was_expired {
@@ -598,16 +580,14 @@ impl Db {
 
     /// Whether the key named `bytes` has expired but is still stored.
     pub(super) fn holds_expired(&self, bytes: &[u8]) -> bool {
-        let key = Key::new(bytes, &self.hasher);
-        let found = self.store.find(key.hash, bytes);
-        let deadline = found.and_then(|entry| entry.deadline());
-        deadline.is_some_and(|deadline| deadline <= self.now_ms())
+        let found = self.stored(bytes);
+        found.is_some_and(|entry| has_expired(entry, self.now_ms()))
     }
 
     /// Removes the key named `bytes` if it is still expired: a write may have replaced it since a lookup found it.
     pub(super) fn remove_expired(&mut self, bytes: &[u8]) {
         if self.holds_expired(bytes) {
-            let object = self.remove_uncounted(&Key::new(bytes, &self.hasher.clone()));
+            let object = self.remove_uncounted(&Key::new(bytes, &self.hasher));
             self.common.discard_expired(object);
         }
     }
@@ -652,9 +632,8 @@ impl Db {
     /// Adds the blocked client `conn` to the queue of `key`. The client with the lowest ticket is served first. With
     /// `watches_removal`, deleting the key also unblocks the client.
     pub fn wait_for(&mut self, key: &[u8], ticket: u64, conn: ConnId, watches_removal: bool) {
-        self.observers
-            .waiters
-            .add(key, ticket, conn, watches_removal);
+        let waiters = &mut self.observers.waiters;
+        waiters.add(key, ticket, conn, watches_removal);
         self.observers.note_clients();
     }
 
@@ -702,11 +681,10 @@ impl Db {
         if self.len() <= CHECKED_KEYS_MAX {
             self.store.check();
             self.store.check_inside(expiring::earliest);
-            let done = self.store.each_in_memory_order(&mut |entry| {
+            let Ok(()) = self.store.each_in_memory_order(&mut |entry| {
                 value::check(entry);
                 Ok::<(), Infallible>(())
             });
-            let Ok(()) = done;
         }
     }
 
@@ -722,12 +700,7 @@ impl Db {
             Rc::ptr_eq(&self.common, &other.common),
             "changes would go to another keyspace"
         );
-        let (now_ms, hasher) = (self.now_ms(), &self.hasher);
-        let is_in = |store: &Store<Value>, bytes: &[u8]| {
-            let found = store.find(Key::new(bytes, hasher).hash, bytes);
-            found.is_some_and(|entry| is_alive(entry, now_ms))
-        };
-        let has_changed = |bytes: &[u8]| is_in(&self.store, bytes) || is_in(&other.store, bytes);
+        let has_changed = |name: &[u8]| self.has_alive(name) || other.has_alive(name);
         self.observers.keys_changed(&has_changed);
         other.observers.keys_changed(&has_changed);
         self.observers.all_replaced();
@@ -738,25 +711,17 @@ impl Db {
         std::mem::swap(&mut self.labels, &mut other.labels);
     }
 
-    /// Empties the database, and signals the change to clients that watch its keys. Returns the number of
-    /// keys and their store, if there were any.
-    pub(super) fn take_contents(
-        &mut self,
-        pages: Rc<dyn PageSource>,
-    ) -> (usize, Option<Store<Value>>) {
+    /// Empties the database, and signals the change to clients that watch its keys. Returns the store with the former
+    /// keys, if there were any.
+    pub(super) fn take_contents(&mut self, pages: Rc<dyn PageSource>) -> Option<Store<Value>> {
         self.observers.all_replaced();
         self.common.discard_labels(std::mem::take(&mut self.labels));
         if self.store.is_empty() {
-            return (0, None);
+            return None;
         }
-        let (now_ms, hasher, store) = (self.now_ms(), &self.hasher, &self.store);
-        let was_there = |bytes: &[u8]| {
-            let found = store.find(Key::new(bytes, hasher).hash, bytes);
-            found.is_some_and(|entry| is_alive(entry, now_ms))
-        };
-        self.observers.keys_changed(&was_there);
-        let store = std::mem::replace(&mut self.store, new_store(pages, hasher, &self.common));
+        self.observers.keys_changed(&|name| self.has_alive(name));
         self.ttl_mean_ms = 0.0;
-        (store.len(), Some(store))
+        let empty = new_store(pages, &self.hasher, &self.common);
+        Some(std::mem::replace(&mut self.store, empty))
     }
 }

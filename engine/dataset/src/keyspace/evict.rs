@@ -5,7 +5,7 @@
 use super::Db;
 use super::access::refreshed_clock;
 use super::common::Common;
-use super::evictor::{Evictor, NEWCOMERS_AT_ONCE};
+use super::evictor::NEWCOMERS_AT_ONCE;
 use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::{MaxmemoryPolicy, Memory, TieredPolicy};
@@ -104,24 +104,25 @@ fn among(scope: Scope) -> Among {
 pub(super) struct Eviction {
     common: Rc<Common>,
     /// The eviction policy in force.
-    policy: Option<Policy>,
+    pub(super) policy: Option<Policy>,
     /// `maxmemory-policy`, which says what [`Self::evict_idle`] may evict.
     configured: MaxmemoryPolicy,
     /// All available eviction policies.
-    policies: &'static [PolicyEntry],
+    pub(super) policies: &'static [PolicyEntry],
     /// Seed for the random choices of policies.
     seed: u64,
     /// The key that was evicted last. The buffer is reused.
     evicted_key: Vec<u8>,
-    /// Some existing keys are not registered with the eviction policy yet.
-    has_unregistered_keys: bool,
+    /// Set while some existing keys may not be registered with the eviction policy yet.
+    pub(super) has_unregistered_keys: bool,
     /// Where the next call of `refresh_clocks` continues: a database, and a position in its table of keys.
     refresh_cursor: (usize, u32),
-    /// The database in which the next eviction looks first. `next_tidy_db` is where the next call of `tidy` begins.
+    /// The database in which the next eviction looks first.
     next_evict_db: usize,
+    /// The database with which the next call of `tidy` begins.
     next_tidy_db: usize,
     /// The large states of replaced eviction policies, waiting to be freed.
-    retired: Vec<Box<dyn EvictionPolicy>>,
+    pub(super) retired: Vec<Box<dyn EvictionPolicy>>,
 }
 
 impl Eviction {
@@ -139,15 +140,6 @@ impl Eviction {
             next_tidy_db: 0,
             retired: Vec::new(),
         }
-    }
-
-    #[inline]
-    pub(super) fn policy(&self) -> Option<Policy> {
-        self.policy
-    }
-
-    pub(super) fn set_available(&mut self, policies: &'static [PolicyEntry]) {
-        self.policies = policies;
     }
 
     /// Puts `maxmemory-policy` and its settings from `memory` into force in all of `dbs`. `tiered` is
@@ -191,18 +183,16 @@ impl Eviction {
     }
 
     pub(super) fn is_available(&self, memory: &Memory) -> bool {
-        let parse_policy = parse_policy(memory.maxmemory_policy);
-        parse_policy.is_none_or(|(_, name)| self.policies.iter().any(|row| row.name == name))
+        let named = parse_policy(memory.maxmemory_policy);
+        named.is_none_or(|(_, name)| self.policies.iter().any(|row| row.name == name))
     }
 
-    fn configure_access_tracker(&mut self) {
-        let touch = self
-            .policy
-            .map_or(Touch::Clock, |policy| policy.entry.touch);
-        let (factor, minutes) = self.policy.map_or((10, 1), |policy| {
-            (policy.log_factor, policy.settings.decay_minutes)
-        });
-        self.common.access.set_touch(touch, factor, minutes);
+    fn configure_access_tracker(&self) {
+        let access = &self.common.access;
+        match self.policy {
+            Some(it) => access.set_touch(it.entry.touch, it.log_factor, it.settings.decay_minutes),
+            None => access.set_touch(Touch::Clock, 10, 1),
+        }
     }
 
     /// Replaces the eviction policy of all of `dbs` by `policy`. `None` turns eviction off.
@@ -220,37 +210,14 @@ impl Eviction {
             return;
         }
         self.has_unregistered_keys = true;
-        dbs.for_each(|db| self.open_policy(db));
+        dbs.for_each(|db| self.install(policy, db));
     }
 
-    /// Gives `db` a new, empty instance of the current eviction policy.
-    pub(super) fn open_policy(&mut self, db: &mut Db) {
-        self.retire(db.set_policy(self.policy));
-    }
-
-    /// Removes the eviction policy from a database that is being discarded.
-    pub(super) fn close_policy(&mut self, db: &mut Db) {
-        self.retire(db.set_policy(None));
-    }
-
-    /// Destroys a policy that was replaced. A large one is queued and destroyed later.
-    fn retire(&mut self, old: Option<Box<dyn EvictionPolicy>>) {
+    /// Gives `db` a new, empty instance of `policy`. If its old instance is large, that is freed later.
+    pub(super) fn install(&mut self, policy: Option<Policy>, db: &mut Db) {
+        let old = db.set_policy(policy);
         let large = old.filter(|old| old.memory().sum() > POLICY_LARGE_BYTES);
         self.retired.extend(large);
-    }
-
-    /// Takes the large state of one replaced eviction policy out of the queue. The caller frees it.
-    pub(super) fn take_retired(&mut self) -> Option<Box<dyn EvictionPolicy>> {
-        self.retired.pop()
-    }
-
-    pub(super) fn retired_len(&self) -> usize {
-        self.retired.len()
-    }
-
-    /// Notes that loaded databases have replaced the old ones, so some keys may not be registered for eviction yet.
-    pub(super) fn note_loaded_keys(&mut self) {
-        self.has_unregistered_keys = true;
     }
 
     /// Tells the eviction policies of `dbs` about keys that they do not know yet. Returns true while keys from
@@ -284,10 +251,6 @@ impl Eviction {
         self.next_tidy_db = (self.next_tidy_db + 1) % dbs.len();
     }
 
-    pub(super) fn has_unregistered_keys(&self) -> bool {
-        self.has_unregistered_keys
-    }
-
     /// Converts the access clocks of idle keys from seconds to hours. One call covers the next 1/`parts` of all
     /// keys.
     pub(super) fn refresh_clocks(&mut self, dbs: &[Db], parts: u32) {
@@ -300,14 +263,10 @@ impl Eviction {
                 return;
             }
             let (db, prefix) = self.refresh_cursor;
-            let store = dbs[db].store();
-            let next = store.age(prefix, &mut steps, &|clock| {
-                refreshed_clock(clock, now_secs)
-            });
-            self.refresh_cursor = if next == 0 {
-                ((db + 1) % dbs.len(), 0)
-            } else {
-                (db, next)
+            let refresh = |clock| refreshed_clock(clock, now_secs);
+            self.refresh_cursor = match dbs[db].store.age(prefix, &mut steps, &refresh) {
+                0 => ((db + 1) % dbs.len(), 0),
+                next => (db, next),
             };
         }
     }
@@ -354,13 +313,10 @@ impl Eviction {
         let Some((scope, name)) = parse_policy(self.configured) else {
             return Evicted::Nothing;
         };
-        let samples = self
-            .policy
-            .map_or(1, |policy| policy.settings.samples.min(IDLE_SAMPLES_MAX));
-        let samples = if prefers_hot {
-            IDLE_SAMPLES_MAX
-        } else {
-            samples
+        let samples = match self.policy {
+            _ if prefers_hot => IDLE_SAMPLES_MAX,
+            Some(policy) => policy.settings.samples.min(IDLE_SAMPLES_MAX),
+            None => 1,
         };
         let (access, mut best, mut has_keys) = (&self.common.access, None, false);
         for (index, db) in (0..).map(DbIndex).zip(dbs.iter()) {
@@ -380,16 +336,15 @@ impl Eviction {
                 };
                 let rank = (prefers_hot && entry.is_cold(), time);
                 if best.is_none_or(|(known, _, _)| rank < known) {
-                    best = Some((rank, index, db.hasher().hash(entry.key())));
+                    best = Some((rank, index, db.hasher.hash(entry.key())));
                 }
             }
         }
         let Some((_, index, hash)) = best else {
             *steps = 0;
-            return if has_keys {
-                Evicted::OutOfSteps
-            } else {
-                Evicted::Nothing
+            return match has_keys {
+                true => Evicted::OutOfSteps,
+                false => Evicted::Nothing,
             };
         };
         let locator = Store::<Value>::locator(hash);
@@ -447,13 +402,12 @@ impl Eviction {
         );
         for db in dbs {
             assert_eq!(
-                db.evictor().is_some(),
+                db.evictor.is_some(),
                 self.policy.is_some(),
                 "whether a database has a policy"
             );
             assert!(
-                self.has_unregistered_keys
-                    || !db.evictor().is_some_and(Evictor::has_unregistered_keys),
+                self.has_unregistered_keys || !db.has_unregistered_keys(),
                 "the policy will never know all keys"
             );
         }

@@ -7,9 +7,7 @@ use super::evict::Policy;
 use crate::value::Value;
 use ahash::RandomState;
 use dovetail_memory::{Among, EntryRef, Newcomers, Store};
-use dovetail_seam::eviction::{
-    EvictionPolicy, Locator, Pick, PolicyMemory, Resident, Residents, Scope, Victim,
-};
+use dovetail_seam::eviction::{EvictionPolicy, Locator, Pick, Resident, Residents, Scope, Victim};
 use std::cell::Cell;
 
 /// For each new key, the eviction policy may spend this many steps on dropping its entries for deleted keys.
@@ -23,7 +21,7 @@ const SAMPLES_MAX: u32 = 1024;
 
 /// The eviction policy of one database, with its state.
 pub(super) struct Evictor {
-    policy: Box<dyn EvictionPolicy>,
+    pub(super) policy: Box<dyn EvictionPolicy>,
     /// The next key to evict, and its eviction data when it was chosen. A key that was used since is not evicted.
     candidate: Option<(Victim, Resident)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
@@ -32,17 +30,6 @@ pub(super) struct Evictor {
     has_unregistered_keys: bool,
     enters: bool,
     weighs: bool,
-}
-
-impl Evictor {
-    /// Whether existing keys still have to be registered with this eviction policy, after a change of policy.
-    pub(super) fn has_unregistered_keys(&self) -> bool {
-        self.has_unregistered_keys
-    }
-
-    pub(super) fn policy_memory(&self) -> PolicyMemory {
-        self.policy.memory()
-    }
 }
 
 impl std::fmt::Debug for Evictor {
@@ -65,16 +52,13 @@ struct EvictableKeys<'a> {
 
 impl EvictableKeys<'_> {
     fn resident(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Resident> {
-        if self.among == Among::WithDeadline && entry.deadline().is_none() {
-            return None;
-        }
-        Some(resident(self.access, entry, key, self.weighs))
+        let is_evictable = self.among != Among::WithDeadline || entry.deadline().is_some();
+        is_evictable.then(|| resident(self.access, entry, key, self.weighs))
     }
+}
 
-    fn sampled(&self, entry: EntryRef<'_, Value>) -> Option<Resident> {
-        let hash = self.hasher.hash_one(entry.key());
-        self.resident(entry, Store::<Value>::locator(hash))
-    }
+fn locator(hasher: &RandomState, entry: EntryRef<'_, Value>) -> Locator {
+    Store::<Value>::locator(hasher.hash_one(entry.key()))
 }
 
 fn resident(
@@ -132,8 +116,8 @@ impl Residents for EvictableKeys<'_> {
                 self.sample_run(1, &mut |resident| found = Some(resident));
                 return found;
             }
-        };
-        self.sampled(entry?)
+        }?;
+        self.resident(entry, locator(self.hasher, entry))
     }
 
     fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Resident)) {
@@ -141,25 +125,22 @@ impl Residents for EvictableKeys<'_> {
             let count = count.min(SAMPLES_MAX);
             return (0..count).map_while(|_| self.sample()).for_each(visit);
         }
+        let (store, access, weighs) = (&mut *self.store, self.access, self.weighs);
         if self.among == Among::Movable {
             let mut left = count;
-            return self
-                .store
-                .sample_movable(self.access.bits(), &mut |key, entry| {
-                    if may_spill(entry) {
-                        visit(resident(self.access, entry, key, self.weighs));
-                        left -= 1;
-                    }
-                    left > 0
-                });
+            return store.sample_movable(access.bits(), &mut |key, entry| {
+                if may_spill(entry) {
+                    visit(resident(access, entry, key, weighs));
+                    left -= 1;
+                }
+                left > 0
+            });
         }
         let [soon, later] = self.next_samples;
-        let random = soon.replace(later.replace(self.access.bits()));
-        let (access, weighs) = (self.access, self.weighs);
-        self.store
-            .sample_run(random, count as usize, &mut |key, entry| {
-                visit(resident(access, entry, key, weighs));
-            });
+        let random = soon.replace(later.replace(access.bits()));
+        store.sample_run(random, count as usize, &mut |key, entry| {
+            visit(resident(access, entry, key, weighs));
+        });
         self.store.prefetch_run_marks(soon.get());
         self.store.prefetch_run(later.get());
     }
@@ -167,17 +148,18 @@ impl Residents for EvictableKeys<'_> {
     fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident> {
         let entry = self.store.nearest_deadline(steps)?;
         debug_assert!(entry.deadline().is_some(), "the key never expires");
-        let hash = self.hasher.hash_one(entry.key());
-        Some(resident(
-            self.access,
-            entry,
-            Store::<Value>::locator(hash),
-            self.weighs,
-        ))
+        let key = locator(self.hasher, entry);
+        Some(resident(self.access, entry, key, self.weighs))
     }
 }
 
 impl Db {
+    /// Whether existing keys still have to be registered with the eviction policy, after a change of policy.
+    pub(super) fn has_unregistered_keys(&self) -> bool {
+        let evictor = self.evictor.as_ref();
+        evictor.is_some_and(|evictor| evictor.has_unregistered_keys)
+    }
+
     /// Replaces the policy, and returns the old one.
     pub(super) fn set_policy(&mut self, policy: Option<Policy>) -> Option<Box<dyn EvictionPolicy>> {
         debug_assert!(
@@ -204,13 +186,13 @@ impl Db {
             enters: policy.entry.enters,
             weighs: policy.entry.weighs,
         });
-        self.replace_evictor(evictor).map(|old| old.policy)
+        std::mem::replace(&mut self.evictor, evictor).map(|old| old.policy)
     }
 
     /// Replaces the eviction policy, but keeps the eviction data (the mark) of each key.
     pub(super) fn reopen_policy(&mut self, policy: Policy) {
-        debug_assert!(self.evictor().is_some(), "there are no marks to keep");
-        if let (_, Some(evictor), _) = self.eviction_parts() {
+        debug_assert!(self.evictor.is_some(), "there are no marks to keep");
+        if let Some(evictor) = &mut self.evictor {
             evictor.policy = (policy.entry.open)(policy.settings);
             evictor.candidate = None;
             evictor.weighs = policy.entry.weighs;
@@ -225,8 +207,8 @@ impl Db {
         steps: &mut u32,
         newcomers: usize,
     ) -> bool {
-        let (store, evictor, common) = self.eviction_parts();
-        let Some(evictor) = evictor else {
+        let (store, common) = (&mut self.store, &*self.common);
+        let Some(evictor) = &mut self.evictor else {
             // Eviction is off now, so only the keys' eviction data (their marks) has to be removed.
             return !store.update_marks(steps, &mut |_, _| {});
         };
@@ -267,23 +249,18 @@ impl Db {
             }
             self.tidy(among, &mut steps);
         }
-        let has_unregistered_keys = self
-            .evictor()
-            .is_some_and(|evictor| evictor.has_unregistered_keys);
-        has_unregistered_keys || self.store().newcomers() > 0
+        self.has_unregistered_keys() || self.store.newcomers() > 0
     }
 
     /// Makes the eviction policy drop its entries for deleted keys.
     pub(super) fn tidy(&mut self, among: Among, steps: &mut u32) {
-        let hasher = self.hasher().state().clone();
-        let (store, evictor, common) = self.eviction_parts();
-        let Some(evictor) = evictor else {
+        let Some(evictor) = &mut self.evictor else {
             return;
         };
         let mut keys = EvictableKeys {
-            store,
-            access: &common.access,
-            hasher: &hasher,
+            store: &mut self.store,
+            access: &self.common.access,
+            hasher: self.hasher.state(),
             among,
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
@@ -294,18 +271,16 @@ impl Db {
     /// Chooses the next key to evict from this database.
     pub(super) fn candidate(&mut self, policy: Policy, steps: &mut u32) -> Pick {
         self.register_keys(Some(policy), steps, NEWCOMERS_AT_ONCE);
-        let hasher = self.hasher().state().clone();
-        let (store, evictor, common) = self.eviction_parts();
-        let Some(evictor) = evictor else {
+        let Some(evictor) = &mut self.evictor else {
             return Pick::Nothing;
         };
-        if policy.spills && store.cold_counts().movable == 0 {
+        if policy.spills && self.store.cold_counts().movable == 0 {
             return Pick::Nothing;
         }
         let mut keys = EvictableKeys {
-            store,
-            access: &common.access,
-            hasher: &hasher,
+            store: &mut self.store,
+            access: &self.common.access,
+            hasher: self.hasher.state(),
             among: policy.among(),
             weighs: evictor.weighs,
             next_samples: &evictor.next_samples,
@@ -343,7 +318,8 @@ impl Db {
             let named = resident(keys.access, entry, victim.key, keys.weighs);
             evictor.candidate = Some((victim, named));
             if policy.spills && !may_spill(entry) {
-                // As the candidate, it would keep those of other databases from being chosen.
+                // This value must stay in memory. If it stayed the candidate, it could win against the candidates of
+                // other databases again and again.
                 self.pass_over_candidate();
                 return Pick::OutOfSteps;
             }
@@ -353,28 +329,27 @@ impl Db {
 
     /// Forgets the key that [`Self::candidate`] has chosen, because it is evicted or spilled.
     pub(super) fn forget_candidate(&mut self) {
-        if let (_, Some(evictor), _) = self.eviction_parts() {
+        if let Some(evictor) = &mut self.evictor {
             evictor.candidate = None;
         }
     }
 
     /// Gives the key that [`Self::candidate`] has chosen back to the policy, because its value must stay in memory.
     pub(super) fn pass_over_candidate(&mut self) {
-        if let (store, Some(evictor), common) = self.eviction_parts()
+        if let Some(evictor) = &mut self.evictor
             && let Some((victim, resident)) = evictor.candidate.take()
-            && let Some(entry) = store.find_at(victim.key, Among::Movable)
+            && let Some(entry) = self.store.find_at(victim.key, Among::Movable)
             && evictor.enters
         {
             // With its old time, `exact-lru` would offer the same key again and again.
-            let clock = common.access.now();
+            let clock = self.common.access.now();
             entry.set_mark(evictor.policy.enter(Resident { clock, ..resident }));
         }
     }
 
     /// Removes the key at `locator`, and copies its name to `key`. Returns whether the key existed.
     pub(super) fn evict_at(&mut self, locator: Locator, among: Among, key: &mut Vec<u8>) -> bool {
-        let (store, _, common) = self.eviction_parts();
-        let gone = store.evict_at(locator, among, &mut |entry| {
+        let gone = self.store.evict_at(locator, among, &mut |entry| {
             debug_assert!(
                 among == Among::All || entry.deadline().is_some(),
                 "a volatile policy evicts a key without a deadline"
@@ -387,7 +362,7 @@ impl Db {
             "the policy has chosen a key that does not exist: eviction would not free memory"
         );
         let Some(object) = gone else { return false };
-        common.discard_evicted(object);
+        self.common.discard_evicted(object);
         self.changed(key);
         true
     }

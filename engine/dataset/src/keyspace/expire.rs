@@ -125,8 +125,7 @@ impl Keyspace {
     }
 
     fn has_deadline(&self, index: DbIndex, bytes: &[u8], at: u64) -> bool {
-        let key = self.key(bytes);
-        let found = self.dbs[index.index()].store().find(key.hash, bytes);
+        let found = self.peek_db(index).stored(bytes);
         found.is_some_and(|entry| entry.deadline() == Some(at))
     }
 

@@ -5,7 +5,7 @@
 //! anything. So if an expired element would change the result of a command, the server removes it and records the
 //! removal before the command runs.
 
-use super::{Change, DbIndex, Entry, EventClasses, Key, Keyspace};
+use super::{Change, Db, DbIndex, Entry, EventClasses, Key, Keyspace};
 use crate::rdb::Format;
 use crate::value::expiring::{
     self, earliest, hidden_len, is_expiring_tag, is_hollow, latest_due, note_stored,
@@ -63,24 +63,17 @@ fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
 }
 
 impl Keyspace {
-    /// Whether any hash field or set member in any database has a deadline.
-    #[must_use]
-    pub fn has_element_deadlines(&self) -> bool {
-        let mut stores = self.dbs.iter().map(super::Db::store);
-        stores.any(|store| store.has_deadlines_inside(earliest))
-    }
-
     /// The format for a snapshot of all databases: `preferred` if it can store the deadlines of all elements, else
     /// the oldest Redis format that can.
     #[must_use]
     pub fn snapshot_format(&self, preferred: Format) -> Format {
-        if !self.has_element_deadlines() {
-            return preferred;
-        }
-        let has = |deadlines| {
-            let mut stores = self.dbs.iter().map(super::Db::store);
+        let has = |deadlines: fn(Entry<'_>) -> Option<u64>| {
+            let mut stores = self.dbs.iter().map(Db::store);
             stores.any(|store| store.has_deadlines_inside(deadlines))
         };
+        if !has(earliest) {
+            return preferred;
+        }
         let (of_fields, of_members) = (has(earliest_of_hash), has(earliest_of_set));
         let is_complete = (!of_fields || preferred.has_deadlines(Kind::Hash))
             && (!of_members || preferred.has_deadlines(Kind::Set));
@@ -100,7 +93,7 @@ impl Keyspace {
     /// Recomputes the flag that [`Self::has_expired_elements`] returns.
     pub(super) fn update_expired_elements(&self) {
         let now_ms = self.common.now_ms.get();
-        let is_due = |db: &super::Db| {
+        let is_due = |db: &Db| {
             let from = db.store().inner_deadlines_from();
             from.is_some_and(|from| from <= now_ms)
         };
@@ -120,17 +113,13 @@ impl Keyspace {
                 break;
             };
             let key: Box<[u8]> = entry.key().into();
-            let most = usize::try_from(*steps / STEPS_PER_ELEMENT)
-                .unwrap_or(0)
-                .max(1);
+            let most = (*steps / STEPS_PER_ELEMENT).max(1) as usize;
             let removed = self.remove_elements(index, &key, Wanted::Earliest(most));
             has_removed |= removed > 0;
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
             // `due_inside` has removed this key from the index of element deadlines, so add it again.
-            let hashed = Key::new(&key, &self.hasher);
-            let store = self.dbs[index.index()].store_mut();
-            if let Some(mut entry) = store.find_mut(hashed.hash, &key) {
+            if let Some(mut entry) = self.db(index).stored_mut(&key) {
                 note_stored(&mut entry);
             }
         }
@@ -183,9 +172,7 @@ impl Keyspace {
     /// elements.
     fn remove_elements(&mut self, index: DbIndex, key: &[u8], wanted: Wanted<'_, '_>) -> usize {
         let is_recorded = self.records_removed;
-        let hashed = Key::new(key, &self.hasher);
-        let store = self.dbs[index.index()].store_mut();
-        let Some(mut entry) = store.find_mut(hashed.hash, key) else {
+        let Some(mut entry) = self.dbs[index.index()].stored_mut(key) else {
             return 0;
         };
         debug_assert!(
@@ -197,56 +184,42 @@ impl Keyspace {
         let hidden = hidden_len(entry.as_ref());
         let latest = latest_due(entry.as_ref()).unwrap_or(0);
         let is_whole = hidden > NAMED_MAX && is_hollow(entry.as_ref());
-        let mut is_emptied = is_whole;
-        if is_whole {
-            removed = 1;
-        } else {
-            let mut seen = |element: &[u8]| {
-                removed += 1;
-                if is_recorded {
-                    elements.push(element.into());
-                }
-            };
-            is_emptied = !match wanted {
-                Wanted::Earliest(most) => expiring::take_due(&mut entry, most, &mut seen),
-                Wanted::Words(words) => expiring::take_due_among(&mut entry, words, &mut seen),
-            };
-        }
+        let mut seen = |element: &[u8]| {
+            removed += 1;
+            elements.extend(is_recorded.then(|| Box::from(element)));
+        };
+        let is_emptied = match wanted {
+            _ if is_whole => true,
+            Wanted::Earliest(most) => !expiring::take_due(&mut entry, most, &mut seen),
+            Wanted::Words(words) => !expiring::take_due_among(&mut entry, words, &mut seen),
+        };
         self.stats.expired_elements += if is_whole { hidden } else { removed } as u64;
+        // Removing the whole key at once is as much work as removing one element.
+        removed += usize::from(is_whole);
         if is_emptied {
             let object = entry.remove();
             self.common.discard_expired(object);
         }
-        if removed > 0 {
-            self.dbs[index.index()]
-                .observers
-                .elements_expired(key, latest);
-            self.announce_elements(
-                ExpiredElements {
-                    db: index,
-                    key: key.into(),
-                    kind,
-                    elements,
-                },
-                is_emptied,
-            );
+        if removed == 0 {
+            return 0;
+        }
+        self.peek_db(index).observers.elements_expired(key, latest);
+        if is_recorded {
+            let expired = ExpiredElements {
+                db: index,
+                key: key.into(),
+                kind,
+                elements,
+            };
+            self.common.changes.add(Change::ElementsExpired(expired));
+        }
+        match kind {
+            Kind::Hash => self.notify(EventClasses::HASH, "hexpired", index, key),
+            _ => self.notify(EventClasses::SET, "sexpired", index, key),
+        }
+        if is_emptied {
+            self.notify(EventClasses::GENERIC, "del", index, key);
         }
         removed
-    }
-
-    /// Notes removed elements for the log and the replicas, and adds the keyspace notifications.
-    fn announce_elements(&mut self, removed: ExpiredElements, is_emptied: bool) {
-        let (db, key) = (removed.db, removed.key.clone());
-        let (class, event) = match removed.kind {
-            Kind::Hash => (EventClasses::HASH, "hexpired"),
-            _ => (EventClasses::SET, "sexpired"),
-        };
-        if self.records_removed {
-            self.common.changes.add(Change::ElementsExpired(removed));
-        }
-        self.notify(class, event, db, &key);
-        if is_emptied {
-            self.notify(EventClasses::GENERIC, "del", db, &key);
-        }
     }
 }

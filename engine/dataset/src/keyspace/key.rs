@@ -23,7 +23,7 @@ impl KeyHasher {
     }
 
     /// The hash of a key.
-    #[inline]
+    #[inline(always)]
     #[must_use]
     pub fn hash(&self, key: &[u8]) -> u64 {
         let hash = self.state.hash_one(key);

@@ -3,7 +3,7 @@
 //! An asynchronous load fills a second set of databases while the old ones are served, and then replaces them.
 
 use super::{Db, Key, Keyspace};
-use crate::rdb::{Batch, ModuleBlock, Usage};
+use crate::rdb::{Batch, ModuleBlock};
 use crate::value::expiring::{is_expiring_tag, note_stored};
 use crate::value::module::{ModuleTypes, StoredType};
 use crate::value::restore::Limits;
@@ -167,23 +167,17 @@ impl Keyspace {
                 let carried = found.filter(|it| it.carried_version.is_some());
                 counts.carried.extend(carried);
             }
-            let access_bits = db.initial_bits_for(loaded.usage);
-            match db.store_mut().entry(hash, loaded.key) {
-                Lookup::Vacant(place) => {
-                    let place = place.with_access(access_bits);
-                    let mut entry = place.insert(loaded.tag, loaded.body, loaded.deadline);
-                    note_stored(&mut entry);
-                    has_deadlines_inside |= is_expiring_tag(entry.tag());
-                    counts.loaded += 1;
-                    if loaded.tag == TAG_MODULE {
-                        let bytes = loaded.key;
-                        db.index_labels(&Key { bytes, hash });
-                    }
-                }
-                Lookup::Occupied(_) => {
-                    let key = loaded.key.into();
-                    return Err(Duplicate { key });
-                }
+            let access_bits = common.access.initial_bits_for(loaded.usage);
+            let (bytes, tag) = (loaded.key, loaded.tag);
+            let Lookup::Vacant(place) = db.store.entry(hash, bytes) else {
+                return Err(Duplicate { key: bytes.into() });
+            };
+            let place = place.with_access(access_bits);
+            note_stored(&mut place.insert(tag, loaded.body, loaded.deadline));
+            has_deadlines_inside |= is_expiring_tag(tag);
+            counts.loaded += 1;
+            if tag == TAG_MODULE {
+                db.index_labels(&Key { bytes, hash });
             }
         }
         if has_deadlines_inside && self.common.now_ms.get() > 0 {
@@ -210,7 +204,7 @@ impl Keyspace {
             let (pages, common) = (Rc::clone(&self.pages), Rc::clone(&self.common));
             let mut db = Db::new(index, pages, self.hasher.clone(), common);
             // Set the policy before loading, so that the keys get the access frequencies stored in the snapshot.
-            db.set_policy(self.eviction.policy());
+            db.set_policy(self.eviction.policy);
             db
         });
         self.async_load = new.collect();
@@ -227,7 +221,7 @@ impl Keyspace {
             self.dbs[index].swap_contents(&mut old);
             self.discard_contents(old);
         }
-        self.eviction.note_loaded_keys();
+        self.eviction.has_unregistered_keys = true;
         self.update_expired_elements();
         self.common.count_changes(1);
     }
@@ -240,11 +234,10 @@ impl Keyspace {
     }
 
     fn discard_contents(&mut self, mut db: Db) {
-        let (_, store) = db.take_contents(Rc::clone(&self.pages));
-        if let Some(store) = store {
+        if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
             self.flushed.add(store);
         }
-        self.eviction.close_policy(&mut db);
+        self.eviction.install(None, &mut db);
     }
 
     /// The database that receives loaded keys for `index`: the live one, or its replacement in an asynchronous load.
@@ -256,16 +249,6 @@ impl Keyspace {
         match self.async_load.get_mut(index.index()) {
             Some(db) => db,
             None => &mut self.dbs[index.index()],
-        }
-    }
-}
-
-impl Db {
-    /// Sets the idle time or access frequency of a key; the idle time is capped at some years. Does nothing if the
-    /// current policy does not track this kind of usage.
-    pub fn set_usage(&self, key: &Key<'_>, usage: Usage) {
-        if let Some(entry) = self.peek(key) {
-            self.restore_access(entry, usage);
         }
     }
 }
@@ -346,7 +329,10 @@ mod tests {
         keyspace.begin_async_load();
         let key = keyspace.key(b"popular");
         let target = keyspace.load_target(DB);
-        let access = target.initial_bits_for(Some(Usage::Frequency(200)));
+        let access = target
+            .common
+            .access
+            .initial_bits_for(Some(Usage::Frequency(200)));
         match target.store_mut().entry(key.hash, key.bytes) {
             Lookup::Vacant(place) => {
                 let place = place.with_access(access);

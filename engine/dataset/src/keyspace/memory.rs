@@ -4,7 +4,7 @@ use super::access::{RECENT_SECS, idle_secs};
 use super::cold::Tier;
 use super::evict::{Evicted, Policy, parse_policy};
 use super::evictor::NEWCOMERS_AT_ONCE;
-use super::{Db, Keyspace, SlowestRemovals};
+use super::{Keyspace, SlowestRemovals};
 use crate::rdb::Usage;
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 impl Keyspace {
     /// Sets the eviction policies from which `maxmemory-policy` can choose.
     pub fn set_available_policies(&mut self, policies: &'static [PolicyEntry]) {
-        self.eviction.set_available(policies);
+        self.eviction.policies = policies;
     }
 
     /// Applies the policy and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
@@ -29,9 +29,9 @@ impl Keyspace {
         if let Some(tier) = &self.tier {
             tier.configure(self.limits(&config.encodings), config.tiered.max_disk);
             // A value that was too long for the store may fit now.
-            self.dbs
-                .iter_mut()
-                .for_each(|db| db.store_mut().uncheck_all());
+            for db in &mut self.dbs {
+                db.store.uncheck_all();
+            }
         }
     }
 
@@ -69,13 +69,13 @@ impl Keyspace {
     /// The name of the policy in force, such as `lru`. With a tier, it chooses the values to spill.
     #[must_use]
     pub fn policy_name(&self) -> Option<&'static str> {
-        self.eviction.policy().map(|policy| policy.entry.name)
+        self.eviction.policy.map(|policy| policy.entry.name)
     }
 
     /// Whether an eviction policy is in force.
     #[must_use]
     pub fn can_evict(&self) -> bool {
-        self.eviction.policy().is_some()
+        self.eviction.policy.is_some()
     }
 
     /// Tells the eviction policy about new keys and, after a change of policy, about existing keys. Runs once a
@@ -92,14 +92,14 @@ impl Keyspace {
     pub fn register_new_keys(&mut self, index: DbIndex) {
         let db = &mut self.dbs[index.index()];
         if db.store().newcomers() > NEWCOMERS_AT_ONCE {
-            db.register_keys(self.eviction.policy(), &mut 0, NEWCOMERS_AT_ONCE);
+            db.register_keys(self.eviction.policy, &mut 0, NEWCOMERS_AT_ONCE);
         }
     }
 
     /// Whether existing keys still have to be registered with the eviction policy, after a change of policy.
     #[must_use]
     pub fn has_unregistered_keys(&self) -> bool {
-        self.eviction.has_unregistered_keys()
+        self.eviction.has_unregistered_keys
     }
 
     /// Makes the eviction policies drop their entries for deleted keys, in about `steps` steps. Runs periodically,
@@ -151,8 +151,8 @@ impl Keyspace {
     #[must_use]
     pub fn policy_memory(&self) -> PolicyMemory {
         let mut sum = PolicyMemory::default();
-        for evictor in self.dbs.iter().filter_map(Db::evictor) {
-            let memory = evictor.policy_memory();
+        for evictor in self.dbs.iter().filter_map(|db| db.evictor.as_ref()) {
+            let memory = evictor.policy.memory();
             sum.residents += memory.residents;
             sum.ghosts += memory.ghosts;
             sum.sketch += memory.sketch;
@@ -218,13 +218,13 @@ impl Keyspace {
     /// The number of values that wait to be freed, not counting those that a running snapshot still needs.
     #[must_use]
     pub fn pending_free(&self) -> usize {
-        self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired_len()
+        self.flushed.unneeded_records() + self.common.discarded_len() + self.eviction.retired.len()
     }
 
     /// Frees up to `budget` discarded records and allocations of large values. Returns whether more can be freed
     /// now. Records that a running capture needs stay until they are captured.
     pub fn free_some(&mut self, mut budget: u32) -> bool {
-        if self.eviction.take_retired().is_some() {
+        if self.eviction.retired.pop().is_some() {
             return true;
         }
         self.stats.lazily_freed += self.common.free_objects(&mut budget);
@@ -237,13 +237,11 @@ impl Keyspace {
     /// Passes garbage to `take`, so that another thread frees it: removed values with more than `allocations`
     /// allocations, and the state of replaced eviction policies.
     pub fn offload_discarded(&mut self, allocations: usize, take: &mut dyn FnMut(Box<dyn Send>)) {
-        while let Some(policy) = self.eviction.take_retired() {
+        while let Some(policy) = self.eviction.retired.pop() {
             take(Box::new(policy));
         }
-        let given = self
-            .common
-            .offload_objects(allocations, &mut |value| take(value));
-        self.stats.lazily_freed += given;
+        let take = &mut |value: Box<Value>| take(value);
+        self.stats.lazily_freed += self.common.offload_objects(allocations, take);
     }
 
     /// Sets the clock (in nanoseconds) that times the freeing of expired and evicted values; `None` turns timing
@@ -253,7 +251,8 @@ impl Keyspace {
         self.common.slowest_removals.take()
     }
 
-    /// Returns up to `bytes` bytes of unused memory to the system; see [`PageSource::return_pages`](dovetail_memory::PageSource::return_pages).
+    /// Returns up to `bytes` bytes of unused memory to the system; see
+    /// [`PageSource::return_pages`](dovetail_memory::PageSource::return_pages).
     pub fn return_pages(&mut self, bytes: usize) {
         self.has_pages_to_return = self.pages.return_pages(bytes);
     }

@@ -41,12 +41,11 @@ pub use expire_elements::{ElementUse, ExpiredElements};
 use flushed::FlushedStores;
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
-use slots::HiddenSlots;
 pub use watch::Watched;
 
 use crate::value::Value;
 use ahash::RandomState;
-use dovetail_base::hash_slot::SLOTS;
+use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_memory::{PageSource, Store};
@@ -79,6 +78,13 @@ pub enum AfterVisit {
     Free,
 }
 
+/// Slot `s` is bit `s % 8` of byte `s / 8`.
+type SlotBits = [u8; SLOTS as usize / 8];
+
+fn has_slot(bits: &SlotBits, slot: u16) -> bool {
+    bits[usize::from(slot / 8)] >> (slot % 8) & 1 == 1
+}
+
 /// All databases.
 pub struct Keyspace {
     dbs: Vec<Db>,
@@ -108,7 +114,9 @@ pub struct Keyspace {
     eviction: Eviction,
     /// The store for cold values; `None` if all values stay in memory.
     tier: Option<Rc<Tier>>,
-    hidden_slots: HiddenSlots,
+    /// A bit for each hash slot whose keys are hidden from commands that list or count keys. These keys are arriving
+    /// from another node, or are being removed.
+    hidden_slots: Option<Box<SlotBits>>,
 }
 
 impl std::fmt::Debug for Keyspace {
@@ -158,7 +166,7 @@ impl Keyspace {
             flushed: FlushedStores::default(),
             records_removed: false,
             tier: None,
-            hidden_slots: HiddenSlots::default(),
+            hidden_slots: None,
         }
     }
 
@@ -203,11 +211,11 @@ impl Keyspace {
     pub fn walk<E>(
         &mut self,
         index: DbIndex,
-        shown: AfterVisit,
+        after: AfterVisit,
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let db = &mut self.dbs[index.index()];
-        match shown {
+        match after {
             AfterVisit::Keep => db.store().each_in_memory_order(visit),
             AfterVisit::Free => db.store_mut().drain_in_memory_order(visit),
         }
@@ -392,7 +400,8 @@ impl Keyspace {
     /// Sets whether clients cache keys (client-side caching). If they do, every change of a key is noted.
     pub fn note_all_changes(&mut self, is_on: bool) {
         for db in &mut self.dbs {
-            db.observers.set_copies(is_on);
+            db.observers.is_cached = is_on;
+            db.observers.note_clients();
         }
     }
 
@@ -452,14 +461,14 @@ impl Keyspace {
 
     /// Empties one database and returns how many keys it had. [`Self::free_some`] frees them over several turns.
     pub fn flush(&mut self, index: DbIndex) -> usize {
-        let (removed, store) = self.dbs[index.index()].take_contents(Rc::clone(&self.pages));
-        self.common.count_changes(removed as u64);
-        if let Some(store) = store {
-            debug_assert_eq!(store.len(), removed, "the number of removed keys");
+        let db = &mut self.dbs[index.index()];
+        let removed = db.len();
+        if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
             self.flushed.add(store);
-            self.eviction.open_policy(&mut self.dbs[index.index()]);
+            self.eviction.install(self.eviction.policy, db);
         }
-        debug_assert!(self.peek_db(index).is_empty(), "keys are left");
+        self.common.count_changes(removed as u64);
+        debug_assert!(db.is_empty(), "keys are left");
         removed
     }
 
@@ -478,29 +487,25 @@ impl Keyspace {
     pub fn begin_capture(&mut self, to: &Rc<dyn DatasetCapture>) {
         self.end_capture();
         for (index, db) in (0..).map(DbIndex).zip(&mut self.dbs) {
-            let capture = DbCapture::new(index, Rc::clone(to), Rc::clone(&self.common));
-            db.store_mut().begin_capture(Rc::new(capture));
+            db.store.begin_capture(Rc::new(DbCapture {
+                db: index,
+                to: Rc::clone(to),
+                common: Rc::clone(&self.common),
+                at_ms: self.common.clock.get(),
+            }));
         }
     }
 
     /// Passes more records to the running capture while `goes_on` returns true. Returns whether records remain.
     pub fn capture_some(&mut self, goes_on: &mut dyn FnMut() -> bool) -> bool {
-        let mut stores = self.stores();
-        if let Some(store) = stores.find(|store| store.is_capturing_record()) {
+        let mut has_more = |store: &mut Store<Value>| {
             store.capture_some(goes_on);
-            if store.is_capturing() {
-                return true;
-            }
-        }
-        drop(stores);
-        // Begin with the contents of flushed databases: their memory can be freed once they are captured.
-        for store in self.stores() {
-            store.capture_some(goes_on);
-            if store.is_capturing() {
-                return true;
-            }
-        }
-        false
+            store.is_capturing()
+        };
+        // First finish the store in which a long value is partly captured. Then begin with the contents of flushed
+        // databases: their memory can be freed once they are captured.
+        let begun = self.stores().find(|store| store.is_capturing_record());
+        begun.is_some_and(&mut has_more) || self.stores().any(has_more)
     }
 
     /// Ends the capture, whether it is complete or not.
@@ -518,20 +523,25 @@ impl Keyspace {
     /// Sets the hash slots whose keys are hidden from commands that list or count keys; `None` hides none. Slot `s`
     /// is bit `s % 8` of byte `s / 8`.
     pub fn hide_slots(&mut self, slots: Option<&[u8; SLOTS as usize / 8]>) {
-        self.hidden_slots = HiddenSlots::new(slots);
+        self.hidden_slots = slots.map(|bits| Box::new(*bits));
     }
 
     /// Whether `key` is in a hash slot that is hidden from commands that list or count keys.
     #[must_use]
     #[inline]
     pub fn is_hidden(&self, key: &[u8]) -> bool {
-        self.hidden_slots.has_key(key)
+        let hidden = self.hidden_slots.as_ref();
+        hidden.is_some_and(|bits| has_slot(bits, slot_of(key)))
     }
 
     /// The number of keys of a database in hash slots that are hidden from commands that list or count keys.
     #[must_use]
     pub fn hidden_keys(&self, db: DbIndex) -> usize {
-        self.hidden_slots.count_keys(self.peek_db(db))
+        let Some(bits) = &self.hidden_slots else {
+            return 0;
+        };
+        let slots = (0..SLOTS).filter(|slot| has_slot(bits, *slot));
+        slots.map(|slot| self.peek_db(db).count_in_slot(slot)).sum()
     }
 
     /// Removes up to `most` keys of a hash slot that this node no longer owns, or that a command empties. Returns

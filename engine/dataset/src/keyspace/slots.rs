@@ -1,7 +1,6 @@
-//! The keys of one hash slot: counting, listing and hiding them. Only the nodes of a cluster need this.
+//! Counts and lists the keys of one hash slot. Only the nodes of a cluster need this.
 
 use super::{Db, Entry};
-use dovetail_base::hash_slot::{SLOTS, slot_of};
 
 const NO_SLOTS: &str = "only a keyspace with slots knows the keys of a slot";
 
@@ -9,7 +8,7 @@ impl Db {
     /// The number of keys in a hash slot. Expired keys that were not removed yet count.
     #[must_use]
     pub fn count_in_slot(&self, slot: u16) -> usize {
-        debug_assert!(self.hasher().knows_slots(), "{NO_SLOTS}");
+        debug_assert!(self.hasher.knows_slots(), "{NO_SLOTS}");
         self.store().group_len(slot)
     }
 
@@ -44,38 +43,9 @@ impl Db {
         most: usize,
         visit: &mut dyn FnMut(Entry<'_>),
     ) -> u64 {
-        debug_assert!(self.hasher().knows_slots(), "{NO_SLOTS}");
+        debug_assert!(self.hasher.knows_slots(), "{NO_SLOTS}");
         self.store().scan_group(slot, cursor, most, visit)
     }
-}
-
-/// A bitmap of the hash slots whose keys are hidden from commands that list or count keys. These keys are arriving
-/// from another node, or are being removed.
-#[derive(Debug, Default)]
-pub(super) struct HiddenSlots(Option<Box<[u8; SLOTS as usize / 8]>>);
-
-impl HiddenSlots {
-    pub(super) fn new(bits: Option<&[u8; SLOTS as usize / 8]>) -> Self {
-        Self(bits.map(|bits| Box::new(*bits)))
-    }
-
-    #[inline]
-    pub(super) fn has_key(&self, key: &[u8]) -> bool {
-        self.0
-            .as_ref()
-            .is_some_and(|bits| has_slot(bits, slot_of(key)))
-    }
-
-    /// The number of keys of `db` that are in the hidden hash slots.
-    pub(super) fn count_keys(&self, db: &Db) -> usize {
-        let Some(bits) = &self.0 else { return 0 };
-        let slots = (0..SLOTS).filter(|slot| has_slot(bits, *slot));
-        slots.map(|slot| db.count_in_slot(slot)).sum()
-    }
-}
-
-fn has_slot(bits: &[u8; SLOTS as usize / 8], slot: u16) -> bool {
-    bits[usize::from(slot / 8)] >> (slot % 8) & 1 == 1
 }
 
 #[cfg(test)]

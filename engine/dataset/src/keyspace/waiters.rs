@@ -29,7 +29,6 @@ impl Waiters {
         }
     }
 
-    /// Whether a client waits for `key`.
     pub(super) fn has(&self, key: &[u8]) -> bool {
         self.queues.contains_key(key)
     }

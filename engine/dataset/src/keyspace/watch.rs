@@ -22,7 +22,7 @@ struct Watcher {
     /// When the client ran WATCH, in unix milliseconds. Removing fields or members that had already expired by then
     /// does not abort its transaction.
     since_ms: u64,
-    /// Whether the key existed then.
+    /// Whether the key existed when the client ran WATCH.
     was_there: bool,
 }
 
@@ -49,7 +49,6 @@ impl Watch {
         self.watchers.values().map(Vec::len).sum()
     }
 
-    /// Whether `conn` watches `key`.
     pub(super) fn has(&self, key: &[u8], conn: ConnId) -> bool {
         self.watchers(key).any(|watcher| watcher == conn)
     }
@@ -93,7 +92,6 @@ impl Watch {
         );
     }
 
-    /// The clients that watch `key`.
     pub(super) fn watchers(&self, key: &[u8]) -> impl Iterator<Item = ConnId> {
         self.watchers_before(key, u64::MAX)
     }

@@ -2,8 +2,8 @@
 //!
 //! Redis writes the earliest deadline first. In the hash table encoding, the other deadlines are relative to it.
 
-use super::error::{RdbErrorKind, StepResult};
-use super::input::{Input, Source};
+use super::error::StepResult;
+use super::input::Input;
 use super::value_types;
 use super::values::with_copied_string;
 use crate::value::expiring::ElementLoader;
@@ -41,9 +41,9 @@ pub(super) struct ElementReader {
 }
 
 impl ElementReader {
-    /// Reads the header that precedes the number of elements, and returns the earliest deadline.
-    pub(super) fn begin<S: Source>(kind: u8, input: &mut Input<S>) -> StepResult<u64, S::Error> {
-        if kind == value_types::HASH_DEADLINES_VALKEY {
+    /// Reads the earliest deadline, which Redis writes before the number of elements. Returns 0 if there is none.
+    pub(super) fn earliest(kind: u8, input: &mut Input<'_>) -> StepResult<u64> {
+        if !may_have_deadlines(kind) || kind == value_types::HASH_DEADLINES_VALKEY {
             return Ok(0);
         }
         // A negative number means that no element has a deadline.
@@ -60,13 +60,12 @@ impl ElementReader {
         }
     }
 
-    /// Reads the next element.
-    pub(super) fn add<S: Source>(
+    pub(super) fn add(
         &mut self,
         kind: u8,
-        input: &mut Input<S>,
+        input: &mut Input<'_>,
         out: &mut Vec<u8>,
-    ) -> StepResult<(), S::Error> {
+    ) -> StepResult<()> {
         let mut deadline = None;
         if kind != value_types::HASH_DEADLINES_VALKEY
             && let Some(behind) = input.length()?.checked_sub(1)
@@ -76,25 +75,21 @@ impl ElementReader {
         }
         let Self { loader, limits, .. } = self;
         if kind == value_types::SET_DEADLINES {
-            let member = input.string()?;
-            loader.add(input.bytes(&member), &[], deadline, limits)?;
-            return Ok(());
+            return Ok(loader.add(input.string()?, &[], deadline, limits)?);
         }
         with_copied_string(input, out, |input, field| {
             let value = input.string()?;
             if kind != value_types::HASH_DEADLINES_VALKEY {
-                loader.add(field, input.bytes(&value), deadline, limits)?;
-                return Ok(());
+                return Ok(loader.add(field, value, deadline, limits)?);
             }
             // Copy the value: reading the deadline that follows overwrites the input buffer.
-            let value = input.bytes(&value).to_vec();
+            let value = value.to_vec();
             let at = i64::from_le_bytes(input.array()?);
             let deadline = match at {
                 -1 => None,
                 _ => Some(u64::try_from(at).map_err(|_| InvalidValue::Deadline)?),
             };
-            loader.add(field, &value, deadline, limits)?;
-            Ok(())
+            Ok(loader.add(field, &value, deadline, limits)?)
         })
     }
 
@@ -112,12 +107,12 @@ pub(super) fn from_listpack(
     pack: &[u8],
     limits: &Limits,
     out: &mut Vec<u8>,
-) -> Result<BuiltValue, RdbErrorKind> {
+) -> StepResult<BuiltValue> {
     let (collection, width) = match kind {
         value_types::HASH_DEADLINES_LISTPACK => (Kind::Hash, 3),
         _ => (Kind::Set, 2),
     };
-    let readable = foreign::examine(pack, &|_| false, &mut |_| {}).map_err(InvalidValue::from)?;
+    let readable = foreign::examine(pack, &|_| false, &mut |_| {})?;
     if !readable.count.is_multiple_of(width) {
         return Err(InvalidValue::Unpaired.into());
     }

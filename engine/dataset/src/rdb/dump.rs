@@ -2,10 +2,11 @@
 //! of FUNCTION DUMP and FUNCTION RESTORE has the sources of libraries instead of a value.
 
 use super::error::StepResult;
-use super::values::{PartialValue, Progress, begin_value};
+use super::input::{Buffered, Input};
+use super::values::{DecodeContext, Dialect, PartialValue, Progress, begin_value};
 use super::{
-    Compression, DecodeContext, Dialect, Input, RdbError, RdbErrorKind, Sink, Source, StepError,
-    VERSION, VerifyChecksum, WriteChecksum, WriteOptions, Writer, opcodes, value_types,
+    Compression, RdbError, RdbErrorKind, Sink, Source, VERSION, VerifyChecksum, WriteOptions,
+    Writer, opcodes, value_types,
 };
 use crate::value::parts::PartStart;
 use crate::value::restore::{BuiltBody, BuiltValue, Limits, string_from_bytes};
@@ -36,21 +37,17 @@ const _: () = assert!(FOOTER_BYTES == size_of::<u16>() + CHECKSUM_BYTES);
 /// Serializes the value of `entry` into the payload that DUMP returns.
 #[must_use]
 pub fn dump(entry: EntryRef<'_, Value>, compression: Compression) -> Vec<u8> {
-    let options = WriteOptions {
-        compression,
-        checksum: WriteChecksum::On,
-    };
-    match Writer::new(Vec::new(), options).payload(entry) {
-        Ok(payload) => payload,
-        Err(never) => match never {},
-    }
+    let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(compression));
+    writer.encoder().payload(entry);
+    writer.into_sink()
 }
 
 /// Serializes a large value for this server's own use: without compression and checksum, and without any loss. Of a
 /// stream, it has only the counters and the groups: [`Stream::pack`] writes the rest.
 pub(crate) fn dump_exactly(entry: EntryRef<'_, Value>) -> Vec<u8> {
-    let Ok(payload) = Writer::new(Vec::new(), WriteOptions::PLAIN).exact_payload(entry);
-    payload
+    let mut writer = Writer::new(Vec::new(), WriteOptions::PLAIN);
+    writer.encoder().exact_payload(entry);
+    writer.into_sink()
 }
 
 /// Converts `payload`, which this server has accepted, to a version that Redis 7.0 accepts. `None` if Redis 7.0 does
@@ -82,12 +79,8 @@ impl PartialDump {
     /// Starts an empty DUMP payload.
     #[must_use]
     pub fn new(compression: Compression) -> Self {
-        let options = WriteOptions {
-            compression,
-            checksum: WriteChecksum::On,
-        };
-        let mut writer = Writer::new(Vec::new(), options);
-        writer.serve_clients();
+        let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(compression));
+        writer.encoder().serve_clients();
         let from = PartStart::BEGINNING;
         Self { writer, from }
     }
@@ -97,9 +90,9 @@ impl PartialDump {
     pub fn advance(&mut self, entry: EntryRef<'_, Value>) -> bool {
         let until = self.writer.written() + STEP_BYTES;
         while self.writer.written() < until {
-            match self.writer.payload_part(entry, self.from) {
-                Ok(Some(next)) => self.from = next,
-                Ok(None) => return true,
+            match self.writer.encoder().payload_part(entry, self.from) {
+                Some(next) => self.from = next,
+                None => return true,
             }
         }
         false
@@ -107,9 +100,9 @@ impl PartialDump {
 
     /// The complete payload, in pieces.
     #[must_use]
-    pub fn finish(self) -> Vec<Bytes> {
-        let Ok(pieces) = self.writer.end_value_payload();
-        pieces
+    pub fn finish(mut self) -> Vec<Bytes> {
+        self.writer.encoder().end_payload();
+        self.writer.into_sink()
     }
 }
 
@@ -119,16 +112,12 @@ pub fn dump_functions<'s>(
     sources: impl Iterator<Item = &'s [u8]>,
     compression: Compression,
 ) -> Vec<u8> {
-    let options = WriteOptions {
-        compression,
-        checksum: WriteChecksum::On,
-    };
-    let mut writer = Writer::new(Vec::new(), options);
+    let mut writer = Writer::new(Vec::new(), WriteOptions::with_checksum(compression));
     for source in sources {
         let Ok(()) = writer.function(source);
     }
-    let Ok(payload) = writer.end_payload(VERSION);
-    payload
+    writer.encoder().end_payload();
+    writer.into_sink()
 }
 
 /// A sink that only counts the bytes.
@@ -148,12 +137,11 @@ impl Sink for ByteCounter {
 pub fn serialized_length(entry: EntryRef<'_, Value>, compression: Compression) -> usize {
     let options = WriteOptions {
         compression,
-        checksum: WriteChecksum::Off,
+        ..WriteOptions::PLAIN
     };
-    match Writer::new(ByteCounter(0), options).payload(entry) {
-        Ok(ByteCounter(bytes)) => bytes - TYPE_BYTES - FOOTER_BYTES,
-        Err(never) => match never {},
-    }
+    let mut writer = Writer::new(ByteCounter(0), options);
+    writer.encoder().payload(entry);
+    writer.into_sink().0 - TYPE_BYTES - FOOTER_BYTES
 }
 
 /// Why a payload is refused.
@@ -184,15 +172,8 @@ pub struct Restored {
 }
 
 impl Restored {
-    /// The value, if it is a stream.
     pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
-        let BuiltBody::Object(value) = &mut self.made.body else {
-            return None;
-        };
-        match &mut **value {
-            Value::Stream(stream) => Some(stream),
-            _ => None,
-        }
+        self.made.stream_mut()
     }
 
     /// Calls `put` with the type tag and the body of a record for the restored value.
@@ -242,10 +223,8 @@ pub fn restore(
     let (content, dialect) = without_footer(payload, check).ok_or(PayloadError::Footer)?;
     let mut reader = ValueReader::new(content, content.len(), limits, dialect);
     loop {
-        match reader.advance() {
-            Ok(None) => {}
-            Ok(Some(made)) => return Ok(reader.finish(made)),
-            Err(error) => return Err(PayloadError::Value(error)),
+        if let Some(made) = reader.advance()? {
+            return Ok(reader.finish(made));
         }
     }
 }
@@ -297,8 +276,7 @@ impl PartialRestore {
         } else if let Some(text) = plain_string(&self.payload) {
             self.result = Some(Ok(string_from_bytes(text)));
         } else {
-            let made = self.reader.advance().map_err(PayloadError::Value);
-            self.result = made.transpose();
+            self.result = self.reader.advance().transpose();
         }
         self.result.is_some()
     }
@@ -348,15 +326,14 @@ pub fn restore_functions(
 ) -> Result<Vec<Vec<u8>>, FunctionPayloadError> {
     let content = without_footer(payload, check);
     let (content, _) = content.ok_or(FunctionPayloadError::Footer)?;
-    let mut input = Input::new(content, None, Some(content.len()));
+    let input: &mut Input<'_> = &mut Buffered::of_known_len(content, content.len());
     let mut sources = Vec::new();
     while input.offset() < content.len() as u64 {
         if !matches!(input.byte(), Ok(opcodes::FUNCTION)) {
             return Err(FunctionPayloadError::OtherType);
         }
-        let source = input.string();
-        let source = source.map_err(|_| FunctionPayloadError::Damaged)?;
-        sources.push(input.bytes(&source).to_vec());
+        let source = input.string().map_err(|_| FunctionPayloadError::Damaged)?;
+        sources.push(source.to_vec());
     }
     Ok(sources)
 }
@@ -364,10 +341,7 @@ pub fn restore_functions(
 /// Strips the version and checksum from a payload. Returns the rest, and whether Redis or Valkey wrote it; `None` if
 /// the version is unsupported or the checksum is wrong.
 fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)> {
-    let (content, footer) = payload
-        .len()
-        .checked_sub(FOOTER_BYTES)
-        .map(|len| payload.split_at(len))?;
+    let (content, footer) = payload.split_at(payload.len().checked_sub(FOOTER_BYTES)?);
     let (version, stored) = footer.split_first_chunk()?;
     let dialect = Dialect::of(u16::from_le_bytes(*version), check.versions)?;
     let summed = &payload[..content.len() + size_of::<u16>()];
@@ -380,7 +354,7 @@ fn without_footer(payload: &[u8], check: FooterCheck) -> Option<(&[u8], Dialect)
 /// Reads the value of a payload in steps.
 #[derive(Debug)]
 struct ValueReader<S> {
-    input: Input<S>,
+    input: Buffered<S>,
     /// The length of the serialized value in bytes. The value must end exactly there.
     len: usize,
     context: DecodeContext,
@@ -393,7 +367,7 @@ struct ValueReader<S> {
 impl<S: Source<Error = Infallible>> ValueReader<S> {
     fn new(content: S, len: usize, limits: Limits, dialect: Dialect) -> Self {
         Self {
-            input: Input::new(content, None, Some(len)),
+            input: Buffered::of_known_len(content, len),
             len,
             context: DecodeContext::new(limits, dialect),
             bytes: Vec::new(),
@@ -403,20 +377,20 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
     }
 
     /// Reads the next elements. Returns the value when it is complete.
-    fn advance(&mut self) -> Result<Option<BuiltValue>, RdbError> {
-        self.step().map_err(|error| match error {
-            StepError::Source(never) => match never {},
-            StepError::Format(reason) => RdbError {
+    fn advance(&mut self) -> Result<Option<BuiltValue>, PayloadError> {
+        self.decode_part().map_err(|reason| {
+            PayloadError::Value(RdbError {
                 offset: self.input.offset(),
                 key: None,
                 value_type: self.kind,
                 reason,
-            },
+            })
         })
     }
 
-    fn step(&mut self) -> StepResult<Option<BuiltValue>, Infallible> {
-        let (input, context, bytes) = (&mut self.input, &mut self.context, &mut self.bytes);
+    fn decode_part(&mut self) -> StepResult<Option<BuiltValue>> {
+        let input: &mut Input<'_> = &mut self.input;
+        let (context, bytes) = (&mut self.context, &mut self.bytes);
         let progress = match self.partial.take() {
             Some(partial) => partial.read_more(input, context, bytes)?,
             None => {
@@ -431,7 +405,7 @@ impl<S: Source<Error = Infallible>> ValueReader<S> {
                 Ok(None)
             }
             Progress::Done(_) if self.input.offset() != self.len as u64 => {
-                Err(RdbErrorKind::TrailingBytes.into())
+                Err(RdbErrorKind::TrailingBytes)
             }
             Progress::Done(made) => Ok(Some(made)),
         }

@@ -66,72 +66,65 @@ impl From<InvalidValue> for RdbErrorKind {
     }
 }
 
+impl From<Unreadable> for RdbErrorKind {
+    fn from(unreadable: Unreadable) -> Self {
+        Self::InvalidValue(unreadable.into())
+    }
+}
+
 impl fmt::Display for RdbErrorKind {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = match self {
-            Self::NotRdb => "this is not an RDB file: it does not begin with REDIS or VALKEY",
-            Self::Version(version) => {
-                return write!(
-                    out,
-                    "the RDB version {version} is not supported, only REDIS0001 to REDIS{VERSION_MAX:04} \
-                     and VALKEY{:03} to VALKEY{:03}; with `rdb-version-check relaxed`, the server tries newer ones",
-                    VALKEY_VERSIONS.start(),
-                    VALKEY_VERSIONS.end()
-                );
+        match self {
+            Self::NotRdb => {
+                out.write_str("this is not an RDB file: it does not begin with REDIS or VALKEY")
             }
-            Self::Truncated => "the file is truncated",
-            Self::Length => "a length has an invalid encoding",
-            Self::StringEncoding(form) => {
-                return write!(out, "a string has the unknown encoding {form}");
-            }
-            Self::Compression => "a compressed string is damaged",
-            Self::InvalidValue(invalid) => invalid_value_text(*invalid),
-            Self::LegacyEncoding(what) => what,
-            Self::Container(container) => {
-                return write!(out, "a list node has the unknown type {container}");
-            }
-            Self::UnknownOpcode(mark) => {
-                return write!(
-                    out,
-                    "the byte {mark} is neither a known type nor a known opcode"
-                );
-            }
-            Self::Foreign { what, remedy } => {
-                return write!(
-                    out,
-                    "this server cannot load {what}; to load the other data, {remedy}"
-                );
-            }
-            Self::Unsupported(what) => return write!(out, "this version does not support {what}"),
-            Self::OldModuleValue(name) => {
-                return write!(
-                    out,
-                    "this value of the module type '{name}' has the format of Redis 4.0's release candidates; \
-                     load the file with a server that has the module, and save again"
-                );
-            }
-            Self::ModuleBlock(name) => {
-                return write!(
-                    out,
-                    "the header of a block of the module type {name} is damaged"
-                );
-            }
+            Self::Version(version) => write!(
+                out,
+                "the RDB version {version} is not supported, only REDIS0001 to REDIS{VERSION_MAX:04} \
+                 and VALKEY{:03} to VALKEY{:03}; with `rdb-version-check relaxed`, the server tries newer ones",
+                VALKEY_VERSIONS.start(),
+                VALKEY_VERSIONS.end()
+            ),
+            Self::Truncated => out.write_str("the file is truncated"),
+            Self::Length => out.write_str("a length has an invalid encoding"),
+            Self::StringEncoding(form) => write!(out, "a string has the unknown encoding {form}"),
+            Self::Compression => out.write_str("a compressed string is damaged"),
+            Self::InvalidValue(invalid) => out.write_str(invalid_value_text(*invalid)),
+            Self::LegacyEncoding(what) => out.write_str(what),
+            Self::Container(kind) => write!(out, "a list node has the unknown type {kind}"),
+            Self::UnknownOpcode(mark) => write!(
+                out,
+                "the byte {mark} is neither a known type nor a known opcode"
+            ),
+            Self::Foreign { what, remedy } => write!(
+                out,
+                "this server cannot load {what}; to load the other data, {remedy}"
+            ),
+            Self::Unsupported(what) => write!(out, "this version does not support {what}"),
+            Self::OldModuleValue(name) => write!(
+                out,
+                "this value of the module type '{name}' has the format of Redis 4.0's release candidates; \
+                 load the file with a server that has the module, and save again"
+            ),
+            Self::ModuleBlock(name) => write!(
+                out,
+                "the header of a block of the module type {name} is damaged"
+            ),
             Self::ModuleItem(kind) => {
-                return write!(out, "an item of a module has the unknown kind {kind}");
+                write!(out, "an item of a module has the unknown kind {kind}")
             }
             Self::ModuleValue(name, Damaged(why)) => {
-                return write!(out, "the value of the type {name} is damaged: {why}");
+                write!(out, "the value of the type {name} is damaged: {why}")
             }
-            Self::TrailingBytes => "there are extra bytes after the end of the value",
-            Self::Checksum { stored, computed } => {
-                return write!(
-                    out,
-                    "CRC error: the file contains {stored:016x}, but its data has {computed:016x}; \
-                     the file was damaged after it was written"
-                );
+            Self::TrailingBytes => {
+                out.write_str("there are extra bytes after the end of the value")
             }
-        };
-        out.write_str(text)
+            Self::Checksum { stored, computed } => write!(
+                out,
+                "CRC error: the file contains {stored:016x}, but its data has {computed:016x}; \
+                 the file was damaged after it was written"
+            ),
+        }
     }
 }
 
@@ -207,24 +200,5 @@ impl<E: fmt::Display> fmt::Display for ReadError<E> {
 
 impl<E: fmt::Debug + fmt::Display> std::error::Error for ReadError<E> {}
 
-/// A [`ReadError`] without its position. [`super::Reader`] adds the position.
-#[derive(Debug)]
-pub(crate) enum StepError<E> {
-    Source(E),
-    Format(RdbErrorKind),
-}
-
-/// The result of a step of reading.
-pub(crate) type StepResult<T, E> = Result<T, StepError<E>>;
-
-impl<E> From<RdbErrorKind> for StepError<E> {
-    fn from(reason: RdbErrorKind) -> Self {
-        Self::Format(reason)
-    }
-}
-
-impl<E> From<InvalidValue> for StepError<E> {
-    fn from(invalid: InvalidValue) -> Self {
-        Self::Format(RdbErrorKind::InvalidValue(invalid))
-    }
-}
+/// The result of a step of reading. [`super::Reader`] adds the position in the file to an error.
+pub(super) type StepResult<T> = Result<T, RdbErrorKind>;

@@ -1,16 +1,11 @@
 //! The formats of snapshots: which servers can load them, and what each cannot store.
 
-use super::write::with_producers;
-use super::{
-    VALKEY_VERSION, VERSION, VERSION_FIELD_DEADLINES, VERSION_MEMBER_DEADLINES, VERSION_PRODUCERS,
-};
-use crate::value::expiring::{Expired, each, is_expiring_tag, summary};
+use super::write::producers_to_save;
+use super::{VALKEY_VERSION, VERSION};
+use crate::value::expiring::{Expired, each, is_expiring_tag, len_and_earliest};
 use crate::value::{Kind, Value, kind_of};
 use dovetail_config::RdbFormat;
 use dovetail_memory::{Body, EntryRef};
-
-/// The RDB version of Redis 5.0 to 6.2.
-const VERSION_REDIS_6: u16 = 9;
 
 /// A snapshot format, named after the Redis or Valkey release that it is meant for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +38,7 @@ impl Format {
     /// The oldest Redis format that can store deadlines of hash fields (if `of_fields`) and of set members (if
     /// `of_members`).
     #[must_use]
-    pub const fn oldest_for(of_fields: bool, of_members: bool) -> Self {
+    pub(crate) const fn oldest_for(of_fields: bool, of_members: bool) -> Self {
         match (of_fields, of_members) {
             (_, true) => Self::Redis812,
             (true, false) => Self::Redis8,
@@ -53,11 +48,11 @@ impl Format {
 
     /// The oldest Redis format that can store the whole value of `entry`, ignoring data that has expired.
     pub(super) fn for_value(entry: EntryRef<'_, Value>) -> Self {
-        if with_producers(entry).is_some() {
+        if producers_to_save(entry).is_some() {
             return Self::Redis86;
         }
         let has_deadlines =
-            is_expiring_tag(entry.tag()) && summary(entry, Expired::Skipped).earliest.is_some();
+            is_expiring_tag(entry.tag()) && len_and_earliest(entry, entry.now_ms()).1.is_some();
         let is_hash = kind_of(entry) == Kind::Hash;
         Self::oldest_for(has_deadlines && is_hash, has_deadlines && !is_hash)
     }
@@ -66,11 +61,11 @@ impl Format {
     #[must_use]
     pub const fn version(self) -> u16 {
         match self {
-            Self::Redis6 => VERSION_REDIS_6,
+            Self::Redis6 => 9,
             Self::Redis7 => VERSION,
-            Self::Redis8 => VERSION_FIELD_DEADLINES,
-            Self::Redis86 => VERSION_PRODUCERS,
-            Self::Redis812 => VERSION_MEMBER_DEADLINES,
+            Self::Redis8 => 12,
+            Self::Redis86 => 13,
+            Self::Redis812 => 17,
             Self::Valkey9 => VALKEY_VERSION,
         }
     }
@@ -86,7 +81,7 @@ impl Format {
 
     /// Whether this format can store deadlines for the fields or members of a value of type `kind`.
     #[must_use]
-    pub const fn has_deadlines(self, kind: Kind) -> bool {
+    pub(crate) const fn has_deadlines(self, kind: Kind) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 => false,
             Self::Redis8 | Self::Redis86 | Self::Valkey9 => matches!(kind, Kind::Hash),
@@ -120,7 +115,7 @@ impl Format {
     #[must_use]
     pub fn omission(self, entry: EntryRef<'_, Value>) -> Option<(Omission, u64)> {
         if let Body::Object(Value::Stream(stream)) = entry.body() {
-            if with_producers(entry).is_some() && !self.has_idempotent_ids() {
+            if producers_to_save(entry).is_some() && !self.has_idempotent_ids() {
                 return Some((Omission::IdempotentIds, 1));
             }
             if !self.has_stream_counters() {

@@ -3,17 +3,21 @@
 //! Invariant: a false length in the input cannot cause a huge allocation. The buffer of a long string grows only as
 //! its bytes arrive, and the decompressed length is limited by the compressed length.
 
-use super::error::{RdbErrorKind, StepError, StepResult};
+use super::error::{RdbErrorKind, StepResult};
+use crate::value::string::INLINE_BYTES_MAX;
 use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
+use dovetail_memory::listpack::foreign;
+use std::borrow::Cow;
+use std::convert::Infallible;
 use std::ops::Range;
 
 /// Where a reader gets its bytes.
 pub trait Source {
     /// The error of the source.
-    type Error;
+    type Error: std::fmt::Debug;
 
     /// Writes the next bytes to the beginning of `into`, which is not empty, and returns their number. 0 is
     /// the end of the data.
@@ -24,7 +28,7 @@ pub trait Source {
 }
 
 impl Source for &[u8] {
-    type Error = std::convert::Infallible;
+    type Error = Infallible;
 
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, Self::Error> {
         let len = self.len().min(into.len());
@@ -36,7 +40,7 @@ impl Source for &[u8] {
 }
 
 impl Source for Bytes {
-    type Error = std::convert::Infallible;
+    type Error = Infallible;
 
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, Self::Error> {
         let len = self.len().min(into.len());
@@ -58,24 +62,21 @@ const _: () = assert!(
 );
 
 /// The prefix of a string or number in a snapshot: either a length, or the code of a special encoding.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LengthOrEncoding {
+enum Prefix {
     Length(u64),
     Encoding(u8),
 }
 
-/// Where the bytes of the string that was just read are stored. Valid until the next read.
-#[derive(Clone, Debug)]
-pub(crate) enum StringLocation {
-    Int(Digits),
+/// The field of [`Buffered`] that holds the string which was just read.
+enum Location {
+    Digits,
     Buffer(Range<usize>),
     Scratch,
 }
 
 /// A source with a buffer and a checksum.
 #[derive(Debug)]
-pub(crate) struct Input<S> {
-    source: S,
+pub(super) struct Buffered<S: ?Sized> {
     buffer: Box<[u8]>,
     /// Position of the next byte in the buffer.
     at: usize,
@@ -86,43 +87,59 @@ pub(crate) struct Input<S> {
     /// Offset of the buffer's first byte in the source.
     base: u64,
     crc: Option<Crc64>,
+    /// The last string that was compressed, or too long for the buffer.
     scratch: Vec<u8>,
+    /// The last string that was encoded as an integer.
+    digits: Digits,
     /// Offset of the element that is being read, for errors.
     pub(super) element_offset: u64,
+    pub(super) source: S,
 }
 
-impl<S: Source> Input<S> {
-    /// Creates a buffered reader for `source`. If the total length `len` is known, a short input gets a small
-    /// buffer.
-    pub(crate) fn new(source: S, crc: Option<Crc64>, len: Option<usize>) -> Self {
-        let room = len.map_or(BUFFER_BYTES, |len| {
-            len.clamp(BUFFER_BYTES_MIN, BUFFER_BYTES)
-        });
+/// A [`Buffered`] source of any type. All code that decodes uses this type, so that it is compiled only once. The
+/// source is called only to fill the buffer.
+pub(super) type Input<'s> = Buffered<dyn Source<Error = Infallible> + 's>;
+
+impl<S> Buffered<S> {
+    /// Reads a whole snapshot. `crc`: `None` computes no checksum.
+    pub(super) fn new(source: S, crc: Option<Crc64>) -> Self {
         Self {
-            source,
-            buffer: vec![0; room].into_boxed_slice(),
+            crc,
+            ..Self::of_known_len(source, BUFFER_BYTES)
+        }
+    }
+
+    /// Reads `len` bytes without a checksum. A short input gets a small buffer.
+    pub(super) fn of_known_len(source: S, len: usize) -> Self {
+        Self {
+            buffer: vec![0; len.clamp(BUFFER_BYTES_MIN, BUFFER_BYTES)].into_boxed_slice(),
             at: 0,
             end: 0,
             checksummed: 0,
             base: 0,
-            crc,
+            crc: None,
             scratch: Vec::new(),
+            digits: Digits::of(0),
             element_offset: 0,
+            source,
         }
     }
+}
 
+impl<S: ?Sized> Buffered<S> {
     /// Offset of the next byte.
     #[inline]
-    pub(crate) fn offset(&self) -> u64 {
+    pub(super) fn offset(&self) -> u64 {
         self.base + self.at as u64
     }
 
-    /// Returns the source, and the buffered bytes that have not been read.
-    pub(super) fn into_rest(self) -> (S, Vec<u8>) {
-        let rest = self.buffer[self.at..self.end].to_vec();
-        (self.source, rest)
+    /// The buffered bytes that have not been read.
+    pub(super) fn unread(&self) -> &[u8] {
+        &self.buffer[self.at..self.end]
     }
+}
 
+impl Input<'_> {
     /// Adds the bytes that were read since the last call to the checksum.
     fn update_checksum(&mut self) {
         debug_assert!(
@@ -143,7 +160,7 @@ impl<S: Source> Input<S> {
 
     /// Makes sure that the next `len` bytes are in the buffer. `len` is at most the size of the buffer.
     #[inline]
-    fn ensure_buffered(&mut self, len: usize) -> StepResult<(), S::Error> {
+    fn ensure_buffered(&mut self, len: usize) -> StepResult<()> {
         if self.end - self.at >= len {
             return Ok(());
         }
@@ -151,7 +168,7 @@ impl<S: Source> Input<S> {
     }
 
     #[cold]
-    fn refill(&mut self, len: usize) -> StepResult<(), S::Error> {
+    fn refill(&mut self, len: usize) -> StepResult<()> {
         debug_assert!(
             len <= self.buffer.len(),
             "{len} bytes do not fit into the buffer: the data would seem to be truncated"
@@ -162,10 +179,9 @@ impl<S: Source> Input<S> {
         self.end -= self.at;
         (self.at, self.checksummed) = (0, 0);
         while self.end < len {
-            let got = self.source.fill(&mut self.buffer[self.end..]);
-            let got = got.map_err(StepError::Source)?;
+            let Ok(got) = self.source.fill(&mut self.buffer[self.end..]);
             if got == 0 {
-                return Err(RdbErrorKind::Truncated.into());
+                return Err(RdbErrorKind::Truncated);
             }
             self.end += got;
             debug_assert!(
@@ -178,7 +194,7 @@ impl<S: Source> Input<S> {
 
     /// Returns the next byte without consuming it.
     #[inline]
-    pub(super) fn peek(&mut self) -> StepResult<u8, S::Error> {
+    pub(super) fn peek(&mut self) -> StepResult<u8> {
         self.element_offset = self.offset();
         self.ensure_buffered(1)?;
         Ok(self.buffer[self.at])
@@ -191,17 +207,15 @@ impl<S: Source> Input<S> {
         self.at += 1;
     }
 
-    /// Reads a byte.
     #[inline]
-    pub(crate) fn byte(&mut self) -> StepResult<u8, S::Error> {
+    pub(super) fn byte(&mut self) -> StepResult<u8> {
         let byte = self.peek()?;
         self.at += 1;
         Ok(byte)
     }
 
-    /// Reads `N` bytes.
     #[inline]
-    pub(super) fn array<const N: usize>(&mut self) -> StepResult<[u8; N], S::Error> {
+    pub(super) fn array<const N: usize>(&mut self) -> StepResult<[u8; N]> {
         const { assert!(N <= BUFFER_BYTES_MIN, "the array fits into any buffer") }
         self.element_offset = self.offset();
         self.ensure_buffered(N)?;
@@ -211,70 +225,86 @@ impl<S: Source> Input<S> {
         Ok(array)
     }
 
-    /// Reads a length or a special encoding.
     #[inline]
-    fn length_or_encoding(&mut self) -> StepResult<LengthOrEncoding, S::Error> {
+    fn prefix(&mut self) -> StepResult<Prefix> {
         let first = self.byte()?;
-        match first >> 6 {
-            0 => Ok(LengthOrEncoding::Length(u64::from(first))),
-            1 => {
-                let low = self.byte()?;
-                Ok(LengthOrEncoding::Length(
-                    u64::from(first & 0x3f) << 8 | u64::from(low),
-                ))
-            }
-            2 => self.long_length(first),
-            _ => Ok(LengthOrEncoding::Encoding(first & 0x3f)),
-        }
+        Ok(Prefix::Length(match first >> 6 {
+            0 => first.into(),
+            1 => u64::from(first & 0x3f) << 8 | u64::from(self.byte()?),
+            2 => self.long_length(first)?,
+            _ => return Ok(Prefix::Encoding(first & 0x3f)),
+        }))
     }
 
-    fn long_length(&mut self, first: u8) -> StepResult<LengthOrEncoding, S::Error> {
+    fn long_length(&mut self, first: u8) -> StepResult<u64> {
         match first {
-            0x80 => Ok(LengthOrEncoding::Length(
-                u32::from_be_bytes(self.array()?).into(),
-            )),
-            0x81 => Ok(LengthOrEncoding::Length(u64::from_be_bytes(self.array()?))),
-            _ => Err(RdbErrorKind::Length.into()),
+            0x80 => Ok(u32::from_be_bytes(self.array()?).into()),
+            0x81 => Ok(u64::from_be_bytes(self.array()?)),
+            _ => Err(RdbErrorKind::Length),
         }
     }
 
     /// Reads a length, a count or another unsigned number.
     #[inline]
-    pub(super) fn length(&mut self) -> StepResult<u64, S::Error> {
-        match self.length_or_encoding()? {
-            LengthOrEncoding::Length(length) => Ok(length),
-            LengthOrEncoding::Encoding(_) => Err(RdbErrorKind::Length.into()),
+    pub(super) fn length(&mut self) -> StepResult<u64> {
+        match self.prefix()? {
+            Prefix::Length(length) => Ok(length),
+            Prefix::Encoding(_) => Err(RdbErrorKind::Length),
         }
     }
 
-    /// Reads a string. [`Self::bytes`] returns its bytes.
+    /// Reads a string in any of its encodings.
     #[inline]
-    pub(super) fn string(&mut self) -> StepResult<StringLocation, S::Error> {
+    pub(super) fn string(&mut self) -> StepResult<&[u8]> {
+        let location = self.locate_string()?;
+        Ok(self.bytes(location))
+    }
+
+    /// Like [`Self::string`], but gives away the scratch buffer if that holds a long string. The caller can then keep
+    /// the string without a copy.
+    #[inline]
+    pub(super) fn string_to_keep(&mut self) -> StepResult<Cow<'_, [u8]>> {
+        Ok(match self.locate_string()? {
+            Location::Scratch if self.scratch.len() > INLINE_BYTES_MAX => {
+                Cow::Owned(std::mem::take(&mut self.scratch))
+            }
+            location => Cow::Borrowed(self.bytes(location)),
+        })
+    }
+
+    /// Reads a string that holds a listpack. Checks and removes its total length and its end mark.
+    pub(super) fn listpack(&mut self) -> StepResult<&[u8]> {
+        Ok(foreign::strip(self.string()?)?)
+    }
+
+    #[inline]
+    fn locate_string(&mut self) -> StepResult<Location> {
         let start = self.offset();
-        let text = match self.length_or_encoding()? {
-            LengthOrEncoding::Length(len) => match usize::try_from(len) {
+        let location = match self.prefix()? {
+            Prefix::Length(len) => match usize::try_from(len) {
                 Ok(len) if len <= self.buffer.len() => {
                     self.ensure_buffered(len)?;
                     self.at += len;
-                    StringLocation::Buffer(self.at - len..self.at)
+                    Location::Buffer(self.at - len..self.at)
                 }
                 _ => self.long_string(len)?,
             },
-            LengthOrEncoding::Encoding(form) => self.encoded_string(form)?,
+            Prefix::Encoding(form) => self.encoded_string(form)?,
         };
         self.element_offset = start;
-        Ok(text)
+        Ok(location)
     }
 
-    fn encoded_string(&mut self, form: u8) -> StepResult<StringLocation, S::Error> {
+    fn encoded_string(&mut self, form: u8) -> StepResult<Location> {
         let number = match form {
             0 => i64::from(i8::from_le_bytes(self.array()?)),
             1 => i64::from(i16::from_le_bytes(self.array()?)),
             2 => i64::from(i32::from_le_bytes(self.array()?)),
             3 => return self.compressed_string(),
-            _ => return Err(RdbErrorKind::StringEncoding(form).into()),
+            _ => return Err(RdbErrorKind::StringEncoding(form)),
         };
-        Ok(StringLocation::Int(Digits::of(number)))
+        self.digits = Digits::of(number);
+        Ok(Location::Digits)
     }
 
     fn clear_scratch(&mut self) {
@@ -283,16 +313,15 @@ impl<S: Source> Input<S> {
     }
 
     #[cold]
-    fn long_string(&mut self, len: u64) -> StepResult<StringLocation, S::Error> {
+    fn long_string(&mut self, len: u64) -> StepResult<Location> {
         self.clear_scratch();
         let mut scratch = std::mem::take(&mut self.scratch);
-        let read = self.read_long(len, &mut scratch);
+        self.read_long(len, &mut scratch)?;
         self.scratch = scratch;
-        read?;
-        Ok(StringLocation::Scratch)
+        Ok(Location::Scratch)
     }
 
-    fn compressed_string(&mut self) -> StepResult<StringLocation, S::Error> {
+    fn compressed_string(&mut self) -> StepResult<Location> {
         let (packed_len, len) = (self.length()?, self.length()?);
         let len = usize::try_from(len).map_err(|_| RdbErrorKind::Compression)?;
         self.clear_scratch();
@@ -310,20 +339,16 @@ impl<S: Source> Input<S> {
                 lzf::expand(&packed, len, &mut self.scratch)
             }
         };
-        if fits {
-            debug_assert_eq!(
-                self.scratch.len(),
-                len,
-                "the string begins with the bytes of an earlier one"
-            );
-            Ok(StringLocation::Scratch)
-        } else {
-            Err(RdbErrorKind::Compression.into())
-        }
+        debug_assert!(
+            !fits || self.scratch.len() == len,
+            "the string begins with the bytes of an earlier one"
+        );
+        fits.then_some(Location::Scratch)
+            .ok_or(RdbErrorKind::Compression)
     }
 
     /// Reads `len` bytes into `out`, which grows as the bytes arrive.
-    fn read_long(&mut self, len: u64, out: &mut Vec<u8>) -> StepResult<(), S::Error> {
+    fn read_long(&mut self, len: u64, out: &mut Vec<u8>) -> StepResult<()> {
         let mut left = len;
         let here = usize::try_from(left).unwrap_or(usize::MAX);
         let here = here.min(self.end - self.at);
@@ -344,13 +369,10 @@ impl<S: Source> Input<S> {
                 out.reserve_exact(room);
                 out.resize(filled + room, 0);
             }
-            let got = self
-                .source
-                .fill(&mut out[filled..])
-                .map_err(StepError::Source)?;
+            let Ok(got) = self.source.fill(&mut out[filled..]);
             if got == 0 {
                 self.element_offset = self.offset();
-                return Err(RdbErrorKind::Truncated.into());
+                return Err(RdbErrorKind::Truncated);
             }
             if let Some(crc) = &mut self.crc {
                 crc.update(&out[filled..filled + got]);
@@ -367,21 +389,12 @@ impl<S: Source> Input<S> {
         Ok(())
     }
 
-    /// The bytes of the string that was read last.
     #[inline]
-    pub(super) fn bytes<'a>(&'a self, text: &'a StringLocation) -> &'a [u8] {
-        match text {
-            StringLocation::Int(digits) => digits.as_bytes(),
-            StringLocation::Buffer(range) => {
-                debug_assert_eq!(range.end, self.at, "a later read has moved the bytes");
-                &self.buffer[range.clone()]
-            }
-            StringLocation::Scratch => &self.scratch,
+    fn bytes(&self, location: Location) -> &[u8] {
+        match location {
+            Location::Digits => self.digits.as_bytes(),
+            Location::Buffer(range) => &self.buffer[range],
+            Location::Scratch => &self.scratch,
         }
-    }
-
-    /// Takes the scratch buffer that holds the string just read, so that the caller can keep it without a copy.
-    pub(super) fn take_scratch(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.scratch)
     }
 }

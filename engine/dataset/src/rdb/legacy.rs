@@ -1,9 +1,9 @@
 //! Reads the encodings of old versions (ziplist, zipmap, scores as text) and converts them to listpacks.
 
-use super::error::{RdbErrorKind, StepError};
-use super::input::{Input, Source};
+use super::error::{RdbErrorKind, StepResult};
+use super::input::Input;
 use crate::value::restore::InvalidValue;
-use crate::value::{Item, item_of};
+use crate::value::{Item, canonical, item_of};
 use dovetail_base::double::parse_score;
 use dovetail_memory::listpack::{EMPTY, Encoded, Listpack, push};
 
@@ -20,10 +20,7 @@ const DAMAGED: RdbErrorKind = RdbErrorKind::LegacyEncoding("a ziplist is damaged
 const DAMAGED_MAP: RdbErrorKind = RdbErrorKind::LegacyEncoding("a zipmap is damaged");
 
 /// Calls `visit` for each element of a ziplist.
-pub(super) fn ziplist(
-    blob: &[u8],
-    visit: &mut dyn FnMut(Item<'_>) -> Result<(), RdbErrorKind>,
-) -> Result<(), RdbErrorKind> {
+pub(super) fn ziplist(blob: &[u8], visit: &mut dyn FnMut(Item<'_>)) -> StepResult<()> {
     let (head, body) = blob.split_at_checked(ZIPLIST_HEAD).ok_or(DAMAGED)?;
     let total = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
     let tail = u32::from_le_bytes([head[4], head[5], head[6], head[7]]) as usize;
@@ -40,17 +37,13 @@ pub(super) fn ziplist(
         if stated != previous {
             return Err(DAMAGED);
         }
-        visit(item)?;
+        visit(item);
         previous = rest.len() - after.len();
         rest = after;
         seen += 1;
     }
     let is_counted = count == ZIPLIST_COUNT_UNKNOWN || usize::from(count) == seen;
-    if is_counted && tail == last {
-        Ok(())
-    } else {
-        Err(DAMAGED)
-    }
+    (is_counted && tail == last).then_some(()).ok_or(DAMAGED)
 }
 
 /// Reads a length of a ziplist or zipmap (one or five bytes). Returns it and the rest of the bytes.
@@ -102,21 +95,14 @@ fn ziplist_integer(head: u8, after: &[u8]) -> Option<(Item<'_>, &[u8])> {
     Some((Item::Int(value), after))
 }
 
-/// Converts a ziplist to a listpack.
 pub(super) fn pack_of_ziplist(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
     let mut pack = EMPTY.to_vec();
     ziplist(blob, &mut |item| {
-        let item = match item {
-            Item::Bytes(text) => item_of(text),
-            Item::Int(_) => item,
-        };
-        push(&mut pack, &Encoded::new(item));
-        Ok(())
+        push(&mut pack, &Encoded::new(canonical(item)))
     })?;
     Ok(pack)
 }
 
-/// Converts a zipmap to a listpack of fields and values.
 pub(super) fn pack_of_zipmap(blob: &[u8]) -> Result<Vec<u8>, RdbErrorKind> {
     let (&count, body) = blob.split_first().ok_or(DAMAGED_MAP)?;
     let (end, mut rest) = body.split_last().ok_or(DAMAGED_MAP)?;
@@ -156,7 +142,7 @@ fn zipmap_pair(bytes: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
 
 /// Reads a score that is written as text. NaN and the two infinities are each encoded as a single byte; NaN is
 /// refused.
-pub(super) fn text_score<S: Source>(input: &mut Input<S>) -> Result<f64, StepError<S::Error>> {
+pub(super) fn text_score(input: &mut Input<'_>) -> StepResult<f64> {
     let mut text = [0; 252];
     let len = match input.byte()? {
         253 => return Err(InvalidValue::Score.into()),

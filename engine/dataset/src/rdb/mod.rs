@@ -37,18 +37,8 @@ pub use write::{
 
 use std::ops::RangeInclusive;
 
-pub(super) use error::StepError;
-pub(super) use input::Input;
-pub(super) use values::{DecodeContext, Dialect};
-
 /// The RDB version of snapshots that this server writes.
 pub const VERSION: u16 = 10;
-/// The RDB version of snapshots with fields that have deadlines.
-pub const VERSION_FIELD_DEADLINES: u16 = 12;
-/// The RDB version of snapshots with members of sets that have deadlines.
-pub const VERSION_MEMBER_DEADLINES: u16 = 17;
-/// The RDB version of the DUMP payload of a stream that stores the ids of idempotent XADDs.
-pub const VERSION_PRODUCERS: u16 = 13;
 /// The latest RDB version of Redis that this server reads.
 pub const VERSION_MAX: u16 = 17;
 /// The RDB version of snapshots for Valkey.

@@ -3,7 +3,7 @@
 //! Format: each item is a number that names its kind, then its data. The kind 0 ends the list.
 
 use super::error::{RdbErrorKind, StepResult};
-use super::input::{Input, Source, StringLocation};
+use super::input::Input;
 use crate::value::module::Opaque;
 use dovetail_seam::value_type::{ModuleId, ModuleItem};
 
@@ -50,15 +50,13 @@ pub struct ModuleBlock {
 
 /// Reads a block after its opcode. Returns `None` for an empty block, which has no items other than counts of 0: the
 /// search module writes such blocks even if it is not used, and a server without that module would refuse them.
-pub(super) fn read_block<S: Source>(
-    input: &mut Input<S>,
-) -> StepResult<Option<ModuleBlock>, S::Error> {
+pub(super) fn read_block(input: &mut Input<'_>) -> StepResult<Option<ModuleBlock>> {
     let opcode_at = input.offset() - 1;
     let id = ModuleId(input.length()?);
     let place = match (input.length()?, input.length()?) {
         (item_kinds::UNSIGNED, 1) => BlockPlace::BeforeKeys,
         (item_kinds::UNSIGNED, 2) => BlockPlace::AfterKeys,
-        _ => return Err(RdbErrorKind::ModuleBlock(id.name()).into()),
+        _ => return Err(RdbErrorKind::ModuleBlock(id.name())),
     };
     let mut items = Vec::new();
     while !read_items(input, &mut items)? {}
@@ -74,10 +72,7 @@ pub(super) fn read_block<S: Source>(
 const STEP_BYTES: u64 = 256 << 10;
 
 /// Appends the next items to `items`. Returns true at the end of the list, and false if more items follow.
-pub(super) fn read_items<S: Source>(
-    input: &mut Input<S>,
-    items: &mut Vec<ModuleItem>,
-) -> StepResult<bool, S::Error> {
+pub(super) fn read_items(input: &mut Input<'_>, items: &mut Vec<ModuleItem>) -> StepResult<bool> {
     let until = input.offset() + STEP_BYTES;
     while input.offset() < until {
         items.push(match input.length()? {
@@ -87,17 +82,14 @@ pub(super) fn read_items<S: Source>(
             item_kinds::FLOAT => ModuleItem::Float(f32::from_le_bytes(input.array()?)),
             item_kinds::DOUBLE => ModuleItem::Double(f64::from_le_bytes(input.array()?)),
             item_kinds::TEXT => ModuleItem::Text(read_text(input)?),
-            kind => return Err(RdbErrorKind::ModuleItem(kind).into()),
+            kind => return Err(RdbErrorKind::ModuleItem(kind)),
         });
     }
     Ok(false)
 }
 
-fn read_text<S: Source>(input: &mut Input<S>) -> StepResult<Vec<u8>, S::Error> {
-    let mut text = match input.string()? {
-        StringLocation::Scratch => input.take_scratch(),
-        short => input.bytes(&short).to_vec(),
-    };
+fn read_text(input: &mut Input<'_>) -> StepResult<Vec<u8>> {
+    let mut text = input.string_to_keep()?.into_owned();
     text.shrink_to_fit();
     Ok(text)
 }

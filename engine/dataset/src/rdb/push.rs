@@ -1,11 +1,11 @@
 //! Reads a snapshot while it arrives over the network: the caller pushes chunks and takes events.
 //!
-//! Shape: the normal [`Reader`] runs in a coroutine with its own stack. The coroutine yields when the reader
-//! needs bytes that have not arrived, and for each event.
+//! Shape: the [`Decoder`] runs in a coroutine with its own stack. The coroutine yields when the decoder needs bytes
+//! that have not arrived, and for each event.
 //! Invariant: dropping a [`PushReader`] first runs the coroutine to its end, so its stack is never unwound.
 
-use super::module::ModuleBlock;
-use super::read::{Batch, Event, ReadOptions, Reader, SkippedKeys};
+use super::input::Buffered;
+use super::read::{Decoder, Event, EventData, ReadOptions, SkippedKeys, Step};
 use super::{ChecksumStatus, Source};
 use bytes::Bytes;
 use corosensei::stack::DefaultStack;
@@ -17,33 +17,19 @@ use std::convert::Infallible;
 const STACK_BYTES: usize = 1 << 20;
 
 /// The input with which the caller resumes the coroutine.
-enum ResumeValue {
+enum Given {
     /// The next bytes; empty at the end of the data.
     Bytes(Bytes),
-    /// The batch of keys from the last event, handed back so that the reader can reuse its memory.
-    Batch(Batch),
-    /// Nothing.
-    Leave,
+    /// The data of the last event, which the decoder needs back to go on.
+    Data(EventData),
 }
 
-/// The output of the coroutine: a request for bytes, an event, or an error.
-enum YieldedValue {
-    /// The reader needs the next bytes.
-    NeedBytes,
-    Keys(Batch),
-    Aux(Vec<u8>, Vec<u8>),
-    Function(Vec<u8>),
-    ModuleBlock(Box<ModuleBlock>),
-    Select(u64),
-    Resize(u64, u64),
-    Progress,
-    End(ChecksumStatus, SkippedKeys),
-    Failed(String),
-}
+/// An event, with the data that it borrows.
+type Found = (Step, EventData);
 
-/// The reader's source of bytes. When it runs out, it suspends the coroutine until the caller pushes more.
+/// The decoder's source of bytes. When it runs out, it yields `None` to ask the caller for more.
 struct ChunkSource<'y> {
-    yielder: &'y Yielder<ResumeValue, YieldedValue>,
+    yielder: &'y Yielder<Given, Option<Found>>,
     piece: Bytes,
     is_finished: bool,
 }
@@ -53,39 +39,25 @@ impl Source for ChunkSource<'_> {
 
     fn fill(&mut self, into: &mut [u8]) -> Result<usize, Infallible> {
         if self.piece.is_empty() && !self.is_finished {
-            let answer = self.yielder.suspend(YieldedValue::NeedBytes);
-            debug_assert!(
-                matches!(answer, ResumeValue::Bytes(_)),
-                "without an answer, the data would seem to have ended"
-            );
-            if let ResumeValue::Bytes(piece) = answer {
-                self.piece = piece;
-            }
-            self.is_finished = self.piece.is_empty();
+            let Given::Bytes(piece) = self.yielder.suspend(None) else {
+                unreachable!("the caller answers a request for bytes with bytes");
+            };
+            (self.is_finished, self.piece) = (piece.is_empty(), piece);
         }
         self.piece.fill(into)
     }
 }
 
-/// Owns the data of the event that was returned last. The caller borrows it until the next event.
-#[derive(Debug, Default)]
-struct LastEvent {
-    batch: Batch,
-    name: Vec<u8>,
-    value: Vec<u8>,
-}
-
 /// Reads a snapshot from chunks that the caller pushes.
 pub struct PushReader {
-    routine: Coroutine<ResumeValue, YieldedValue, (), DefaultStack>,
+    routine: Coroutine<Given, Option<Found>, Result<Found, String>, DefaultStack>,
     pieces: VecDeque<Bytes>,
     is_finished: bool,
     needs_bytes: bool,
-    lent: LastEvent,
-    has_lent: bool,
-    /// The number of bytes passed to the reader.
+    /// The data of the event that was returned last. The caller borrows it until the next event.
+    data: EventData,
+    /// The number of bytes passed to the decoder.
     offset: u64,
-    skipped: SkippedKeys,
 }
 
 impl std::fmt::Debug for PushReader {
@@ -100,39 +72,28 @@ impl PushReader {
     /// Creates a reader that has no input yet. `None` if the system cannot allocate the coroutine's stack.
     #[must_use]
     pub fn new(options: ReadOptions) -> Option<Self> {
-        Self::with(move |source| Reader::new(source, options))
+        Self::with(Decoder::new(options))
     }
 
-    /// Creates a reader that only validates the snapshot, without keeping large values; see [`Reader::for_check`].
+    /// Creates a reader that only validates the snapshot: it does not keep large collections, so it needs little
+    /// memory. It does not always find duplicate members of such a collection.
     #[must_use]
     pub fn for_check(options: ReadOptions) -> Option<Self> {
-        Self::with(move |source| Reader::new(source, options).for_check())
+        let mut decoder = Decoder::new(options);
+        decoder.context.is_check = true;
+        Self::with(decoder)
     }
 
-    fn with(
-        make: impl FnOnce(ChunkSource<'_>) -> Reader<ChunkSource<'_>> + 'static,
-    ) -> Option<Self> {
+    fn with(decoder: Decoder) -> Option<Self> {
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
-        let routine = Coroutine::with_stack(
-            stack,
-            move |yielder: &Yielder<ResumeValue, YieldedValue>, _| {
-                let source = ChunkSource {
-                    yielder,
-                    piece: Bytes::new(),
-                    is_finished: false,
-                };
-                read(yielder, make(source));
-            },
-        );
+        let routine = Coroutine::with_stack(stack, |yielder, _| read(yielder, decoder));
         Some(Self {
             routine,
             pieces: VecDeque::new(),
             is_finished: false,
             needs_bytes: false,
-            lent: LastEvent::default(),
-            has_lent: false,
+            data: EventData::default(),
             offset: 0,
-            skipped: SkippedKeys::default(),
         })
     }
 
@@ -161,10 +122,10 @@ impl PushReader {
     /// The keys that were skipped because their collections were empty. Valid once the snapshot has ended.
     #[must_use]
     pub const fn empty_keys_skipped(&self) -> &SkippedKeys {
-        &self.skipped
+        &self.data.skipped
     }
 
-    /// The next event, as [`Reader::next`] returns it; `None` if it needs more bytes.
+    /// The next event, as [`Reader::next`](super::Reader::next) returns it; `None` if it needs more bytes.
     ///
     /// # Errors
     /// When the data is not a valid snapshot; the text describes why.
@@ -173,117 +134,58 @@ impl PushReader {
         reason = "an event borrows from the reader"
     )]
     pub fn next(&mut self) -> Result<Option<Event<'_>>, String> {
-        debug_assert!(
-            !(self.has_lent && self.needs_bytes),
-            "the coroutine would get bytes instead of its batch"
-        );
-        let mut given = match std::mem::take(&mut self.has_lent) {
-            true => ResumeValue::Batch(std::mem::take(&mut self.lent.batch)),
-            false => ResumeValue::Leave,
-        };
-        let stopped = loop {
-            if self.needs_bytes {
-                let Some(piece) = self.pieces.pop_front() else {
-                    if !self.is_finished {
-                        return Ok(None);
-                    }
-                    given = ResumeValue::Bytes(Bytes::new());
-                    self.needs_bytes = false;
-                    continue;
-                };
+        while !self.routine.done() {
+            let given = if !self.needs_bytes {
+                Given::Data(std::mem::take(&mut self.data))
+            } else if let Some(piece) = self.pieces.pop_front() {
                 self.offset += piece.len() as u64;
-                given = ResumeValue::Bytes(piece);
-                self.needs_bytes = false;
-            }
-            match self.resume(given) {
-                YieldedValue::NeedBytes => (given, self.needs_bytes) = (ResumeValue::Leave, true),
-                other => break other,
-            }
-        };
-        Ok(Some(match stopped {
-            YieldedValue::NeedBytes | YieldedValue::Progress => Event::Progress,
-            YieldedValue::Keys(batch) => {
-                (self.lent.batch, self.has_lent) = (batch, true);
-                Event::Keys(&mut self.lent.batch)
-            }
-            YieldedValue::Aux(name, value) => {
-                (self.lent.name, self.lent.value) = (name, value);
-                Event::Aux {
-                    name: &self.lent.name,
-                    value: &self.lent.value,
-                }
-            }
-            YieldedValue::Function(source) => {
-                self.lent.value = source;
-                Event::Function(&self.lent.value)
-            }
-            YieldedValue::ModuleBlock(block) => Event::ModuleBlock(block),
-            YieldedValue::Select(db) => Event::Select(db),
-            YieldedValue::Resize(keys, with_deadline) => Event::Resize {
-                keys,
-                with_deadline,
-            },
-            YieldedValue::End(checksum, skipped) => {
-                self.skipped = skipped;
-                Event::End(checksum)
-            }
-            YieldedValue::Failed(why) => return Err(why),
-        }))
-    }
-
-    fn resume(&mut self, given: ResumeValue) -> YieldedValue {
-        if self.routine.done() {
-            return YieldedValue::End(ChecksumStatus::Unverified, self.skipped.clone());
-        }
-        match self.routine.resume(given) {
-            CoroutineResult::Yield(stopped) => stopped,
-            CoroutineResult::Return(()) => {
-                YieldedValue::End(ChecksumStatus::Unverified, self.skipped.clone())
+                Given::Bytes(piece)
+            } else if self.is_finished {
+                Given::Bytes(Bytes::new())
+            } else {
+                return Ok(None);
+            };
+            let found = match self.routine.resume(given) {
+                CoroutineResult::Yield(found) => found,
+                CoroutineResult::Return(last) => Some(last?),
+            };
+            self.needs_bytes = found.is_none();
+            if let Some((step, data)) = found {
+                self.data = data;
+                return Ok(Some(self.data.event(step)));
             }
         }
+        Ok(Some(Event::End(ChecksumStatus::Unverified)))
     }
 }
 
 impl Drop for PushReader {
     fn drop(&mut self) {
-        // Without more bytes, the reader fails with "truncated", and the coroutine ends.
+        // Without more bytes, the decoder fails with "truncated", and the coroutine ends.
         while !self.routine.done() {
-            drop(self.resume(ResumeValue::Bytes(Bytes::new())));
+            drop(self.routine.resume(Given::Bytes(Bytes::new())));
         }
     }
 }
 
-/// The body of the coroutine.
-fn read(yielder: &Yielder<ResumeValue, YieldedValue>, mut reader: Reader<ChunkSource<'_>>) {
+/// The body of the coroutine. Yields all events but [`Event::End`], which it returns.
+fn read(yielder: &Yielder<Given, Option<Found>>, mut decoder: Decoder) -> Result<Found, String> {
+    let source = ChunkSource {
+        yielder,
+        piece: Bytes::new(),
+        is_finished: false,
+    };
+    let mut input = Buffered::new(source, decoder.new_checksum());
     loop {
-        let stopped = match reader.next() {
-            Ok(Event::Keys(batch)) => {
-                let full = std::mem::take(batch);
-                if let ResumeValue::Batch(emptied) = yielder.suspend(YieldedValue::Keys(full)) {
-                    *batch = emptied;
-                }
-                continue;
-            }
-            Ok(Event::Aux { name, value }) => YieldedValue::Aux(name.to_vec(), value.to_vec()),
-            Ok(Event::Function(source)) => YieldedValue::Function(source.to_vec()),
-            Ok(Event::ModuleBlock(block)) => YieldedValue::ModuleBlock(block),
-            Ok(Event::Select(db)) => YieldedValue::Select(db),
-            Ok(Event::Resize {
-                keys,
-                with_deadline,
-            }) => YieldedValue::Resize(keys, with_deadline),
-            Ok(Event::Progress) => YieldedValue::Progress,
-            Ok(Event::End(checksum)) => {
-                let skipped = reader.empty_keys_skipped().clone();
-                yielder.suspend(YieldedValue::End(checksum, skipped));
-                return;
-            }
-            Err(error) => {
-                yielder.suspend(YieldedValue::Failed(error.to_string()));
-                return;
-            }
-        };
-        yielder.suspend(stopped);
+        let step = decoder.advance(&mut input).map_err(|why| why.to_string())?;
+        let data = std::mem::take(&mut decoder.data);
+        if matches!(step, Step::Other(Event::End(_))) {
+            return Ok((step, data));
+        }
+        match yielder.suspend(Some((step, data))) {
+            Given::Data(data) => decoder.data = data,
+            Given::Bytes(_) => return Err("the reader is being dropped".to_owned()),
+        }
     }
 }
 

@@ -3,8 +3,8 @@
 //! A file stores each list of names (a template) once, before the databases, and hashes refer to it by number. A
 //! DUMP payload contains the list itself.
 
-use super::error::{RdbErrorKind, StepResult};
-use super::input::{Input, Source};
+use super::error::StepResult;
+use super::input::Input;
 use super::value_types;
 use super::values::DecodeContext;
 use crate::value::restore::{BuiltValue, HashLoader, InvalidValue};
@@ -18,22 +18,17 @@ type Names = Arc<[Box<[u8]>]>;
 
 /// The templates of a snapshot by number. A template is a list of field names that several hashes share.
 #[derive(Debug, Default)]
-pub(crate) struct Templates {
-    by_number: BTreeMap<u64, Names>,
-}
+pub(super) struct Templates(BTreeMap<u64, Names>);
 
 impl Templates {
     /// Reads and stores one template: its number, then its field names.
-    pub(super) fn add<S: Source>(&mut self, input: &mut Input<S>) -> StepResult<(), S::Error> {
-        let number = input.length()?;
-        let names = read_names(input)?;
-        self.by_number.insert(number, names);
+    pub(super) fn add(&mut self, input: &mut Input<'_>) -> StepResult<()> {
+        self.0.insert(input.length()?, read_names(input)?);
         Ok(())
     }
 
     fn get(&self, number: u64) -> Result<Names, InvalidValue> {
-        let names = self.by_number.get(&number);
-        names.map(Arc::clone).ok_or(InvalidValue::Template)
+        self.0.get(&number).cloned().ok_or(InvalidValue::Template)
     }
 }
 
@@ -46,12 +41,12 @@ pub(super) const fn is_template_hash(kind: u8) -> bool {
 }
 
 /// Reads a hash whose field names come from a template (a shared list of names).
-pub(super) fn read_hash<S: Source>(
+pub(super) fn read_hash(
     kind: u8,
-    input: &mut Input<S>,
+    input: &mut Input<'_>,
     context: &mut DecodeContext,
     out: &mut Vec<u8>,
-) -> StepResult<BuiltValue, S::Error> {
+) -> StepResult<BuiltValue> {
     let own = match kind {
         value_types::HASH_WITH_NAMES_LISTPACK | value_types::HASH_WITH_NAMES => {
             Some(read_own_names(input)?)
@@ -61,10 +56,7 @@ pub(super) fn read_hash<S: Source>(
     let limits = &context.limits.hash;
     let hash = match kind {
         value_types::HASH_WITH_NAMES_LISTPACK | value_types::HASH_BY_TEMPLATE_LISTPACK => {
-            let text = input.string()?;
-            let pack = foreign::strip(input.bytes(&text)).map_err(InvalidValue::from)?;
-            foreign::examine(pack, &|_| false, &mut |_| {}).map_err(InvalidValue::from)?;
-            let mut values = Listpack::new(pack).iter();
+            let mut values = read_listpack(input)?.iter();
             // The first element is the number of the template. It is ignored in a DUMP payload, which has the names
             // itself.
             let number = match values.next() {
@@ -89,8 +81,7 @@ pub(super) fn read_hash<S: Source>(
             };
             let mut hash = HashLoader::new(names.len() as u64, limits);
             for name in names.iter() {
-                let value = input.string()?;
-                hash.add(name, input.bytes(&value), limits)?;
+                hash.add(name, input.string()?, limits)?;
             }
             hash
         }
@@ -99,27 +90,30 @@ pub(super) fn read_hash<S: Source>(
 }
 
 /// Reads the field names of a hash in a DUMP payload: either one listpack, or one string for each name.
-fn read_own_names<S: Source>(input: &mut Input<S>) -> StepResult<Names, S::Error> {
+fn read_own_names(input: &mut Input<'_>) -> StepResult<Names> {
     match input.length()? {
         0 => {
-            let text = input.string()?;
-            let pack = foreign::strip(input.bytes(&text)).map_err(InvalidValue::from)?;
-            foreign::examine(pack, &|_| false, &mut |_| {}).map_err(InvalidValue::from)?;
-            let names = Listpack::new(pack).iter();
+            let names = read_listpack(input)?.iter();
             Ok(names
                 .map(|name| with_text(name, |name| name.into()))
                 .collect())
         }
         1 => read_names(input),
-        _ => Err(RdbErrorKind::InvalidValue(InvalidValue::Template).into()),
+        _ => Err(InvalidValue::Template.into()),
     }
 }
 
-fn read_names<S: Source>(input: &mut Input<S>) -> StepResult<Names, S::Error> {
+/// Reads a listpack and checks all its elements.
+fn read_listpack<'i>(input: &'i mut Input<'_>) -> StepResult<Listpack<'i>> {
+    let pack = input.listpack()?;
+    foreign::examine(pack, &|_| false, &mut |_| {})?;
+    Ok(Listpack::new(pack))
+}
+
+fn read_names(input: &mut Input<'_>) -> StepResult<Names> {
     let mut names: Vec<Box<[u8]>> = Vec::new();
     for _ in 0..input.length()? {
-        let name = input.string()?;
-        names.push(input.bytes(&name).into());
+        names.push(input.string()?.into());
     }
     Ok(names.into())
 }

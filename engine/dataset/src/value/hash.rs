@@ -2,29 +2,45 @@
 //!
 //! Not here: the deadlines of fields (`expiring`).
 
-use super::expiring::{self, KeptDeadline, LiveView, Shown, is_expiring_tag};
-use super::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
+use super::expiring::{self, KeptDeadline, LiveView, is_expiring_tag};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, kind_of_tag, pairs_in, with_text};
+use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
 use ahash::RandomState;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
-use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Shape, VacantEntry};
+use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
 
-/// The limits up to which a hash stays a listpack, and the hasher for larger ones.
+/// The limits up to which a hash or a sorted set stays a listpack, and the hasher for larger ones.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// The maximum number of fields.
+    /// The maximum number of fields or members.
     pub entries: usize,
-    /// The maximum number of bytes of a field or value.
+    /// The maximum number of bytes of a field, value or member.
     pub value_bytes: usize,
     /// The hasher of the hash table.
     pub hasher: RandomState,
 }
 
 impl Limits {
-    fn allows(&self, words: &[&[u8]]) -> bool {
-        words.iter().all(|word| word.len() <= self.value_bytes)
+    /// Whether a collection can be a listpack if it has `count` fields or members, and the longest has `longest` bytes.
+    #[inline]
+    pub(super) fn allows(&self, count: usize, longest: usize) -> bool {
+        count <= self.entries && longest <= self.value_bytes
+    }
+
+    /// Whether the fields and values in `words` may be added to a listpack of `pack_bytes` bytes. The fields that the
+    /// listpack has already are not counted.
+    #[inline]
+    fn allows_words<'w>(
+        &self,
+        words: impl ExactSizeIterator<Item = &'w [u8]>,
+        pack_bytes: usize,
+    ) -> bool {
+        let count = words.len() / 2;
+        let (longest, sum) = words.fold((0, 0), |(longest, sum), word| {
+            (word.len().max(longest), sum + word.len())
+        });
+        self.allows(count, longest) && pack_bytes + sum <= PACK_BYTES_MAX
     }
 }
 
@@ -45,25 +61,13 @@ impl<'a> HashRef<'a> {
     #[inline]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
         if entry.tag() != TAG_HASH {
-            return Self::with_deadlines(entry);
+            return expiring::shown(entry, Kind::Hash);
         }
         match entry.body() {
             Body::Bytes(bytes) => Some(Self::Small(Listpack::new(bytes))),
             Body::Object(Value::Hash(table)) => Some(Self::Large(table)),
             _ => None,
         }
-    }
-
-    #[cold]
-    fn with_deadlines(entry: EntryRef<'a, Value>) -> Option<Self> {
-        if kind_of_tag(entry.tag()) != Kind::Hash {
-            return None;
-        }
-        expiring::shown(entry).map(|shown| match shown {
-            Shown::Pack(pack) => Self::Small(pack),
-            Shown::Table(table) => Self::Large(table),
-            Shown::Live(view) => Self::Live(view),
-        })
     }
 
     /// The number of fields.
@@ -151,7 +155,7 @@ impl<'a> HashRef<'a> {
             Self::Large(table) => table.sample_distinct(wanted, random, &mut |field, value| {
                 visit(Item::Bytes(field), Item::Bytes(value));
             }),
-            Self::Live(view) => view.sample_distinct(wanted, random, visit),
+            Self::Live(view) => view.sample_distinct(wanted, random, &mut visit),
         }
     }
 }
@@ -173,19 +177,15 @@ pub fn create<'w>(
     limits: &Limits,
 ) -> usize {
     debug_assert!(words.len() > 0, "no key holds an empty hash");
-    let is_small = words.len() / 2 <= limits.entries
-        && words.clone().all(|word| word.len() <= limits.value_bytes)
-        && words.clone().map(<[u8]>::len).sum::<usize>() <= PACK_BYTES_MAX;
-    if is_small {
+    if limits.allows_words(words.clone(), 0) {
         let mut pack = EMPTY.to_vec();
         let added = each_pair(words, |field, value| set_in_pack(&mut pack, field, value));
         place.insert(TAG_HASH, NewBody::Bytes(&pack), None);
         added
     } else {
-        let mut table = Table::new(Shape::Pairs, &limits.hasher);
+        let mut table = Table::new(Kind::Hash, &limits.hasher);
         let added = each_pair(words, |field, value| table.insert(field, value));
-        let value = Value::Hash(Box::new(table));
-        place.insert(TAG_HASH, NewBody::Object(Box::new(value)), None);
+        place.insert(TAG_HASH, Value::Hash(table).into_body(), None);
         added
     }
 }
@@ -234,11 +234,7 @@ pub fn set<'w>(
         });
     }
     if let Body::Bytes(bytes) = entry.body() {
-        let more: usize = words.clone().map(<[u8]>::len).sum();
-        let fits = words.len() / 2 <= limits.entries
-            && words.clone().all(|word| limits.allows(&[word]))
-            && bytes.len() + more <= PACK_BYTES_MAX;
-        if fits {
+        if limits.allows_words(words.clone(), bytes.len()) {
             let added = each_pair(words, |field, value| set_in_pack(entry, field, value));
             if HashRef::of(entry.as_ref()).map_or(0, HashRef::len) > limits.entries {
                 convert_to_large(entry, limits);
@@ -298,48 +294,11 @@ fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut Table {
 
 /// Converts a listpack in the record to a hash table.
 fn convert_to_large(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
-    let Some(HashRef::Small(pack)) = HashRef::of(entry.as_ref()) else {
-        return;
-    };
-    let mut table = Table::new(Shape::Pairs, &limits.hasher);
-    HashRef::Small(pack).for_each(|field, value| {
-        with_text(field, |field| {
-            with_text(value, |value| table.insert(field, value))
-        });
-    });
-    debug_assert_eq!(
-        table.len(),
-        pairs_in(pack),
-        "the listpack has a field twice"
-    );
-    entry.set(
-        TAG_HASH,
-        NewBody::Object(Box::new(Value::Hash(Box::new(table)))),
-    );
-}
-
-/// The reply of OBJECT ENCODING for the hash in `entry`.
-#[must_use]
-pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
-    match entry.body() {
-        Body::Object(_) => "hashtable",
-        _ if is_expiring_tag(entry.tag()) => "listpackex",
-        _ => "listpack",
+    if let Some(HashRef::Small(pack)) = HashRef::of(entry.as_ref()) {
+        let table = Table::from_listpack(Kind::Hash, pack, &limits.hasher);
+        debug_assert_eq!(table.len(), pairs_in(pack), "a field occurs twice");
+        entry.set(TAG_HASH, Value::Hash(table).into_body());
     }
-}
-
-/// Writes the commands that recreate the hash in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Some(hash) = HashRef::of(entry).filter(|hash| !hash.is_empty()) else {
-        return;
-    };
-    out.begin(AddCommand {
-        name: "HMSET",
-        elements: hash.len(),
-        order: Order::Any,
-    });
-    hash.for_each(|field, value| out.element(&[Word::Item(field), Word::Item(value)]));
-    expiring::commands(entry, DeadlineCommand::FIELDS, out);
 }
 
 #[cfg(test)]

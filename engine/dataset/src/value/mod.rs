@@ -10,7 +10,6 @@ pub mod expiring;
 pub mod hash;
 pub mod hyperloglog;
 pub mod list;
-mod listpack_score;
 pub mod module;
 pub mod parts;
 pub mod rebuild;
@@ -32,24 +31,26 @@ use dovetail_memory::{Body, EntryRef, INNER_TAGS, NewBody, RankTree, heap_bytes}
 use dovetail_seam::value_type::{ModuleValue, TypeName, ValueType};
 use expiring::{is_expiring_tag, packed, tag_for};
 use list::List;
-use rebuild::CommandSink;
+pub use rebuild::commands_of;
 use stream::Stream;
 use table::Table;
 use zset::Zset;
 
 /// The maximum number of bytes of a listpack or an intset, even if the configured limits allow more.
 const PACK_BYTES_MAX: usize = 1 << 29;
+/// The maximum number of bytes of the text of an integer.
+const INT_TEXT_MAX: usize = 20;
 
 /// The tag of a record with a list.
-pub const TAG_LIST: u8 = 2;
+pub(crate) const TAG_LIST: u8 = 2;
 /// The tag of a record with a hash.
-pub const TAG_HASH: u8 = 3;
+pub(crate) const TAG_HASH: u8 = 3;
 /// The tag of a record with a set in the intset encoding.
-pub const TAG_SET_INTSET: u8 = 4;
+pub(crate) const TAG_SET_INTSET: u8 = 4;
 /// The tag of a record with any other set.
-pub const TAG_SET: u8 = 5;
+pub(crate) const TAG_SET: u8 = 5;
 /// The tag of a record with a sorted set.
-pub const TAG_ZSET: u8 = 6;
+pub(crate) const TAG_ZSET: u8 = 6;
 /// The tag of a record with a stream.
 pub const TAG_STREAM: u8 = 7;
 /// The tag of a record with a value of any module type.
@@ -76,6 +77,15 @@ pub fn item_of(word: &[u8]) -> Item<'_> {
     match parse_i64(word) {
         Some(value) => Item::Int(value),
         None => Item::Bytes(word),
+    }
+}
+
+/// `item` as [`item_of`] would encode it: the text of an integer becomes `Item::Int`.
+#[inline]
+pub(crate) fn canonical(item: Item<'_>) -> Item<'_> {
+    match item {
+        Item::Bytes(text) => item_of(text),
+        Item::Int(_) => item,
     }
 }
 
@@ -161,6 +171,19 @@ impl Value {
     /// How many times to call [`Self::prefetch_element`] for one lookup, with `step` counting from 0.
     pub const PREFETCH_STEPS: usize = RankTree::PREFETCH_STEPS;
 
+    /// A large hash or set, as `kind` says.
+    fn of_table(kind: Kind, table: Box<Table>) -> Self {
+        match kind {
+            Kind::Hash => Self::Hash(table),
+            _ => Self::Set(table),
+        }
+    }
+
+    /// The body of a record that points to this value.
+    pub(crate) fn into_body(self) -> NewBody<'static, Self> {
+        NewBody::Object(Box::new(self))
+    }
+
     /// The type of the value.
     #[must_use]
     pub const fn kind(&self) -> Kind {
@@ -237,7 +260,7 @@ impl Value {
         match self {
             Self::String(_) | Self::List(_) | Self::Stream(_) | Self::Module(_) => {}
             Self::Hash(table) | Self::Set(table) => table.prefetch(hash, step),
-            Self::Zset(zset) => zset.prefetch(hash, step),
+            Self::Zset(zset) => zset.ranked.prefetch(hash, step),
         }
     }
 
@@ -281,10 +304,9 @@ pub fn unblocks_clients(entry: EntryRef<'_, Value>) -> bool {
     }
 }
 
-/// The type of the value in a record with this tag.
 #[must_use]
 #[inline]
-pub const fn kind_of_tag(tag: u8) -> Kind {
+pub(crate) const fn kind_of_tag(tag: u8) -> Kind {
     match tag {
         TAG_LIST => Kind::List,
         TAG_HASH => Kind::Hash,
@@ -301,7 +323,7 @@ pub const fn kind_of_tag(tag: u8) -> Kind {
 /// For assertions: whether the type tag `tag` matches the value in `body`. With a wrong tag, a large value would
 /// change its type when it shrinks and moves into its record.
 #[must_use]
-pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
+pub(crate) fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
     match body {
         NewBody::Int(_) => kind_of_tag(tag) == Kind::String,
         NewBody::Object(value) => kind_of_tag(tag) == value.kind(),
@@ -313,7 +335,7 @@ pub fn tag_fits(tag: u8, body: &NewBody<'_, Value>) -> bool {
 
 /// The number of elements, members or fields of a value in a record; `None` for a string.
 #[must_use]
-pub fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
+pub(crate) fn elements_in_record(tag: u8, bytes: &[u8]) -> Option<usize> {
     if is_expiring_tag(tag) {
         return elements_in_record(tag_for(kind_of_tag(tag), false), packed(bytes));
     }
@@ -421,14 +443,21 @@ fn check_in_record(tag: u8, bytes: &[u8]) {
 /// The reply of OBJECT ENCODING for the value of `entry`.
 #[must_use]
 pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
-    match kind_of(entry) {
-        Kind::String => string::encoding(entry),
-        Kind::List => list::encoding(entry),
-        Kind::Hash => hash::encoding(entry),
-        Kind::Set => set::encoding(entry),
-        Kind::SortedSet => zset::encoding(entry),
-        Kind::Stream => "stream",
-        Kind::Module => "raw",
+    match (kind_of(entry), entry.body()) {
+        (Kind::String, Body::Int(_)) => "int",
+        (Kind::String, Body::Bytes(bytes))
+            if entry.tag() == string::TAG_STRING && bytes.len() <= string::EMBSTR_BYTES_MAX =>
+        {
+            "embstr"
+        }
+        (Kind::String | Kind::Module, _) => "raw",
+        (Kind::Stream, _) => "stream",
+        (Kind::List, Body::Object(_)) => "quicklist",
+        (Kind::SortedSet, Body::Object(_)) => "skiplist",
+        (Kind::Hash | Kind::Set, Body::Object(_)) => "hashtable",
+        _ if is_expiring_tag(entry.tag()) => "listpackex",
+        _ if entry.tag() == TAG_SET_INTSET => "intset",
+        _ => "listpack",
     }
 }
 
@@ -438,20 +467,7 @@ pub fn encoding_of(entry: EntryRef<'_, Value>) -> &'static str {
 pub fn bucket_fill_of(entry: EntryRef<'_, Value>) -> Option<Vec<usize>> {
     match entry.body() {
         Body::Object(Value::Hash(table) | Value::Set(table)) => Some(table.bucket_fill()),
-        Body::Object(Value::Zset(zset)) => Some(zset.bucket_fill()),
+        Body::Object(Value::Zset(zset)) => Some(zset.ranked.bucket_fill()),
         _ => None,
-    }
-}
-
-/// Writes the commands that recreate the value of `entry`.
-pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    match kind_of(entry) {
-        Kind::String => string::commands(entry, out),
-        Kind::List => list::commands(entry, out),
-        Kind::Hash => hash::commands(entry, out),
-        Kind::Set => set::commands(entry, out),
-        Kind::SortedSet => zset::commands(entry, out),
-        Kind::Stream => stream::commands(entry, out),
-        Kind::Module => rebuild::module_commands(entry, out),
     }
 }

@@ -1,10 +1,15 @@
 //! Converts a value to the commands that recreate it. The rewrite of the log and the digests of values use these
 //! commands.
 
+use super::expiring::{self, Expired};
+use super::hash::HashRef;
+use super::list::ListRef;
 use super::parts::PartStart;
+use super::set::SetRef;
+use super::string::StringRef;
 use super::table::Table;
 use super::zset::{Direction, ZsetRef};
-use super::{Item, Kind, TAG_MODULE, Value, commands_of, kind_of, module, stream, with_text};
+use super::{Item, Kind, TAG_MODULE, Value, kind_of, module, stream, with_text};
 use dovetail_base::double::DoubleText;
 use dovetail_memory::{Body, EntryRef};
 use dovetail_seam::value_type::{Position, Rebuilt};
@@ -57,6 +62,13 @@ impl DeadlineCommand {
         name: "SPEXPIREAT",
         keyword: "MEMBERS",
     };
+
+    const fn of(kind: Kind) -> Self {
+        match kind {
+            Kind::Hash => Self::FIELDS,
+            _ => Self::MEMBERS,
+        }
+    }
 }
 
 /// One argument of a command that recreates a value.
@@ -104,13 +116,62 @@ pub trait CommandSink {
     fn restore(&mut self, entry: EntryRef<'_, Value>);
 }
 
+/// Begins the command that adds this number of `elements` to the value of `entry`.
+fn begin(entry: EntryRef<'_, Value>, elements: usize, out: &mut dyn CommandSink) {
+    let (name, order) = match kind_of(entry) {
+        Kind::String => ("SET", Order::Kept),
+        Kind::List => ("RPUSH", Order::Kept),
+        Kind::Hash => ("HMSET", Order::Any),
+        Kind::Set => ("SADD", Order::Any),
+        Kind::SortedSet => ("ZADD", Order::Any),
+        Kind::Stream | Kind::Module => unreachable!("these types write whole commands"),
+    };
+    out.begin(AddCommand {
+        name,
+        elements,
+        order,
+    });
+}
+
+/// Writes the commands that recreate the value of `entry`.
+pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
+    if matches!(kind_of(entry), Kind::Stream | Kind::Module) {
+        let mut from = PartStart::BEGINNING;
+        while let Some(next) = commands_from(entry, from, out) {
+            from = next;
+        }
+    } else if let Some(text) = StringRef::of(entry) {
+        begin(entry, 1, out);
+        out.element(&[Word::Item(Item::Bytes(text.as_bytes()))]);
+    } else if let Some(list) = ListRef::of(entry) {
+        begin(entry, list.len(), out);
+        list.range(0..list.len(), |item| out.element(&[Word::Item(item)]));
+    } else if let Some(zset) = ZsetRef::of(entry) {
+        add_ranks(entry, zset, 0..zset.len(), out);
+    } else if let Some(hash) = HashRef::of(entry).filter(|hash| !hash.is_empty()) {
+        begin(entry, hash.len(), out);
+        hash.for_each(|field, value| out.element(&[Word::Item(field), Word::Item(value)]));
+    } else if let Some(set) = SetRef::of(entry).filter(|set| !set.is_empty()) {
+        begin(entry, set.len(), out);
+        set.visit(|member| {
+            out.element(&[Word::Item(member)]);
+            true
+        });
+    }
+    expiring::each(entry, Expired::Skipped, |element, _, at| {
+        if at > 0 {
+            out.deadline(DeadlineCommand::of(kind_of(entry)), at, element);
+        }
+    });
+}
+
 /// Writes the commands that recreate one part of the value of `entry`: about [`PART_ELEMENTS`] elements of a large
 /// collection, or all of any other value. Returns where the next part begins; `None` at the end. The value must not
 /// change between the parts.
 pub fn commands_from(
     entry: EntryRef<'_, Value>,
     start: PartStart,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) -> Option<PartStart> {
     if entry.tag() == TAG_MODULE {
         return module_part(entry, start.in_module(), out).map(PartStart::Module);
@@ -126,24 +187,16 @@ pub fn commands_from(
         }
         Body::Object(Value::List(list)) => {
             let (nodes, elements) = list.part(from, PART_ELEMENTS);
-            out.begin(AddCommand {
-                name: "RPUSH",
-                elements,
-                order: Order::Kept,
+            begin(entry, elements, out);
+            list.visit_nodes(nodes.clone(), &mut |item| {
+                out.element(&[Word::Item(item)]);
+                true
             });
-            list.visit_nodes(nodes.clone(), |item| out.element(&[Word::Item(item)]));
             (nodes.end, list.nodes())
         }
         Body::Object(Value::Zset(zset)) => {
             let part = from..zset.len().min(from + PART_ELEMENTS);
-            out.begin(AddCommand {
-                name: "ZADD",
-                elements: part.len(),
-                order: Order::Any,
-            });
-            ZsetRef::Large(zset).range(part.clone(), Direction::Ascending, |member, score| {
-                out.element(&[Word::Score(score), Word::Item(member)]);
-            });
+            add_ranks(entry, ZsetRef::Large(zset), part.clone(), out);
             (part.end, zset.len())
         }
         Body::Object(Value::Hash(table) | Value::Set(table)) => {
@@ -159,12 +212,25 @@ pub fn commands_from(
     (next < end).then_some(PartStart::Element(next))
 }
 
+/// Adds the members of a sorted set that have these ranks.
+fn add_ranks(
+    entry: EntryRef<'_, Value>,
+    zset: ZsetRef<'_>,
+    ranks: Range<usize>,
+    out: &mut dyn CommandSink,
+) {
+    begin(entry, ranks.len(), out);
+    zset.range(ranks, Direction::Ascending, |member, score| {
+        out.element(&[Word::Score(score), Word::Item(member)]);
+    });
+}
+
 /// Adds the elements in some buckets of a hash or a set, except for those that have expired.
 fn add_buckets(
     entry: EntryRef<'_, Value>,
     table: &Table,
     buckets: Range<usize>,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) {
     let elements = table.part(buckets);
     let elements = elements.map(|(element, value)| (element, value, table.deadline(element)));
@@ -173,31 +239,17 @@ fn add_buckets(
     if elements.is_empty() {
         return;
     }
-    let (name, words, command) = match kind_of(entry) {
-        Kind::Hash => ("HMSET", 2, DeadlineCommand::FIELDS),
-        _ => ("SADD", 1, DeadlineCommand::MEMBERS),
-    };
-    out.begin(AddCommand {
-        name,
-        elements: elements.len(),
-        order: Order::Any,
-    });
+    let kind = kind_of(entry);
+    let words = if kind == Kind::Hash { 2 } else { 1 };
+    begin(entry, elements.len(), out);
     for (element, value, _) in &elements {
         let both = [element, value].map(|word| Word::Item(Item::Bytes(word)));
         out.element(&both[..words]);
     }
     for (element, _, deadline) in elements {
         if let Some(at) = deadline {
-            out.deadline(command, at, Item::Bytes(element));
+            out.deadline(DeadlineCommand::of(kind), at, Item::Bytes(element));
         }
-    }
-}
-
-/// Writes all commands that recreate the module value of `entry`.
-pub(super) fn module_commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let mut from = Position::START;
-    while let Some(next) = module_part(entry, from, out) {
-        from = next;
     }
 }
 
@@ -205,7 +257,7 @@ pub(super) fn module_commands(entry: EntryRef<'_, Value>, out: &mut impl Command
 fn module_part(
     entry: EntryRef<'_, Value>,
     from: Position,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) -> Option<Position> {
     let mut add = |words: &[&[u8]]| {
         let words = words.iter().map(|word| Word::Item(Item::Bytes(word)));

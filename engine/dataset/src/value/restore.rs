@@ -9,14 +9,14 @@ use super::stream::Stream;
 use super::table::Table;
 use super::zset::Zset;
 use super::{
-    Item, TAG_HASH, TAG_SET, TAG_STREAM, TAG_ZSET, Value, hash, item_of, list, set, string, zset,
+    INT_TEXT_MAX, Item, Kind, PACK_BYTES_MAX, TAG_HASH, TAG_SET, TAG_STREAM, TAG_ZSET, Value,
+    canonical, hash, item_of, kind_of_tag, list, set, string, with_text, zset,
 };
-use super::{PACK_BYTES_MAX, kind_of_tag, listpack_score, with_text};
 use ahash::RandomState;
 use bytes::Bytes;
+use dovetail_base::double::{DoubleText, integral, parse_score};
 use dovetail_base::number::parse_i64;
 use dovetail_config::Encodings;
-use dovetail_memory::Shape;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, HEAD_BYTES, Listpack, foreign};
 use std::borrow::Cow;
 use std::cmp::Ordering;
@@ -24,9 +24,6 @@ use std::cmp::Ordering;
 pub use super::list::ListLoader;
 pub use super::set::SetLoader;
 pub use dovetail_memory::listpack::foreign::Unreadable;
-
-/// The maximum number of bytes of the text of an integer.
-const INT_TEXT_MAX: usize = 20;
 
 const _: () = assert!(
     PACK_BYTES_MAX < u32::MAX as usize / 2,
@@ -139,7 +136,10 @@ pub struct BuiltValue {
 }
 
 impl BuiltValue {
-    pub(super) fn in_buffer(tag: u8) -> Self {
+    /// A value that is stored in its record. Appends its `bytes` to `out`.
+    #[inline]
+    pub(super) fn in_buffer(tag: u8, bytes: &[u8], out: &mut Vec<u8>) -> Self {
+        out.extend_from_slice(bytes);
         Self {
             tag,
             body: BuiltBody::InBuffer,
@@ -147,26 +147,28 @@ impl BuiltValue {
     }
 
     pub(super) fn object(tag: u8, value: Value) -> Self {
-        debug_assert_eq!(
-            kind_of_tag(tag),
-            value.kind(),
-            "the type that the tag names"
-        );
-        debug_assert_ne!(
-            value.elements(),
-            Some(0),
-            "no key holds an empty collection"
-        );
+        debug_assert_eq!(kind_of_tag(tag), value.kind(), "the type of the tag");
+        debug_assert_ne!(value.elements(), Some(0), "an empty collection");
         Self {
             tag,
             body: BuiltBody::Object(Box::new(value)),
+        }
+    }
+
+    pub(crate) fn stream_mut(&mut self) -> Option<&mut Stream> {
+        let BuiltBody::Object(value) = &mut self.body else {
+            return None;
+        };
+        match &mut **value {
+            Value::Stream(stream) => Some(stream),
+            _ => None,
         }
     }
 }
 
 /// Builds a string from a copy of `text`.
 #[inline]
-pub fn string_from_slice(text: &[u8], out: &mut Vec<u8>) -> BuiltValue {
+pub(crate) fn string_from_slice(text: &[u8], out: &mut Vec<u8>) -> BuiltValue {
     if text.len() <= INT_TEXT_MAX
         && let Some(number) = parse_i64(text)
     {
@@ -176,24 +178,14 @@ pub fn string_from_slice(text: &[u8], out: &mut Vec<u8>) -> BuiltValue {
         };
     }
     if text.len() <= string::INLINE_BYTES_MAX {
-        out.extend_from_slice(text);
-        return BuiltValue::in_buffer(string::TAG_STRING);
+        return BuiltValue::in_buffer(string::TAG_STRING, text, out);
     }
-    let value = Value::String(Bytes::copy_from_slice(text));
-    BuiltValue::object(string::TAG_STRING, value)
-}
-
-/// Builds a string from `text`. A long string is not copied.
-pub fn string_from_vec(text: Vec<u8>, out: &mut Vec<u8>) -> BuiltValue {
-    if text.len() <= string::INLINE_BYTES_MAX {
-        return string_from_slice(&text, out);
-    }
-    string_from_bytes(Bytes::from(text))
+    string_from_bytes(Bytes::copy_from_slice(text))
 }
 
 /// Builds a long string that shares these bytes.
 #[must_use]
-pub fn string_from_bytes(text: Bytes) -> BuiltValue {
+pub(crate) fn string_from_bytes(text: Bytes) -> BuiltValue {
     debug_assert!(
         text.len() > string::INLINE_BYTES_MAX,
         "a short string is in the record"
@@ -201,13 +193,12 @@ pub fn string_from_bytes(text: Bytes) -> BuiltValue {
     BuiltValue::object(string::TAG_STRING, Value::String(text))
 }
 
-/// Builds the value of a stream.
 #[must_use]
-pub fn stream_value(stream: Stream) -> BuiltValue {
+pub(crate) fn stream_value(stream: Stream) -> BuiltValue {
     BuiltValue::object(TAG_STREAM, Value::Stream(Box::new(stream)))
 }
 
-fn once(is_new: bool) -> Result<(), InvalidValue> {
+pub(super) fn once(is_new: bool) -> Result<(), InvalidValue> {
     is_new.then_some(()).ok_or(InvalidValue::Duplicate)
 }
 
@@ -219,6 +210,20 @@ pub struct DuplicateFinder {
 }
 
 impl DuplicateFinder {
+    /// Makes a value with this `tag` from `pack`, and appends its bytes to `out`. Fails if a field or member occurs
+    /// twice.
+    fn accept(
+        &mut self,
+        tag: u8,
+        pack: Listpack<'_>,
+        hasher: &RandomState,
+        out: &mut Vec<u8>,
+    ) -> Result<BuiltValue, InvalidValue> {
+        let step = if tag == TAG_SET { 1 } else { 2 };
+        once(self.has_no_duplicates(pack, step, hasher))?;
+        Ok(BuiltValue::in_buffer(tag, pack.as_bytes(), out))
+    }
+
     /// Checks that no field or member occurs twice in `pack`. `step` is 2 if a value or score follows each, else 1.
     fn has_no_duplicates(&mut self, pack: Listpack<'_>, step: usize, hasher: &RandomState) -> bool {
         let bytes = pack.as_bytes();
@@ -264,7 +269,7 @@ impl DuplicateFinder {
 
 /// A valid listpack whose elements have the same encoding that this server would use.
 pub(super) struct CanonicalListpack<'a> {
-    pub(super) pack: Cow<'a, [u8]>,
+    pack: Cow<'a, [u8]>,
     pub(super) count: usize,
     /// The length of the longest element. Integers are measured only if their text could exceed the length limit.
     longest: usize,
@@ -292,11 +297,7 @@ impl<'a> CanonicalListpack<'a> {
         } else {
             let mut ours = EMPTY.to_vec();
             for item in Listpack::new(pack).iter() {
-                let item = match item {
-                    Item::Bytes(text) => item_of(text),
-                    Item::Int(_) => item,
-                };
-                listpack::push(&mut ours, &Encoded::new(item));
+                listpack::push(&mut ours, &Encoded::new(canonical(item)));
             }
             Cow::Owned(ours)
         };
@@ -323,7 +324,7 @@ impl<'a> CanonicalListpack<'a> {
 ///
 /// # Errors
 /// When the listpack is not a valid hash.
-pub fn hash_from_listpack(
+pub(crate) fn hash_from_listpack(
     pack: &[u8],
     limits: &hash::Limits,
     seen: &mut DuplicateFinder,
@@ -335,27 +336,18 @@ pub fn hash_from_listpack(
     }
     let pack = canonical.read();
     if canonical.fits(canonical.count / 2, limits.entries, limits.value_bytes) {
-        if !seen.has_no_duplicates(pack, 2, &limits.hasher) {
-            return Err(InvalidValue::Duplicate);
-        }
-        out.extend_from_slice(pack.as_bytes());
-        return Ok(BuiltValue::in_buffer(TAG_HASH));
+        return seen.accept(TAG_HASH, pack, &limits.hasher, out);
     }
     let table = table_from_listpack(pack, &limits.hasher)?;
-    Ok(BuiltValue::object(TAG_HASH, Value::Hash(Box::new(table))))
+    Ok(BuiltValue::object(TAG_HASH, Value::Hash(table)))
 }
 
-fn table_from_listpack(pack: Listpack<'_>, hasher: &RandomState) -> Result<Table, InvalidValue> {
-    let mut table = Table::new(Shape::Pairs, hasher);
-    let mut items = pack.iter();
-    while let (Some(field), Some(value)) = (items.next(), items.next()) {
-        let is_new = with_text(field, |field| {
-            with_text(value, |value| table.insert(field, value))
-        });
-        if !is_new {
-            return Err(InvalidValue::Duplicate);
-        }
-    }
+fn table_from_listpack(
+    pack: Listpack<'_>,
+    hasher: &RandomState,
+) -> Result<Box<Table>, InvalidValue> {
+    let table = Table::from_listpack(Kind::Hash, pack, hasher);
+    once(2 * table.len() == pack.len())?;
     Ok(table)
 }
 
@@ -363,7 +355,7 @@ fn table_from_listpack(pack: Listpack<'_>, hasher: &RandomState) -> Result<Table
 ///
 /// # Errors
 /// When the listpack is not a valid set.
-pub fn set_from_listpack(
+pub(crate) fn set_from_listpack(
     pack: &[u8],
     limits: &set::Limits,
     seen: &mut DuplicateFinder,
@@ -372,11 +364,7 @@ pub fn set_from_listpack(
     let canonical = CanonicalListpack::of(pack, limits.value_bytes)?;
     let pack = canonical.read();
     if canonical.fits(canonical.count, limits.entries, limits.value_bytes) {
-        if !seen.has_no_duplicates(pack, 1, &limits.hasher) {
-            return Err(InvalidValue::Duplicate);
-        }
-        out.extend_from_slice(pack.as_bytes());
-        return Ok(BuiltValue::in_buffer(TAG_SET));
+        return seen.accept(TAG_SET, pack, &limits.hasher, out);
     }
     let mut parts = SetLoader::new(canonical.count, limits);
     for item in pack.iter() {
@@ -389,7 +377,7 @@ pub fn set_from_listpack(
 ///
 /// # Errors
 /// When the listpack is not a valid sorted set.
-pub fn zset_from_listpack(
+pub(crate) fn zset_from_listpack(
     pack: &[u8],
     limits: &zset::Limits,
     seen: &mut DuplicateFinder,
@@ -404,26 +392,39 @@ pub fn zset_from_listpack(
     let mut is_ours = canonical.fits(canonical.count / 2, limits.entries, limits.value_bytes);
     let mut last: Option<(Item<'_>, f64)> = None;
     while let (Some(member), Some(score)) = (items.next(), items.next()) {
-        let value = listpack_score::read(score).ok_or(InvalidValue::Score)?;
+        let value = score_in(score)?;
         is_ours = is_ours
-            && listpack_score::is_canonical(score, value)
+            && is_canonical_score(score, value)
             && last.is_none_or(|last| ordering(last, (member, value)) == Ordering::Less);
         last = Some((member, value));
     }
     if is_ours {
-        if !seen.has_no_duplicates(pack, 2, &limits.hasher) {
-            return Err(InvalidValue::Duplicate);
-        }
-        out.extend_from_slice(pack.as_bytes());
-        return Ok(BuiltValue::in_buffer(TAG_ZSET));
+        return seen.accept(TAG_ZSET, pack, &limits.hasher, out);
     }
     let mut parts = ZsetLoader::new(canonical.count as u64 / 2, limits);
     let mut items = pack.iter();
     while let (Some(member), Some(score)) = (items.next(), items.next()) {
-        let score = listpack_score::read(score).ok_or(InvalidValue::Score)?;
+        let score = score_in(score)?;
         with_text(member, |member| parts.add(member, score, limits))?;
     }
     parts.finish(limits, seen, out)
+}
+
+fn score_in(item: Item<'_>) -> Result<f64, InvalidValue> {
+    match item {
+        #[expect(clippy::cast_precision_loss, reason = "parsing text also rounds")]
+        Item::Int(whole) => Ok(whole as f64),
+        Item::Bytes(text) => parse_score(text).ok_or(InvalidValue::Score),
+    }
+}
+
+/// Whether `item` encodes `score` exactly as this server would, so that it need not be encoded again.
+fn is_canonical_score(item: Item<'_>, score: f64) -> bool {
+    match (item, integral(score)) {
+        (Item::Int(whole), Some(same)) => whole == same,
+        (Item::Bytes(text), None) => DoubleText::of(score).as_bytes() == text,
+        _ => false,
+    }
 }
 
 fn ordering(left: (Item<'_>, f64), right: (Item<'_>, f64)) -> Ordering {
@@ -433,130 +434,83 @@ fn ordering(left: (Item<'_>, f64), right: (Item<'_>, f64)) -> Ordering {
 
 /// Builds a hash field by field.
 #[derive(Debug)]
-pub struct HashLoader {
-    /// The fields so far. A listpack may hold duplicates until [`Self::finish`] checks it.
-    form: HashForm,
-}
-
-#[derive(Debug)]
-enum HashForm {
-    Small { pack: Vec<u8>, fields: usize },
+pub(crate) enum HashLoader {
+    /// A listpack, and its number of fields. It may hold duplicates until [`Self::finish`] checks it.
+    Small(Vec<u8>, usize),
     Large(Box<Table>),
 }
 
 impl HashLoader {
     /// An empty hash, in the encoding that fits `expected` fields.
-    #[must_use]
-    pub fn new(expected: u64, limits: &hash::Limits) -> Self {
-        let form = if usize::try_from(expected).is_ok_and(|fields| fields <= limits.entries) {
-            HashForm::Small {
-                pack: EMPTY.to_vec(),
-                fields: 0,
-            }
-        } else {
-            HashForm::Large(Box::new(Table::new(Shape::Pairs, &limits.hasher)))
-        };
-        Self { form }
+    pub(crate) fn new(expected: u64, limits: &hash::Limits) -> Self {
+        match expected <= limits.entries as u64 {
+            true => Self::Small(EMPTY.to_vec(), 0),
+            false => Self::Large(Table::new(Kind::Hash, &limits.hasher)),
+        }
     }
 
-    /// Adds a field with its value.
-    ///
-    /// # Errors
-    /// When the hash already has the field. Some duplicates are reported later, by [`Self::finish`].
-    pub fn add(
+    /// Adds a field with its value. Fails for a duplicate field, unless [`Self::finish`] will report it.
+    pub(crate) fn add(
         &mut self,
         field: &[u8],
         value: &[u8],
         limits: &hash::Limits,
     ) -> Result<(), InvalidValue> {
-        if let HashForm::Small { pack, fields } = &mut self.form {
-            let longest = field.len().max(value.len());
-            if *fields < limits.entries
-                && longest <= limits.value_bytes
-                && pack.len() + field.len() + value.len() <= PACK_BYTES_MAX
-            {
-                let pair = [Encoded::new(item_of(field)), Encoded::new(item_of(value))];
-                let end = pack.len();
-                listpack::insert_all(pack, end, &pair);
-                *fields += 1;
-                return Ok(());
-            }
-            let table = table_from_listpack(Listpack::new(pack), &limits.hasher)?;
-            self.form = HashForm::Large(Box::new(table));
+        let (pack, fields) = match self {
+            Self::Large(table) => return once(table.insert(field, value)),
+            Self::Small(pack, fields) => (pack, fields),
+        };
+        let end = pack.len();
+        if !limits.allows(*fields + 1, field.len().max(value.len()))
+            || end + field.len() + value.len() > PACK_BYTES_MAX
+        {
+            *self = Self::Large(table_from_listpack(Listpack::new(pack), &limits.hasher)?);
+            return self.add(field, value, limits);
         }
-        debug_assert!(
-            matches!(self.form, HashForm::Large(_)),
-            "the field would be lost"
-        );
-        match &mut self.form {
-            HashForm::Large(table) => once(table.insert(field, value)),
-            HashForm::Small { .. } => Ok(()),
-        }
+        let pair = [Encoded::new(item_of(field)), Encoded::new(item_of(value))];
+        listpack::insert_all(pack, end, &pair);
+        *fields += 1;
+        Ok(())
     }
 
-    /// Returns the hash. A listpack is appended to `out`.
-    ///
-    /// # Errors
-    /// When the hash is empty or has a duplicate field.
-    pub fn finish(
+    /// Returns the hash, unless it is empty or has a duplicate field. A listpack is appended to `out`.
+    pub(crate) fn finish(
         self,
         limits: &hash::Limits,
         seen: &mut DuplicateFinder,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, InvalidValue> {
-        match self.form {
-            HashForm::Small { fields: 0, .. } => Err(InvalidValue::Empty),
-            HashForm::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
-            HashForm::Small { pack, fields } => {
+        match self {
+            Self::Small(_, 0) => Err(InvalidValue::Empty),
+            Self::Small(pack, fields) => {
                 debug_assert_eq!(Listpack::new(&pack).len(), 2 * fields, "fields with values");
-                if !seen.has_no_duplicates(Listpack::new(&pack), 2, &limits.hasher) {
-                    return Err(InvalidValue::Duplicate);
-                }
-                out.extend_from_slice(&pack);
-                Ok(BuiltValue::in_buffer(TAG_HASH))
+                seen.accept(TAG_HASH, Listpack::new(&pack), &limits.hasher, out)
             }
-            HashForm::Large(table) => Ok(BuiltValue::object(TAG_HASH, Value::Hash(table))),
+            Self::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
+            Self::Large(table) => Ok(BuiltValue::object(TAG_HASH, Value::Hash(table))),
         }
     }
 }
 
 /// Builds a sorted set member by member, in any order.
 #[derive(Debug)]
-pub struct ZsetLoader {
-    form: ZsetForm,
-}
-
-#[derive(Debug)]
-enum ZsetForm {
+pub(crate) enum ZsetLoader {
     /// The bytes of all members in one buffer, and each member's start, end and score. There may be duplicates.
-    Small {
-        texts: Vec<u8>,
-        pairs: Vec<(usize, usize, f64)>,
-    },
+    Small(Vec<u8>, Vec<(usize, usize, f64)>),
     Large(Box<Zset>),
 }
 
 impl ZsetLoader {
     /// An empty sorted set, in the encoding that fits `expected` members.
-    #[must_use]
-    pub fn new(expected: u64, limits: &zset::Limits) -> Self {
-        let form = if usize::try_from(expected).is_ok_and(|members| members <= limits.entries) {
-            ZsetForm::Small {
-                texts: Vec::new(),
-                pairs: Vec::new(),
-            }
-        } else {
-            ZsetForm::Large(Box::new(Zset::new(limits.hasher.clone())))
-        };
-        Self { form }
+    pub(crate) fn new(expected: u64, limits: &zset::Limits) -> Self {
+        match expected <= limits.entries as u64 {
+            true => Self::Small(Vec::new(), Vec::new()),
+            false => Self::Large(Box::new(Zset::new(limits.hasher.clone()))),
+        }
     }
 
-    /// Adds a member with its score.
-    ///
-    /// # Errors
-    /// When the score is NaN, or the sorted set already has the member. Some duplicates are reported later,
-    /// by [`Self::finish`].
-    pub fn add(
+    /// Adds a member with its score. Fails for NaN, and for a duplicate member unless [`Self::finish`] will report it.
+    pub(crate) fn add(
         &mut self,
         member: &[u8],
         score: f64,
@@ -565,84 +519,46 @@ impl ZsetLoader {
         if score.is_nan() {
             return Err(InvalidValue::Score);
         }
-        if let ZsetForm::Small { texts, pairs } = &mut self.form {
-            if pairs.len() < limits.entries
-                && member.len() <= limits.value_bytes
-                && texts.len() + member.len() <= PACK_BYTES_MAX
-            {
-                let start = texts.len();
-                texts.extend_from_slice(member);
-                pairs.push((start, texts.len(), score));
-                return Ok(());
-            }
-            let mut zset = Zset::new(limits.hasher.clone());
-            for &(start, end, score) in pairs.iter() {
-                if zset.insert(&texts[start..end], score).is_some() {
-                    return Err(InvalidValue::Duplicate);
-                }
-            }
-            self.form = ZsetForm::Large(Box::new(zset));
+        let (texts, pairs) = match self {
+            Self::Large(zset) => return once(zset.insert(member, score).is_none()),
+            Self::Small(texts, pairs) => (texts, pairs),
+        };
+        let (start, end) = (texts.len(), texts.len() + member.len());
+        if limits.allows(pairs.len() + 1, member.len()) && end <= PACK_BYTES_MAX {
+            texts.extend_from_slice(member);
+            pairs.push((start, end, score));
+            return Ok(());
         }
-        debug_assert!(
-            matches!(self.form, ZsetForm::Large(_)),
-            "the member would be lost"
-        );
-        match &mut self.form {
-            ZsetForm::Large(zset) => once(zset.insert(member, score).is_none()),
-            ZsetForm::Small { .. } => Ok(()),
+        let mut zset = Box::new(Zset::new(limits.hasher.clone()));
+        for &(start, end, score) in pairs.iter() {
+            once(zset.insert(&texts[start..end], score).is_none())?;
         }
+        *self = Self::Large(zset);
+        self.add(member, score, limits)
     }
 
-    /// Returns the sorted set. A listpack is appended to `out`.
-    ///
-    /// # Errors
-    /// When the sorted set is empty or has a duplicate member.
-    pub fn finish(
+    /// Returns the sorted set, unless it is empty or has a duplicate member. A listpack is appended to `out`.
+    pub(crate) fn finish(
         self,
         limits: &zset::Limits,
         seen: &mut DuplicateFinder,
         out: &mut Vec<u8>,
     ) -> Result<BuiltValue, InvalidValue> {
-        let (texts, mut pairs) = match self.form {
-            ZsetForm::Large(zset) if zset.is_empty() => return Err(InvalidValue::Empty),
-            ZsetForm::Large(zset) => {
-                return Ok(BuiltValue::object(TAG_ZSET, Value::Zset(zset)));
-            }
-            ZsetForm::Small { pairs, .. } if pairs.is_empty() => return Err(InvalidValue::Empty),
-            ZsetForm::Small { texts, pairs } => (texts, pairs),
+        let (texts, mut pairs) = match self {
+            Self::Large(zset) if zset.is_empty() => return Err(InvalidValue::Empty),
+            Self::Large(zset) => return Ok(BuiltValue::object(TAG_ZSET, Value::Zset(zset))),
+            Self::Small(_, pairs) if pairs.is_empty() => return Err(InvalidValue::Empty),
+            Self::Small(texts, pairs) => (texts, pairs),
         };
         pairs.sort_by(|left, right| {
             let by_score = left.2.partial_cmp(&right.2).unwrap_or(Ordering::Equal);
             by_score.then_with(|| texts[left.0..left.1].cmp(&texts[right.0..right.1]))
         });
-        let start = out.len();
         let mut pack = EMPTY.to_vec();
         for (from, to, score) in pairs {
-            listpack_score::push_pair(&mut pack, &texts[from..to], score);
+            zset::push_pair(&mut pack, &texts[from..to], score);
         }
         debug_assert!(pack.len() > HEAD_BYTES, "there are members");
-        if !seen.has_no_duplicates(Listpack::new(&pack), 2, &limits.hasher) {
-            return Err(InvalidValue::Duplicate);
-        }
-        out.extend_from_slice(&pack);
-        debug_assert_eq!(out.len(), start + pack.len(), "nothing else is written");
-        Ok(BuiltValue::in_buffer(TAG_ZSET))
-    }
-}
-
-impl ListLoader {
-    /// Appends the elements of a listpack. An empty listpack adds nothing.
-    ///
-    /// # Errors
-    /// When the listpack is damaged.
-    pub fn add_pack(&mut self, pack: &[u8], limits: list::Limits) -> Result<(), InvalidValue> {
-        match CanonicalListpack::of(pack, usize::MAX) {
-            Ok(canonical) => {
-                self.add_canonical(canonical.read(), canonical.count, limits);
-                Ok(())
-            }
-            Err(InvalidValue::Empty) => Ok(()),
-            Err(invalid) => Err(invalid),
-        }
+        seen.accept(TAG_ZSET, Listpack::new(&pack), &limits.hasher, out)
     }
 }

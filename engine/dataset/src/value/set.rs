@@ -6,18 +6,15 @@ mod restore;
 
 pub use restore::{SetLoader, set_from_intset};
 
-use super::expiring::{self, KeptDeadline, LiveView, Shown, is_expiring_tag};
-use super::rebuild::{AddCommand, CommandSink, DeadlineCommand, Order, Word};
+use super::expiring::{self, KeptDeadline, LiveView, is_expiring_tag};
+use super::hash::{self, HashRef};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
-use super::{
-    Kind, PACK_BYTES_MAX, TAG_SET, TAG_SET_INTSET, Value, hash, item_of, kind_of_tag, with_text,
-};
+use super::{Kind, PACK_BYTES_MAX, TAG_SET, TAG_SET_INTSET, Value, canonical, item_of, with_text};
 use ahash::RandomState;
-use dovetail_base::number::Digits;
 use dovetail_memory::intset::{self, Intset};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
-use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Shape, Splice, VacantEntry};
+use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Splice, VacantEntry};
 
 /// The limits up to which a set stays an intset or a listpack, and the hasher for larger ones.
 #[derive(Clone, Debug)]
@@ -77,13 +74,10 @@ impl<'a> SetRef<'a> {
 
     #[cold]
     fn with_deadlines(entry: EntryRef<'a, Value>) -> Option<Self> {
-        if kind_of_tag(entry.tag()) != Kind::Set {
-            return None;
-        }
-        expiring::shown(entry).map(|shown| match shown {
-            Shown::Pack(pack) => Self::Small(pack),
-            Shown::Table(table) => Self::Large(table),
-            Shown::Live(view) => Self::Live(view),
+        Some(match expiring::shown(entry, Kind::Set)? {
+            HashRef::Small(pack) => Self::Small(pack),
+            HashRef::Large(table) => Self::Large(table),
+            HashRef::Live(view) => Self::Live(view),
         })
     }
 
@@ -112,7 +106,7 @@ impl<'a> SetRef<'a> {
         match self {
             Self::Large(table) => table.contains(member),
             Self::Live(view) => view.get(member).is_some(),
-            _ => self.contains_canonical(item_of(member)),
+            _ => self.packs(item_of(member)),
         }
     }
 
@@ -121,26 +115,19 @@ impl<'a> SetRef<'a> {
     #[must_use]
     #[inline]
     pub fn contains_item(self, member: Item<'_>) -> bool {
-        match (self, member) {
-            (Self::Large(table), _) => with_text(member, |text| table.contains(text)),
-            (Self::Live(view), _) => view.contains_item(member),
-            (_, Item::Bytes(text)) => self.contains_canonical(item_of(text)),
-            (_, Item::Int(_)) => self.contains_canonical(member),
+        match self {
+            Self::Ints(_) | Self::Small(_) => self.packs(canonical(member)),
+            Self::Large(_) | Self::Live(_) => with_text(member, |text| self.contains(text)),
         }
     }
 
-    /// Whether the set has `member`. The caller must pass an integer as `Item::Int`, never as text.
+    /// Whether this set is an intset or a listpack that has `member`. An integer must be given as `Item::Int`.
     #[inline]
-    fn contains_canonical(self, member: Item<'_>) -> bool {
+    fn packs(self, member: Item<'_>) -> bool {
         match (self, member) {
             (Self::Ints(ints), Item::Int(value)) => ints.contains(value),
-            (Self::Ints(_), Item::Bytes(_)) => false,
-            (Self::Small(pack), _) => {
-                let found = pack.find(pack.begin(), &Encoded::new(member), 1);
-                found.is_some()
-            }
-            (Self::Large(table), _) => with_text(member, |text| table.contains(text)),
-            (Self::Live(view), _) => view.contains_item(member),
+            (Self::Small(pack), _) => find(pack, member).is_some(),
+            _ => false,
         }
     }
 
@@ -171,9 +158,7 @@ impl<'a> SetRef<'a> {
                 Some(pack.item(pack.seek(index)))
             }
             Self::Large(table) => table.sample(random).map(|(member, _)| Item::Bytes(member)),
-            Self::Live(view) => view
-                .sample(&mut Vec::new(), random)
-                .map(|(member, _)| member),
+            Self::Live(view) => Some(view.sample(&mut Vec::new(), random)?.0),
         }
     }
 
@@ -187,30 +172,113 @@ impl<'a> SetRef<'a> {
         match self {
             Self::Large(table) => {
                 table.sample_distinct(wanted, random, &mut |member, _| visit(Item::Bytes(member)));
-                return;
             }
             Self::Live(view) => {
-                view.sample_distinct(wanted, random, |member, _| visit(member));
-                return;
+                view.sample_distinct(wanted, random, &mut |member, _| visit(member))
             }
-            Self::Ints(_) | Self::Small(_) => {}
+            Self::Ints(_) | Self::Small(_) => {
+                let mut sampler = SelectionSampler::new(wanted, self.len());
+                self.visit(|member| {
+                    if sampler.selects(random) {
+                        visit(member);
+                    }
+                    true
+                });
+            }
         }
-        let mut passing = SelectionSampler::new(wanted, self.len());
-        self.visit(|member| {
-            if passing.selects(random) {
-                visit(member);
-            }
-            true
-        });
     }
 }
 
-/// The encoding of a set that is being built.
+/// A set that no record stores, in one of its encodings.
 #[derive(Debug)]
 enum Form {
     Ints(Vec<u8>),
     Small(Vec<u8>),
-    Large(Table),
+    Large(Box<Table>),
+}
+
+impl Form {
+    /// An empty set, in the encoding that fits `expected` members.
+    fn new(expected: usize, limits: &Limits) -> Self {
+        if expected <= limits.ints {
+            Self::Ints(intset::EMPTY.to_vec())
+        } else if expected <= limits.entries {
+            Self::Small(EMPTY.to_vec())
+        } else {
+            Self::Large(Table::new(Kind::Set, &limits.hasher))
+        }
+    }
+
+    /// Copies an intset to an encoding that can also store `text`. It does not add `text`.
+    fn for_text(ints: Intset<'_>, text: &[u8], limits: &Limits) -> Self {
+        let len_at = |index| text_len(Item::Int(ints.get(index)));
+        let last = ints.len().checked_sub(1);
+        let longest = last.map_or(0, |last| len_at(0).max(len_at(last)));
+        if ints.len() >= limits.entries || text.len().max(longest) > limits.value_bytes {
+            return Self::table_of(SetRef::Ints(ints), limits);
+        }
+        let mut pack = EMPTY.to_vec();
+        for value in ints.iter() {
+            listpack::push(&mut pack, &Encoded::new(Item::Int(value)));
+        }
+        Self::Small(pack)
+    }
+
+    /// Copies the members of `set` to a hash table.
+    fn table_of(set: SetRef<'_>, limits: &Limits) -> Self {
+        let mut table = Table::new(Kind::Set, &limits.hasher);
+        set.visit(|member| {
+            with_text(member, |text| table.insert(text, &[]));
+            true
+        });
+        debug_assert_eq!(table.len(), set.len(), "the set has a member twice");
+        Self::Large(table)
+    }
+
+    fn as_ref(&self) -> SetRef<'_> {
+        match self {
+            Self::Ints(ints) => SetRef::Ints(Intset::new(ints)),
+            Self::Small(pack) => SetRef::Small(Listpack::new(pack)),
+            Self::Large(table) => SetRef::Large(table),
+        }
+    }
+
+    /// Adds a member; an integer may be given as `Item::Int` or as text. Returns whether it is new.
+    fn add(&mut self, member: Item<'_>, limits: &Limits) -> bool {
+        *self = match self {
+            Self::Large(table) => return with_text(member, |text| table.insert(text, &[])),
+            Self::Ints(ints) => match canonical(member) {
+                Item::Bytes(text) => Self::for_text(Intset::new(ints), text, limits),
+                Item::Int(value) => {
+                    let is_new = intset::add(ints, value);
+                    if Intset::new(ints).len() > limits.ints {
+                        *self = Self::table_of(self.as_ref(), limits);
+                    }
+                    return is_new;
+                }
+            },
+            Self::Small(pack) => match add_to_pack(pack, canonical(member), limits) {
+                Some(is_new) => return is_new,
+                None => Self::table_of(self.as_ref(), limits),
+            },
+        };
+        self.add(member, limits)
+    }
+
+    /// Calls `store` with the tag and the body of the record that stores the set.
+    fn store<R>(self, store: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
+        debug_assert!(!self.as_ref().is_empty(), "no key holds an empty set");
+        match self {
+            Self::Ints(ints) => store(TAG_SET_INTSET, NewBody::Bytes(&ints)),
+            Self::Small(pack) => store(TAG_SET, NewBody::Bytes(&pack)),
+            Self::Large(table) => store(TAG_SET, Value::Set(table).into_body()),
+        }
+    }
+
+    /// Replaces the value of `entry` by this set.
+    fn replace(self, entry: &mut EntryMut<'_, Value>) {
+        self.store(|tag, body| entry.set(tag, body));
+    }
 }
 
 /// Builds a set before a key stores it.
@@ -224,24 +292,14 @@ impl<'l> SetBuilder<'l> {
     /// An empty set, in the encoding that fits `expected` members.
     #[must_use]
     pub fn new(expected: usize, limits: &'l Limits) -> Self {
-        let form = if expected <= limits.ints {
-            Form::Ints(intset::EMPTY.to_vec())
-        } else if expected <= limits.entries {
-            Form::Small(EMPTY.to_vec())
-        } else {
-            Form::Large(Table::new(Shape::Members, &limits.hasher))
-        };
+        let form = Form::new(expected, limits);
         Self { form, limits }
     }
 
     /// The number of members.
     #[must_use]
     pub fn len(&self) -> usize {
-        match &self.form {
-            Form::Ints(ints) => Intset::new(ints).len(),
-            Form::Small(pack) => Listpack::new(pack).len(),
-            Form::Large(table) => table.len(),
-        }
+        self.as_ref().len()
     }
 
     /// Whether the set has no members.
@@ -252,151 +310,67 @@ impl<'l> SetBuilder<'l> {
 
     /// Adds a member of another set; an integer may be given as `Item::Int` or as text. Returns whether it is new.
     pub fn add_item(&mut self, member: Item<'_>) -> bool {
-        match member {
-            Item::Bytes(text) => self.add(item_of(text)),
-            Item::Int(_) => self.add(member),
-        }
+        self.form.add(member, self.limits)
     }
 
     /// Removes `member` if it exists. It comes from another set, so an integer may be given as `Item::Int` or as
     /// text.
     pub fn remove_item(&mut self, member: Item<'_>) {
-        match member {
-            Item::Bytes(text) => self.remove(item_of(text)),
-            Item::Int(_) => self.remove(member),
-        }
-    }
-
-    /// Adds a member. Returns whether it is new.
-    fn add(&mut self, member: Item<'_>) -> bool {
-        debug_assert!(
-            is_canonical(member),
-            "a set could have the same integer in two forms"
-        );
-        let limits = self.limits;
-        let next = match (&mut self.form, member) {
-            (Form::Large(table), _) => {
-                return with_text(member, |text| table.insert(text, &[]));
-            }
-            (Form::Ints(ints), Item::Int(value)) => {
-                let is_new = intset::add(ints, value);
-                if Intset::new(ints).len() > limits.ints {
-                    self.form =
-                        Form::Large(table_from_set(SetRef::Ints(Intset::new(ints)), limits));
-                }
-                return is_new;
-            }
-            (Form::Small(pack), _) => {
-                if SetRef::Small(Listpack::new(pack)).contains_canonical(member) {
-                    return false;
-                }
-                if fits(Listpack::new(pack), member, limits) {
-                    listpack::push(pack, &Encoded::new(member));
-                    return true;
-                }
-                Form::Large(table_from_set(SetRef::Small(Listpack::new(pack)), limits))
-            }
-            (Form::Ints(ints), Item::Bytes(text)) => {
-                form_with_text(Intset::new(ints), text, limits)
-            }
+        let _existed = match (&mut self.form, canonical(member)) {
+            (Form::Ints(ints), Item::Int(value)) => intset::remove(ints, value),
+            (Form::Ints(_), Item::Bytes(_)) => false,
+            (Form::Small(pack), member) => remove_from_pack(pack, member),
+            (Form::Large(table), _) => with_text(member, |text| table.remove(text)),
         };
-        self.form = next;
-        self.add(member)
-    }
-
-    fn remove(&mut self, member: Item<'_>) {
-        debug_assert!(is_canonical(member), "an integer would not be found");
-        match (&mut self.form, member) {
-            (Form::Ints(ints), Item::Int(value)) => {
-                intset::remove(ints, value);
-            }
-            (Form::Ints(_), Item::Bytes(_)) => {}
-            (Form::Small(pack), _) => {
-                remove_from_pack(pack, member);
-            }
-            (Form::Large(table), _) => {
-                with_text(member, |text| table.remove(text));
-            }
-        }
     }
 
     /// A read-only view of the set built so far.
     #[must_use]
     pub fn as_ref(&self) -> SetRef<'_> {
-        match &self.form {
-            Form::Ints(ints) => SetRef::Ints(Intset::new(ints)),
-            Form::Small(pack) => SetRef::Small(Listpack::new(pack)),
-            Form::Large(table) => SetRef::Large(table),
-        }
+        self.form.as_ref()
     }
 
     /// Calls `store` with the tag and the body of the record that stores the set.
     pub fn store<R>(self, store: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
-        debug_assert!(!self.is_empty(), "no key holds an empty set");
-        match self.form {
-            Form::Ints(ints) => store(TAG_SET_INTSET, NewBody::Bytes(&ints)),
-            Form::Small(pack) => store(TAG_SET, NewBody::Bytes(&pack)),
-            Form::Large(table) => {
-                let value = Value::Set(Box::new(table));
-                store(TAG_SET, NewBody::Object(Box::new(value)))
-            }
-        }
+        self.form.store(store)
     }
-}
-
-/// Whether `member` is encoded as [`item_of`] would encode it: an integer must be `Item::Int`, not text.
-fn is_canonical(member: Item<'_>) -> bool {
-    match member {
-        Item::Int(_) => true,
-        Item::Bytes(text) => matches!(item_of(text), Item::Bytes(_)),
-    }
-}
-
-/// Whether the set can stay a listpack if `member` is added to `pack`.
-fn fits(pack: Listpack<'_>, member: Item<'_>, limits: &Limits) -> bool {
-    let len = text_len(member);
-    pack.len() < limits.entries && len <= limits.value_bytes && pack.end() + len <= PACK_BYTES_MAX
 }
 
 fn text_len(member: Item<'_>) -> usize {
     with_text(member, <[u8]>::len)
 }
 
-/// Converts an intset to an encoding that can also store `text`. It does not add `text`.
-fn form_with_text(ints: Intset<'_>, text: &[u8], limits: &Limits) -> Form {
-    let longest = match ints.len() {
-        0 => 0,
-        len => {
-            let ends = [ints.get(0), ints.get(len - 1)];
-            let lens = ends.map(|value| Digits::of(value).as_bytes().len());
-            lens[0].max(lens[1])
-        }
-    };
-    if ints.len() < limits.entries && text.len().max(longest) <= limits.value_bytes {
-        let mut pack = EMPTY.to_vec();
-        for value in ints.iter() {
-            listpack::push(&mut pack, &Encoded::new(Item::Int(value)));
-        }
-        Form::Small(pack)
-    } else {
-        Form::Large(table_from_set(SetRef::Ints(ints), limits))
-    }
+/// The byte offset of `member` in a listpack. An integer must be given as `Item::Int`.
+#[inline]
+fn find(pack: Listpack<'_>, member: Item<'_>) -> Option<usize> {
+    debug_assert_eq!(canonical(member), member, "an integer would not be found");
+    pack.find(pack.begin(), &Encoded::new(member), 1)
 }
 
-/// Copies the members of `set` to a hash table.
-fn table_from_set(set: SetRef<'_>, limits: &Limits) -> Table {
-    let mut table = Table::new(Shape::Members, &limits.hasher);
-    set.visit(|member| {
-        with_text(member, |text| table.insert(text, &[]));
-        true
-    });
-    debug_assert_eq!(table.len(), set.len(), "the set has a member twice");
-    table
+/// Adds `member` to a listpack, and returns whether it is new. Returns `None` and changes nothing if the listpack
+/// would exceed the `limits`.
+#[inline]
+fn add_to_pack(buffer: &mut impl Splice, member: Item<'_>, limits: &Limits) -> Option<bool> {
+    // `find` encodes the member, which fails at 4 GiB. A compressed string in a snapshot can be that long.
+    if matches!(member, Item::Bytes(text) if text.len() > PACK_BYTES_MAX) {
+        return None;
+    }
+    let pack = Listpack::new(buffer.bytes());
+    if find(pack, member).is_some() {
+        return Some(false);
+    }
+    let len = text_len(member);
+    if pack.len() >= limits.entries || len > limits.value_bytes || pack.end() + len > PACK_BYTES_MAX
+    {
+        return None;
+    }
+    listpack::push(buffer, &Encoded::new(member));
+    Some(true)
 }
 
 fn remove_from_pack(buffer: &mut impl Splice, member: Item<'_>) -> bool {
     let pack = Listpack::new(buffer.bytes());
-    let Some(at) = pack.find(pack.begin(), &Encoded::new(member), 1) else {
+    let Some(at) = find(pack, member) else {
         return false;
     };
     let end = pack.next(at);
@@ -412,10 +386,9 @@ pub fn create<'w>(
 ) -> usize {
     let mut set = SetBuilder::new(members.len(), limits);
     for member in members {
-        set.add(item_of(member));
+        set.add_item(Item::Bytes(member));
     }
     let len = set.len();
-    debug_assert!(len > 0, "no key holds an empty set");
     set.store(|tag, body| place.insert(tag, body, None));
     len
 }
@@ -462,8 +435,7 @@ fn add_keeping_deadlines<'w>(
 /// Converts an intset to an encoding whose members can have deadlines.
 pub fn prepare_for_deadlines(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(SetRef::Ints(ints)) = SetRef::of(entry.as_ref()) {
-        let form = form_with_text(ints, &[], limits);
-        SetBuilder { form, limits }.store(|tag, body| entry.set(tag, body));
+        Form::for_text(ints, &[], limits).replace(entry);
     }
 }
 
@@ -474,17 +446,10 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
         return add_keeping_deadlines(entry, std::iter::once(member), limits) > 0;
     }
     match SetRef::of(entry.as_ref()) {
-        Some(SetRef::Small(pack)) => {
-            let item = item_of(member);
-            if SetRef::Small(pack).contains_canonical(item) {
-                return false;
-            }
-            if fits(pack, item, limits) {
-                listpack::push(entry, &Encoded::new(item));
-                return true;
-            }
-            convert_to_large(entry, limits);
-        }
+        Some(SetRef::Small(_)) => match add_to_pack(entry, item_of(member), limits) {
+            Some(is_new) => return is_new,
+            None => convert_to_large(entry, limits),
+        },
         Some(SetRef::Ints(ints)) => match item_of(member) {
             Item::Int(value) => {
                 let is_new = intset::add(entry, value);
@@ -494,12 +459,7 @@ pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) 
                 return is_new;
             }
             Item::Bytes(text) => {
-                let form = form_with_text(ints, text, limits);
-                debug_assert!(
-                    !matches!(form, Form::Ints(_)),
-                    "an intset has no place for text: this would never end"
-                );
-                SetBuilder { form, limits }.store(|tag, body| entry.set(tag, body));
+                Form::for_text(ints, text, limits).replace(entry);
                 return add_one(entry, member, limits);
             }
         },
@@ -535,37 +495,8 @@ fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut Table {
 /// Converts an intset or listpack in the record to a hash table.
 fn convert_to_large(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(set @ (SetRef::Ints(_) | SetRef::Small(_))) = SetRef::of(entry.as_ref()) {
-        let value = Value::Set(Box::new(table_from_set(set, limits)));
-        entry.set(TAG_SET, NewBody::Object(Box::new(value)));
+        Form::table_of(set, limits).replace(entry);
     }
-}
-
-/// The reply of OBJECT ENCODING for the set in `entry`.
-#[must_use]
-pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
-    match entry.body() {
-        Body::Object(_) => "hashtable",
-        _ if is_expiring_tag(entry.tag()) => "listpackex",
-        _ if entry.tag() == TAG_SET_INTSET => "intset",
-        _ => "listpack",
-    }
-}
-
-/// Writes the commands that recreate the set in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Some(set) = SetRef::of(entry).filter(|set| !set.is_empty()) else {
-        return;
-    };
-    out.begin(AddCommand {
-        name: "SADD",
-        elements: set.len(),
-        order: Order::Any,
-    });
-    set.visit(|member| {
-        out.element(&[Word::Item(member)]);
-        true
-    });
-    expiring::commands(entry, DeadlineCommand::MEMBERS, out);
 }
 
 #[cfg(test)]

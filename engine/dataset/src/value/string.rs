@@ -3,8 +3,7 @@
 //! Which of the three forms a string has depends only on its bytes. The tag of the record says whether a command has
 //! edited the string in place, because OBJECT ENCODING reports that.
 
-use super::rebuild::{AddCommand, CommandSink, Order, Word};
-use super::{Item, Kind, Value, kind_of};
+use super::{INT_TEXT_MAX, Kind, Value, kind_of};
 use bytes::{Bytes, BytesMut};
 use dovetail_base::number::{Digits, parse_i64};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
@@ -12,9 +11,7 @@ use dovetail_memory::{Body, EntryMut, EntryRef, NewBody};
 /// Strings up to this length are stored in the record.
 pub const INLINE_BYTES_MAX: usize = 2048;
 /// OBJECT ENCODING reports `embstr` up to this length.
-pub const EMBSTR_BYTES_MAX: usize = 44;
-/// The maximum number of bytes of the text of an integer.
-const NUMBER_BYTES_MAX: usize = 20;
+pub(super) const EMBSTR_BYTES_MAX: usize = 44;
 
 /// When an edited string outgrows its buffer, it gets a capacity of twice its length. Above this length, it gets
 /// only an eighth extra.
@@ -25,8 +22,11 @@ pub const TAG_STRING: u8 = 0;
 /// The tag of a record with a string that a command such as APPEND or SETRANGE has edited.
 pub const TAG_STRING_EDITED: u8 = 1;
 
+/// The message of the assertions that an entry holds a string.
+const CHECKED: &str = "the caller has checked the type";
+
 const _: () = assert!(
-    NUMBER_BYTES_MAX <= INLINE_BYTES_MAX && EMBSTR_BYTES_MAX <= INLINE_BYTES_MAX,
+    INT_TEXT_MAX <= INLINE_BYTES_MAX && EMBSTR_BYTES_MAX <= INLINE_BYTES_MAX,
     "the text of an integer, and a string that is reported as `embstr`, are in the record"
 );
 
@@ -44,7 +44,7 @@ pub enum StringRef<'a> {
 impl<'a> StringRef<'a> {
     /// The string in `entry`; `None` when it holds another type.
     #[must_use]
-    #[inline]
+    #[inline(always)]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
         match entry.body() {
             Body::Int(number) => Some(Self::Number(Digits::of(number))),
@@ -85,7 +85,7 @@ impl AsRef<[u8]> for StringRef<'_> {
 #[must_use]
 #[inline]
 pub fn body_of(bytes: &[u8]) -> NewBody<'_, Value> {
-    if bytes.len() <= NUMBER_BYTES_MAX
+    if bytes.len() <= INT_TEXT_MAX
         && let Some(number) = parse_i64(bytes)
     {
         return NewBody::Int(number);
@@ -110,7 +110,7 @@ pub fn text_body_of(bytes: &[u8]) -> NewBody<'_, Value> {
     if bytes.len() <= INLINE_BYTES_MAX {
         NewBody::Bytes(bytes)
     } else {
-        NewBody::Object(Box::new(Value::String(Bytes::copy_from_slice(bytes))))
+        body_of_shared(Bytes::copy_from_slice(bytes))
     }
 }
 
@@ -122,7 +122,7 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
         "a string of {} bytes belongs into the record",
         bytes.len()
     );
-    NewBody::Object(Box::new(Value::String(bytes)))
+    Value::String(bytes).into_body()
 }
 
 /// Appends `more` to the string in `entry` and marks it as edited.
@@ -133,11 +133,7 @@ pub fn body_of_shared(bytes: Bytes) -> NewBody<'static, Value> {
 /// # Cost
 /// O(length of `more`), amortised, unless a reply is being sent from the string.
 pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
-    debug_assert_eq!(
-        kind_of(entry.as_ref()),
-        Kind::String,
-        "the caller has checked the type"
-    );
+    debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
     let old = match entry.body() {
         Body::Object(_) => {
             return edit_large(entry, more.len(), |bytes| bytes.extend_from_slice(more));
@@ -148,8 +144,7 @@ pub fn append(entry: &mut EntryMut<'_, Value>, more: &[u8]) {
     let old_len = old.as_bytes().len();
     let len = old_len + more.len();
     if len > INLINE_BYTES_MAX {
-        let mut bytes = BytesMut::with_capacity(capacity_for(len));
-        bytes.extend_from_slice(old.as_bytes());
+        let mut bytes = copy_with_room(old.as_bytes(), len);
         bytes.extend_from_slice(more);
         entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
     } else if let StringRef::Number(digits) = old {
@@ -177,11 +172,7 @@ pub fn edit<R>(
     len: usize,
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> R {
-    debug_assert_eq!(
-        kind_of(entry.as_ref()),
-        Kind::String,
-        "the caller has checked the type"
-    );
+    debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
     let old = match entry.body() {
         Body::Object(Value::String(bytes)) => {
             let more = len.saturating_sub(bytes.len());
@@ -190,14 +181,13 @@ pub fn edit<R>(
                 change(bytes)
             });
         }
-        Body::Object(_) => unreachable!("the caller has checked the type"),
+        Body::Object(_) => unreachable!("{CHECKED}"),
         Body::Int(number) => StringRef::Number(Digits::of(number)),
         Body::Bytes(bytes) => StringRef::Inline(bytes),
     };
     let len = len.max(old.as_bytes().len());
     if len > INLINE_BYTES_MAX {
-        let mut bytes = BytesMut::with_capacity(capacity_for(len));
-        bytes.extend_from_slice(old.as_bytes());
+        let mut bytes = copy_with_room(old.as_bytes(), len);
         bytes.resize(len, 0);
         let result = change(&mut bytes);
         entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
@@ -219,7 +209,7 @@ fn edit_large<R>(
     change: impl FnOnce(&mut BytesMut) -> R,
 ) -> R {
     let Some(Value::String(bytes)) = entry.object_mut() else {
-        unreachable!("the caller has checked the type")
+        unreachable!("{CHECKED}")
     };
     let len = bytes.len() + more;
     let mut owned = match std::mem::take(bytes).try_into_mut() {
@@ -239,9 +229,15 @@ fn edit_large<R>(
     result
 }
 
+/// Copies `bytes` to a buffer for an edited string of `len` bytes, with free space for the next edits.
 fn copy_with_room(bytes: &[u8], len: usize) -> BytesMut {
     debug_assert!(bytes.len() <= len, "an edit never shortens a string");
-    let mut copy = BytesMut::with_capacity(capacity_for(len));
+    let extra = if len <= DOUBLING_BYTES_MAX {
+        len
+    } else {
+        len / 8
+    };
+    let mut copy = BytesMut::with_capacity(len + extra);
     copy.extend_from_slice(bytes);
     copy
 }
@@ -265,40 +261,6 @@ pub fn capacity(entry: &mut EntryMut<'_, Value>) -> Option<usize> {
             None
         }
     }
-}
-
-/// The capacity to allocate for an edited string of `len` bytes, with free space for the next edits.
-fn capacity_for(len: usize) -> usize {
-    if len <= DOUBLING_BYTES_MAX {
-        len * 2
-    } else {
-        len + len / 8
-    }
-}
-
-/// The reply of OBJECT ENCODING for the string in `entry`.
-#[must_use]
-pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
-    match entry.body() {
-        Body::Int(_) => "int",
-        Body::Bytes(bytes) if entry.tag() == TAG_STRING && bytes.len() <= EMBSTR_BYTES_MAX => {
-            "embstr"
-        }
-        _ => "raw",
-    }
-}
-
-/// Writes the commands that recreate the string in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Some(text) = StringRef::of(entry) else {
-        return;
-    };
-    out.begin(AddCommand {
-        name: "SET",
-        elements: 1,
-        order: Order::Kept,
-    });
-    out.element(&[Word::Item(Item::Bytes(text.as_bytes()))]);
 }
 
 #[cfg(test)]

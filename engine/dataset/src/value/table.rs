@@ -5,8 +5,10 @@
 mod deadlines;
 
 use super::sampling::{Random, SelectionSampler};
+use super::{Item, Kind, with_text};
 use ahash::RandomState;
 use dovetail_base::map::Set;
+use dovetail_memory::listpack::Listpack;
 use dovetail_memory::{Inserted, PackedTable, RankTree, Shape, heap_bytes};
 use dovetail_seam::value_type::ValueType;
 use std::ops::Range;
@@ -30,13 +32,28 @@ pub struct Table {
 }
 
 impl Table {
-    /// An empty table.
-    pub(super) fn new(shape: Shape, hasher: &RandomState) -> Self {
-        Self {
-            fields: PackedTable::new(shape),
+    /// An empty table for a hash or a set, as `kind` says.
+    pub(super) fn new(kind: Kind, hasher: &RandomState) -> Box<Self> {
+        Box::new(Self {
+            fields: PackedTable::new(match kind {
+                Kind::Hash => Shape::Pairs,
+                _ => Shape::Members,
+            }),
             hasher: hasher.clone(),
             deadlines: None,
+        })
+    }
+
+    /// A table with the elements of `pack`, which is a small hash or set, as `kind` says.
+    pub(super) fn from_listpack(kind: Kind, pack: Listpack<'_>, hasher: &RandomState) -> Box<Self> {
+        let (mut table, mut items) = (Self::new(kind, hasher), pack.iter());
+        while let Some(element) = items.next() {
+            let value = (kind == Kind::Hash).then(|| items.next()).flatten();
+            with_text(value.unwrap_or(Item::Bytes(&[])), |value| {
+                with_text(element, |element| table.insert(element, value))
+            });
         }
+        table
     }
 
     /// The number of fields or members.
@@ -171,12 +188,12 @@ impl Table {
 }
 
 impl ValueType for Table {
-    /// Bytes of allocated memory.
     fn memory(&self) -> usize {
-        heap_bytes(size_of::<Self>()) + self.fields.memory() + self.deadlines_memory()
+        let tree = self.deadlines.as_ref();
+        let deadlines = tree.map_or(0, |tree| tree.memory() + heap_bytes(size_of::<RankTree>()));
+        heap_bytes(size_of::<Self>()) + self.fields.memory() + deadlines
     }
 
-    /// Frees up to `budget` fields and subtracts their number from `budget`.
     fn drain(&mut self, budget: &mut u32) {
         if let Some(deadlines) = &mut self.deadlines {
             deadlines.drain(budget);
@@ -188,7 +205,6 @@ impl ValueType for Table {
         self.fields.drain(budget);
     }
 
-    /// Checks the invariants of the hash table.
     fn check(&self) {
         self.fields.check(&|field| self.hash(field));
         self.check_deadlines();

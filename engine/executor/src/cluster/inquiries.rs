@@ -8,7 +8,8 @@
 
 use super::moves::TICK;
 use crate::outbound::{
-    ConnectionEvent, IdleConnections, Purpose, address_of_node, server_login, write_login,
+    ConnectionEvent, IdleConnections, Purpose, address_of_node, cause_text, close_connection,
+    open_connection, send_bytes, server_login, write_login,
 };
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
@@ -28,7 +29,8 @@ const IDLE_CONNECTIONS_MAX: usize = 1024;
 /// The shortest time for opening a connection, if `cluster-node-timeout` is even shorter.
 const PATIENCE_MIN: Micros = Micros::from_secs(2);
 
-/// The longest answer to a handover. An error may quote the beginning of the request.
+/// The maximum length of the answer to a handover: a call without a client, which sends the state of a module. An
+/// error may quote the beginning of the request.
 const HANDOVER_ANSWER_BYTES: usize = 64 << 10;
 
 /// Where a connection leads, and the arguments of its AUTH.
@@ -79,7 +81,7 @@ impl Call {
             ConnectionEvent::Open => {
                 self.awaited = Awaited::Login;
                 self.setup.1 = server_login(&world.config);
-                if !write_login(world.outbound.output(ticket)?.tail(), &world.config) {
+                if !write_login(world.outbound.output(ticket)?.tail(), &self.setup.1) {
                     self.send_request(world, ticket);
                 }
                 None
@@ -102,7 +104,7 @@ impl Call {
             }
             ConnectionEvent::Drained => None,
             ConnectionEvent::Ended(error) => {
-                let why = error.map_or_else(String::new, |error| format!(": {error}"));
+                let why = cause_text(*error);
                 Some(Err(match self.awaited {
                     Awaited::Connection => format!("no connection{why}"),
                     Awaited::Login | Awaited::Reply => format!("the connection was lost{why}"),
@@ -132,8 +134,7 @@ impl Call {
         }
         // Servers ignore an empty line. It ends a connection that a restarted machine or a firewall has forgotten.
         self.since = world.now.monotonic;
-        let output = world.outbound.output(ticket)?;
-        output.tail().extend_from_slice(b"\r\n");
+        send_bytes(world, ticket, b"\r\n");
         None
     }
 }
@@ -254,8 +255,7 @@ impl Inquiries {
     fn connect_call(&mut self, world: &mut World, mut call: Call) {
         (call.awaited, call.may_reconnect) = (Awaited::Connection, false);
         call.since = world.now.monotonic;
-        let (target, actions) = (call.setup.0.clone(), &mut world.out.actions);
-        let ticket = world.outbound.open(Purpose::Inquiry, target, actions);
+        let ticket = open_connection(world, Purpose::Inquiry, call.setup.0.clone());
         self.calls.insert(ticket, call);
     }
 
@@ -285,8 +285,7 @@ impl Inquiries {
         if end.is_ok() && call.reader.is_empty() {
             self.idle.put_aside(world.now.monotonic, ticket, call.setup);
         } else {
-            let actions = &mut world.out.actions;
-            world.outbound.close(ticket, Close::Now, actions);
+            close_connection(world, ticket, Close::Now);
         }
         self.note_end(world, call.asker, (call.node, end));
     }

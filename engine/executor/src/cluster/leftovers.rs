@@ -42,7 +42,6 @@ impl Leftovers {
         if world.pubsub.count(Topic::Shard) > 0 {
             end_shard_subscriptions(world);
         }
-
         release_orphaned(world, view);
         let lost_by = |slots: fn(&ClusterView) -> &SlotSet| {
             before.map_or_else(SlotSet::default, |it| slots(it).without(slots(view)))
@@ -61,12 +60,13 @@ impl Leftovers {
         }
         let was_replica = former.is_some_and(|primary| primary.is_some());
         empty_returning_slots(world, was_replica, view);
-        if is_primary && former != Some(None) {
+        let is_new_primary = is_primary && former != Some(None);
+        if is_new_primary {
             self.orphaned_since = world.now.monotonic;
             note_interrupted_moves(world, view, before.is_none());
         }
         hide_arriving_keys(world);
-        if is_primary && former != Some(None) {
+        if is_new_primary {
             keep_foreign_keys(world, view);
         }
     }
@@ -83,11 +83,7 @@ impl Leftovers {
         };
         self.next_check = world.now.monotonic.plus(TICK);
         let claimed = bus.claimed_since(orphaned, self.orphaned_since);
-        if world
-            .migrations
-            .slots
-            .apply(SlotEvent::Superseded, claimed.iter())
-        {
+        if (world.migrations.slots).apply(SlotEvent::Superseded, claimed.iter()) {
             hide_arriving_keys(world);
         }
     }
@@ -164,18 +160,16 @@ fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool)
         return;
     };
     // Leave out the slots whose keys already wait for deletion.
-    let copied = bus
-        .copied_slots()
-        .without(world.migrations.slots.emptying());
+    let copied = (bus.copied_slots()).without(world.migrations.slots.emptying());
     let copied = copied.iter();
     let copied = copied.filter(|slot| !view.is_mine(*slot) && view.owner(*slot).is_some());
     let copied: SlotSet = copied.filter(|slot| world.has_keys_in(*slot)).collect();
     if copied.is_empty() {
         return;
     }
-    let plan = match is_start {
-        true => "deletes",
-        false => "does not show",
+    let (plan, event) = match is_start {
+        true => ("deletes", SlotEvent::Lost),
+        false => ("does not show", SlotEvent::Interrupted),
     };
     let line = format!(
         "A move of {} hash slots was interrupted. This node {plan} its copies of their keys, which belong to other \
@@ -183,10 +177,6 @@ fn note_interrupted_moves(world: &mut World, view: &ClusterView, is_start: bool)
         copied.len()
     );
     world.host.log(log_event::FOREIGN_KEYS, &line);
-    let event = match is_start {
-        true => SlotEvent::Lost,
-        false => SlotEvent::Interrupted,
-    };
     world.migrations.slots.apply(event, copied.iter());
 }
 
@@ -196,10 +186,8 @@ fn release_orphaned(world: &mut World, view: &ClusterView) {
     let slots = &mut world.migrations.slots;
     let orphaned = slots.orphaned().clone();
     slots.apply(SlotEvent::Superseded, view.importing.keys().copied());
-    if slots.apply(
-        SlotEvent::Owned,
-        orphaned.iter().filter(|slot| view.is_in_my_shard(*slot)),
-    ) {
+    let owned = orphaned.iter().filter(|slot| view.is_in_my_shard(*slot));
+    if slots.apply(SlotEvent::Owned, owned) {
         hide_arriving_keys(world);
     }
 }
@@ -249,8 +237,7 @@ fn delete_some_lost_keys(world: &mut World, slice: &mut Slice) {
     let mut budget = slice.share_of(KEYS_PER_TURN) as usize;
     for slot in world.migrations.slots.emptying().iter().collect::<Vec<_>>() {
         if world.has_keys_in(slot) {
-            let deleted = delete_slot(world, slot, budget);
-            budget -= deleted;
+            budget -= delete_slot(world, slot, budget);
         }
         if budget == 0 {
             return slice.use_up();
@@ -303,12 +290,8 @@ fn is_replica_node(world: &World) -> bool {
 /// Deletes up to `most` keys of a slot in all databases. Returns how many there were.
 fn delete_slot(world: &mut World, slot: u16, most: usize) -> usize {
     let mut deleted = 0;
-    for index in 0..world.keyspace.count() {
-        let Ok(index) = u32::try_from(index) else {
-            break;
-        };
-        let keyspace = &mut world.keyspace;
-        deleted += keyspace.remove_in_slot(DbIndex(index), slot, most - deleted);
+    for db in (0..).map(DbIndex).take(world.keyspace.count()) {
+        deleted += world.keyspace.remove_in_slot(db, slot, most - deleted);
     }
     pass_on_changes(&mut world.ctx());
     deleted

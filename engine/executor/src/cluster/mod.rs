@@ -16,14 +16,13 @@ pub(crate) use inquiries::Inquiries;
 pub(crate) use moves::on_slot_source_closed;
 
 use crate::messages::deliver;
-use crate::outbound::ConnectionEvent;
 use crate::replication::primary_in_cluster;
 use crate::run::as_server;
 use crate::shutdown::shut_down_now;
 use crate::world::{Shutdown, World};
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{ConnId, Micros};
-use dovetail_cluster::{ClusterView, NodeId, NodeView, PublishedText, ReplicationStatus};
+use dovetail_base::Micros;
+use dovetail_cluster::{ClusterView, NodeId, PublishedText, ReplicationStatus};
 use dovetail_config::ShutdownOptions;
 use dovetail_connections::WritePause;
 use dovetail_context::ctx::Publication;
@@ -31,11 +30,10 @@ use dovetail_context::roles;
 use dovetail_messages::pubsub::Topic;
 use dovetail_replication::Sacrifice;
 use dovetail_seam::log_event;
-use dovetail_seam::machine::{ConnectTicket, Machine as _};
+use dovetail_seam::machine::Machine as _;
 use dovetail_seam::poller::Event;
 use leftovers::{Leftovers, continue_slot_flush, next_slot_flush};
-use moves::{Moves, fail_overtaken_imports, show_adopted_slots};
-use std::collections::BTreeSet;
+use moves::{Exports, Imports, SlotRequests, fail_overtaken_imports, show_adopted_slots};
 use std::rc::Rc;
 
 /// This server as a node of a cluster.
@@ -45,66 +43,29 @@ pub(crate) struct Node {
     view: Option<Rc<ClusterView>>,
     /// The primary of this node, if this node is a replica.
     primary: Option<NodeId>,
-    moves: Moves,
+    exports: Exports,
+    imports: Imports,
+    requests: SlotRequests,
+    /// When the timers of the moves are checked next.
+    next_tick: Micros,
     leftovers: Leftovers,
 }
 
 impl Node {
-    /// Handles an event of a connection that a move of hash slots has opened.
-    pub(crate) fn on_event(
-        &mut self,
-        world: &mut World,
-        ticket: ConnectTicket,
-        event: ConnectionEvent<'_>,
-    ) {
-        self.moves.on_event(world, ticket, event);
-    }
-
-    /// Handles bytes received from the source node of a move of hash slots to this node.
-    pub(crate) fn on_slot_source_received(
-        &mut self,
-        world: &mut World,
-        conn: ConnId,
-        bytes: &[u8],
-    ) {
-        self.moves.on_source_bytes(world, conn, bytes);
-    }
-
-    /// Begins and ends moves of hash slots, and stores the keys that have arrived.
-    pub(crate) fn prepare_moves(&mut self, world: &mut World) {
-        self.moves.prepare_slot_moves(world);
-    }
-
-    /// Continues the moves of hash slots. Call it after the log and the replicas have got all changes of this turn.
-    pub(crate) fn continue_moves(&mut self, world: &mut World) {
-        self.moves.continue_slot_moves(world);
-    }
-
-    /// When the moves of hash slots next have work, unless an event comes first.
-    pub(crate) fn next_move(&self, world: &World) -> Micros {
-        self.moves.next_slot_move(world)
-    }
-
-    /// Tells the replicas about all moves again, because a replica begins to follow this node.
-    pub(crate) fn announce_moves_again(&mut self, world: &mut World) {
-        self.moves.imports.announce_again(world);
-    }
-
     /// Deletes some keys of the slots that this node has lost, and of a slot that CLUSTER FLUSHSLOT empties.
     pub(crate) fn delete_keys(&mut self, world: &mut World) {
         let is_view_current = self.next_view(world) == NEVER;
         self.leftovers.delete_lost_keys(world, is_view_current);
         if next_slot_flush(world) != NEVER {
             continue_slot_flush(world);
-            self.moves.hold_slots(world);
+            self.hold_slots(world);
         }
     }
 
     /// When [`Self::delete_keys`] must run next.
     pub(crate) fn next_deletion(&self, world: &World) -> Micros {
-        self.leftovers
-            .due(world, self.next_view(world) == NEVER)
-            .min(next_slot_flush(world))
+        let is_view_current = self.next_view(world) == NEVER;
+        (self.leftovers.due(world, is_view_current)).min(next_slot_flush(world))
     }
 
     /// Lets the cluster bus do its work at the end of a turn.
@@ -116,7 +77,7 @@ impl Node {
             bus.end_turn(world.now, &mut world.out);
             if bus.saved_version() != saved {
                 // Moves of slots may have been waiting for `nodes.conf` to be saved.
-                self.moves.look_now();
+                self.next_tick = AT_ONCE;
             }
             if let Some(why) = bus.failure()
                 && !matches!(world.orders.shutdown, Shutdown::Failed(_))
@@ -157,7 +118,7 @@ impl Node {
         if let Some(before) = &before {
             world.orders.heirs.extend(new_shards(before, &view));
         }
-        self.moves.follow_slot_owners(world);
+        self.follow_slot_owners(world);
         self.follow_role(world, before.as_deref(), &view);
         world.set_write_pause(WritePause::Takeover, view.must_pause_writes);
         fail_overtaken_imports(world, &view);
@@ -171,12 +132,8 @@ impl Node {
         let was_online = present.is_some_and(|present| present.was_online);
         let id = view.me().primary;
         let is_successor = before.is_some_and(|before| {
-            let is_sibling = |node: &&NodeView| node.primary == before.me().primary;
-            before
-                .nodes
-                .iter()
-                .filter(is_sibling)
-                .any(|node| Some(node.id) == id)
+            (before.nodes.iter())
+                .any(|node| Some(node.id) == id && node.primary == before.me().primary)
         });
         let contact = present.filter(|_| is_successor || self.primary == id);
         let contact = contact.and_then(|present| present.last_contact(world.now.monotonic));
@@ -221,13 +178,19 @@ impl Node {
     }
 }
 
-/// The nodes that had no slot `before`, and now have one that this node has sent them key by key.
-fn new_shards(before: &ClusterView, view: &ClusterView) -> BTreeSet<NodeId> {
+/// The nodes that had no slot `before`, and now have one that this node has sent them key by key. Ordered by id.
+fn new_shards(before: &ClusterView, view: &ClusterView) -> Vec<NodeId> {
     let is_shard = |view: &ClusterView, id| view.owners().any(|(node, _)| node.id == id);
-    let targets = before.migrating.values().copied();
-    targets
-        .filter(|id| is_shard(view, *id) && !is_shard(before, *id))
-        .collect()
+    let mut shards = Vec::new();
+    for &id in before.migrating.values() {
+        if let Err(at) = shards.binary_search(&id)
+            && is_shard(view, id)
+            && !is_shard(before, id)
+        {
+            shards.insert(at, id);
+        }
+    }
+    shards
 }
 
 /// When the cluster bus must run next.
@@ -279,9 +242,7 @@ fn replication_status(world: &mut World) -> ReplicationStatus {
         && world.scripts.busy.is_none()
         && replication.replica_only.is_empty();
     if world.clients.has_write_pause(WritePause::Takeover) && is_complete {
-        replication
-            .sealed_offset
-            .get_or_insert(replication.backlog.end());
+        (replication.sealed_offset).get_or_insert(replication.backlog.end());
     }
     let primary = replication.primary.as_deref();
     let last_contact = primary.and_then(|primary| primary.last_contact(world.now.monotonic));
@@ -306,12 +267,10 @@ fn pass_on(world: &mut World, text: PublishedText) {
         true => Topic::Shard,
         false => Topic::Channel,
     };
-    deliver(
-        &mut world.ctx(),
-        &Publication {
-            topic,
-            channel: text.channel.into(),
-            message: text.message.into(),
-        },
-    );
+    let publication = Publication {
+        topic,
+        channel: text.channel.into(),
+        message: text.message.into(),
+    };
+    deliver(&mut world.ctx(), &publication);
 }

@@ -64,11 +64,9 @@ fn redirection_of_blocked(
     each_key(ctx, command, args, &mut |key| {
         is_here &= view.is_mine(slot_of(key))
     });
-    match is_here {
-        true => None,
-        false => {
-            let is_asking = flags.intersects(SessionFlags::ASKED);
-            judge_slots(ctx, flags, is_asking, command, args).err()
-        }
+    if is_here {
+        return None;
     }
+    let is_asking = flags.intersects(SessionFlags::ASKED);
+    judge_slots(ctx, flags, is_asking, command, args).err()
 }

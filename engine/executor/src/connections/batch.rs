@@ -30,6 +30,11 @@ pub(super) struct Frame {
 
 impl Frame {
     #[inline]
+    fn key_hash(&self) -> Option<u64> {
+        self.hashed.map(|(_, hash)| hash)
+    }
+
+    #[inline]
     fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
         let (spans, large) = parser.words();
         Args::new(bytes, &spans[self.words.clone()], large)
@@ -76,10 +81,9 @@ pub(super) fn frame_batch(
     begun: &mut usize,
     frames: &mut Vec<Frame>,
 ) -> Stop {
-    let authenticated = world
-        .clients
-        .get(id)
-        .is_some_and(|conn| !conn.session.flags.intersects(SessionFlags::UNAUTHENTICATED));
+    let session = world.clients.session(id);
+    let authenticated =
+        session.is_some_and(|it| !it.flags.intersects(SessionFlags::UNAUTHENTICATED));
     let limits = Limits {
         word_bytes_max: world.config.limits.proto_max_bulk_len,
         authenticated,
@@ -118,8 +122,7 @@ pub(super) fn prefetch_keys(
 ) {
     let many = frames.len() > 1;
     hash_keys(world, id, bytes, parser, frames, many);
-    if many {
-        prefetch_records(world, id, frames);
+    if many && prefetch_records(world, id, frames) {
         prefetch_elements(world, id, bytes, parser, frames);
     }
 }
@@ -163,19 +166,19 @@ pub(super) fn hash_keys(
     }
 }
 
-/// Prefetches the records of the keys. Their buckets were prefetched before.
+/// Prefetches the records of the keys, whose buckets were prefetched before. Returns whether two consecutive requests
+/// have the same key.
 #[inline]
-pub(super) fn prefetch_records(world: &World, id: ConnId, frames: &[Frame]) {
+pub(super) fn prefetch_records(world: &World, id: ConnId, frames: &[Frame]) -> bool {
     let db = db_of(world, id);
-    let mut last = None;
-    for frame in frames {
-        // Consecutive requests are often about the same key: prefetch it once.
-        if let Some((_, hash)) = frame.hashed
-            && last.replace(hash) != Some(hash)
-        {
-            db.prefetch_record(hash);
+    let (mut last, mut repeats_key) = (None, false);
+    for hash in frames.iter().filter_map(Frame::key_hash) {
+        match last.replace(hash) == Some(hash) {
+            true => repeats_key = true,
+            false => db.prefetch_record(hash),
         }
     }
+    repeats_key
 }
 
 /// Prefetches elements of large collections, such as fields of a hash, where consecutive requests are
@@ -188,14 +191,9 @@ pub(super) fn prefetch_elements(
     parser: &Parser,
     frames: &[Frame],
 ) {
-    let hash_at = |index: usize| Some(frames.get(index)?.hashed?.1);
-    let mut first = 0;
-    for next in 1..=frames.len() {
-        if hash_at(next).is_none() || hash_at(next) != hash_at(first) {
-            if next - first > 1 {
-                prefetch_elements_of_one_key(world, id, bytes, parser, &frames[first..next]);
-            }
-            first = next;
+    for run in frames.chunk_by(|a, b| a.hashed.is_some() && a.key_hash() == b.key_hash()) {
+        if run.len() > 1 {
+            prefetch_elements_of_one_key(world, id, bytes, parser, run);
         }
     }
 }

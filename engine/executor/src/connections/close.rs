@@ -103,7 +103,7 @@ pub(crate) fn close_marked_connections(world: &mut World) {
             .intersects(SessionFlags::CLOSE_AFTER_REPLY)
         {
             if is_close_delayed(world, id) {
-                // The connection is marked for closing again once its last delayed reply has been sent.
+                // The connection will be marked for closing again once its last delayed reply has been sent.
                 continue;
             }
             Close::Graceful

@@ -11,10 +11,8 @@ use dovetail_seam::log_event::{self, LogLevel};
 /// # Errors
 /// If changes would be lost. The reason was logged, and the server continues.
 pub(crate) fn prepare_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<(), ()> {
-    ctx.host.log(
-        log_event::STOP_REQUESTED.at(LogLevel::Notice),
-        "User requested shutdown...",
-    );
+    let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
+    ctx.host.log(event, "User requested shutdown...");
     if options.safe && !options.force && serves_slots(ctx) {
         let line = "This node serves hash slots, and no replica has taken over. Without it, the cluster may fail, so \
                         the server goes on. SHUTDOWN FORCE ends it.";
@@ -22,15 +20,14 @@ pub(crate) fn prepare_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> R
         return Err(());
     }
     if ctx.persist.load.is_none() {
-        let progress = ctx.persist.progress();
-        if progress.needs_base {
+        if ctx.persist.progress().needs_base {
             if !options.force {
-                ctx.host
-                    .log(log_event::STOP_REFUSED, "Writing initial AOF, can't exit.");
+                let line = "Writing initial AOF, can't exit.";
+                ctx.host.log(log_event::STOP_REFUSED, line);
                 return Err(());
             }
-            ctx.host
-                .log(log_event::STOP_FORCED, "Writing initial AOF. Exit anyway.");
+            let line = "Writing initial AOF. Exit anyway.";
+            ctx.host.log(log_event::STOP_FORCED, line);
         }
         let has_snapshot = save_before_shutdown(ctx, options)?;
         let has_log = close_log(ctx, options)?;
@@ -44,7 +41,7 @@ pub(crate) fn prepare_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> R
     Ok(())
 }
 
-/// Keeps the cold values for the next start, if the stored files have the same data. It is the last work of the
+/// Keeps the cold values for the next start, if the stored snapshot or log has all changes. It is the last work of the
 /// process.
 pub(crate) fn keep_cold_values(world: &mut World) {
     if world.keyspace.tier().is_none() || world.keyspace.cold_counts().cold == 0 {
@@ -69,11 +66,8 @@ pub(crate) fn keep_cold_values(world: &mut World) {
 /// Numbers of which at least one changes with the dataset, or with its position in the replication stream.
 fn change_counters(ctx: &Ctx<'_>) -> [u64; 3] {
     let keys = ctx.keyspace.iter().map(|db| db.len() as u64).sum();
-    [
-        ctx.keyspace.change_count(),
-        keys,
-        ctx.replication.backlog.end(),
-    ]
+    let (changes, offset) = (ctx.keyspace.change_count(), ctx.replication.backlog.end());
+    [changes, keys, offset]
 }
 
 /// Whether this server is a cluster primary that owns at least one hash slot.
@@ -85,9 +79,8 @@ fn serves_slots(ctx: &Ctx<'_>) -> bool {
 /// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
 /// earlier snapshot does not count, because an operator may have replaced its file.
 fn save_before_shutdown(ctx: &mut Ctx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
-    let ending = ctx.replication.pending_shutdown.as_ref();
-    let has_last_save = ending.and_then(|it| it.saved_at) == Some(ctx.replication.backlog.end())
-        && ctx.persist.has_saved(ctx.keyspace.change_count());
+    let has_last_save =
+        ctx.replication.has_last_save() && ctx.persist.has_saved(ctx.keyspace.change_count());
     cancel_running_save(ctx);
     let (persist, mut context) = ctx.save_context();
     if !persist.saves_at_end(options, context.config) {

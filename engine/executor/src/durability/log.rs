@@ -14,24 +14,18 @@ use dovetail_seam::persistence::SaveKind;
 /// Passes the changes of this turn to the log and to the stream for replicas, and lets the log write.
 pub(crate) fn write_log(world: &mut World) {
     let now = world.now;
-
     if world.is_loading() {
         return;
     }
     if !world.persist.keeps_log() {
-        world
-            .propagation
-            .flush(&mut world.persist, &mut world.replication, now);
-        return;
+        return (world.propagation).flush(&mut world.persist, &mut world.replication, now);
     }
     if world.persist.flush_delay_us > 0 && !world.propagation.complete_units().is_empty() {
         world.host.sleep(world.persist.flush_delay_us);
     }
     let begun = (world.stopwatch)();
     let was_syncing = world.persist.progress().pending_syncs > 0;
-    world
-        .propagation
-        .flush(&mut world.persist, &mut world.replication, now);
+    (world.propagation).flush(&mut world.persist, &mut world.replication, now);
     let warning = world.persist.advance(now, &world.config);
     let taken = (world.stopwatch)().saturating_sub(begun);
     world.observed.stats.log_nanos += taken;
@@ -65,8 +59,7 @@ fn report_log_write(world: &mut World, micros: u64, was_syncing: bool) {
 /// Runs CONFIG SET appendonly, and replies. If the log cannot be switched, undoes all `changes` of that
 /// command.
 pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
-    let session = ctx.session();
-    if session.flags.intersects(SessionFlags::EXECUTING) {
+    if ctx.session().flags.intersects(SessionFlags::EXECUTING) {
         // The log must not begin inside a transaction: turn it on or off at the end of the turn.
         ctx.persist.switch_scheduled = true;
         if ctx.config.persistence.appendonly && !ctx.persist.keeps_log() {
@@ -74,31 +67,27 @@ pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
                             when possible.";
             ctx.host.log(log_event::REWRITE_SCHEDULED, line);
         }
-        ctx.reply.ok();
-        return;
+        return ctx.reply.ok();
     }
-    match try_switch(ctx) {
-        Ok(()) => ctx.reply.ok(),
-        Err(why) => {
-            let on = ctx.config.persistence.appendonly;
-            let has_new_password = changes.contains("requirepass");
-            changes.revert(ctx.config);
-            if has_new_password {
-                ctx.apply_requirepass();
-            }
-            if let Err(refusal) = ctx.host.reconfigure(ctx.config) {
-                let line = format!("Cannot restore the old configuration: {refusal}");
-                ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
-            }
-            ctx.persist.apply(ctx.config);
-            let word = if on { "on" } else { "off" };
-            let text = format!(
-                "ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to \
-                     turn {word} AOF: {why}"
-            );
-            reply_with_error(ctx, &CmdError::text(text));
-        }
+    let Err(why) = try_switch(ctx) else {
+        return ctx.reply.ok();
+    };
+    let on = ctx.config.persistence.appendonly;
+    let has_new_password = changes.contains("requirepass");
+    changes.revert(ctx.config);
+    if has_new_password {
+        ctx.apply_requirepass();
     }
+    if let Err(refusal) = ctx.host.reconfigure(ctx.config) {
+        let line = format!("Cannot restore the old configuration: {refusal}");
+        ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
+    }
+    ctx.persist.apply(ctx.config);
+    let word = if on { "on" } else { "off" };
+    let text = format!(
+        "ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to turn {word} AOF: {why}"
+    );
+    reply_with_error(ctx, &CmdError::text(text));
 }
 
 /// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.

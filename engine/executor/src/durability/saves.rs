@@ -15,7 +15,7 @@ const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps of a slice, each with a few keys.
 const STEPS_MAX: u32 = 1024;
 
-/// Starts a child that writes a snapshot, or a new base for the append-only log.
+/// Starts to write a snapshot, or a new base file for the append-only log, in the background.
 ///
 /// # Errors
 /// Why that was not possible; it was logged.
@@ -95,19 +95,16 @@ pub(crate) fn cancel_running_save(ctx: &mut Ctx<'_>) {
             SaveKind::Snapshot => "There is a child saving an .rdb. Killing it!",
             SaveKind::Base => "There is a child rewriting the AOF. Killing it!",
         };
-        context
-            .host
-            .log(log_event::SAVE_KILLED.at(LogLevel::Warning), line);
+        let event = log_event::SAVE_KILLED.at(LogLevel::Warning);
+        context.host.log(event, line);
         persist.cancel_save(&mut context);
     }
 }
 
 /// Begins a save if one is due.
 pub(crate) fn begin_due_save(ctx: &mut Ctx<'_>) {
-    if let Some(due) = ctx
-        .persist
-        .due(ctx.now, ctx.keyspace.change_count(), ctx.config)
-    {
+    let changes = ctx.keyspace.change_count();
+    if let Some(due) = ctx.persist.due(ctx.now, changes, ctx.config) {
         if let Some(why) = &due.why {
             ctx.host.log(log_event::SAVE_DUE, why);
         }
@@ -122,14 +119,9 @@ pub(crate) fn check_save(world: &mut World) -> Option<FinishedSave> {
     let mut ctx = world.ctx();
     let (persist, mut context) = ctx.save_context();
     let ended = persist.poll_save(&mut context)?;
-    if ended
-        .save
-        .as_ref()
-        .is_some_and(|save| save.purpose == SaveKind::Base)
-    {
-        ctx.observed
-            .latency
-            .note("aof-rename", ended.taken_over_in.0, ctx.now.unix_secs());
+    if (ended.save.as_ref()).is_some_and(|save| save.purpose == SaveKind::Base) {
+        let (micros, now) = (ended.taken_over_in.0, ctx.now.unix_secs());
+        ctx.observed.latency.note("aof-rename", micros, now);
     }
     Some(ended)
 }
@@ -137,16 +129,10 @@ pub(crate) fn check_save(world: &mut World) -> Option<FinishedSave> {
 /// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
 #[must_use]
 pub(crate) fn write_snapshot_slice(world: &mut World) -> Option<FinishedSave> {
-    world
-        .persist
-        .running_save()
-        .filter(|save| save.is_in_slices())?;
+    (world.persist.running_save()).filter(|save| save.is_in_slices())?;
     let mut slice = Slice::begin(world, Job::Snapshot).limited(SLICE_NANOS, STEPS_MAX);
-    world
-        .persist
-        .write_slice(world.now.monotonic, &mut world.keyspace, &mut || {
-            slice.goes_on()
-        });
+    let (now, goes_on) = (world.now.monotonic, &mut || slice.goes_on());
+    world.persist.write_slice(now, &mut world.keyspace, goes_on);
     slice.finish(world);
     match world.is_loading() {
         true => None,

@@ -1,4 +1,5 @@
-//! Hands the blocks of a snapshot to the modules, and tells the operator which data of modules are only carried.
+//! Hands the blocks of a snapshot to the modules, and tells the operator which data of modules are only *carried*: this
+//! server lacks their module, so it keeps their bytes without being able to use them.
 
 use super::Loading;
 use crate::world::World;

@@ -8,7 +8,7 @@ use dovetail_connections::LOADER;
 use dovetail_context::propagation::RemovalCommand;
 use dovetail_dataset::keyspace::{KeyName, LoadCounts};
 use dovetail_seam::log_event;
-use dovetail_seam::persistence::{FileRole, LogStart, StoredFile};
+use dovetail_seam::persistence::{FileRole, LogStart};
 
 /// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
 pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Loaded> {
@@ -23,8 +23,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
         if let Some(functions) = loading.functions {
             world.scripts.functions = functions;
         }
-        world.is_loading_beside = false;
-        world.persist.set_async_loading(false, &world.config);
+        end_loading_beside(world);
     }
     Some(Loaded::Snapshot {
         db: DbIndex(loading.place.db.unwrap_or(0)),
@@ -34,9 +33,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
 
 /// After loading at startup, prepares the log so that new changes are appended after the loaded data.
 fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
-    let log_place = world
-        .persist
-        .take_log_position(&loading.parts, &world.config);
+    let log_place = (world.persist).take_log_position(&loading.parts, &world.config);
     let log_place = log_place.filter(|_| loading.failed == 0);
     let begun = world.persist.begin(
         world.now,
@@ -44,19 +41,16 @@ fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
         LogStart::Loaded(loading.end),
         world.keyspace.change_count(),
     );
-    begun
-        .map_err(|error| fail_loading(world, &error.to_string()))
-        .ok()?;
+    if let Err(error) = begun {
+        fail_loading(world, &error.to_string());
+        return None;
+    }
     // A snapshot's replication id and offset are valid only if no log is loaded after it: the log's changes are not
     // counted in that offset.
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
+    let place = loading.place.place().filter(|_| is_alone);
     Some(Loaded::Stored {
-        place: loading
-            .place
-            .place()
-            .filter(|_| is_alone)
-            .or(log_place)
-            .map(Box::new),
+        place: place.or(log_place).map(Box::new),
         has_log: !is_alone && !loading.parts.is_empty(),
         expired: loading.expired_names,
     })
@@ -65,6 +59,10 @@ fn continue_storing(world: &mut World, loading: Loading) -> Option<Loaded> {
 /// Drops a half-loaded snapshot of the primary. The old dataset stays.
 pub(super) fn drop_second_dataset(world: &mut World) {
     world.keyspace.abort_async_load();
+    end_loading_beside(world);
+}
+
+fn end_loading_beside(world: &mut World) {
     world.is_loading_beside = false;
     world.persist.set_async_loading(false, &world.config);
 }
@@ -81,37 +79,28 @@ pub(super) fn end_loading(world: &mut World, loading: &Loading) {
         loading.parts.len(),
         "a part of the dataset was not loaded"
     );
-    let secs = seconds(world.now, loading.begun);
-    let mut lines = Vec::new();
     if loading.failed > 0 {
         let (failed, commands) = (loading.failed, loading.commands);
-        lines.push((
-                log_event::LOAD_COMMAND_FAILED,
-                format!(
-                    "{failed} of {commands} commands of the append only file ended with an error. They may \
-                     have failed in the same way before, or a script has kept earlier changes out of the \
-                     file (redis.set_repl)"
-                ),
-            ));
+        let line = format!(
+            "{failed} of {commands} commands of the append only file ended with an error. They may have failed in \
+             the same way before, or a script has kept earlier changes out of the file (redis.set_repl)"
+        );
+        world.host.log(log_event::LOAD_COMMAND_FAILED, &line);
     }
     if loading.skipped > 0 {
         let line = format!("empty keys skipped: {}", loading.skipped);
-        lines.push((log_event::LOAD_PART_SKIPPED, line));
+        world.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
-    let is_log = |part: &StoredFile| part.role != FileRole::Snapshot;
     if let Some(first) = loading.parts.first()
         && loading.reason != LoadReason::PrimaryStream
     {
-        let from = if is_log(first) {
-            "append only file"
-        } else {
-            "disk"
+        let from = match first.role {
+            FileRole::Snapshot => "disk",
+            FileRole::Base | FileRole::Increment => "append only file",
         };
+        let secs = seconds(world, loading);
         let line = format!("DB loaded from {from}: {secs} seconds");
-        lines.push((log_event::LOADED, line));
-    }
-    for (event, line) in lines {
-        world.host.log(event, &line);
+        world.host.log(log_event::LOADED, &line);
     }
     world.persist.last_load = LoadCounts {
         loaded: loading.keys,

@@ -7,7 +7,7 @@
 
 use super::snapshot::apply_key_load_delay;
 use super::source::FileSource;
-use super::{LoadReason, LoadResult, Loading, SliceEnd};
+use super::{LoadReason, LoadResult, Loading};
 use crate::run::{ReplayError, Runner, find_command, replay_logged, shown};
 use crate::world::World;
 use dovetail_aof::{LogError, LogItem, Reader, Tail};
@@ -27,22 +27,22 @@ const FAILURES_LOGGED_MAX: u64 = 8;
 pub(super) struct LogPart {
     source: FileSource,
     reader: Reader,
-    /// The commands of the transaction that has begun and not ended.
-    queue: Option<Vec<QueuedRecord>>,
-}
-
-/// A command of a transaction in the log.
-struct QueuedRecord {
-    command: CommandId,
-    args: OwnedArgs,
-    /// The offset of the command in the file.
-    start: u64,
+    /// The commands of the transaction that has begun and not ended, each with its offset in the file.
+    queue: Option<Vec<(CommandId, OwnedArgs, u64)>>,
 }
 
 impl LogPart {
-    /// A loader for the commands in `source`. `rest` holds the bytes that were already read past the file's
-    /// snapshot.
-    pub(super) fn new(source: FileSource, mut reader: Reader, mut rest: &[u8]) -> Self {
+    /// A loader for the commands of `file` from offset `at` on: 0, or the end of the snapshot at its beginning. `rest`
+    /// holds the bytes after that snapshot that were already read from `source`.
+    pub(super) fn new(
+        world: &World,
+        file: &StoredFile,
+        source: FileSource,
+        at: u64,
+        mut rest: &[u8],
+    ) -> Self {
+        let reader = Reader::new(at).with_word_limit(world.config.limits.proto_max_bulk_len);
+        let mut reader = reader.with_file_len(file.len);
         while !rest.is_empty() {
             let room = reader.room();
             let len = room.len().min(rest.len());
@@ -65,14 +65,14 @@ impl LogPart {
     }
 }
 
-/// Runs commands of the log until about `budget` bytes have been read.
+/// Runs commands of the log until about `budget` bytes have been read. Returns whether the file is complete.
 pub(super) fn load_commands(
     world: &mut World,
     loading: &mut Loading,
     part: &mut LogPart,
     budget: u64,
-) -> LoadResult<SliceEnd> {
-    let name = loading.parts[loading.index].name.clone();
+) -> LoadResult<bool> {
+    let name = loading.file().name.clone();
     let until = part.offset().saturating_add(budget);
     let mut replies = ReplyBuf::new();
     let delay_us = world.config.test_aids.key_load_delay_us;
@@ -82,7 +82,7 @@ pub(super) fn load_commands(
         replay_some(&mut runner, &name, loading, part, until)?;
         apply_key_load_delay(runner.ctx.host, delay_us, loading.commands - commands);
         if part.offset() >= until || loading.ahead.has_stopped() {
-            return Ok(SliceEnd::More);
+            return Ok(false);
         }
         let room = part.reader.room();
         let read = part.source.fill(room).map_err(|error| error.to_string())?;
@@ -92,19 +92,18 @@ pub(super) fn load_commands(
         part.reader.mark_filled(read);
     }
     drop(runner);
-    end_log(world, loading, part)
+    end_log(world, loading, part).map(|()| true)
 }
 
 /// Finishes loading a log file. If its end is incomplete, truncates the file if that is allowed, and fails
 /// otherwise.
-fn end_log(world: &mut World, loading: &mut Loading, part: &mut LogPart) -> LoadResult<SliceEnd> {
-    let file = loading.parts[loading.index].clone();
+fn end_log(world: &mut World, loading: &mut Loading, part: &mut LogPart) -> LoadResult<()> {
+    let file = loading.file().clone();
     let is_last = loading.index + 1 == loading.parts.len();
     let tail = part.reader.end().map_err(|error| bad(&file.name, &error))?;
-    let mut len = part.offset();
     let Some(cut) = tail.cut() else {
-        loading.end = log_end(len, &part.reader);
-        return Ok(SliceEnd::Done);
+        loading.end = log_end(part.offset(), &part.reader);
+        return Ok(());
     };
     let what = match tail {
         Tail::Transaction { .. } => "ends inside a transaction",
@@ -136,10 +135,9 @@ fn end_log(world: &mut World, loading: &mut Loading, part: &mut LogPart) -> Load
     done.map_err(|error| error.to_string())?;
     let line = "AOF loaded anyway because aof-load-truncated is enabled";
     world.host.log(log_event::AOF_TRUNCATED, line);
-    len = cut;
     loading.parts[loading.index].len = cut;
-    loading.end = log_end(len, &part.reader);
-    Ok(SliceEnd::Done)
+    loading.end = log_end(cut, &part.reader);
+    Ok(())
 }
 
 /// Runs the commands that were read, up to offset `until`.
@@ -172,12 +170,7 @@ fn replay_some(
         if word.eq_ignore_ascii_case(b"exec")
             && let Some(queue) = part.queue.take()
         {
-            for QueuedRecord {
-                command,
-                args,
-                start,
-            } in queue
-            {
+            for (command, args, start) in queue {
                 replay(runner, loading, command, &args.args(), start)?;
             }
             continue;
@@ -191,11 +184,7 @@ fn replay_some(
             });
         };
         match &mut part.queue {
-            Some(queue) => queue.push(QueuedRecord {
-                command,
-                args: OwnedArgs::copy_of(&args),
-                start,
-            }),
+            Some(queue) => queue.push((command, OwnedArgs::copy_of(&args), start)),
             None => replay(runner, loading, command, &args, start)?,
         }
     }
@@ -212,12 +201,10 @@ fn replay(
 ) -> LoadResult<()> {
     loading.commands += 1;
     let done = replay_logged(runner, command, args);
-    let name = &loading.parts[loading.index].name;
+    let name = &loading.file().name;
     if let Some(word) = runner.ctx.scripts.unknown_command.take() {
-        return Err(format!(
-            "{}, which a script calls",
-            unknown_command(&word, name, at)
-        ));
+        let why = unknown_command(&word, name, at);
+        return Err(format!("{why}, which a script calls"));
     }
     if let Err(ReplayError::Failed(error)) = &done
         && let Some(reason) = carried::reason_for_error(&runner.ctx, command, args, error)
@@ -262,13 +249,13 @@ fn report_failure(
     error: &[u8],
 ) -> LoadResult<()> {
     loading.failed += 1;
-    ctx.persist.resuming.faulty_file = Some(loading.parts[loading.index].path.clone());
+    ctx.persist.resuming.faulty_file = Some(loading.file().path.clone());
     let behavior = ctx.config.replication.propagation_error_behavior;
     let stops = behavior == PropagationError::Panic;
     if !stops && loading.failed > FAILURES_LOGGED_MAX {
         return Ok(());
     }
-    let name = &loading.parts[loading.index].name;
+    let name = &loading.file().name;
     let line = format!(
         "== CRITICAL == A command in the append only file {name} has ended with an error, '{}' at byte \
              {at}: {}",
@@ -282,13 +269,6 @@ fn report_failure(
     }
     ctx.host.log(log_event::LOAD_COMMAND_FAILED, &line);
     Ok(())
-}
-
-/// The reader for the commands of `file` from offset `at` on: 0, or the end of the snapshot at its beginning.
-pub(super) fn reader_of(file: &StoredFile, at: u64, limit: u64) -> Reader {
-    Reader::new(at)
-        .with_word_limit(limit)
-        .with_file_len(file.len)
 }
 
 fn log_end(len: u64, reader: &Reader) -> LogEnd {

@@ -20,23 +20,23 @@ pub(crate) use snapshot::check_snapshot;
 use crate::memory_keeping::{ReadAhead, is_store_refusing};
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
-use dovetail_base::{DbIndex, Micros, Now};
+use dovetail_base::{DbIndex, Micros};
 use dovetail_cluster::OpenSlot;
 use dovetail_connections::{Conn, LOADER};
 use dovetail_context::module;
 use dovetail_dataset::keyspace::{EventClasses, KeyName};
 use dovetail_dataset::rdb;
 use dovetail_dataset::value::module::StoredType;
-use dovetail_durability::LoadProgress;
+use dovetail_durability::{LoadProgress, snapshot_file};
 use dovetail_replication::{Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition};
 use dovetail_scripting::Functions;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
 use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
-use log::{LogPart, load_commands, reader_of};
+use log::{LogPart, load_commands};
 use reload::may_reload;
 use resume::{Resume, begin_first_load, fall_back, finish_resuming};
-use snapshot::{KEYS_PER_BATCH, SnapshotPart, load_keys};
+use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
 use source::FileSource;
 use spilling::Spilling;
 use std::collections::BTreeMap;
@@ -44,21 +44,12 @@ use std::path::{Path, PathBuf};
 
 /// The file that is being loaded.
 enum OpenPart {
-    Snapshot(Box<SnapshotPart>),
+    Snapshot(SnapshotPart),
     Log(Box<LogPart>),
 }
 
-/// The state of a file after a slice of loading.
-enum SliceEnd {
-    /// The file has more data.
-    More,
-    /// The snapshot is complete, and the same file continues with commands.
-    Then(OpenPart),
-    /// The file is complete.
-    Done,
-}
-
 /// The state of loading, from the first to the last file.
+#[derive(Default)]
 struct Loading {
     parts: Vec<StoredFile>,
     /// The index of the file that is being loaded, and its reader.
@@ -66,7 +57,8 @@ struct Loading {
     reading: Option<OpenPart>,
     /// The total bytes of the files that are loaded completely.
     before: u64,
-    begun: Now,
+    begun: Micros,
+    /// The classes of keyspace notifications that are turned on again after loading.
     notify: EventClasses,
     keys: u64,
     expired: u64,
@@ -78,7 +70,9 @@ struct Loading {
     module_blocks: Vec<rdb::ModuleBlock>,
     /// The number of keys for each type that this server carries without reading it.
     carried: BTreeMap<StoredType, u64>,
+    /// The number of empty keys that were skipped.
     skipped: u64,
+    /// How many commands of the log have run, and how many of them have failed.
     commands: u64,
     failed: u64,
     /// The end of the last log file, where new records are appended.
@@ -100,33 +94,14 @@ struct Loading {
 }
 
 impl Loading {
-    fn new(parts: Vec<StoredFile>, begun: Now, reason: LoadReason) -> Self {
-        Self {
-            parts,
-            index: 0,
-            reading: None,
-            before: 0,
-            begun,
-            notify: EventClasses::default(),
-            keys: 0,
-            expired: 0,
-            expired_names: Vec::new(),
-            functions: None,
-            module_blocks: Vec::new(),
-            carried: BTreeMap::new(),
-            skipped: 0,
-            commands: 0,
-            failed: 0,
-            end: LogEnd::default(),
-            place: SnapshotPosition::default(),
-            open_slots: Vec::new(),
-            reason,
-            needs_input: false,
-            needs_room: false,
-            spilling: Spilling::default(),
-            ahead: ReadAhead::default(),
-            resume: None,
-        }
+    /// The file that is being loaded.
+    fn file(&self) -> &StoredFile {
+        &self.parts[self.index]
+    }
+
+    /// Whether the data come from this server's own files, and not from its primary.
+    const fn is_own(&self) -> bool {
+        matches!(self.reason, LoadReason::Start | LoadReason::Reload)
     }
 }
 
@@ -152,9 +127,10 @@ impl SnapshotPosition {
 }
 
 /// Why a dataset is loaded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LoadReason {
     /// The server starts. The log continues after the loaded data.
+    #[default]
     Start,
     /// A client called DEBUG RELOAD or DEBUG LOADAOF.
     Reload,
@@ -163,15 +139,6 @@ enum LoadReason {
     /// Full resync: the primary's snapshot is loaded while it is received. The old dataset is replaced only
     /// when the new one is complete.
     PrimaryStream,
-}
-
-impl std::fmt::Debug for Loading {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Loading")
-            .field("parts", &self.parts)
-            .field("index", &self.index)
-            .finish_non_exhaustive()
-    }
 }
 
 /// The result of a step of loading. An error is a sentence for the server's log.
@@ -205,7 +172,7 @@ pub(crate) enum Loaded {
 }
 
 /// Loads one dataset at a time.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Loader {
     loading: Option<Box<Loading>>,
 }
@@ -213,11 +180,8 @@ pub(crate) struct Loader {
 impl Loader {
     /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
     pub(crate) fn begin_loading(&mut self, world: &mut World) -> Option<Loaded> {
-        let stored = world
-            .persist
-            .stored()
-            .map_err(|error| fail_loading(world, &error.to_string()))
-            .ok()?;
+        let stored = world.persist.stored();
+        let stored = (stored.map_err(|error| fail_loading(world, &error.to_string()))).ok()?;
         for note in &stored.notes {
             world.host.log(log_event::LOAD_NOTE, note);
         }
@@ -245,16 +209,7 @@ impl Loader {
         cancel_obsolete_save(world);
         flush_all(world);
         world.set_recording(false);
-        let part = StoredFile {
-            path: path.to_path_buf(),
-            name: path
-                .file_name()
-                .unwrap_or_default()
-                .to_string_lossy()
-                .into_owned(),
-            role: FileRole::Snapshot,
-            len,
-        };
+        let part = snapshot_file(path.to_path_buf(), len);
         let mut loading = new_loading(world, vec![part], LoadReason::PrimaryFile);
         // If the file cannot be opened, loading the first slice tries again and reports the error.
         drop(open_part(world, &mut loading));
@@ -275,16 +230,17 @@ impl Loader {
         world.keyspace.begin_async_load();
         world.is_loading_beside = true;
         let part = StoredFile {
-            path: PathBuf::new(),
             name: "the snapshot of MASTER".to_owned(),
-            role: FileRole::Snapshot,
-            len,
+            ..snapshot_file(PathBuf::new(), len)
         };
-        let mut loading = Loading::new(vec![part], world.now, LoadReason::PrimaryStream);
-        loading.functions = Some(world.scripts.functions.successor());
-        let part = SnapshotPart::arriving(reader);
-        loading.reading = Some(OpenPart::Snapshot(Box::new(part)));
-        self.loading = Some(Box::new(loading));
+        self.loading = Some(Box::new(Loading {
+            parts: vec![part],
+            reading: Some(OpenPart::Snapshot(SnapshotPart::arriving(reader))),
+            begun: world.now.monotonic,
+            functions: Some(world.scripts.functions.successor()),
+            reason: LoadReason::PrimaryStream,
+            ..Loading::default()
+        }));
         true
     }
 
@@ -298,7 +254,7 @@ impl Loader {
         }
     }
 
-    /// When [`Self::turn`] must run next. A snapshot that arrives from the primary may need more bytes first.
+    /// When [`Self::turn`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
     pub(crate) fn due(&self, world: &World) -> Micros {
         let can_go_on = self.loading.as_ref().is_some_and(|it| {
             let lacks_room = it.needs_room && is_store_refusing(&world.keyspace);
@@ -317,10 +273,7 @@ impl Loader {
 
     /// Asserts that the loading flags of the `World` match the state of this loader.
     pub(crate) fn check(&self, world: &World) {
-        let is_beside = self
-            .loading
-            .as_ref()
-            .map(|it| it.reason == LoadReason::PrimaryStream);
+        let is_beside = (self.loading.as_ref()).map(|it| it.reason == LoadReason::PrimaryStream);
         assert_eq!(
             world.is_loading(),
             is_beside == Some(false),
@@ -337,13 +290,7 @@ impl Loader {
     pub(crate) fn turn(&mut self, world: &mut World) -> Option<Loaded> {
         let mut loading = self.loading.take()?;
         let is_beside = loading.reason == LoadReason::PrimaryStream;
-        if is_beside
-            && !world
-                .replication
-                .primary
-                .as_deref()
-                .is_some_and(Primary::is_syncing)
-        {
+        if is_beside && !(world.replication.primary.as_deref()).is_some_and(Primary::is_syncing) {
             drop_second_dataset(world);
             return None;
         }
@@ -403,8 +350,8 @@ pub(crate) fn receiving_options(world: &World) -> rdb::ReadOptions {
 
 /// Whether the primary's snapshot was received completely.
 fn has_whole_snapshot(world: &World) -> bool {
-    let primary = world.replication.primary.as_deref();
-    primary.is_some_and(|primary| matches!(primary.conn, PrimaryConn::Loading(..)))
+    let conn = world.replication.primary_conn();
+    matches!(conn, Some(PrimaryConn::Loading(..)))
 }
 
 fn flush_all(world: &mut World) {
@@ -425,22 +372,24 @@ fn new_loading(world: &mut World, parts: Vec<StoredFile>, reason: LoadReason) ->
     world.persist.set_loading(Some(load), &world.config);
     world.keyspace.suspend_expiry(true);
     let notify = world.keyspace.set_notify(EventClasses::NONE);
-
     debug_assert!(
         world.clients.get(LOADER).is_none(),
         "one dataset is loaded at a time"
     );
-    world
-        .clients
-        .add_detached(Conn::internal(LOADER, now.monotonic));
-    let mut loading = Loading::new(parts, now, reason);
-    loading.notify = notify;
-    Box::new(loading)
+    let loader = Conn::internal(LOADER, now.monotonic);
+    world.clients.add_detached(loader);
+    Box::new(Loading {
+        parts,
+        begun: now.monotonic,
+        notify,
+        reason,
+        ..Loading::default()
+    })
 }
 
 /// Opens the next file to load.
 fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
-    let part = &loading.parts[loading.index];
+    let part = loading.file();
     if part.role == FileRole::Base && part.len == 0 && part.name.ends_with(".rdb") {
         return Err(format!(
             "{} is damaged at byte 0: it is empty, but must contain a snapshot",
@@ -453,15 +402,11 @@ fn open_part(world: &mut World, loading: &mut Loading) -> LoadResult<()> {
         FileRole::Increment => false,
         FileRole::Base => source.begins_with_snapshot()?,
     };
-    loading.ahead = ReadAhead::default();
-    loading.reading = Some(if is_snapshot {
-        let rules = rules(world);
-        OpenPart::Snapshot(Box::new(SnapshotPart::new(source, rules)))
-    } else {
-        let limit = world.config.limits.proto_max_bulk_len;
-        let reader = reader_of(part, 0, limit);
-        OpenPart::Log(Box::new(LogPart::new(source, reader, &[])))
+    loading.reading = Some(match is_snapshot {
+        true => OpenPart::Snapshot(SnapshotPart::new(source, rules(world))),
+        false => OpenPart::Log(Box::new(LogPart::new(world, part, source, 0, &[]))),
     });
+    loading.ahead = ReadAhead::default();
     Ok(())
 }
 
@@ -493,33 +438,33 @@ fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     let Some(mut reading) = loading.reading.take() else {
         return Ok(true);
     };
-    let (slice, offset) = match &mut reading {
+    let (is_done, offset) = match &mut reading {
         OpenPart::Snapshot(part) => (load_keys(world, loading, part, budget)?, part.offset()),
         OpenPart::Log(part) => (load_commands(world, loading, part, budget)?, part.offset()),
+    };
+    loading.reading = match reading {
+        OpenPart::Snapshot(part) if is_done => end_snapshot(world, loading, part),
+        reading => (!is_done).then_some(reading),
     };
     if let Some(load) = &mut world.persist.load {
         debug_assert!(
             load.loaded <= loading.before + offset,
             "loading goes back in {}",
-            loading.parts[loading.index].name
+            loading.file().name
         );
         load.loaded = loading.before + offset;
         if loading.reason == LoadReason::Start {
             world.host.on_loading(load.loaded, load.total);
         }
     }
-    match slice {
-        SliceEnd::More => loading.reading = Some(reading),
-        SliceEnd::Then(next) => loading.reading = Some(next),
-        SliceEnd::Done => {
-            log_loaded_part(world, loading);
-            loading.before += loading.parts[loading.index].len;
-            loading.index += 1;
-            if loading.index == loading.parts.len() {
-                return Ok(true);
-            }
-            open_part(world, loading)?;
+    if loading.reading.is_none() {
+        log_loaded_part(world, loading);
+        loading.before += loading.file().len;
+        loading.index += 1;
+        if loading.index == loading.parts.len() {
+            return Ok(true);
         }
+        open_part(world, loading)?;
     }
     Ok(false)
 }
@@ -528,10 +473,7 @@ fn load_slice(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
 fn must_pause(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
     if world.keyspace.tier().is_some() {
         let mut server = world.server();
-        let is_from_primary = matches!(
-            loading.reason,
-            LoadReason::PrimaryStream | LoadReason::PrimaryFile
-        );
+        let is_from_primary = !loading.is_own();
         loading.needs_room =
             (loading.spilling).make_room(&mut server.ctx, server.eviction, is_from_primary)?;
     }
@@ -539,19 +481,19 @@ fn must_pause(world: &mut World, loading: &mut Loading) -> LoadResult<bool> {
 }
 
 fn log_loaded_part(world: &mut World, loading: &Loading) {
-    let part = &loading.parts[loading.index];
+    let part = loading.file();
     let what = match part.role {
         FileRole::Snapshot => return,
         FileRole::Base => "base",
         FileRole::Increment => "incr",
     };
-    let secs = seconds(world.now, loading.begun);
+    let secs = seconds(world, loading);
     let line = format!("DB loaded from {what} file {}: {secs} seconds", part.name);
     world.host.log(log_event::LOAD_PROGRESS, &line);
 }
 
-/// The seconds since `begun`, for log lines.
-fn seconds(now: Now, begun: Now) -> String {
-    let millis = now.monotonic.minus(begun.monotonic).as_millis();
+/// The seconds since loading began, for the server's log.
+fn seconds(world: &World, loading: &Loading) -> String {
+    let millis = world.now.monotonic.minus(loading.begun).as_millis();
     format!("{}.{:03}", millis / 1000, millis % 1000)
 }

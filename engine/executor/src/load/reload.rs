@@ -49,8 +49,7 @@ impl Loader {
         }
         let parts = if reload.from_log {
             let stored = world.persist.stored_log(&world.config);
-            let stored = stored.map_err(|error| error.to_string())?;
-            stored.files
+            stored.map_err(|error| error.to_string())?.files
         } else {
             world.persist.snapshot_part(&world.config)?
         };

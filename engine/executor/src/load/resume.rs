@@ -11,7 +11,6 @@ use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
 use dovetail_dataset::keyspace::{Expired, Keyspace, LoadCounts};
 use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
-use dovetail_durability::Resumable;
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{LogEnd, StoredFile};
 
@@ -51,15 +50,10 @@ impl Resume {
 pub(super) fn begin_first_load(world: &mut World, stored: Vec<StoredFile>) -> Box<Loading> {
     let found = world.persist.resuming.found.take();
     let found = found.and_then(|found| found.map_err(|why| log_refusal(world, &why)).ok());
-    let Some(Resumable {
-        file,
-        snapshot_at,
-        log_end,
-        handles,
-    }) = found
-    else {
+    let Some(found) = found else {
         return new_loading(world, stored, LoadReason::Start);
     };
+    let file = found.file;
     let source = FileSource::open(world.persist.disk(), &file.path);
     world.persist.disk().borrow_mut().start_removal(&file.path);
     let line = format!("Resuming from {}: the cold values stay on disk", file.name);
@@ -67,8 +61,8 @@ pub(super) fn begin_first_load(world: &mut World, stored: Vec<StoredFile>) -> Bo
     let mut loading = new_loading(world, vec![file], LoadReason::Start);
     loading.resume = Some(Resume {
         stored,
-        log_end,
-        unclaimed: handles,
+        log_end: found.log_end,
+        unclaimed: found.handles,
     });
     let options = ReadOptions {
         verify: VerifyChecksum::Yes,
@@ -76,15 +70,15 @@ pub(super) fn begin_first_load(world: &mut World, stored: Vec<StoredFile>) -> Bo
     };
     match source {
         Ok(source) => {
-            let part = SnapshotPart::new(source.starting_at(snapshot_at), options);
-            loading.reading = Some(OpenPart::Snapshot(Box::new(part)));
+            let part = SnapshotPart::new(source.starting_at(found.snapshot_at), options);
+            loading.reading = Some(OpenPart::Snapshot(part));
             loading
         }
         Err(why) => fall_back(world, &mut loading, &why),
     }
 }
 
-/// Ends a complete load. If it was that of the resume file, `loading` then looks as if it had read the stored files.
+/// Ends a load that has succeeded. If the resume file was loaded, sets `loading` as if it had read the stored files.
 pub(super) fn finish_resuming(world: &World, loading: &mut Loading) {
     if let Some(resume) = loading.resume.take() {
         loading.end = resume.log_end;

@@ -1,17 +1,17 @@
 //! Loading a snapshot into an empty keyspace, in batches of keys.
 
 use super::carried::{install_blocks, log_carried};
-use super::log::{LogPart, reader_of};
+use super::log::LogPart;
 use super::source::FileSource;
 use super::spilling::keys_that_fit;
-use super::{LoadReason, LoadResult, Loading, OpenPart, SliceEnd, SnapshotPosition, must_pause};
+use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause};
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
-use dovetail_dataset::rdb::{Batch, Event, PushReader, ReadOptions, Reader, SkippedKeys};
+use dovetail_dataset::rdb::{Batch, Event, PushReader, ReadOptions, Reader};
 use dovetail_durability::{COLD_KEYS_FIELD, STORED_OFFSET_LIMIT};
 use dovetail_replication::{Ancestors, ReplicationId};
 use dovetail_scripting::{Functions, Loader};
@@ -28,101 +28,75 @@ enum SnapshotReader {
     Primary(Box<PushReader>),
 }
 
-impl SnapshotReader {
-    fn offset(&self) -> u64 {
-        match self {
-            Self::File(reader) => reader.offset(),
-            Self::Primary(reader) => reader.offset(),
-        }
-    }
-
-    fn skipped(&self) -> &SkippedKeys {
-        match self {
-            Self::File(reader) => reader.empty_keys_skipped(),
-            Self::Primary(reader) => reader.empty_keys_skipped(),
-        }
-    }
-
-    /// Reads the next item of the snapshot; `None` if its bytes have not arrived yet.
-    fn next(&mut self) -> LoadResult<Option<Event<'_>>> {
-        match self {
-            Self::File(reader) => reader.next().map(Some).map_err(|error| error.to_string()),
-            Self::Primary(reader) => reader.next(),
-        }
-    }
-}
-
 /// A snapshot that is being loaded.
 pub(super) struct SnapshotPart {
-    /// The reader. It is taken out when the snapshot ends, because commands may follow in an append-only file.
-    reader: Option<SnapshotReader>,
+    reader: SnapshotReader,
+    /// The database of the next keys.
     db: DbIndex,
-    offset: u64,
 }
 
 impl SnapshotPart {
     /// Reads a snapshot from a file.
     pub(super) fn new(source: FileSource, rules: ReadOptions) -> Self {
         Self {
-            reader: Some(SnapshotReader::File(Box::new(Reader::new(source, rules)))),
+            reader: SnapshotReader::File(Box::new(Reader::new(source, rules))),
             db: DbIndex(0),
-            offset: 0,
         }
     }
 
     /// Reads a snapshot while the primary sends it.
     pub(super) fn arriving(reader: PushReader) -> Self {
         Self {
-            reader: Some(SnapshotReader::Primary(Box::new(reader))),
+            reader: SnapshotReader::Primary(Box::new(reader)),
             db: DbIndex(0),
-            offset: 0,
         }
     }
 
     /// Adds received bytes; an empty piece means that the snapshot is complete.
     pub(super) fn add_bytes(&mut self, piece: &[u8]) {
-        if let Some(SnapshotReader::Primary(reader)) = &mut self.reader {
-            match piece {
-                [] => reader.finish(),
-                _ => reader.push(Bytes::copy_from_slice(piece)),
-            }
+        match (&mut self.reader, piece) {
+            (SnapshotReader::File(_), _) => {}
+            (SnapshotReader::Primary(reader), []) => reader.finish(),
+            (SnapshotReader::Primary(reader), _) => reader.push(Bytes::copy_from_slice(piece)),
         }
     }
 
     /// Bytes that were loaded so far.
-    pub(super) const fn offset(&self) -> u64 {
-        self.offset
+    pub(super) fn offset(&self) -> u64 {
+        match &self.reader {
+            SnapshotReader::File(reader) => reader.offset(),
+            SnapshotReader::Primary(reader) => reader.offset(),
+        }
     }
 }
 
-/// Loads keys until about `budget` bytes have been read.
+/// Loads keys until about `budget` bytes have been read. Returns whether the snapshot is complete.
 pub(super) fn load_keys(
     world: &mut World,
     loading: &mut Loading,
     part: &mut SnapshotPart,
     budget: u64,
-) -> LoadResult<SliceEnd> {
-    let file = loading.parts[loading.index].clone();
-    let Some(reader) = &mut part.reader else {
-        return Ok(SliceEnd::Done);
-    };
-    let until = reader.offset().saturating_add(budget);
+) -> LoadResult<bool> {
+    let file = loading.file().clone();
+    let (mut offset, until) = (0, part.offset().saturating_add(budget));
     loop {
-        let offset = reader.offset();
         debug_assert!(
-            part.offset <= offset,
+            offset <= part.offset(),
             "the same part of the snapshot is read again"
         );
-        part.offset = offset;
+        offset = part.offset();
         if offset >= until || must_pause(world, loading)? {
-            return Ok(SliceEnd::More);
+            return Ok(false);
         }
-        let event = reader
-            .next()
-            .map_err(|error| format!("{} {error}", file.name))?;
-        let Some(event) = event else {
+        let event = match &mut part.reader {
+            SnapshotReader::File(reader) => {
+                reader.next().map(Some).map_err(|error| error.to_string())
+            }
+            SnapshotReader::Primary(reader) => reader.next(),
+        };
+        let Some(event) = event.map_err(|error| format!("{} {error}", file.name))? else {
             loading.needs_input = true;
-            return Ok(SliceEnd::More);
+            return Ok(false);
         };
         let located = |why: String| format!("{} at byte {offset}: {why}", file.name);
         match event {
@@ -158,10 +132,9 @@ pub(super) fn load_keys(
                 .map_err(|why| located(why.to_string()))?,
             Event::ModuleBlock(block) => loading.module_blocks.push(*block),
             Event::Progress => {}
-            Event::End(_) => break,
+            Event::End(_) => return Ok(true),
         }
     }
-    end_snapshot(world, loading, part)
 }
 
 /// Moves a batch of keys into the database `db`, and counts them.
@@ -211,12 +184,11 @@ fn count_keys(world: &mut World, loading: &mut Loading, db: DbIndex, counts: Loa
 /// Decides whether keys that have expired since the snapshot was written are loaded, skipped, or skipped with a DEL
 /// for replicas.
 fn rule_for_expired_keys(world: &World, loading: &Loading) -> Expired {
-    let is_own = matches!(loading.reason, LoadReason::Start | LoadReason::Reload);
-    let is_snapshot = loading.parts[loading.index].role == FileRole::Snapshot;
+    let is_snapshot = loading.file().role == FileRole::Snapshot;
     let is_replica =
         world.replication.is_replica() || world.config.replication.replicaof.0.is_some();
     // Commands that follow in the log or from the primary may need these keys.
-    if !is_own || !is_snapshot || is_replica || world.persist.keeps_log() {
+    if !loading.is_own() || !is_snapshot || is_replica || world.persist.keeps_log() {
         return Expired::Kept;
     }
     match loading.place.id {
@@ -255,14 +227,12 @@ fn load_stored_script(world: &mut World, source: &[u8]) {
     }
 }
 
-fn end_snapshot(
+/// Finishes a snapshot that was read completely. Returns the rest of its file if commands follow there.
+pub(super) fn end_snapshot(
     world: &mut World,
     loading: &mut Loading,
-    part: &mut SnapshotPart,
-) -> LoadResult<SliceEnd> {
-    let Some(reader) = part.reader.take() else {
-        return Ok(SliceEnd::Done);
-    };
+    part: SnapshotPart,
+) -> Option<OpenPart> {
     debug_assert!(
         loading.expired_names.len() as u64 <= loading.expired,
         "replicas would delete keys that have not expired"
@@ -272,35 +242,32 @@ fn end_snapshot(
     if loading.reason != LoadReason::PrimaryStream {
         install_blocks(world, std::mem::take(&mut loading.module_blocks));
     }
-    let file = &loading.parts[loading.index];
-    let skipped = reader.skipped();
+    let skipped = match &part.reader {
+        SnapshotReader::File(reader) => reader.empty_keys_skipped(),
+        SnapshotReader::Primary(reader) => reader.empty_keys_skipped(),
+    };
     loading.skipped += skipped.count;
     for name in &skipped.names {
         let line = format!("skipping empty key: {}", name.escape_ascii());
         world.host.log(log_event::LOAD_PART_SKIPPED, &line);
     }
-    part.offset = reader.offset();
     let line = format!(
         "Done loading RDB, keys loaded: {}, keys expired: {}.",
         loading.keys, loading.expired
     );
     world.host.log(log_event::LOAD_PROGRESS, &line);
-    loading.end.len = part.offset;
-    if file.role == FileRole::Snapshot || part.offset >= file.len {
-        return Ok(SliceEnd::Done);
+    loading.end.len = part.offset();
+    let (file, offset) = (loading.file(), part.offset());
+    match part.reader {
+        SnapshotReader::File(reader) if file.role != FileRole::Snapshot && offset < file.len => {
+            let line = "Reading the remaining AOF tail...";
+            world.host.log(log_event::LOAD_PROGRESS, line);
+            let (source, rest) = reader.into_rest();
+            let tail = LogPart::new(world, file, source, offset, &rest);
+            Some(OpenPart::Log(Box::new(tail)))
+        }
+        _ => None,
     }
-    world.host.log(
-        log_event::LOAD_PROGRESS,
-        "Reading the remaining AOF tail...",
-    );
-    let offset = part.offset;
-    let SnapshotReader::File(reader) = reader else {
-        return Ok(SliceEnd::Done);
-    };
-    let (source, rest) = reader.into_rest();
-    let limit = world.config.limits.proto_max_bulk_len;
-    let tail = LogPart::new(source, reader_of(file, offset, limit), &rest);
-    Ok(SliceEnd::Then(OpenPart::Log(Box::new(tail))))
 }
 
 /// Checks the database number `index` from a snapshot against the `count` databases of this server.

@@ -1,8 +1,8 @@
 //! Keeps a dataset that is being loaded within `maxmemory`, by spilling values.
 //!
-//! Shape: the first values stay hot, because a snapshot begins with those that were hot. Once memory is full, each
-//! batch is spilled as soon as it is loaded. Memory counts as full if it just leaves room for the keys that are still
-//! to come. While the disk is behind, loading pauses and the event loop goes on.
+//! Shape: the first values stay hot, because a snapshot begins with the values that were hot. Once memory is full, each
+//! batch is spilled as soon as it is loaded. Memory counts as full when the rest of it is needed for the names of the keys
+//! that are still to come. While the disk is behind, loading pauses and the event loop goes on.
 
 use super::LoadResult;
 use crate::memory_keeping::{Eviction, is_store_behind};
@@ -50,9 +50,7 @@ impl Spilling {
         self.keys_to_come = self.keys_to_come.saturating_sub(batch.len() as u64);
         let names = (0..batch.len()).map(|index| batch.key(index));
         let name_bytes = names.clone().map(<[u8]>::len).min().unwrap_or(0) as u64;
-        let to_come = self
-            .keys_to_come
-            .saturating_mul(name_bytes + COLD_KEY_BYTES);
+        let to_come = (self.keys_to_come).saturating_mul(name_bytes + COLD_KEY_BYTES);
         if world.ctx().excess_memory_after(to_come) > 0 {
             let hashes = names.map(|name| (db, world.keyspace.key(name).hash));
             self.victims.extend(hashes);
@@ -62,8 +60,8 @@ impl Spilling {
     /// Spills values as far as necessary. Returns whether loading must pause until the store takes values again.
     ///
     /// # Errors
-    /// When memory is far over its limit, and the store is full or has failed. A snapshot that `is_from_primary`
-    /// pauses then, too: the primary would only have to send it again.
+    /// When memory is far over its limit, and the store is full or has failed. If the snapshot `is_from_primary`,
+    /// loading pauses instead: after an error, the primary would only have to send the snapshot again.
     pub(super) fn make_room(
         &mut self,
         ctx: &mut Ctx<'_>,

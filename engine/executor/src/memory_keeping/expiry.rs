@@ -126,10 +126,15 @@ impl Expiry {
             .note("expire-cycle", taken / 1000, world.now.unix_secs());
     }
 
-    fn expire_ordered(&mut self, world: &mut World, slice: &mut Slice) {
+    /// All databases, beginning with the one that is next in turn.
+    fn in_turn(&self, world: &World) -> impl Iterator<Item = DbIndex> + use<> {
         let count = world.keyspace.count();
         let first = self.from % count.max(1);
-        'slice: for index in databases(world).cycle().skip(first).take(count) {
+        databases(world).cycle().skip(first).take(count)
+    }
+
+    fn expire_ordered(&mut self, world: &mut World, slice: &mut Slice) {
+        'slice: for index in self.in_turn(world) {
             loop {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS;
                 world.keyspace.expire_due(index, &mut steps);
@@ -173,10 +178,8 @@ impl Expiry {
         // Expired elements get at most half of the time; the rest is for expired keys.
         self.expire_elements_in_order(world, begun + budget_ns / 2);
         let ends = begun + budget_ns;
-        let count = world.keyspace.count();
-        let first = self.from % count.max(1);
         let (mut looked, mut stale) = (0, 0);
-        for index in databases(world).cycle().skip(first).take(count) {
+        for index in self.in_turn(world) {
             loop {
                 let drawn = draw_keys(world, index);
                 (looked, stale) = (looked + drawn.0, stale + drawn.1);
@@ -197,9 +200,7 @@ impl Expiry {
     /// Removes expired elements of values until none is left, or the stopwatch reaches `ends`. Elements expire in
     /// the order of their deadlines even if keys are sampled.
     fn expire_elements_in_order(&mut self, world: &mut World, ends: u64) {
-        let count = world.keyspace.count();
-        let first = self.from % count.max(1);
-        for index in databases(world).cycle().skip(first).take(count) {
+        for index in self.in_turn(world) {
             loop {
                 let mut steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
                 world.keyspace.expire_elements(index, &mut steps);

@@ -11,12 +11,15 @@
 use crate::AT_ONCE;
 use crate::memory_keeping::{HeldValue, fetch_soon};
 use crate::messages::pass_on_changes;
-use crate::outbound::{ConnectionEvent, IdleConnections, Purpose};
+use crate::outbound::{
+    ConnectionEvent, IdleConnections, Purpose, close_connection, open_connection, send_bytes,
+    write_login,
+};
 use crate::waiting::finish_blocked_command;
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_aof::write;
-use dovetail_base::number::{Digits, write_i64};
+use dovetail_base::number::Digits;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_connections::WritePause;
 use dovetail_context::migration::{Migration, OnConflict, SourceKeys};
@@ -28,7 +31,7 @@ use dovetail_dataset::rdb::dump::PartialDump;
 use dovetail_resp::{Value, ValueReader};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
-use dovetail_seam::outbound::{OutboundConnections, Target};
+use dovetail_seam::outbound::Target;
 use dovetail_seam::poller::Close;
 use std::collections::VecDeque;
 
@@ -46,26 +49,10 @@ const IDLE_CONNECTIONS_MAX: usize = 64;
 /// Where a connection leads, the arguments of its AUTH, and its database.
 type Setup = (Target, Vec<Bytes>, i64);
 
-/// The step at which the connection to the target server failed. It decides the text of the error.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ConnectionError {
-    /// Before the connection was open.
-    Connecting,
-    /// While sending.
-    Writing,
-    /// While waiting for a reply.
-    Reading,
-}
-
-impl ConnectionError {
-    const fn text(self) -> &'static str {
-        match self {
-            Self::Connecting => "IOERR error or timeout connecting to the client",
-            Self::Writing => "IOERR error or timeout writing to target instance",
-            Self::Reading => "IOERR error or timeout reading to target instance",
-        }
-    }
-}
+/// The errors for a connection that has failed before it was open, while sending, and while waiting for a reply.
+const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
+const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
+const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
 
 /// A MIGRATE in progress.
 #[derive(Debug)]
@@ -85,7 +72,7 @@ struct Migrating {
     is_refused: bool,
     /// The index of the next key to serialize.
     next: usize,
-    /// Keeps the value of that key hot.
+    /// Keeps the value of that key in memory.
     value: HeldValue,
     /// The index of the first key whose value was not fetched ahead.
     fetched: usize,
@@ -102,7 +89,8 @@ struct Migrating {
     reader: ValueReader,
     /// The first error that the target replied with.
     refusal: Option<Vec<u8>>,
-    lost: Option<ConnectionError>,
+    /// The error for the client, if the connection has failed.
+    lost: Option<&'static str>,
     /// When the migration times out; `None` if the timeout starts again in the next turn.
     deadline: Option<Micros>,
 }
@@ -133,12 +121,13 @@ impl Migrating {
     }
 
     /// Sends AUTH and SELECT on the connection, which is open now.
-    fn greet(&mut self, outbound: &mut OutboundConnections<Purpose>) {
+    fn greet(&mut self, world: &mut World) {
         self.is_open = true;
-        let login = self.login_and_select();
-        if let Some(output) = outbound.output(self.ticket) {
-            output.tail().extend_from_slice(&login);
-        }
+        let (mut request, db) = (Vec::new(), Digits::of(self.asked.target_db));
+        let has_login = write_login(&mut request, &self.asked.auth_args);
+        write::command(&mut request, [b"SELECT".as_slice(), db.as_bytes()]);
+        self.missing_login_replies += 1 + usize::from(has_login);
+        send_bytes(world, self.ticket, &request);
     }
 
     /// Whether the connection can serve another migration: the target has replied to everything.
@@ -148,7 +137,7 @@ impl Migrating {
 
     /// Asserts that each key was sent before it was accepted, and that no key is removed after AUTH or SELECT was
     /// refused.
-    pub(super) fn check(&self) {
+    fn check(&self) {
         assert!(
             self.arrived.len() + self.awaited.len() <= self.next,
             "the target has accepted keys that were not sent"
@@ -188,30 +177,13 @@ impl Migrating {
         self.deadline = Some(now.monotonic.plus(self.asked.timeout));
     }
 
-    /// The commands AUTH, if there is a login, and SELECT.
-    fn login_and_select(&mut self) -> Vec<u8> {
-        let mut words = Vec::new();
-        if !self.asked.auth_args.is_empty() {
-            let login = self.asked.auth_args.iter().map(|word| &word[..]);
-            let auth: Vec<&[u8]> = [b"AUTH".as_slice()].into_iter().chain(login).collect();
-            write::command(&mut words, auth);
-            self.missing_login_replies += 1;
-        }
-        let mut db = Vec::new();
-        write_i64(&mut db, self.asked.target_db);
-        write::command(&mut words, [b"SELECT".as_slice(), &db]);
-        self.missing_login_replies += 1;
-        words
-    }
-
     /// Reads the target's replies. Stops when all expected ones are there.
     fn read_replies(&mut self, bytes: &[u8]) {
         self.reader.push(bytes);
         while !self.is_over() {
             match self.reader.pull() {
-                // A server that sends push messages or invalid replies here might never stop: give
-                // up.
-                Ok(Some(Value::Push(_))) | Err(_) => self.lost = Some(ConnectionError::Reading),
+                // A server that sends push messages or invalid replies here might never stop: give up.
+                Ok(Some(Value::Push(_))) | Err(_) => self.lost = Some(CANNOT_READ),
                 Ok(Some(value)) => self.take_reply(value),
                 Ok(None) => break,
             }
@@ -234,7 +206,7 @@ impl Migrating {
                 self.arrived.push(key);
             }
         } else {
-            self.lost = Some(ConnectionError::Reading);
+            self.lost = Some(CANNOT_READ);
             return;
         }
         if self.refusal.is_none() {
@@ -248,7 +220,7 @@ impl Migrating {
             return Err(CmdError::quoting(text, line, ""));
         }
         match self.lost {
-            Some(lost) => Err(CmdError::fixed(lost.text())),
+            Some(lost) => Err(CmdError::fixed(lost)),
             None => self.unreadable.clone().map_or(Ok(()), Err),
         }
     }
@@ -273,15 +245,12 @@ impl Migrator {
             "the client of another MIGRATE would never get its reply"
         );
         let idle = self.idle.reuse(&setup(&asked));
-        let ticket = idle.unwrap_or_else(|| {
-            world
-                .outbound
-                .open(Purpose::Migration, target(&asked), &mut world.out.actions)
-        });
+        let ticket =
+            idle.unwrap_or_else(|| open_connection(world, Purpose::Migration, target(&asked)));
         let mut migrating = Migrating::new(*asked, conn, ticket);
         if idle.is_some() {
             migrating.may_reconnect = true;
-            migrating.greet(&mut world.outbound);
+            migrating.greet(world);
         }
         self.running = Some(Box::new(migrating));
     }
@@ -317,31 +286,26 @@ impl Migrator {
         };
         migrating.restart_timeout(world.now);
         match event {
-            ConnectionEvent::Open => migrating.greet(&mut world.outbound),
+            ConnectionEvent::Open => migrating.greet(world),
             ConnectionEvent::Received(bytes) => {
                 migrating.may_reconnect = false;
                 migrating.read_replies(bytes);
             }
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(_) if migrating.may_reconnect => {
-                let (asked, conn) = (migrating.asked.clone(), migrating.conn);
-                let to = target(&asked);
-                let ticket = world
-                    .outbound
-                    .open(Purpose::Migration, to, &mut world.out.actions);
-                *migrating = Migrating::new(asked, conn, ticket);
+                let ticket = open_connection(world, Purpose::Migration, target(&migrating.asked));
+                *migrating = Migrating::new(migrating.asked.clone(), migrating.conn, ticket);
             }
             ConnectionEvent::Ended(error) => {
                 if let Some(error) = error {
                     let line = format!("MIGRATE to {}: {error}", migrating.asked.peer);
                     world.host.log(log_event::MIGRATE_FAILED, &line);
                 }
+                // For a refused connection, report a write error as Redis does: Redis notices it only when it writes.
                 let lost = if migrating.is_open {
-                    ConnectionError::Reading
+                    CANNOT_READ
                 } else {
-                    // The connection was refused. Report a write error, as Redis does: it notices that only when it
-                    // writes.
-                    ConnectionError::Writing
+                    CANNOT_WRITE
                 };
                 if !migrating.is_over() {
                     migrating.lost = Some(lost);
@@ -382,16 +346,12 @@ impl Migrator {
         if migrating.deadline.is_none() || migrating.value.is_awaited() {
             migrating.restart_timeout(world.now);
         }
-        let is_late = migrating
-            .deadline
-            .is_some_and(|deadline| deadline <= world.now.monotonic);
+        let is_late = (migrating.deadline).is_some_and(|deadline| deadline <= world.now.monotonic);
         if is_late && !migrating.is_over() {
-            migrating.lost = Some(if !migrating.is_open {
-                ConnectionError::Connecting
-            } else if world.outbound.unsent(migrating.ticket) > 0 {
-                ConnectionError::Writing
-            } else {
-                ConnectionError::Reading
+            migrating.lost = Some(match migrating.is_open {
+                false => CANNOT_CONNECT,
+                true if world.outbound.unsent(migrating.ticket) > 0 => CANNOT_WRITE,
+                true => CANNOT_READ,
             });
         }
         if may_send(world, &migrating) && migrating.lost.is_none() {
@@ -423,14 +383,13 @@ impl Migrator {
     fn end_migration(&mut self, world: &mut World, migrating: &Migrating) -> Option<u64> {
         let (ticket, asked) = (migrating.ticket, &migrating.asked);
         if migrating.leaves_clean_connection() && world.outbound.is_open(ticket) {
-            self.idle
-                .put_aside(world.now.monotonic, ticket, setup(asked));
+            (self.idle).put_aside(world.now.monotonic, ticket, setup(asked));
         } else {
             let how = match migrating.lost {
                 None => Close::Graceful,
                 Some(_) => Close::Now,
             };
-            world.outbound.close(ticket, how, &mut world.out.actions);
+            close_connection(world, ticket, how);
         }
         // A cluster node that has become a replica meanwhile must not delete keys that its primary still has.
         let is_replica = world.cluster.is_some() && world.replication.is_replica();
@@ -504,10 +463,9 @@ fn send_keys(world: &mut World, migrating: &mut Migrating) {
 /// Serializes the next key that still exists. Returns false if there is none, or if it needs another turn.
 fn dump_next(world: &mut World, migrating: &mut Migrating) -> bool {
     let asked = &migrating.asked;
-    let compression = if world.config.persistence.rdbcompression {
-        Compression::On
-    } else {
-        Compression::Off
+    let compression = match world.config.persistence.rdbcompression {
+        true => Compression::On,
+        false => Compression::Off,
     };
     while let Some(name) = asked.keys.get(migrating.next) {
         let ahead = asked.keys.len().min(migrating.next + KEYS_AHEAD);
@@ -536,9 +494,7 @@ fn dump_next(world: &mut World, migrating: &mut Migrating) -> bool {
             return false;
         }
         let now_ms = world.keyspace.now().unix_ms();
-        let ttl = entry
-            .deadline()
-            .map_or(0, |at| at.saturating_sub(now_ms).max(1));
+        let ttl = (entry.deadline()).map_or(0, |at| at.saturating_sub(now_ms).max(1));
         let request = restore_request(world, asked, name, ttl, dump.finish());
         migrating.outgoing.extend(request);
         debug_assert!(
@@ -588,7 +544,7 @@ fn restore_request(
     pieces
 }
 
-/// The server to which a migration connects.
+/// What an idle connection must have in common with a migration to be used for it.
 fn setup(asked: &Migration) -> Setup {
     (target(asked), asked.auth_args.clone(), asked.target_db)
 }

@@ -1,7 +1,7 @@
 //! Connections that a part has finished using. They stay open for some seconds, because the next request for the same
 //! server often follows soon.
 
-use super::ConnectionEvent;
+use super::{ConnectionEvent, close_connection};
 use crate::NEVER;
 use crate::world::World;
 use dovetail_base::Micros;
@@ -54,19 +54,14 @@ impl<Setup: PartialEq> IdleConnections<Setup> {
     ) {
         if !matches!(event, ConnectionEvent::Drained) {
             self.0.retain(|idle| idle.ticket != ticket);
-            world
-                .outbound
-                .close(ticket, Close::Now, &mut world.out.actions);
+            close_connection(world, ticket, Close::Now);
         }
     }
 
     /// Closes the connections that were idle for too long, and the oldest ones if there are more than `most`.
     pub(crate) fn close_overdue(&mut self, world: &mut World, most: usize) {
         while self.deadline() <= world.now.monotonic || self.0.len() > most {
-            let ticket = self.0.remove(0).ticket;
-            world
-                .outbound
-                .close(ticket, Close::Graceful, &mut world.out.actions);
+            close_connection(world, self.0.remove(0).ticket, Close::Graceful);
         }
     }
 

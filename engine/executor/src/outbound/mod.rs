@@ -13,7 +13,7 @@ use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::Target;
-use dovetail_seam::poller::{Close, Endpoint, Event, SystemError};
+use dovetail_seam::poller::{Close, Endpoint, Event, Reading, SystemError};
 use std::net::SocketAddr;
 
 /// The purpose of a connection, which decides the part that gets its events.
@@ -59,11 +59,8 @@ pub(crate) fn outbound_event<'a>(
         }
         Event::Received { conn, ref bytes } => {
             let ticket = outbound.ticket_of(conn)?;
-            Some((
-                *outbound.get(ticket)?,
-                ticket,
-                ConnectionEvent::Received(bytes),
-            ))
+            let purpose = *outbound.get(ticket)?;
+            Some((purpose, ticket, ConnectionEvent::Received(bytes)))
         }
         Event::Stalled { conn, unsent } => outbound.on_unsent(conn, unsent).and(None),
         Event::Drained { conn } => {
@@ -83,6 +80,36 @@ pub(crate) fn outbound_event<'a>(
     }
 }
 
+/// Begins to connect to `target`.
+pub(crate) fn open_connection(
+    world: &mut World,
+    purpose: Purpose,
+    target: Target,
+) -> ConnectTicket {
+    world.outbound.open(purpose, target, &mut world.out.actions)
+}
+
+pub(crate) fn close_connection(world: &mut World, ticket: ConnectTicket, how: Close) {
+    world.outbound.close(ticket, how, &mut world.out.actions);
+}
+
+/// Pauses or resumes reading from a connection.
+pub(crate) fn set_reading(world: &mut World, ticket: ConnectTicket, reading: Reading) {
+    world.outbound.read(ticket, reading, &mut world.out.actions);
+}
+
+/// Adds bytes to the output of a connection, if it is open.
+pub(crate) fn send_bytes(world: &mut World, ticket: ConnectTicket, bytes: &[u8]) {
+    if let Some(output) = world.outbound.output(ticket) {
+        output.tail().extend_from_slice(bytes);
+    }
+}
+
+/// The end of a message about a connection that has ended: a colon and the error, or nothing if there is no error.
+pub(crate) fn cause_text(error: Option<SystemError>) -> String {
+    error.map_or_else(String::new, |error| format!(": {error}"))
+}
+
 /// The address at which node `id` accepts commands.
 pub(crate) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
     let uses_tls = world.config.tls.tls_replication;
@@ -95,18 +122,12 @@ pub(crate) fn address_of_node(world: &World, id: NodeId) -> Option<Target> {
     })
 }
 
-/// Writes AUTH if this node has a password for other nodes. Returns whether it has written it.
-pub(crate) fn write_login(out: &mut Vec<u8>, config: &Config) -> bool {
-    let login = server_login(config);
+/// Writes AUTH with the arguments `login`, unless there are none. Returns whether it has written the command.
+pub(crate) fn write_login(out: &mut Vec<u8>, login: &[impl AsRef<[u8]>]) -> bool {
     if !login.is_empty() {
-        let words = login.iter().map(Vec::as_slice);
-        command(
-            out,
-            [b"AUTH".as_slice()]
-                .into_iter()
-                .chain(words)
-                .collect::<Vec<_>>(),
-        );
+        let mut words = vec![b"AUTH".as_slice()];
+        words.extend(login.iter().map(AsRef::as_ref));
+        command(out, words);
     }
     !login.is_empty()
 }

@@ -20,7 +20,7 @@ use dovetail_connections::{PRIMARY, SessionFlags};
 use dovetail_context::error::UNSUPPORTED;
 use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, carried};
-use dovetail_replication::{FailureKind, PrimaryConn, Stream};
+use dovetail_replication::{PrimaryConn, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
@@ -35,7 +35,7 @@ enum StreamError {
 }
 
 impl Follower {
-    /// Whether the changes of the primary have waited for the store for cold values, and can go on now.
+    /// Whether changes of the primary have waited for the store for cold values, and can be executed now.
     pub(super) fn can_continue_stream(&self, world: &World) -> bool {
         let waits_for_store = || {
             self.ahead.is_waiting(&world.keyspace)
@@ -44,7 +44,7 @@ impl Follower {
         self.has_stopped() && !waits_for_store() && !world.must_stream_wait()
     }
 
-    /// Whether the last changes that have arrived wait for the store for cold values.
+    /// Whether received changes are not executed yet, because they wait for the store for cold values.
     pub(super) fn has_stopped(&self) -> bool {
         self.lacks_room || self.ahead.has_stopped()
     }
@@ -54,8 +54,7 @@ impl Follower {
         if world.must_stream_wait() {
             return;
         }
-        let primary = world.replication.primary.as_deref_mut();
-        let Some(PrimaryConn::Online(_, stream)) = primary.map(|primary| &mut primary.conn) else {
+        let Some(PrimaryConn::Online(_, stream)) = world.replication.primary_conn_mut() else {
             (self.ahead, self.lacks_room) = (ReadAhead::default(), false);
             return;
         };
@@ -94,16 +93,12 @@ impl Follower {
             let place = world.replication.backlog.end();
             self.logged.add(world.propagation.end_offset(), place);
         }
-        if let Some(primary) = world.replication.primary.as_deref_mut()
-            && let PrimaryConn::Online(ticket, place) = &mut primary.conn
-        {
+        if let Some(PrimaryConn::Online(ticket, lender)) = world.replication.primary_conn_mut() {
             let is_behind = self.has_stopped() && stream.pending_bytes() > BEHIND_BYTES_MAX;
             if !is_behind && std::mem::take(&mut stream.is_paused) {
-                world
-                    .outbound
-                    .read(*ticket, Reading::On, &mut world.out.actions);
+                (world.outbound).read(*ticket, Reading::On, &mut world.out.actions);
             }
-            **place = stream;
+            **lender = stream;
         }
         if let Err(error) = done {
             stop_following(world, error);
@@ -116,20 +111,15 @@ fn stop_following(world: &mut World, error: StreamError) {
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         primary.needs_snapshot = true;
     }
-    let (line, keeps_place) = match error {
-        StreamError::Malformed(line) => (line, false),
-        StreamError::Unsupported { why, .. } => {
-            let line = format!(
-                "{why}. This replica keeps the dataset as it was before that, and asks for a snapshot \
-                     less and less often. REPLICAOF with the same address makes it ask at once"
-            );
-            (line, true)
-        }
-    };
-    let lost = PrimaryLost {
-        line,
-        keeps_place,
-        kind: FailureKind::Unsupported,
+    let lost = match error {
+        StreamError::Malformed(line) => PrimaryLost {
+            keeps_place: false,
+            ..PrimaryLost::unsupported(line)
+        },
+        StreamError::Unsupported { why, .. } => PrimaryLost::unsupported(format!(
+            "{why}. This replica keeps the dataset as it was before that, and asks for a snapshot \
+             less and less often. REPLICAOF with the same address makes it ask at once"
+        )),
     };
     on_primary_lost(world, &lost);
 }
@@ -176,10 +166,7 @@ fn apply_commands(
         };
         let word = args.get(0);
         if word.eq_ignore_ascii_case(b"replconf") {
-            if args
-                .try_get(1)
-                .is_some_and(|what| what.eq_ignore_ascii_case(b"getack"))
-            {
+            if has_word(&args, 1, b"getack") {
                 stream.ack_requested_at = Some(start);
             }
         } else if word.eq_ignore_ascii_case(b"multi") {
@@ -336,10 +323,7 @@ fn report_failed_command(
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the \
              command '{name}'"
     );
-    runner
-        .ctx
-        .host
-        .log(log_event::PRIMARY_COMMAND_FAILED, &line);
+    (runner.ctx.host).log(log_event::PRIMARY_COMMAND_FAILED, &line);
     let behavior = runner.ctx.config.replication.propagation_error_behavior;
     if behavior != PropagationError::Ignore {
         runner.orders.shutdown = Shutdown::Failed(line);
@@ -349,12 +333,13 @@ fn report_failed_command(
 
 /// The source of the script that this command adds to the script cache, if it adds one.
 fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
-    let is = |index: usize, word: &[u8]| {
-        args.try_get(index)
-            .is_some_and(|it| it.eq_ignore_ascii_case(word))
-    };
-    if is(0, b"script") && is(1, b"load") {
+    if has_word(args, 0, b"script") && has_word(args, 1, b"load") {
         return args.try_get(2);
     }
-    is(0, b"eval").then(|| args.try_get(1)).flatten()
+    args.try_get(1).filter(|_| has_word(args, 0, b"eval"))
+}
+
+/// Whether the word at `index` is `word`, in upper or lower case.
+pub(crate) fn has_word(args: &Args<'_>, index: usize, word: &[u8]) -> bool {
+    (args.try_get(index)).is_some_and(|it| it.eq_ignore_ascii_case(word))
 }

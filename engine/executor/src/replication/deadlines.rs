@@ -49,7 +49,7 @@ impl Deadlines {
         self.walk = Some(DeadlineWalk::default());
     }
 
-    /// Whether the deadlines of elements are being sent to the replicas.
+    /// Whether [`Self::send_some`] has something to do: to send deadlines, or to give up because there is no stream.
     pub(crate) fn has_work(&self, world: &World) -> bool {
         self.walk.is_some() && (!has_deadline_stream(world) || !must_deadlines_wait(world))
     }

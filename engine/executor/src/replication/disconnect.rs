@@ -27,12 +27,19 @@ impl PrimaryLost {
             kind: FailureKind::Transient,
         }
     }
+
+    /// Describes a failure that will probably happen again, so the pauses between the attempts grow long.
+    pub(super) fn unsupported(line: impl Into<String>) -> Self {
+        Self {
+            kind: FailureKind::Unsupported,
+            ..Self::new(line)
+        }
+    }
 }
 
 /// Closes the connections of all replicas of this server.
 pub(super) fn disconnect_replicas(world: &mut World) {
-    let rows = world.replication.replicas.iter();
-    for id in rows.map(|row| row.conn).collect::<Vec<_>>() {
+    for id in world.replication.replicas.conns(&|_| true) {
         world.clients.close_now(id);
     }
 }
@@ -43,17 +50,12 @@ pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
     let Some(primary) = world.replication.primary.as_deref_mut() else {
         return;
     };
-    // Without the loaded part of the snapshot there is room again, but the next snapshot will not fit either.
-    let no_room = PrimaryLost {
-        kind: FailureKind::Unsupported,
-        ..PrimaryLost::new(NO_ROOM)
-    };
+    // Once the partly loaded snapshot is dropped, there is room again. But the next snapshot will not fit either.
     let lost = match primary.conn {
-        PrimaryConn::Receiving(..) if lacks_room => &no_room,
+        PrimaryConn::Receiving(..) if lacks_room => &PrimaryLost::unsupported(NO_ROOM),
         _ => lost,
     };
-    let (wait, is_news) = primary.note_failure(now.monotonic, lost.kind, &lost.line);
-    let connection = primary.disconnect(now.monotonic, now.monotonic.plus(wait));
+    let (connection, is_news) = primary.fail(now.monotonic, lost.kind, &lost.line);
     as_server(world, |ctx| ctx.effects().close_primaries.push(connection));
     if !lost.keeps_place {
         // This server's replication history ends here, so its own replicas need a full resync too.
@@ -61,10 +63,9 @@ pub(super) fn on_primary_lost(world: &mut World, lost: &PrimaryLost) {
         let id = ReplicationId::draw(&mut world.rng);
         world.replication.end_stream(id);
     }
-    let event = if is_news {
-        log_event::PRIMARY_LOST
-    } else {
-        log_event::PRIMARY_LOST.at(LogLevel::Verbose)
+    let event = match is_news {
+        true => log_event::PRIMARY_LOST,
+        false => log_event::PRIMARY_LOST.at(LogLevel::Verbose),
     };
     world.host.log(event, &lost.line);
     world.update_restriction();

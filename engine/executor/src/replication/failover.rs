@@ -37,24 +37,12 @@ pub(super) fn continue_failover(world: &mut World) {
     let Some(handover) = world.replication.handover.clone() else {
         return;
     };
-    let (heir, is_late) = (
-        synced_failover_target(world),
-        handover.deadline <= world.now.monotonic,
-    );
-    let (line, heir) = match (heir, handover.target) {
-        (Some(_), _) if !world.outputs.delayed.is_empty() && !is_late => {
-            // Send the delayed replies before failing over: a replica has now acknowledged their writes.
-
-            return;
-        }
-        (Some((address, port)), _) => (
-            format!("Failover target {address}:{port} is synced, failing over."),
-            (address, port),
-        ),
-        (None, Some((address, port))) if is_late && handover.is_forced => (
-            format!("Failover target {address}:{port} time out exceeded, failing over."),
-            (address, port),
-        ),
+    let is_late = handover.deadline <= world.now.monotonic;
+    let (state, (address, port)) = match (synced_failover_target(world), handover.target) {
+        // Send the delayed replies before failing over: a replica has now acknowledged their writes.
+        (Some(_), _) if !world.outputs.delayed.is_empty() && !is_late => return,
+        (Some(target), _) => ("is synced", target),
+        (None, Some(target)) if is_late && handover.is_forced => ("time out exceeded", target),
         (None, _) if is_late => {
             let line = "FAILOVER aborted: no replica has caught up before the timeout";
             world.host.log(log_event::FAILOVER_ABORTED, line);
@@ -62,8 +50,9 @@ pub(super) fn continue_failover(world: &mut World) {
         }
         (None, _) => return,
     };
+    let line = format!("Failover target {address}:{port} {state}, failing over.");
     world.host.log(log_event::FAILOVER_STARTED, &line);
-    fail_over_to(world, heir);
+    fail_over_to(world, Text::from(address.as_str()), port);
 }
 
 /// A replica that has all changes and may become the primary: its address and port.
@@ -76,9 +65,8 @@ fn synced_failover_target(world: &World) -> Option<(String, u16)> {
     rows.find(|row| handover.target.as_ref().is_none_or(|heir| heir == row))
 }
 
-fn fail_over_to(world: &mut World, (address, port): (String, u16)) {
+fn fail_over_to(world: &mut World, address: Text, port: u16) {
     world.replication.handover = None;
-    let address = Text::from(address.as_str());
     as_server(world, |ctx| {
         roles::become_replica_of(ctx, address, port, Sacrifice::Everything)
     });
@@ -108,8 +96,8 @@ pub(super) fn on_promotion_refused(world: &mut World) {
         Some(primary) if primary.promotion == Promotion::Requested => {
             primary.promotion = Promotion::Pending;
         }
-        // The target got an earlier request before the connection was lost, so it refuses because it is the primary
-        // already.
+        // The target got an earlier request before the connection was lost. It refuses this one because it is the
+        // primary already.
         _ => end_promotion(world),
     }
 }

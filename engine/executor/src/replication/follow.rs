@@ -5,17 +5,18 @@ use super::durable_offset::LoggedOffsets;
 use super::failover::{end_promotion, on_promotion_refused};
 use super::keep_data::end_handshake;
 use super::links::Links;
-use super::receive_snapshot::{expect_snapshot, receive_snapshot};
+use super::receive_snapshot::receive_snapshot;
 use crate::NEVER;
 use crate::load::Loader;
 use crate::memory_keeping::ReadAhead;
-use crate::outbound::{ConnectionEvent, Purpose, server_login};
+use crate::outbound::{
+    ConnectionEvent, Purpose, cause_text, send_bytes, server_login, set_reading,
+};
 use crate::world::World;
-use dovetail_aof::Reader;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
 use dovetail_connections::{PRIMARY, no_socket};
-use dovetail_replication::{Handshake, PrimaryConn, ReplicaInfo, Sacrifice, Step, Stream};
+use dovetail_replication::{Handshake, PrimaryConn, ReplicaInfo, Step};
 use dovetail_seam::host::Lookup;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -54,21 +55,16 @@ pub(super) struct Follower {
 impl Follower {
     /// Connects to the primary when an attempt is due, and sends the acknowledgements that the primary waits for.
     pub(super) fn continue_following(&mut self, world: &mut World, links: &mut Links) {
-        let Some(primary) = world.replication.primary.as_deref_mut() else {
-            return;
-        };
-        match &mut primary.conn {
-            PrimaryConn::Down(again) if *again <= world.now.monotonic => {
+        let durable = world.persist.progress().durable_offset;
+        match world.replication.primary_conn_mut() {
+            Some(PrimaryConn::Down(again)) if *again <= world.now.monotonic => {
                 return connect_to_primary(world, links);
             }
-            PrimaryConn::Online(_, stream) => {
+            Some(PrimaryConn::Online(_, stream)) => {
                 if let Some(offset) = stream.ack_requested_at.take() {
                     self.logged.awaited = world.persist.keeps_log().then_some(offset);
                     self.send_ack(world, offset);
-                } else if self
-                    .logged
-                    .has_awaited(world.persist.progress().durable_offset)
-                {
+                } else if self.logged.has_awaited(durable) {
                     self.send_ack(world, world.replication.backlog.end());
                 }
             }
@@ -80,8 +76,7 @@ impl Follower {
     /// Sends something to the primary every second, and closes the connection if the primary was silent for
     /// `repl-timeout`.
     fn keep_connection_alive(&mut self, world: &mut World) {
-        let now = world.now;
-        let timeout = world.repl_timeout();
+        let (now, timeout) = (world.now.monotonic, world.repl_timeout());
         let Some(primary) = world.replication.primary.as_deref_mut() else {
             return;
         };
@@ -89,7 +84,7 @@ impl Follower {
             return;
         };
         let is_loading = matches!(primary.conn, PrimaryConn::Loading(..));
-        if !is_loading && now.monotonic.minus(primary.last_heard) > timeout {
+        if !is_loading && now.minus(primary.last_heard) > timeout {
             let line = match primary.conn {
                 PrimaryConn::Online(..) => "MASTER timeout: no data nor PING received...",
                 PrimaryConn::Receiving(..) => {
@@ -100,16 +95,14 @@ impl Follower {
             };
             return on_primary_lost(world, &PrimaryLost::new(line));
         }
-        if now.monotonic < primary.next_ack {
+        if now < primary.next_ack {
             return;
         }
-        primary.next_ack = now.monotonic.plus(Micros::from_secs(1));
+        primary.next_ack = now.plus(Micros::from_secs(1));
         match primary.conn {
             PrimaryConn::Online(..) => self.send_ack(world, world.replication.backlog.end()),
             PrimaryConn::Receiving(..) | PrimaryConn::Loading(..) => {
-                if let Some(output) = world.outbound.output(ticket) {
-                    output.tail().push(b'\n');
-                }
+                send_bytes(world, ticket, b"\n")
             }
             _ => {}
         }
@@ -117,18 +110,15 @@ impl Follower {
 
     /// Sends REPLCONF ACK: the offset that this replica has executed, and the one that is on its disk.
     pub(super) fn send_ack(&mut self, world: &mut World, offset: u64) {
-        let ticket = world.replication.primary.as_deref();
-        let Some(ticket) = ticket.and_then(|primary| primary.conn.ticket()) else {
+        let conn = world.replication.primary_conn();
+        let Some(ticket) = conn.and_then(PrimaryConn::ticket) else {
             return;
         };
-        let durable = world.persist.keeps_log().then(|| {
-            let durable = world.persist.progress().durable_offset;
-            self.logged.durable(durable)
-        });
-        let (offset, durable) = (offset.to_string(), durable.map(|offset| offset.to_string()));
-        let mut words = vec![b"REPLCONF".as_slice(), b"ACK", offset.as_bytes()];
+        let (offset, durable) = (offset.to_string(), world.persist.progress().durable_offset);
+        let durable = (world.persist.keeps_log()).then(|| self.logged.durable(durable).to_string());
+        let mut words = vec!["REPLCONF", "ACK", &offset];
         if let Some(durable) = &durable {
-            words.extend([b"FACK".as_slice(), durable.as_bytes()]);
+            words.extend(["FACK", durable]);
         }
         if let Some(output) = world.outbound.output(ticket) {
             command(output.tail(), words);
@@ -150,10 +140,7 @@ impl Follower {
         };
         primary.last_heard = now.monotonic;
         let done = match event {
-            ConnectionEvent::Open => {
-                on_open(world, ticket);
-                Ok(())
-            }
+            ConnectionEvent::Open => return on_open(world, ticket),
             ConnectionEvent::Received(bytes) => {
                 world.observed.stats.repl_bytes_in += bytes.len() as u64;
                 if let Some(conn) = world.clients.get_mut(PRIMARY) {
@@ -162,9 +149,9 @@ impl Follower {
                 }
                 self.on_primary_bytes(world, loader, ticket, bytes)
             }
-            ConnectionEvent::Drained => Ok(()),
+            ConnectionEvent::Drained => return,
             ConnectionEvent::Ended(error) => {
-                let why = error.map_or_else(String::new, |error| format!(": {error}"));
+                let why = cause_text(error);
                 Err(PrimaryLost::new(match primary.conn {
                     PrimaryConn::Online(..) => format!("Connection with master lost{why}."),
                     PrimaryConn::Receiving(..) => {
@@ -196,36 +183,27 @@ impl Follower {
                 return Ok(());
             };
             match &mut primary.conn {
-                PrimaryConn::Handshaking(_, handshake)
-                | PrimaryConn::SnapshotAnnounced(_, handshake, _) => {
+                PrimaryConn::Handshaking(_, handshake) => {
                     let mut answer = Vec::new();
                     let step = handshake.read_line(&mut bytes, &mut answer);
-                    if let Some(output) = world.outbound.output(ticket) {
-                        output.tail().extend_from_slice(&answer);
-                    }
+                    send_bytes(world, ticket, &answer);
                     if let Some(step) = step {
                         apply_handshake_step(world, loader, ticket, step)?;
                     }
                 }
                 PrimaryConn::Receiving(..) => self.on_snapshot_bytes(world, loader, &mut bytes)?,
                 PrimaryConn::Online(_, stream) => {
-                    stream.take(bytes);
-                    bytes = &[];
+                    stream.take(std::mem::take(&mut bytes));
                     // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
                     // are buffered, so that the primary buffers the rest.
                     if !stream.is_paused && stream.pending_bytes() > pending_max {
                         stream.is_paused = true;
-                        world
-                            .outbound
-                            .read(ticket, Reading::Off, &mut world.out.actions);
+                        set_reading(world, ticket, Reading::Off);
                     }
                 }
                 // These changes follow the snapshot, and arrived before reading was paused. Keep them until it is
                 // loaded.
-                PrimaryConn::Loading(..) => {
-                    primary.unapplied.extend_from_slice(bytes);
-                    bytes = &[];
-                }
+                PrimaryConn::Loading(..) => primary.keep_early_changes(std::mem::take(&mut bytes)),
                 PrimaryConn::Down(_) | PrimaryConn::Connecting(_) => return Ok(()),
             }
         }
@@ -235,7 +213,7 @@ impl Follower {
 
 /// When the next attempt to connect to the primary is due.
 pub(super) fn next_reconnect(world: &World) -> Micros {
-    match world.replication.primary.as_deref().map(|it| &it.conn) {
+    match world.replication.primary_conn() {
         Some(PrimaryConn::Down(again)) => *again,
         _ => NEVER,
     }
@@ -273,14 +251,12 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
                     descriptor: -1,
                 };
             }
-            primary.peer = Some(peer.clone());
-            let tls_host = world.config.tls.tls_replication.then_some(name);
-            let target = Target { peer, tls_host };
-            let ticket = world
-                .outbound
-                .open(Purpose::Primary, target, &mut world.out.actions);
-            primary.conn = PrimaryConn::Connecting(ticket);
-            primary.last_heard = world.now.monotonic;
+            let target = Target {
+                peer: peer.clone(),
+                tls_host: world.config.tls.tls_replication.then_some(name),
+            };
+            let ticket = (world.outbound).open(Purpose::Primary, target, &mut world.out.actions);
+            primary.begin_connecting(ticket, Some(peer), world.now.monotonic);
             let line = "MASTER <-> REPLICA sync started";
             world.host.log(log_event::PRIMARY_CONNECTING, line);
         }
@@ -300,9 +276,7 @@ fn follow_link(world: &mut World, links: &mut Links) {
         return on_primary_lost(world, &PrimaryLost::new(line));
     };
     if let Some(primary) = world.replication.primary.as_deref_mut() {
-        primary.peer = None;
-        primary.conn = PrimaryConn::Connecting(ticket);
-        primary.last_heard = world.now.monotonic;
+        primary.begin_connecting(ticket, None, world.now.monotonic);
     }
     if let Some(conn) = world.clients.get_mut(PRIMARY) {
         conn.session.socket_info = no_socket(LINK_HOST);
@@ -338,12 +312,12 @@ fn on_open(world: &mut World, ticket: ConnectTicket) {
     if let Some(output) = world.outbound.output(ticket) {
         handshake.start(&introduction, output.tail());
     }
-    if let Some(primary) = world.replication.primary.as_deref_mut() {
+    if let Some(conn) = world.replication.primary_conn_mut() {
         debug_assert!(
-            matches!(primary.conn, PrimaryConn::Connecting(_)),
+            matches!(conn, PrimaryConn::Connecting(_)),
             "the handshake comes first"
         );
-        primary.conn = PrimaryConn::Handshaking(ticket, Box::new(handshake));
+        *conn = PrimaryConn::Handshaking(ticket, Box::new(handshake));
     }
     let line = "Non blocking connect for SYNC fired the event.";
     world.host.log(log_event::PRIMARY_CONNECTED, line);
@@ -382,7 +356,6 @@ fn apply_handshake_step(
             }
             let line = format!("Full resync from master: {id}:{offset}");
             world.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
-            expect_snapshot(world, Some((id, offset)));
         }
         Step::Snapshot(ends) => receive_snapshot(world, loader, ends)?,
         Step::RetryLater(why) => {
@@ -403,22 +376,8 @@ fn apply_handshake_step(
 /// Begins to read the stream of changes from the primary.
 pub(super) fn begin_streaming(world: &mut World, ticket: ConnectTicket) {
     let offset = world.replication.backlog.end();
-    let Some(primary) = world.replication.primary.as_deref_mut() else {
-        return;
-    };
-    debug_assert!(
-        primary.unapplied.is_empty() || matches!(primary.conn, PrimaryConn::Loading(..)),
-        "these changes belong to another connection"
-    );
-    // Accept values of any length: the primary has applied its own limit.
-    let reader = Reader::for_stream(offset).with_word_limit(u64::MAX);
-    let mut stream = Stream::new(reader);
-    stream.take(&std::mem::take(&mut primary.unapplied));
-    primary.conn = PrimaryConn::Online(ticket, Box::new(stream));
-    primary.was_online = true;
-    primary.needs_snapshot = false;
-    primary.sacrifice = Sacrifice::Nothing;
-    primary.online_since = world.now.monotonic;
-    primary.last_heard = world.now.monotonic;
+    if let Some(primary) = world.replication.primary.as_deref_mut() {
+        primary.go_online(ticket, offset, world.now.monotonic);
+    }
     world.update_restriction();
 }

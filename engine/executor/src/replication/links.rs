@@ -112,9 +112,8 @@ impl Links {
                     true => LogLevel::Warning,
                     false => LogLevel::Notice,
                 };
-                world
-                    .host
-                    .log(log_event::REPLICATION_LOG.at(level), &notice.text);
+                let event = log_event::REPLICATION_LOG.at(level);
+                world.host.log(event, &notice.text);
             }
             // A link needs no password, because it is a part of the process.
             while let Some(connection) = link.accept() {
@@ -206,9 +205,8 @@ impl Links {
         for link in &mut world.replication.added_links {
             link.set_role(role);
         }
-        let is_replica = role == LinkRole::Replica;
-        let rows = world.replication.replicas.iter().map(|row| row.conn);
-        let links: Vec<_> = rows.filter(|conn| conn.is_link() && is_replica).collect();
+        let links = (world.replication.replicas)
+            .conns(&|row| row.conn.is_link() && role == LinkRole::Replica);
         for conn in links {
             world.clients.close_now(conn);
         }

@@ -43,7 +43,7 @@ fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> 
     let mut needed = Vec::new();
     for stored in types {
         let name = stored.name;
-        // No command changes a carried value, so Dovetail can hold it without the module.
+        // A value is *carried* if this server lacks its module. No command changes it, so a Dovetail replica can keep it.
         let is_harmless = is_dovetail && stored.carried_version.is_some();
         if is_harmless || replica.checked_types.contains(&name) {
             continue;

@@ -22,6 +22,7 @@ mod resync;
 mod send_changes;
 mod stall;
 
+pub(crate) use apply::has_word;
 pub(crate) use links::Links;
 pub(crate) use restart::primary_in_cluster;
 pub(crate) use resync::forget_replica;
@@ -40,7 +41,7 @@ use receive_snapshot::fail_loading_from_primary;
 use restart::{begin_role, continue_restart_check, next_restart_check};
 use resync::Snapshots;
 use send_changes::{Sender, check_replicas};
-use stall::{StallGuard, continue_after_stall, next_stall_wakeup};
+use stall::{continue_after_stall, next_stall_wakeup};
 
 /// The work of replication that continues over several turns.
 #[derive(Debug, Default)]
@@ -48,7 +49,8 @@ pub(crate) struct Replicator {
     follower: Follower,
     snapshots: Snapshots,
     sender: Sender,
-    stall_guard: StallGuard,
+    /// If the next turn begins later than this, the process was frozen; see `stall`.
+    stall_deadline: Micros,
     /// When the replicas are checked next.
     next_second: Micros,
 }
@@ -90,17 +92,6 @@ impl Replicator {
     /// Serves the replicas that have waited for the snapshot of a save that has ended.
     pub(crate) fn on_save_ended(&mut self, world: &mut World, ended: &FinishedSave) {
         self.snapshots.end_snapshot_for_replicas(world, ended);
-    }
-
-    /// Detects that the process was frozen, as by SIGSTOP. Call it first in a turn, before any write is accepted.
-    #[inline]
-    pub(crate) fn detect_stall(&mut self, world: &mut World) {
-        self.stall_guard.detect(world);
-    }
-
-    /// Notes when the next turn is due. A much later start shows that the process was frozen.
-    pub(crate) fn expect_wakeup_at(&mut self, world: &World, due: Micros) {
-        self.stall_guard.expect_turn_at(world, due);
     }
 
     /// Begins to load a snapshot that was received into a file.

@@ -8,9 +8,9 @@ use super::disconnect::{PrimaryLost, disconnect_replicas, on_primary_lost};
 use super::durable_offset::LoggedOffsets;
 use super::follow::{Follower, begin_streaming};
 use super::keep_data::refusal;
-use crate::NEVER;
 use crate::durability::restart_log;
 use crate::load::{Loader, check_snapshot, receiving_options};
+use crate::outbound::set_reading;
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::DbIndex;
@@ -20,8 +20,8 @@ use dovetail_connections::PRIMARY;
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::rdb::PushReader;
 use dovetail_replication::{
-    Backlog, FailureKind, History, PrimaryConn, ReceiveState, ReceivedFile, Receiving,
-    ReplicationId, SnapshotEnd, SnapshotReceiver,
+    Primary, PrimaryConn, ReceiveState, ReceivedFile, Receiving, ReplicationId, SnapshotEnd,
+    SnapshotReceiver,
 };
 use dovetail_seam::disk::{DiskError, FileId, Open};
 use dovetail_seam::log_event;
@@ -41,8 +41,7 @@ impl Follower {
         loader: &mut Loader,
         bytes: &mut &[u8],
     ) -> Result<(), PrimaryLost> {
-        let primary = world.replication.primary.as_deref_mut();
-        let Some(PrimaryConn::Receiving(_, receiving)) = primary.map(|primary| &mut primary.conn)
+        let Some(PrimaryConn::Receiving(_, receiving)) = world.replication.primary_conn_mut()
         else {
             return Ok(());
         };
@@ -56,8 +55,7 @@ impl Follower {
             loader.add_bytes(part);
             Ok(())
         };
-        let arrived = receiver.receive(bytes, &mut write);
-        let state = arrived.map_err(|error| PrimaryLost::new(cannot_write(&error)))?;
+        let state = receiver.receive(bytes, &mut write).map_err(cannot_write)?;
         if state == ReceiveState::Damaged {
             let line = "The snapshot from MASTER is damaged: its checksum is wrong. The old dataset is kept, \
                         and another snapshot is requested";
@@ -70,14 +68,12 @@ impl Follower {
                 file.check.finish();
             }
             let checked = check_snapshot(&mut file.check, world.keyspace.count());
-            file.keys += checked.map_err(|why| PrimaryLost {
-                line: format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"),
-                keeps_place: true,
-                kind: FailureKind::Unsupported,
+            file.keys += checked.map_err(|why| {
+                PrimaryLost::unsupported(format!("{CANNOT_LOAD}: the snapshot of MASTER {why}"))
             })?;
             keys = file.keys;
         }
-        if is_complete && keys < snapshot_keys_min(world) {
+        if is_complete && keys < world.replication.snapshot_keys_min() {
             let reason = format!("it has only {keys} keys");
             return Err(refusal(&reason, world.cluster.is_some()));
         }
@@ -89,36 +85,23 @@ impl Follower {
 
     /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the turn.
     fn end_snapshot_transfer(&mut self, world: &mut World, loader: &mut Loader) {
-        let Some(primary) = world.replication.primary.as_deref_mut() else {
+        let primary = world.replication.primary.as_deref_mut();
+        let Some((ticket, receiving)) = primary.and_then(Primary::end_receiving) else {
             return;
         };
-        let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
-        debug_assert!(
-            matches!(connection, PrimaryConn::Receiving(..)),
-            "there is no snapshot to load"
-        );
-        let PrimaryConn::Receiving(ticket, receiving) = connection else {
-            return;
-        };
-        primary.conn = PrimaryConn::Loading(ticket, receiving.place);
-        (primary.was_online, primary.predecessor_contact) = (false, None);
-        world
-            .outbound
-            .read(ticket, Reading::Off, &mut world.out.actions);
+        set_reading(world, ticket, Reading::Off);
         disconnect_replicas(world);
         let Some(ReceivedFile { id, path, .. }) = receiving.file else {
             return loader.add_bytes(&[]);
         };
         world.persist.disk().borrow_mut().close(id);
-        let len = receiving.receiver.received;
-        self.received_file = Some((path, len));
+        self.received_file = Some((path, receiving.receiver.received));
     }
 
-    /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. It may
-    /// have to wait for the disk, and the rest of the snapshot may be larger than memory.
+    /// With tiering, stops reading a snapshot that is loaded while it arrives, as long as the loader is behind. The
+    /// loader may have to wait for the disk, and the rest of the snapshot may be larger than memory.
     pub(super) fn pace_snapshot(&mut self, world: &mut World, loader: &Loader) {
-        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
-        let Some(&PrimaryConn::Receiving(ticket, _)) = connection else {
+        let Some(&PrimaryConn::Receiving(ticket, _)) = world.replication.primary_conn() else {
             self.slowed = None;
             return;
         };
@@ -126,7 +109,7 @@ impl Follower {
         let slowed = is_behind.then_some(ticket);
         if std::mem::replace(&mut self.slowed, slowed) != slowed {
             let reading = if is_behind { Reading::Off } else { Reading::On };
-            world.outbound.read(ticket, reading, &mut world.out.actions);
+            set_reading(world, ticket, reading);
         }
     }
 
@@ -140,8 +123,7 @@ impl Follower {
             world.scripts.busy.is_none(),
             "the dataset of a suspended script must not change"
         );
-        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
-        let Some(&PrimaryConn::Loading(_, place)) = connection else {
+        let Some(&PrimaryConn::Loading(_, place)) = world.replication.primary_conn() else {
             // The connection was lost. Discard the file: the next connection continues from the old dataset.
             world.persist.disk().borrow_mut().start_removal(&path);
             return;
@@ -158,12 +140,9 @@ impl Follower {
     /// random id, so that no partial resync can follow.
     fn adopt_position(&mut self, world: &mut World, place: Option<(ReplicationId, u64)>) {
         let (id, offset) = place.unwrap_or_else(|| (ReplicationId::draw(&mut world.rng), 0));
-        world.replication.history = History::new(id);
-        let primary = world.replication.primary.as_deref();
-        world.replication.ancestors = primary.map(|it| it.ancestors).unwrap_or_default();
-        world.replication.backlog = Backlog::new(offset);
-        world.replication.last_change = place.map(|(_, offset)| offset);
-        world.replication.is_streaming = true;
+        world
+            .replication
+            .adopt_snapshot(id, offset, place.is_some());
         // Forget which stream offsets are in the log: they belong to the old replication id.
         self.logged = LoggedOffsets::default();
     }
@@ -180,14 +159,11 @@ impl Follower {
         if let Some(conn) = world.clients.get_mut(PRIMARY) {
             conn.session.db = db;
         }
-        let connection = world.replication.primary.as_deref().map(|it| &it.conn);
         // If the connection was lost while loading, the next one continues from the snapshot's offset.
-        if let Some(&PrimaryConn::Loading(ticket, place)) = connection {
+        if let Some(&PrimaryConn::Loading(ticket, place)) = world.replication.primary_conn() {
             self.adopt_position(world, place);
             begin_streaming(world, ticket);
-            world
-                .outbound
-                .read(ticket, Reading::On, &mut world.out.actions);
+            set_reading(world, ticket, Reading::On);
             self.send_ack(world, world.replication.backlog.end());
             let line = "MASTER <-> REPLICA sync: Finished with success";
             world.host.log(log_event::PRIMARY_SYNCED, line);
@@ -200,19 +176,6 @@ impl Follower {
         }
         world.ctx().update_recording();
         restart_log(&mut world.ctx());
-    }
-}
-
-/// Prepares for a snapshot that the primary has announced. `place` is its position in the primary's stream.
-pub(super) fn expect_snapshot(world: &mut World, place: Option<(ReplicationId, u64)>) {
-    if let Some(primary) = world.replication.primary.as_deref_mut() {
-        let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
-        primary.conn = match connection {
-            PrimaryConn::Handshaking(ticket, handshake) => {
-                PrimaryConn::SnapshotAnnounced(ticket, handshake, place)
-            }
-            other => other,
-        };
     }
 }
 
@@ -238,29 +201,9 @@ pub(super) fn receive_snapshot(
     if is_loaded_now {
         world.host.log(log_event::PRIMARY_SNAPSHOT, LOADING_BEGINS);
     }
-    let Some(primary) = world.replication.primary.as_deref_mut() else {
-        return Ok(());
-    };
-    let connection = std::mem::replace(&mut primary.conn, PrimaryConn::Down(NEVER));
-    debug_assert!(
-        connection.ticket().is_some(),
-        "without a connection, this server would never connect again"
-    );
-    let (Some(ticket), place) = (
-        connection.ticket(),
-        match &connection {
-            PrimaryConn::SnapshotAnnounced(_, _, place) => *place,
-            _ => None,
-        },
-    ) else {
-        return Ok(());
-    };
-    let receiving = Receiving {
-        receiver,
-        file,
-        place,
-    };
-    primary.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
+    if let Some(primary) = world.replication.primary.as_deref_mut() {
+        primary.begin_receiving(receiver, file);
+    }
     Ok(())
 }
 
@@ -273,8 +216,7 @@ fn prepare_snapshot_target(
 ) -> Result<Option<ReceivedFile>, PrimaryLost> {
     let is_swapped = world.config.replication.repl_diskless_load == DisklessLoad::SwapDb;
     let is_empty = world.keyspace.iter().all(Db::is_empty);
-    let keys_min = snapshot_keys_min(world);
-    let is_direct = is_empty || is_swapped && keys_min == 0;
+    let is_direct = is_empty || is_swapped && world.replication.snapshot_keys_min() == 0;
     if is_direct && loader.begin_async_loading(world, len) {
         world.persist.set_async_loading(is_swapped, &world.config);
         return Ok(None);
@@ -284,41 +226,23 @@ fn prepare_snapshot_target(
     let check = check.ok_or_else(no_memory)?;
     let path = world.persist.temporary(world.now, &world.config);
     let id = world.persist.disk().borrow_mut().open(&path, Open::Create);
-    let id = id.map_err(|error| PrimaryLost::new(cannot_write(&error)))?;
     Ok(Some(ReceivedFile {
-        id,
+        id: id.map_err(cannot_write)?,
         path,
         check,
         keys: 0,
     }))
 }
 
-/// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
-/// if the snapshot continues this server's replication history.
-fn snapshot_keys_min(world: &World) -> u64 {
-    let primary = world.replication.primary.as_deref();
-    let place = match primary.map(|it| &it.conn) {
-        Some(PrimaryConn::SnapshotAnnounced(_, _, place)) => *place,
-        Some(PrimaryConn::Receiving(_, receiving)) => receiving.place,
-        _ => None,
-    };
-    let is_continued =
-        place.is_some_and(|(id, offset)| world.replication.history.continues(id, offset));
-    match primary {
-        Some(primary) if !is_continued => primary.keys_min,
-        _ => 0,
-    }
-}
-
-/// Handles a snapshot of the primary that cannot be loaded. `keeps_place` says that the old dataset is still there;
+/// Handles a snapshot of the primary that cannot be loaded. `keeps_dataset` says that the old dataset is still there;
 /// if not, this server has no data and must try again soon.
-pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_place: bool) {
-    let lost = PrimaryLost {
-        line: format!("{CANNOT_LOAD}: {why}"),
-        keeps_place,
-        kind: match keeps_place {
-            true => FailureKind::Unsupported,
-            false => FailureKind::Transient,
+pub(super) fn fail_loading_from_primary(world: &mut World, why: &str, keeps_dataset: bool) {
+    let line = format!("{CANNOT_LOAD}: {why}");
+    let lost = match keeps_dataset {
+        true => PrimaryLost::unsupported(line),
+        false => PrimaryLost {
+            keeps_place: false,
+            ..PrimaryLost::new(line)
         },
     };
     on_primary_lost(world, &lost);
@@ -333,8 +257,8 @@ fn write_all(disk: &SharedDisk, file: FileId, mut part: &[u8]) -> Result<(), Dis
     Ok(())
 }
 
-fn cannot_write(error: &DiskError) -> String {
-    format!(
+fn cannot_write(error: DiskError) -> PrimaryLost {
+    PrimaryLost::new(format!(
         "Write error or short write writing to the DB dump file needed for MASTER <-> REPLICA synchronization: {error}"
-    )
+    ))
 }

@@ -15,18 +15,12 @@ use dovetail_config::{AppendFsync, ReplicationMode, Text};
 use dovetail_connections::WritePause;
 use dovetail_context::roles;
 use dovetail_dataset::keyspace::Db;
-use dovetail_replication::{Loan, Offer, ReplicationId, RestartCheck, Sacrifice, StreamPosition};
+use dovetail_replication::{
+    Loan, Offer, REPLICA_WAIT, ReplicationId, RestartCheck, Sacrifice, StreamPosition,
+};
 use dovetail_seam::log_event;
 use dovetail_seam::replication::{LINK_HOST, LinkStatus};
 
-/// How long the server waits for replicas to connect, and for a connection to one that has more data.
-const WAIT: Micros = Micros::from_secs(5);
-/// After one replica has offered lost data, how long to wait for replicas with more. They try to connect every
-/// second.
-const WAIT_FOR_OTHERS: Micros = Micros::from_millis(1500);
-/// How long a restarted primary waits for the log between the servers (a link) to report its data. After a crash,
-/// that log may still hold the connection of the old process.
-const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
 /// How long a restarted primary waits for Sentinel to promote the server that has its lost data, if it cannot copy
 /// that data back.
 const SENTINEL_WAIT: Micros = Micros::from_secs(60);
@@ -42,7 +36,7 @@ pub(crate) fn primary_in_cluster(world: &World) -> Option<(Text, u16)> {
 /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
 fn begin_restart_check(world: &mut World) {
     let is_empty = world.keyspace.iter().all(Db::is_empty);
-    // Otherwise nothing can be missing: the data was loaded from the log, or was never sent to a replica.
+    // If none of these is true, nothing can be missing: the data was loaded from the log, or was never sent to a replica.
     let may_lack_data =
         is_empty || world.replication.last_change.is_some() || world.replication.waits_for_acks();
     let bus = world.cluster.as_deref();
@@ -63,13 +57,10 @@ pub(super) fn continue_restart_check(world: &mut World) {
     if let Some(check) = &world.replication.restart_check {
         match check.gives_way_since {
             Some(since) => continue_giving_way(world, since),
-            None if has_heard_replicas(world, check) => {
-                let offer = check.best_offer().cloned();
-                match offer {
-                    Some(offer) => accept_offer(world, offer),
-                    None => end_restart_check(world),
-                }
-            }
+            None if has_heard_replicas(world, check) => match check.best_offer().cloned() {
+                Some(offer) => accept_offer(world, offer),
+                None => end_restart_check(world),
+            },
             None => {}
         }
     }
@@ -78,28 +69,15 @@ pub(super) fn continue_restart_check(world: &mut World) {
 
 /// Whether a restarted primary can stop waiting: enough replicas have reported their data, or the time is up.
 fn has_heard_replicas(world: &World, check: &RestartCheck) -> bool {
-    let awaits_log = awaits_log(world, check);
-    let heard = world.replication.replicas.iter().count() + check.offers();
-    let waited = world.now.monotonic.minus(check.since);
-    let is_over = match awaits_log {
-        true => waited >= WAIT_FOR_LOG,
-        false => waited >= WAIT || heard >= witnesses(world),
-    };
-    is_over
-        && check
-            .first_offer_at()
-            .is_none_or(|at| world.now.monotonic >= at.plus(WAIT_FOR_OTHERS))
+    let missing = witnesses(world).saturating_sub(world.replication.replicas.iter().count());
+    check.has_heard_enough(world.now.monotonic, missing, awaits_log(world, check))
 }
 
 /// Whether a restarted primary still waits for the log between the servers (a link) to report which changes it has.
 fn awaits_log(world: &World, check: &RestartCheck) -> bool {
     let links = world.replication.added_links.iter();
     let mut states = links.filter_map(|link| Some(link.status()?.state));
-    let has_asked = world
-        .replication
-        .replicas
-        .iter()
-        .any(|row| row.conn.is_link());
+    let has_asked = (world.replication.replicas.iter()).any(|row| row.conn.is_link());
     world.replication.must_compare
         && !has_asked
         && !check.has_offer_of(LINK_HOST)
@@ -146,9 +124,8 @@ fn has_arbiter(world: &World) -> bool {
 fn borrow_data(world: &mut World, offer: &Offer) {
     world.ctx().flush_propagation();
     world.replication.return_to_previous_id();
-    let host = offer.host.clone();
     as_server(world, |ctx| {
-        roles::become_replica_of(ctx, host, offer.port, Sacrifice::Everything)
+        roles::become_replica_of(ctx, offer.host.clone(), offer.port, Sacrifice::Everything)
     });
     if let Some(primary) = world.replication.primary.as_deref_mut() {
         primary.loan = Some(Loan {
@@ -208,28 +185,22 @@ fn continue_giving_way(world: &mut World, since: Micros) {
 /// How long a primary that has lost data waits for another server to replace it, or to return the data.
 fn replacement_wait(world: &World) -> Micros {
     match world.cluster.is_some() {
-        true => Micros::from_millis(world.config.cluster.cluster_node_timeout_ms).plus(WAIT),
+        true => {
+            Micros::from_millis(world.config.cluster.cluster_node_timeout_ms).plus(REPLICA_WAIT)
+        }
         false if sentinel_clients(world).next().is_some() => SENTINEL_WAIT,
-        false => WAIT,
+        false => REPLICA_WAIT,
     }
 }
 
 /// When the check for data lost in a restart must run next, unless an event comes first.
 pub(super) fn next_restart_check(world: &World) -> Micros {
-    let check = world.replication.restart_check.as_ref();
-    // No timer is needed while waiting for a replica to take over: the cluster bus causes turns often enough.
-    let check = check.filter(|check| check.gives_way_since.is_none());
-    let others = check.and_then(|check| Some(check.first_offer_at()?.plus(WAIT_FOR_OTHERS)));
-    let loan = world.replication.primary.as_deref().and_then(|it| it.loan);
-    let ends = [
-        check.map(|check| check.since.plus(WAIT)),
-        check.map(|check| check.since.plus(WAIT_FOR_LOG)),
-        others,
-        loan.map(|loan| loan.since.plus(replacement_wait(world))),
-    ];
     let now = world.now.monotonic;
-    let ends = ends.into_iter().flatten().filter(|end| *end > now);
-    ends.min().unwrap_or(NEVER)
+    let check = world.replication.restart_check.as_ref();
+    let loan = world.replication.primary.as_deref().and_then(|it| it.loan);
+    let loan_end = loan.map(|loan| loan.since.plus(replacement_wait(world)));
+    let loan_end = loan_end.filter(|end| *end > now).unwrap_or(NEVER);
+    loan_end.min(check.map_or(NEVER, |check| check.next_deadline(now)))
 }
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
@@ -267,11 +238,9 @@ pub(super) fn begin_role(world: &mut World, place: Option<StreamPosition>, has_l
     }
     if replicaof.is_none() {
         // With `appendfsync always` each write is on disk before its reply is sent.
-        let is_complete = has_log && world.config.persistence.appendfsync == AppendFsync::Always;
-        (
-            world.replication.is_complete,
-            world.replication.must_compare,
-        ) = (is_complete, !has_log);
+        let is_synced = world.config.persistence.appendfsync == AppendFsync::Always;
+        world.replication.is_complete = has_log && is_synced;
+        world.replication.must_compare = !has_log;
         begin_restart_check(world);
     }
     world.ctx().update_recording();

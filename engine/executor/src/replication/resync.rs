@@ -29,8 +29,8 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// Makes and sends the snapshots that replicas need.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    /// The bytes that mark the end of the diskless snapshot that is being sent.
-    eof_mark: Option<[u8; 40]>,
+    /// The 40 random digits that mark the end of the diskless snapshot that is being sent.
+    eof_mark: Option<ReplicationId>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
     /// Sends replicas the deadlines of elements that their snapshot has left out.
@@ -59,7 +59,9 @@ impl Snapshots {
             let (stage, reason) = match stage {
                 Stage::PsyncRequested(place) => match full_resync_reason(world, place) {
                     None => {
-                        accept_partial_resync(world, id, place, supports_psync2);
+                        debug_assert!(place.is_some(), "a replica without history continues");
+                        let offset = place.map_or(0, |(_, offset)| offset);
+                        accept_partial_resync(world, id, offset, supports_psync2);
                         has_continued = true;
                         continue;
                     }
@@ -79,9 +81,7 @@ impl Snapshots {
                 ("replica", LogValue::Text(&replica)),
                 ("reason", LogValue::Text(&reason)),
             ];
-            world
-                .host
-                .log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+            (world.host).log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
             world.replication.resyncs.full += 1;
             world.replication.resyncs.last_reason = reason;
             if let Some(row) = world.replication.replicas.get_mut(id) {
@@ -93,16 +93,15 @@ impl Snapshots {
 
     /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
     fn begin_replica_snapshot(&mut self, world: &mut World) -> bool {
-        let is_waiting = |stage| matches!(stage, Stage::WaitingForSnapshot(_));
         let mut waiting: Vec<_> = (world.replication.replicas.iter())
-            .filter(|row| is_waiting(row.stage))
+            .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
             .cloned()
             .collect();
         let first = waiting.iter().min_by_key(|row| row.sync_since);
         let Some((first, parts)) = first.map(|row| (row.sync_since, row.parts)) else {
             return false;
         };
-        // Serve only replicas that want the same parts of the dataset. The others wait for the next snapshot.
+        // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
         waiting.retain(|row| row.parts == parts);
         let settings = &world.config.replication;
         let supports_eof = waiting.iter().all(|row| row.supports_eof);
@@ -121,9 +120,8 @@ impl Snapshots {
         if is_early || is_busy || world.clients.are_writes_paused() {
             return false;
         }
-        let file_format = world
-            .keyspace
-            .snapshot_format(world.config.persistence.rdb_format.into());
+        let configured = world.config.persistence.rdb_format.into();
+        let file_format = world.keyspace.snapshot_format(configured);
         let format = match parts.keys {
             true => format_for(&mut waiting, file_format),
             false => Format::Redis7,
@@ -136,15 +134,14 @@ impl Snapshots {
             true => self.start_diskless_snapshot(world, format, parts),
             false => start_save(&mut world.ctx(), SaveKind::Snapshot),
         };
-        let (offset, child) = (world.replication.backlog.end(), world.persist.saves_begun);
         debug_assert!(
             done.is_err() || world.persist.running_save().is_some(),
             "replicas would wait for a snapshot that no process writes"
         );
-        self.file_child = (done.is_ok() && !is_sent).then_some(child);
+        self.file_child = (done.is_ok() && !is_sent).then_some(world.persist.saves_begun);
         for row in waiting {
             match &done {
-                Ok(()) => self.promise_snapshot(world, &row, offset, child, is_sent),
+                Ok(()) => self.promise_snapshot(world, &row, is_sent),
                 Err(why) => {
                     let line = format!("BGSAVE for replication failed: {why}");
                     drop_replica(world, row.conn, &line);
@@ -154,24 +151,17 @@ impl Snapshots {
         done.is_ok()
     }
 
-    /// Tells a replica about the snapshot that `child` writes. The changes from `offset` on follow it.
-    fn promise_snapshot(
-        &mut self,
-        world: &mut World,
-        row: &Replica,
-        offset: u64,
-        child: u64,
-        is_sent: bool,
-    ) {
+    /// Tells a replica about the snapshot that has just begun. `is_sent` says that it is sent without a file.
+    fn promise_snapshot(&self, world: &mut World, row: &Replica, is_sent: bool) {
+        let (offset, child) = (world.replication.backlog.end(), world.persist.saves_begun);
         if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
             let id = world.replication.history.id;
             let line = format!("+FULLRESYNC {id} {offset}\r\n");
             world.append_output(row.conn, line.as_bytes());
         }
-        let mark = self.eof_mark.filter(|_| is_sent);
-        if let Some(mark) = mark {
-            let line = [b"$EOF:".as_slice(), &mark, b"\r\n"].concat();
-            world.append_output(row.conn, &line);
+        if let Some(mark) = self.eof_mark.filter(|_| is_sent) {
+            let line = format!("$EOF:{mark}\r\n");
+            world.append_output(row.conn, line.as_bytes());
         }
         if let Some(known) = world.replication.replicas.get_mut(row.conn) {
             known.sent_offset = offset;
@@ -182,8 +172,8 @@ impl Snapshots {
         }
     }
 
-    /// Starts a child that sends a snapshot through a pipe. Forces a SELECT before the next change, because the
-    /// replica has not seen the earlier ones.
+    /// Starts a snapshot that is sent without a file. Forces a SELECT before the next change, because the replica has
+    /// not seen the earlier ones.
     fn start_diskless_snapshot(
         &mut self,
         world: &mut World,
@@ -198,14 +188,10 @@ impl Snapshots {
         let how = persist.start_replica_snapshot(&mut context, format, parts)?;
         report_fork(&mut ctx);
         drop(ctx);
-        self.eof_mark = id.as_bytes().try_into().ok();
+        self.eof_mark = Some(id);
         if world.keyspace.snapshot_format(format) != format {
             self.deadlines.begin_walk();
         }
-        debug_assert!(
-            self.eof_mark.is_some(),
-            "replicas would not find the end of the snapshot"
-        );
         let line = format!("Background RDB transfer started {how}");
         world.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
         Ok(())
@@ -233,22 +219,17 @@ impl Snapshots {
         }
     }
 
-    /// Ends the child if it makes a snapshot only for replicas, and they have all gone.
+    /// Cancels the running snapshot if only replicas have needed it, and all of them have disconnected.
     pub(super) fn end_unneeded_snapshot(&mut self, world: &mut World) {
         if self.eof_mark.is_none() && self.file_child.is_none() {
             return;
         }
         let child = world.persist.saves_begun;
-        let is_waiting = |stage| match stage {
-            Stage::WaitingForFile(of) | Stage::ReceivingSnapshot(of) => of == child,
-            _ => false,
-        };
-        if (world.replication.replicas.iter()).any(|row| is_waiting(row.stage)) {
+        if (world.replication.replicas.iter()).any(|row| row.stage.save_number() == Some(child)) {
             return;
         }
-        let was_for_replicas = self.file_child == Some(child);
+        let was_for_replicas = self.file_child.take() == Some(child);
         self.eof_mark = None;
-        self.file_child = None;
         let line = match world.persist.running_save() {
             Some(save) if save.is_for_replicas() => {
                 "Diskless rdb transfer, last replica dropped, killing fork child."
@@ -272,10 +253,7 @@ impl Snapshots {
             !receivers.is_empty(),
             "the snapshot is read although no replica wants it"
         );
-        while receivers
-            .iter()
-            .all(|id| world.has_output_room(*id, WINDOW_BYTES))
-        {
+        while (receivers.iter()).all(|id| world.has_output_room(*id, WINDOW_BYTES)) {
             let Some(piece) = world.persist.take_replica_snapshot(&mut *world.host) else {
                 // The child may have finished: check now instead of waiting for the next cron cycle.
                 if let Some(ended) = check_save(world) {
@@ -318,7 +296,7 @@ impl Snapshots {
             return;
         }
         for id in &receivers {
-            world.append_output(*id, &mark);
+            world.append_output(*id, mark.as_bytes());
             if let Some(row) = world.replication.replicas.get_mut(*id) {
                 (row.stage, row.last_heard) = (Stage::Loading, world.now.monotonic);
             }
@@ -336,76 +314,46 @@ impl Snapshots {
         let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
         let disk = world.persist.disk();
         let read = disk.borrow_mut().read(copying.file, copying.at, &mut piece);
-        match read {
-            Ok(read) if read == piece.len() => copying.at += wanted,
-            Ok(_) => {
-                return drop_replica(
-                    world,
-                    id,
-                    "Read error sending DB to replica: the file is shorter than before",
-                );
-            }
-            Err(error) => {
-                return drop_replica(
-                    world,
-                    id,
-                    &format!("Read error sending DB to replica: {error}"),
-                );
-            }
+        let failure = match read {
+            Ok(read) => (read != piece.len()).then(|| "the file is shorter than before".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = failure {
+            let line = format!("Read error sending DB to replica: {why}");
+            return drop_replica(world, id, &line);
         }
+        copying.at += wanted;
         if let Some(conn) = world.clients.conn_to_write_to(id) {
             conn.output.splice(Bytes::from(piece));
         }
-        let is_over = copying.at == copying.len;
-        self.has_more_to_send |= !is_over;
-        if is_over {
-            disk.borrow_mut().close(copying.file);
+        world
+            .replication
+            .note_file_sent(id, copying, world.now.monotonic);
+        if copying.at < copying.len {
+            self.has_more_to_send = true;
+            return;
         }
+        disk.borrow_mut().close(copying.file);
         let replica = replica_name(world, id);
-        if let Some(row) = world.replication.replicas.get_mut(id) {
-            row.stage = match is_over {
-                true => Stage::Online,
-                false => Stage::ReceivingFile(copying),
-            };
-            row.last_heard = world.now.monotonic;
-            if is_over {
-                world
-                    .replication
-                    .backlog_sizer
-                    .note_sync(world.now.monotonic.minus(row.sync_since));
-            }
-        }
-        if is_over {
-            let line = format!("Synchronization with replica {replica} succeeded");
-            let fields = [("replica", LogValue::Text(&replica))];
-            world
-                .host
-                .log_with(log_event::REPLICA_SYNCED, &line, &fields);
-            close_if_snapshot_only(world, id);
-        }
+        let line = format!("Synchronization with replica {replica} succeeded");
+        let fields = [("replica", LogValue::Text(&replica))];
+        (world.host).log_with(log_event::REPLICA_SYNCED, &line, &fields);
+        close_if_snapshot_only(world, id);
     }
 }
 
 /// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its
 /// offset, so they must reconnect and ask again.
 fn drop_replicas_without_snapshot(world: &mut World) {
-    let underway = world
-        .persist
-        .running_save()
-        .map(|_| world.persist.saves_begun);
-    let rows = world.replication.replicas.iter();
-    let abandoned = rows.filter(|row| match row.stage {
-        Stage::WaitingForFile(child) | Stage::ReceivingSnapshot(child) => {
-            underway != Some(child) && world.has_output_room(row.conn, usize::MAX)
-        }
-        _ => false,
+    let running = (world.persist.running_save()).map(|_| world.persist.saves_begun);
+    let abandoned = world.replication.replicas.conns(&|row| {
+        let is_cancelled = |save| running != Some(save);
+        row.stage.save_number().is_some_and(is_cancelled)
+            && world.has_output_room(row.conn, usize::MAX)
     });
-    for id in abandoned.map(|row| row.conn).collect::<Vec<_>>() {
-        drop_replica(
-            world,
-            id,
-            "The snapshot for a replica was cancelled: disconnecting it, so that it asks for another",
-        );
+    for id in abandoned {
+        let line = "The snapshot for a replica was cancelled: disconnecting it, so that it asks for another";
+        drop_replica(world, id, line);
     }
 }
 
@@ -439,16 +387,10 @@ fn full_resync_reason(world: &World, place: Option<(ReplicationId, u64)>) -> Opt
     ))
 }
 
-/// Accepts a partial resync: the changes from `place` on follow.
-fn accept_partial_resync(
-    world: &mut World,
-    id: ConnId,
-    place: Option<(ReplicationId, u64)>,
-    supports_psync2: bool,
-) {
-    let offset = place.map_or(0, |(_, offset)| offset);
+/// Accepts a partial resync: the changes from `offset` on follow.
+fn accept_partial_resync(world: &mut World, id: ConnId, offset: u64, supports_psync2: bool) {
     debug_assert!(
-        place.is_some() && world.replication.backlog.covers(offset),
+        world.replication.backlog.covers(offset),
         "the replica would miss changes and not know it"
     );
     let lacks = world.replication.backlog.end() - offset;
@@ -474,24 +416,18 @@ fn accept_partial_resync(
         ("replica", LogValue::Text(&replica)),
         ("bytes", LogValue::Number(lacks)),
     ];
-    world
-        .host
-        .log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
+    (world.host).log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
     world.update_restriction();
 }
 
 fn diskless_receivers(world: &World) -> Vec<ConnId> {
-    let rows = world.replication.replicas.iter();
-    let receivers =
-        rows.filter(|row| row.stage == Stage::ReceivingSnapshot(world.persist.saves_begun));
-    receivers.map(|row| row.conn).collect()
+    let stage = Stage::ReceivingSnapshot(world.persist.saves_begun);
+    world.replication.replicas.conns(&|row| row.stage == stage)
 }
 
 fn begin_sending_file(world: &mut World, save: &Save, failure: Option<&str>) {
-    let rows = world.replication.replicas.iter();
-    let awaiting = rows.filter(|row| row.stage == Stage::WaitingForFile(world.persist.saves_begun));
-    let awaiting: Vec<_> = awaiting.map(|row| row.conn).collect();
-    for id in awaiting {
+    let stage = Stage::WaitingForFile(world.persist.saves_begun);
+    for id in world.replication.replicas.conns(&|row| row.stage == stage) {
         let opened = match failure {
             Some(why) => Err(why.to_owned()),
             None => open_snapshot_file(world, save).map_err(|error| error.to_string()),

@@ -5,7 +5,7 @@ use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
 use dovetail_connections::WritePause;
-use dovetail_replication::{Replication, ReplicationId, Stage};
+use dovetail_replication::{ReplicationId, Stage};
 use dovetail_seam::log_event;
 
 /// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
@@ -35,11 +35,12 @@ impl Sender {
     /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
     pub(super) fn request_acks(&mut self, world: &mut World) {
         // Ask only once per change. Each acknowledgement causes a new turn, so asking in every turn would never end.
+        let end = world.propagation.last_record_end();
         if world.replication.waits_for_acks()
-            && self.acks_requested_up_to != world.propagation.last_record_end()
-            && world.replication.released() < world.propagation.last_record_end()
+            && self.acks_requested_up_to != end
+            && world.replication.released() < end
         {
-            self.acks_requested_up_to = world.propagation.last_record_end();
+            self.acks_requested_up_to = end;
             world.replication.wants_acks = true;
         }
     }
@@ -53,12 +54,10 @@ impl Sender {
         }
         self.append_replica_only_commands(world);
         let end = world.replication.backlog.end();
-        let mut lacking = Vec::new();
-        for row in world.replication.replicas.iter() {
-            if row.is_follower() && row.sent_offset < end {
-                lacking.push((row.conn, row.sent_offset));
-            }
-        }
+        let lacking: Vec<_> = (world.replication.replicas.iter())
+            .filter(|row| row.is_follower() && row.sent_offset < end)
+            .map(|row| (row.conn, row.sent_offset))
+            .collect();
         for (id, place) in lacking {
             if !world.has_output_room(id, WINDOW_BYTES) {
                 continue;
@@ -97,7 +96,6 @@ impl Sender {
         // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
         let is_last = world.replication.sealed_offset.is_some();
         let period = u64::from(world.config.replication.repl_ping_replica_period_secs);
-
         let since_ping = world.now.monotonic.minus(self.last_ping);
         if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_last {
             (self.last_ping, self.needs_ping) = (world.now.monotonic, false);
@@ -158,13 +156,7 @@ fn request_acks_before_script(world: &mut World, client: ConnId) {
 pub(super) fn check_replicas(world: &mut World) {
     let timeout = world.repl_timeout();
     let used = world.used_memory();
-    let Replication {
-        backlog_sizer,
-        backlog,
-        ..
-    } = &mut world.replication;
-    let dataset = used.saturating_sub(backlog.memory() as u64);
-    backlog_sizer.sample(world.now.monotonic, backlog.end(), dataset);
+    world.replication.sample_stream(world.now.monotonic, used);
     let rows: Vec<_> = world.replication.replicas.iter().cloned().collect();
     for row in rows {
         let Some(conn) = world.clients.get(row.conn) else {

@@ -8,6 +8,7 @@
 //! runs, and what clients have sent meanwhile is only late.
 //! Not here: the error that clients get, which is in `dovetail_replication`.
 
+use super::Replicator;
 use super::send_changes::Sender;
 use crate::NEVER;
 use crate::world::World;
@@ -19,34 +20,26 @@ use dovetail_seam::log_event;
 /// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.
 const WAIT: Micros = Micros::from_secs(1);
 
-/// Detects that the process or its machine was frozen, as by SIGSTOP.
-#[derive(Debug, Default)]
-pub(super) struct StallGuard {
-    /// If the next turn begins later than this, the process was suspended.
-    deadline: Micros,
-}
-
-impl StallGuard {
+impl Replicator {
     /// Notes that the next turn is due at `due` at the latest. A much later start shows that the process was frozen.
-    pub(super) fn expect_turn_at(&mut self, world: &World, due: Micros) {
+    pub(crate) fn expect_wakeup_at(&mut self, world: &World, due: Micros) {
         let guard = world.replication.stall_guard(&world.config);
         let guard = guard.filter(|_| world.replication.has_followers());
-
-        self.deadline = guard.map_or(NEVER, |guard| due.plus(guard));
+        self.stall_deadline = guard.map_or(NEVER, |guard| due.plus(guard));
     }
 
-    /// Detects that the process was suspended.
+    /// Detects that the process was frozen, as by SIGSTOP. Call it first in a turn, before any write is accepted.
     #[inline]
-    pub(super) fn detect(&mut self, world: &mut World) {
-        if world.now.monotonic > self.deadline {
+    pub(crate) fn detect_stall(&mut self, world: &mut World) {
+        if world.now.monotonic > self.stall_deadline {
             self.begin_stall(world);
         }
     }
 
     #[cold]
     fn begin_stall(&mut self, world: &mut World) {
-        let late = world.now.monotonic.minus(self.deadline);
-        self.deadline = NEVER;
+        let late = world.now.monotonic.minus(self.stall_deadline);
+        self.stall_deadline = NEVER;
         if !world.replication.has_followers() {
             return;
         }

@@ -5,10 +5,11 @@ use super::{Parts, Rig, parts_with};
 use crate::embed::NullHost;
 use dovetail_base::{Micros, Now};
 use dovetail_cluster::{
-    BusEvent, ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts as BusParts, Settings,
+    ClusterBus, ClusterHost, ClusterRecord, NodeAddress, Parts as BusParts, Settings,
 };
 use dovetail_commands::FAMILIES;
 use dovetail_seam::host::HostError;
+use dovetail_seam::log_event::LogEvent;
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -17,7 +18,7 @@ use std::rc::Rc;
 struct NoProcess;
 
 impl ClusterHost for NoProcess {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         Ok(())
@@ -544,7 +545,7 @@ struct SlowProcess {
 }
 
 impl ClusterHost for SlowProcess {
-    fn log(&mut self, _event: BusEvent, _line: &str) {}
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
 
     fn save(&mut self, _text: &str) -> Result<(), HostError> {
         Ok(())

@@ -5,7 +5,7 @@ use super::propagation::recorded;
 use super::{Rig, wire};
 use dovetail_base::DbIndex;
 use dovetail_dataset::value::rebuild::{AddCommand, CommandSink, DeadlineCommand, Word};
-use dovetail_dataset::value::{Item, stream};
+use dovetail_dataset::value::{Item, commands_of};
 
 /// The reply of XREAD or XREADGROUP with one entry `{a: value}` of the stream `s`.
 fn entry(id: &str, value: &str) -> String {
@@ -226,7 +226,7 @@ impl Lines {
         let key = keyspace.key(b"s");
         let found = keyspace.peek_db(DbIndex(0)).peek(&key).unwrap();
         let mut lines = Self::default();
-        stream::commands(found, &mut lines);
+        commands_of(found, &mut lines);
         lines
     }
 }

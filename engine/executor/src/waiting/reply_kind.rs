@@ -77,10 +77,8 @@ fn classify_noted_reply(ctx: &mut Ctx<'_>, command: CommandId, start: ReplyStart
 /// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
 /// replica with such a transaction, so its reply must not be delayed.
 pub(crate) fn queue_shows_nothing(ctx: &Ctx<'_>) -> bool {
-    let conn = ctx.clients.get(ctx.conn);
-    let conn = conn.filter(|conn| conn.session.watched.is_empty());
-    let multi = conn.and_then(|conn| conn.session.multi.as_ref());
-    multi.is_some_and(|multi| {
+    let watches = (ctx.clients.session(ctx.conn)).is_some_and(|it| !it.watched.is_empty());
+    ctx.multi().filter(|_| !watches).is_some_and(|multi| {
         let mut rows = (multi.queue.iter()).map(|it| ctx.commands.row(it.command));
         rows.all(shows_nothing)
     })

@@ -108,7 +108,7 @@ impl PackedTable {
     pub fn prefetch(&self, hash: u64, step: usize) {
         let block = self.table.at(self.table.address(hash));
         match step {
-            0 => prefetch::line(std::ptr::from_ref(block).cast()),
+            0 => prefetch(block),
             _ => prefetch_block(block),
         }
     }

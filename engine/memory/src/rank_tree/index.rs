@@ -66,7 +66,7 @@ impl Index {
     /// Prefetches the pointer of the bucket.
     #[inline]
     pub(super) fn prefetch_bucket(&self, hash: u64) {
-        prefetch::line(std::ptr::from_ref(self.table.at(self.table.address(hash))).cast());
+        prefetch(self.table.at(self.table.address(hash)));
     }
 
     /// Prefetches the slots of the bucket.

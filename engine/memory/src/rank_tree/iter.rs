@@ -108,6 +108,6 @@ impl<'a> Iterator for Backward<'a> {
 #[inline]
 fn prefetch_leaf(tree: &Tree, leaf: u32) {
     if leaf != NONE {
-        prefetch::line(std::ptr::from_ref(tree.leaf(leaf)).cast());
+        prefetch(tree.leaf(leaf));
     }
 }

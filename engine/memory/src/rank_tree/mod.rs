@@ -98,7 +98,7 @@ impl RankTree {
                 };
                 let leaf = self.tree.leaf(leaf);
                 match step {
-                    2 => prefetch::line(std::ptr::from_ref(leaf).cast()),
+                    2 => prefetch(leaf),
                     _ => leaf.prefetch(),
                 }
             }
@@ -109,10 +109,8 @@ impl RankTree {
     #[inline]
     fn find(&self, hash: u64, member: &[u8]) -> Option<Spot> {
         self.index.leaves(hash).find_map(|leaf| {
-            let at = self
-                .tree
-                .leaf(leaf)
-                .find(tag(hash), member, &self.tree.longs)?;
+            let tree = &self.tree;
+            let at = tree.leaf(leaf).find(tag(hash), member, &tree.longs)?;
             Some(Spot { leaf, at })
         })
     }
@@ -306,7 +304,7 @@ impl RankTree {
             let leaf = self.tree.leaf(spot.leaf);
             let end = leaf.len().min(spot.at + left);
             if end - spot.at < left && leaf.next != NONE {
-                prefetch::line(std::ptr::from_ref(self.tree.leaf(leaf.next)).cast());
+                prefetch(self.tree.leaf(leaf.next));
             }
             leaf.visit(spot.at..end, &self.tree.longs, &mut visit);
             left -= end - spot.at;

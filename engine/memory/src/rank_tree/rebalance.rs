@@ -117,19 +117,11 @@ impl Tree {
         if left < right {
             let count = (right - left) / 2;
             self.with_both(ids, |to, from| from.give_left(count, to));
-            return Moved {
-                from: ids[1],
-                to: ids[0],
-                range: left..left + count,
-            };
+            return Moved::new(ids[1], ids[0], left..left + count);
         }
         let count = (left - right) / 2;
         self.with_both(ids, |from, to| from.give_right(left - count, to));
-        Moved {
-            from: ids[0],
-            to: ids[1],
-            range: 0..count,
-        }
+        Moved::new(ids[0], ids[1], 0..count)
     }
 
     /// Joins two neighbours: moves the members of the smaller leaf to the larger one.
@@ -137,18 +129,10 @@ impl Tree {
         let [left, right] = lens;
         let moved = if left < right {
             self.with_both(ids, |from, to| from.give_right(0, to));
-            Moved {
-                from: ids[0],
-                to: ids[1],
-                range: 0..left,
-            }
+            Moved::new(ids[0], ids[1], 0..left)
         } else {
             self.with_both(ids, |to, from| from.give_left(right, to));
-            Moved {
-                from: ids[1],
-                to: ids[0],
-                range: left..left + right,
-            }
+            Moved::new(ids[1], ids[0], left..left + right)
         };
         self.edit(parent, |inner| {
             *inner.count_mut(at) = (left + right) as u64;

@@ -32,6 +32,12 @@ pub(super) struct Moved {
     pub(super) range: Range<usize>,
 }
 
+impl Moved {
+    pub(super) const fn new(from: u32, to: u32, range: Range<usize>) -> Self {
+        Self { from, to, range }
+    }
+}
+
 /// The position of an insertion: at the start of the tree, inside it, or at its end. At the start or end, a full
 /// node is not split in half but stays full, because sorted insertions will not return to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,10 +277,9 @@ impl Tree {
         };
         let range = 0..new.len();
         let id = self.leaves.add(new);
-        let is_right = match (spot.at.cmp(&(len / 2)), edge) {
-            (_, Edge::First | Edge::Last) | (Ordering::Greater, _) => true,
-            (Ordering::Less, _) => false,
-            (Ordering::Equal, _) => compare((separator.0, &separator.1), (score, member)).is_le(),
+        let is_right = match spot.at.cmp(&(len / 2)) {
+            Ordering::Equal => compare((separator.0, &separator.1), (score, member)).is_le(),
+            order => order.is_gt(),
         };
         let sides = match edge {
             Edge::First => [id, spot.leaf],
@@ -282,25 +287,14 @@ impl Tree {
         };
         self.replace_in_list(spot.leaf, sides);
         self.enter(spot.leaf, sides, separator, edge);
-        match edge {
-            Edge::First | Edge::Last => (Spot { leaf: id, at: 0 }, None),
-            Edge::Inside => {
-                let at = spot.at.saturating_sub(len / 2);
-                let spot = if is_right {
-                    Spot { leaf: id, at }
-                } else {
-                    spot
-                };
-                let from = sides[0];
-                (
-                    spot,
-                    Some(Moved {
-                        from,
-                        to: id,
-                        range,
-                    }),
-                )
-            }
+        if edge != Edge::Inside {
+            return (Spot { leaf: id, at: 0 }, None);
+        }
+        let moved = Some(Moved::new(spot.leaf, id, range));
+        let at = spot.at.saturating_sub(len / 2);
+        match is_right {
+            true => (Spot { leaf: id, at }, moved),
+            false => (spot, moved),
         }
     }
 

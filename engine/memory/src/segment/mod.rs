@@ -255,16 +255,15 @@ impl Segment {
         Some(place)
     }
 
-    /// Finds a slot for an item whose home bucket is full.
+    /// Finds a slot for an item whose home bucket is full: in the next bucket, by moving another item to a neighbouring
+    /// bucket, or in the stash.
     fn make_room(&self, home: usize) -> Option<Place> {
         debug_assert_eq!(self.buckets[home].free_slot(), None, "the home is full");
         let next = next_home(home);
-        if let Some(slot) = self.buckets[next].free_slot() {
-            return Some(Place { bucket: next, slot });
-        }
-        self.move_guest_home(home)
-            .or_else(|| self.move_own_item_on(next))
-            .or_else(|| self.stash_slot())
+        self.free_place(next)
+            .or_else(|| self.move_guest_home(home))
+            .or_else(|| self.move_item(next, next, next_home(next)))
+            .or_else(|| (HOME_BUCKETS..BUCKETS).find_map(|stash| self.free_place(stash)))
     }
 
     /// Frees a slot in bucket `home` by moving an overflowed item back to the previous bucket, if that has room
@@ -278,43 +277,24 @@ impl Segment {
         if self.buckets[previous].next_count() == 0 {
             return None;
         }
-        let room = self.buckets[previous].free_slot()?;
-        let bucket = &self.buckets[home];
-        let slot = (0..BUCKET_SLOTS).find(|&slot| bucket.slot(slot).home() == previous)?;
-        let from = Place { bucket: home, slot };
-        self.shift(
-            from,
-            Place {
-                bucket: previous,
-                slot: room,
-            },
-        );
+        self.move_item(previous, home, previous)
+    }
+
+    /// Frees a slot in bucket `bucket`: moves one of its items whose home bucket is `home` to the bucket `to`.
+    fn move_item(&self, home: usize, bucket: usize, to: usize) -> Option<Place> {
+        let to = self.free_place(to)?;
+        let items = &self.buckets[bucket];
+        let slot = (0..BUCKET_SLOTS).find(|&slot| items.slot(slot).home() == home)?;
+        let from = Place { bucket, slot };
+        self.shift(from, to);
         Some(from)
     }
 
-    /// Frees a slot in bucket `next`: moves an item whose home bucket is `next` to the following bucket.
-    fn move_own_item_on(&self, next: usize) -> Option<Place> {
-        let after = next_home(next);
-        let room = self.buckets[after].free_slot()?;
-        let bucket = &self.buckets[next];
-        let slot = (0..BUCKET_SLOTS).find(|&slot| bucket.slot(slot).home() == next)?;
-        let from = Place { bucket: next, slot };
-        self.shift(
-            from,
-            Place {
-                bucket: after,
-                slot: room,
-            },
-        );
-        Some(from)
-    }
-
-    fn stash_slot(&self) -> Option<Place> {
-        (HOME_BUCKETS..BUCKETS).find_map(|bucket| {
-            self.buckets[bucket]
-                .free_slot()
-                .map(|slot| Place { bucket, slot })
-        })
+    /// The first free slot of `bucket`.
+    #[inline]
+    fn free_place(&self, bucket: usize) -> Option<Place> {
+        let slot = self.buckets[bucket].free_slot()?;
+        Some(Place { bucket, slot })
     }
 
     /// Removes the item at `place` and returns its slot.
@@ -375,11 +355,8 @@ impl Segment {
 
     /// Copies the item at `from` into the free slot `to` of `other`. Does not update the overflow counts.
     fn copy_to(&self, from: Place, other: &Self, to: Place) {
-        other.fill(
-            to,
-            self.slot(from),
-            self.buckets[from.bucket].tag(from.slot),
-        );
+        let tag = self.buckets[from.bucket].tag(from.slot);
+        other.fill(to, self.slot(from), tag);
         other.access_clock(to).set(self.access_clock(from).get());
         other.copy_mark(to, self, from);
     }
@@ -420,11 +397,8 @@ impl Segment {
     /// Adds the buckets to `histogram`, which counts buckets by their number of used slots.
     pub(crate) fn count_fill(&self, histogram: &mut [usize; BUCKET_SLOTS + 1]) {
         for bucket in &self.buckets {
-            let full = bucket.words[..BUCKET_SLOTS]
-                .iter()
-                .filter(|w| w.get() != 0)
-                .count();
-            histogram[full] += 1;
+            let slots = bucket.words[..BUCKET_SLOTS].iter();
+            histogram[slots.filter(|word| word.get() != 0).count()] += 1;
         }
     }
 

@@ -71,14 +71,7 @@ impl Segment {
             if item.is_empty() || item.home() != home {
                 continue;
             }
-            let room = targets.iter().find_map(|&target| {
-                let slot = self.buckets[target].free_slot()?;
-                Some(Place {
-                    bucket: target,
-                    slot,
-                })
-            });
-            match room {
+            match targets.iter().find_map(|&target| self.free_place(target)) {
                 Some(to) => self.shift(from, to),
                 None => return,
             }
@@ -118,10 +111,7 @@ impl Segment {
 
     fn adopt(&self, buddy: &Self, from: Place) -> bool {
         let home = buddy.slot(from).home();
-        let free = self.buckets[home]
-            .free_slot()
-            .map(|slot| Place { bucket: home, slot });
-        let Some(to) = free.or_else(|| self.make_room(home)) else {
+        let Some(to) = self.free_place(home).or_else(|| self.make_room(home)) else {
             return false;
         };
         buddy.copy_to(from, self, to);

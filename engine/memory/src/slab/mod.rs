@@ -72,6 +72,7 @@ pub(crate) const CELL_BYTES_MAX: usize = 16 << 10;
 const LARGE: u8 = u8::MAX;
 const LARGE_ALIGN: usize = 8;
 const NO_CELL: u16 = u16::MAX;
+/// The end of a list of pages. It is 0, so that a default `Page` or `Class` is not linked to any page.
 const NO_PAGE: u32 = 0;
 const TIERS: [usize; 3] = [4 << 10, 16 << 10, 64 << 10];
 /// A size class uses pages of size `TIERS[i]` until its pages total `TIER_ENDS[i]` bytes; then it uses larger pages.
@@ -101,7 +102,7 @@ fn cell_bytes(class: usize) -> usize {
     (17 + step) << (doubling + 3)
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Page {
     class: u8,
     tier: u8,
@@ -213,9 +214,9 @@ impl Slab {
             self.pages[id.page()].live > 0,
             "the page of a live record is in use"
         );
-        // SAFETY: the page of a live handle is in the table.
+        // SAFETY: the page of a live record is in the table.
         let page = unsafe { *self.addresses.get_unchecked(id.page()) };
-        // SAFETY: a live handle's offset lies inside its page.
+        // SAFETY: a live record's offset lies inside its page.
         unsafe { page.add(id.unit() * UNIT) }
     }
 
@@ -389,13 +390,8 @@ impl Slab {
             class: low_byte(class as u64),
             tier: low_byte(tier as u64),
             free: NO_CELL,
-            fresh: 0,
             end: low_u16(units),
-            live: 0,
-            is_leaving: false,
-            previous: NO_PAGE,
-            next: NO_PAGE,
-            block_bytes: 0,
+            ..Page::default()
         };
         self.classes[class].held += low_u32((TIERS[tier] / TIERS[0]) as u64);
         let address = self.pools[tier].take();
@@ -459,15 +455,10 @@ impl Slab {
         self.live_bytes += block_bytes;
         let page = Page {
             class: LARGE,
-            tier: 0,
             free: NO_CELL,
-            fresh: 0,
-            end: 0,
             live: 1,
-            is_leaving: false,
-            previous: NO_PAGE,
-            next: NO_PAGE,
             block_bytes,
+            ..Page::default()
         };
         (EntryId::new(self.number(address, page), 0), address)
     }
@@ -544,10 +535,13 @@ impl Slab {
                 self.check_list(class, first, is_leaving);
             }
         }
-        let free: std::collections::BTreeSet<u32> = self.free_pages.iter().copied().collect();
+        let mut free = vec![false; self.pages.len()];
+        for &number in &self.free_pages {
+            free[number as usize] = true;
+        }
         let (mut live, mut bytes) = (0, 0);
         for (number, page) in self.pages.iter().enumerate().skip(1) {
-            let is_free = free.contains(&low_u32(number as u64));
+            let is_free = free[number];
             assert_eq!(is_free, page.live == 0, "a page without records is free");
             if is_free {
                 continue;

@@ -120,7 +120,7 @@ impl Slab {
             unsafe { self.each_in_page(number, &mut freed, visit)? }
             let page = &self.pages[number as usize];
             let bytes = TIERS[usize::from(page.tier)];
-            // SAFETY: the slab's page is whole pages of its source, and all its records were shown.
+            // SAFETY: the slab's page is whole pages of its source, and all its records were visited.
             unsafe { source.discard(self.addresses[number as usize], bytes) }
         }
         for number in self.large_pages() {

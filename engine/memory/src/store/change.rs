@@ -156,18 +156,14 @@ impl<'a, T> EntryMut<'a, T> {
     ) -> Option<Box<T>> {
         let deadline = self.record().deadline_word();
         let object = self.take_object();
-        if self
-            .store
-            .table
-            .slab()
-            .stays(self.id, old.bytes(), new.bytes())
-        {
+        let slab = &self.store.table.slab;
+        if slab.stays(self.id, old.bytes(), new.bytes()) {
             let mut record = self.record_mut();
             record.slide_key(old, new);
             record.write_head(new, tag, deadline);
             write(&mut record);
         } else {
-            let (id, at) = self.store.table.allocate_record(new.bytes(), Room::Exact);
+            let (id, at) = self.store.table.slab.allocate(new.bytes(), Room::Exact);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
             record.write_head(new, tag, deadline);
@@ -276,17 +272,13 @@ impl<'a, T> EntryMut<'a, T> {
     /// Changes the layout of the record. Key and body stay.
     fn reshape(&mut self, old: &Plan, new: &Plan, deadline_word: Option<u64>, room: Room) {
         let tag = self.record().tag();
-        if self
-            .store
-            .table
-            .slab()
-            .stays(self.id, old.bytes(), new.bytes())
-        {
+        let slab = &self.store.table.slab;
+        if slab.stays(self.id, old.bytes(), new.bytes()) {
             let mut record = self.record_mut();
             record.slide_all(old, new);
             record.write_head(new, tag, deadline_word);
         } else {
-            let (id, at) = self.store.table.allocate_record(new.bytes(), room);
+            let (id, at) = self.store.table.slab.allocate(new.bytes(), room);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
             record.write_head(new, tag, deadline_word);
@@ -309,7 +301,7 @@ impl<'a, T> EntryMut<'a, T> {
     fn move_to(&mut self, id: EntryId, at: NonNull<u8>) {
         debug_assert_ne!(id, self.id, "the record gets another cell");
         // SAFETY: the old record is live, and nothing refers to it after this.
-        unsafe { self.store.table.free_cell(self.id) }
+        unsafe { self.store.table.slab.free(self.id) }
         self.segment().set_id(self.place, id);
         (self.id, self.at) = (id, at);
     }

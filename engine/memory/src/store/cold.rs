@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::ptr::NonNull;
 
 use super::{EntryMut, Store};
-use crate::cold::{Dropped, Unchecked};
+use crate::cold::{Cold, ColdCounts, Dropped, Unchecked};
 use crate::hash::Probe;
 use crate::radix_queue::Locator;
 use crate::record::{NewBody, Plan, Stub};
@@ -18,7 +18,12 @@ impl<T> Store<T> {
     /// receives the handles of removed and changed records.
     pub fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
         debug_assert!(self.is_empty(), "these records would not be counted");
-        self.table.allow_cold(min_bytes, dropped);
+        self.table.cold = Some(Cold {
+            min_bytes,
+            dropped,
+            counts: ColdCounts::default(),
+            unchecked: None,
+        });
     }
 
     /// The records that the owner has not looked at; `None` without [`Self::allow_cold`]. These are all records at
@@ -28,13 +33,13 @@ impl<T> Store<T> {
             cursor: Some(0),
             records: VecDeque::new(),
         };
-        let unchecked = &mut self.table.cold_mut()?.unchecked;
+        let unchecked = &mut self.table.cold.as_mut()?.unchecked;
         Some(unchecked.get_or_insert_with(|| Box::new(all())))
     }
 
     /// Makes all records [`Self::unchecked`].
     pub fn uncheck_all(&mut self) {
-        if let Some(cold) = self.table.cold_mut() {
+        if let Some(cold) = self.table.cold.as_mut() {
             cold.unchecked = None;
         }
     }
@@ -45,7 +50,7 @@ impl<T> Store<T> {
         let (segment, place) = self.table.place_at(locator, Among::Movable)?;
         self.captures.before_spill(&self.table, locator);
         let segment = NonNull::from(segment);
-        // SAFETY: the search just found the item there; showing a record changes nothing.
+        // SAFETY: the search just found the item there; a capture only reads records.
         let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
         debug_assert!(
             entry.as_ref().copy().is_none_or(|copy| copy == stub.handle),
@@ -70,7 +75,7 @@ impl<T> Store<T> {
         let Some((segment, place)) = self.table.search(probe, key) else {
             return false;
         };
-        // SAFETY: the search just found the item there; showing a record changes nothing.
+        // SAFETY: the search just found the item there; a capture only reads records.
         let mut entry = unsafe { EntryMut::with_copy(self, segment, place) };
         if entry.record().stub().map(|stub| stub.handle) != Some(handle) {
             return false;

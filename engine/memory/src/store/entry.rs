@@ -30,10 +30,10 @@ impl<'a, T> EntryMut<'a, T> {
         segment: NonNull<Segment>,
         place: Place,
     ) -> Self {
-        // SAFETY: segments named by the directory are live.
+        // SAFETY: the directory points only to live segments.
         let id = unsafe { segment.as_ref() }.slot(place).id();
-        // SAFETY: handles in slots are live.
-        let at = unsafe { store.table.slab().address(id) };
+        // SAFETY: the id in a slot is that of a live record.
+        let at = unsafe { store.table.slab.address(id) };
         Self {
             store,
             segment,
@@ -106,7 +106,7 @@ impl<'a, T> EntryMut<'a, T> {
 
     /// Bytes allocated for the record: its size class, or its own block if it is too large for a slab.
     pub fn record_bytes(&self) -> usize {
-        self.store.table.slab().capacity(self.id)
+        self.store.table.slab.capacity(self.id)
     }
 
     /// The object, if the body is one.

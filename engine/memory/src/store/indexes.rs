@@ -49,7 +49,7 @@ impl<T> Store<T> {
 
     /// Bytes of the indexes by deadline.
     pub fn deadlines_memory(&self) -> usize {
-        self.deadlines.memory() + self.inner_deadlines.memory()
+        self.deadlines.queues.memory() + self.inner_deadlines.queues.memory()
     }
 
     /// Removes one entry whose deadline is `now_ms` or earlier, after calling `seen` with it. Entries are removed
@@ -126,14 +126,12 @@ impl<T> Store<T> {
         steps: &mut u32,
         earliest: Earliest<T>,
     ) -> DueInside<'_, T> {
-        match self
-            .inner_deadlines
-            .next_due(&mut self.table, now_ms, steps, earliest)
-        {
+        let index = &mut self.inner_deadlines;
+        match index.next_due(&mut self.table, now_ms, steps, earliest) {
             Search::Found((segment, place)) => {
                 // SAFETY: the directory named this segment, and nothing has changed since.
                 self.before_change_at(unsafe { segment.as_ref() }, place);
-                // SAFETY: as above; showing a record changes nothing.
+                // SAFETY: as above; a capture only reads records.
                 DueInside::Found(unsafe { EntryMut::new(self, segment, place) })
             }
             Search::Nothing => DueInside::Nothing,
@@ -144,7 +142,7 @@ impl<T> Store<T> {
     /// A lower bound of all deadlines inside entries; `None` if no entry has one.
     #[must_use]
     pub fn inner_deadlines_from(&self) -> Option<u64> {
-        self.inner_deadlines.lower_bound()
+        self.inner_deadlines.queues.lower_bound()
     }
 
     /// Whether any entry has a deadline inside its value. Cost: scans the queue up to the first item that is not

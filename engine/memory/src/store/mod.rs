@@ -65,27 +65,25 @@ impl<T> Store<T> {
 
     /// Sets the clock that [`EntryRef::now_ms`] reads. Without a clock, that method returns 0.
     pub fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
-        self.table.set_clock(clock);
+        self.table.slab.clock = clock;
     }
 
     /// Sets the data that [`EntryRef::context`] returns for all entries.
     pub fn set_context(&mut self, context: Rc<dyn Any>) {
-        self.table.set_context(context);
+        self.table.slab.context = context;
     }
 
     /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,
     /// which come from the global allocator.
     pub fn memory(&self) -> usize {
         let indexes = self.deadlines_memory() + self.groups_memory();
-        self.table.slab().page_bytes() + self.table_memory() + indexes
+        self.table.slab.page_bytes() + self.table_memory() + indexes
     }
 
     /// All memory that the store has allocated, used or not, in bytes. Boxed objects do not count. Cost: O(1).
     pub fn total_memory(&self) -> usize {
-        self.table.chunk_bytes()
-            + self.table.slab().large().1
-            + self.deadlines_memory()
-            + self.groups_memory()
+        let indexes = self.deadlines_memory() + self.groups_memory();
+        self.table.chunk_bytes() + self.table.slab.large().1 + indexes
     }
 
     /// Looks up `key`, whose hash is `hash`, to change it.
@@ -192,7 +190,7 @@ impl<T> Store<T> {
         let found = unsafe { segment.as_ref() };
         self.before_change_at(found, place);
         seen(self.table.entry_ref(found, place));
-        // SAFETY: as above; showing a record changes nothing.
+        // SAFETY: as above; a capture only reads records.
         unsafe { self.remove_at(segment, place) }
     }
 
@@ -305,7 +303,7 @@ impl<T> Store<T> {
     /// This frees a large store in slices: call it until the store is empty.
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
-        if !self.deadlines.drain(budget) || !self.inner_deadlines.drain(budget) {
+        if !self.deadlines.queues.drain(budget) || !self.inner_deadlines.queues.drain(budget) {
             return;
         }
         if self.groups.as_mut().is_some_and(|it| !it.drain(budget)) {

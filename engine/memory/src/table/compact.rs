@@ -6,6 +6,7 @@
 //! Cost: a step takes a few nanoseconds. Moving costs [`RECORD_STEPS`] for a record, and a step for every
 //! [`BYTES_PER_STEP`] bytes.
 
+use super::Table;
 use crate::directory::Directory;
 use crate::hash::PREFIX_END;
 use crate::record::Record;
@@ -31,7 +32,7 @@ fn copy_steps(bytes: usize) -> u32 {
 
 /// The phase of a compaction pass, with the position at which it continues.
 #[derive(Debug)]
-enum Stage {
+pub(super) enum Stage {
     /// Counts the cells of each size class, continuing at this page number.
     Counting(usize, Box<Census>),
     /// Chooses the pages to be emptied, continuing at this page number.
@@ -42,35 +43,16 @@ enum Stage {
     MovingPages(usize),
 }
 
-/// The compaction of one table.
-#[derive(Debug, Default)]
-pub(super) struct Compaction {
-    /// The phase of the running compaction pass; `None` if no pass is running.
-    stage: Option<Stage>,
-}
-
-impl Compaction {
-    pub(super) fn is_running(&self) -> bool {
-        self.stage.is_some()
-    }
-
-    /// Continues the pass, or begins one, for about `steps` steps. Returns the number of moved records.
-    pub(super) fn advance(
-        &mut self,
-        directory: &Directory,
-        slab: &mut Slab,
-        steps: &mut u32,
-    ) -> usize {
+impl<T> Table<T> {
+    /// See [`Store::compact`](crate::Store::compact).
+    pub(crate) fn compact(&mut self, steps: &mut u32) -> usize {
         let mut moved = 0;
         let begun = || Stage::Counting(1, Box::new(Census::new()));
-        let mut stage = self.stage.take().unwrap_or_else(begun);
-        while *steps > 0 {
-            let Some(next) = compact_slice(directory, slab, stage, steps, &mut moved) else {
-                return moved;
-            };
-            stage = next;
+        self.compaction.get_or_insert_with(begun);
+        while let Some(stage) = self.compaction.take_if(|_| *steps > 0) {
+            self.compaction =
+                compact_slice(&self.directory, &mut self.slab, stage, steps, &mut moved);
         }
-        self.stage = Some(stage);
         moved
     }
 }
@@ -87,12 +69,10 @@ fn compact_slice(
     match stage {
         Stage::Counting(first, mut census) => {
             spend(PAGES_STEPS);
-            Some(
-                match slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
-                    Some(next) => Stage::Counting(next, census),
-                    None => Stage::Choosing(1, census),
-                },
-            )
+            match slab.count_cells(first, PAGES_PER_SLICE, &mut census) {
+                Some(next) => Some(Stage::Counting(next, census)),
+                None => Some(Stage::Choosing(1, census)),
+            }
         }
         Stage::Choosing(first, mut census) => {
             spend(PAGES_STEPS);
@@ -138,9 +118,9 @@ fn move_records(directory: &Directory, slab: &mut Slab, prefix: u32) -> (u32, us
     segment.each(|place| {
         let id = segment.slot(place).id();
         if slab.is_leaving(id) {
-            // SAFETY: handles in slots are live.
+            // SAFETY: the id in a slot is that of a live record.
             let at = unsafe { slab.address(id) };
-            // SAFETY: live handles name written records.
+            // SAFETY: a live record was written.
             let bytes = unsafe { Record::new(at) }.plan().bytes();
             // SAFETY: the slot names a live record of this size, and the slab is borrowed exclusively.
             let id = unsafe { slab.move_record(id, bytes) };

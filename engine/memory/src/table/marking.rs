@@ -111,7 +111,7 @@ impl Marking {
 /// Selects the entries that the store queues so that the eviction policy can register them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Newcomers {
-    /// None.
+    /// The store queues no entries.
     Unnamed,
     /// All inserted entries.
     Inserted,

@@ -22,7 +22,7 @@ impl<T> Table<T> {
     ) -> Result<(), E> {
         let access_clock = Cell::new(0);
         self.slab.each(&mut |id, at| {
-            // SAFETY: the slab shows live records, and the store is borrowed.
+            // SAFETY: the slab visits only live records, and the store is borrowed.
             let record = unsafe { Record::new(at) };
             visit(EntryRef::new(record, id, (&access_clock, None), &self.slab))
         })
@@ -45,11 +45,11 @@ impl<T> Table<T> {
         unsafe { self.marking.clear() }
         let (access_clock, slab) = (Cell::new(0), &self.slab);
         let mut show = |id, at| {
-            // SAFETY: the slab shows live records, which nothing else refers to.
+            // SAFETY: the slab visits only live records, which nothing else refers to.
             let record = unsafe { Record::new(at) };
             visit(EntryRef::new(record, id, (&access_clock, None), slab))
         };
-        // SAFETY: what is shown cannot be kept beyond the call, and the segments held all handles.
+        // SAFETY: `visit` cannot keep a record after it returns, and only the segments had the ids of records.
         let result = unsafe { slab.each_then_discard(&*source, &mut show) };
         // SAFETY: as before.
         unsafe { self.slab.leak() }

@@ -12,15 +12,13 @@ mod marking;
 mod memory_order;
 mod scan;
 
-use std::any::Any;
-use std::cell::Cell;
 use std::fmt;
 use std::marker::PhantomData;
 use std::ptr::NonNull;
 use std::rc::Rc;
 
 use crate::cell_pool::CellPool;
-use crate::cold::{Cold, ColdCounts, Dropped};
+use crate::cold::{Cold, ColdCounts};
 use crate::directory::Directory;
 use crate::entry_ref::EntryRef;
 use crate::hash::{PREFIX_BITS, PREFIX_END, Probe, scale, share};
@@ -29,7 +27,7 @@ use crate::radix_queue::Locator;
 use crate::record::{Kind, NewBody, Plan, Record, RecordMut};
 use crate::segment::{BUCKET_SLOTS, Place, SEGMENT_BYTES, SLOTS, Segment};
 use crate::slab::{EntryId, Room, Slab};
-use compact::Compaction;
+use compact::Stage;
 pub use locate::Among;
 use marking::Marking;
 pub use marking::{AccessBits, Newcomers};
@@ -50,13 +48,14 @@ pub(crate) type Position = (NonNull<Segment>, Place);
 /// also updates its indexes.
 pub struct Table<T> {
     directory: Directory,
-    slab: Slab,
+    pub(crate) slab: Slab,
     /// The memory of the segments.
     cells: CellPool,
     marking: Marking,
-    compaction: Compaction,
+    /// The phase of the running compaction pass; `None` if no pass is running.
+    compaction: Option<Stage>,
     /// `None` unless records may be cold.
-    cold: Option<Cold>,
+    pub(crate) cold: Option<Cold>,
     len: usize,
     objects: usize,
     requested: usize,
@@ -119,7 +118,7 @@ impl<T> Table<T> {
             slab: Slab::new(&pages),
             marking: Marking::new(Rc::clone(&pages)),
             cells: CellPool::new(pages, ChunkKind::Table, SEGMENT_BYTES),
-            compaction: Compaction::default(),
+            compaction: None,
             cold: None,
             len: 0,
             objects: 0,
@@ -133,39 +132,12 @@ impl<T> Table<T> {
     }
 
     #[inline]
-    pub(crate) fn slab(&self) -> &Slab {
-        &self.slab
-    }
-
-    #[inline]
     pub(crate) fn directory(&self) -> &Directory {
         &self.directory
     }
 
     pub(crate) fn page_source(&self) -> Rc<dyn PageSource> {
         Rc::clone(self.cells.source())
-    }
-
-    pub(crate) fn set_clock(&mut self, clock: Rc<Cell<u64>>) {
-        self.slab.clock = clock;
-    }
-
-    pub(crate) fn set_context(&mut self, context: Rc<dyn Any>) {
-        self.slab.context = context;
-    }
-
-    pub(crate) fn allow_cold(&mut self, min_bytes: usize, dropped: Dropped) {
-        let counts = ColdCounts::default();
-        self.cold = Some(Cold {
-            min_bytes,
-            dropped,
-            counts,
-            unchecked: None,
-        });
-    }
-
-    pub(crate) fn cold_mut(&mut self) -> Option<&mut Cold> {
-        self.cold.as_mut()
     }
 
     /// Notes that a record may change, if the owner has asked for that. `locator` returns its locator.
@@ -180,20 +152,14 @@ impl<T> Table<T> {
     #[must_use]
     #[inline]
     pub fn cold_counts(&self) -> ColdCounts {
-        self.cold
-            .as_ref()
-            .map(|cold| cold.counts)
-            .unwrap_or_default()
+        let counts = self.cold.as_ref().map(|cold| cold.counts);
+        counts.unwrap_or_default()
     }
 
     #[inline]
     fn is_movable(&self, id: EntryId) -> bool {
-        let record = self.record(id);
-        !record.is_cold()
-            && self
-                .cold
-                .as_ref()
-                .is_some_and(|it| it.is_movable(&record.plan()))
+        let (record, cold) = (self.record(id), self.cold.as_ref());
+        !record.is_cold() && cold.is_some_and(|it| it.is_movable(&record.plan()))
     }
 
     /// Reports the handle of the stub or the copy of `record`, which is about to lose it.
@@ -256,7 +222,7 @@ impl<T> Table<T> {
     #[inline]
     pub(crate) fn search(&self, probe: Probe, key: &[u8]) -> Option<Position> {
         let pointer = self.directory.pointer(probe)?;
-        // SAFETY: segments named by the directory are live.
+        // SAFETY: the directory points only to live segments.
         let segment = unsafe { pointer.as_ref() };
         let place = segment.find(probe, |id| self.record(id).has_key(key))?;
         Some((pointer, place))
@@ -265,9 +231,9 @@ impl<T> Table<T> {
     /// The record of `id`, which must come from a slot.
     #[inline]
     pub(crate) fn record(&self, id: EntryId) -> Record<'_> {
-        // SAFETY: handles in slots are live.
+        // SAFETY: the id in a slot is that of a live record.
         let at = unsafe { self.slab.address(id) };
-        // SAFETY: live handles name written records; writing or freeing one takes `&mut self`.
+        // SAFETY: a live record was written; writing or freeing it takes `&mut self`.
         unsafe { Record::new(at) }
     }
 
@@ -279,17 +245,13 @@ impl<T> Table<T> {
         } else {
             None
         };
-        EntryRef::new(
-            self.record(id),
-            id,
-            (segment.access_clock(place), mark),
-            &self.slab,
-        )
+        let access = (segment.access_clock(place), mark);
+        EntryRef::new(self.record(id), id, access, &self.slab)
     }
 
     /// The record of `id`, which must come from a slot, for a change that keeps its layout.
     pub(crate) fn record_mut(&mut self, id: EntryId) -> RecordMut<'_> {
-        // SAFETY: handles in slots are live.
+        // SAFETY: the id in a slot is that of a live record.
         let at = unsafe { self.slab.address(id) };
         // SAFETY: the record is live, and the table is borrowed exclusively.
         unsafe { RecordMut::new(at) }
@@ -328,21 +290,6 @@ impl<T> Table<T> {
         position
     }
 
-    /// Allocates the cell into which a record moves. [`Self::free_cell`] then frees its old cell.
-    #[inline]
-    pub(crate) fn allocate_record(&mut self, bytes: usize, room: Room) -> (EntryId, NonNull<u8>) {
-        self.slab.allocate(bytes, room)
-    }
-
-    /// # Safety
-    ///
-    /// The cell is live, and nothing refers to it after this call.
-    #[inline]
-    pub(crate) unsafe fn free_cell(&mut self, id: EntryId) {
-        // SAFETY: by the caller's promise.
-        unsafe { self.slab.free(id) }
-    }
-
     /// Updates the counters after a record has changed its layout. Returns whether it has become movable.
     #[inline]
     pub(crate) fn count_reshaped(&mut self, old: &Plan, new: &Plan) -> bool {
@@ -362,7 +309,7 @@ impl<T> Table<T> {
     fn place(&mut self, probe: Probe, id: EntryId) -> Position {
         loop {
             if let Some(pointer) = self.directory.pointer(probe) {
-                // SAFETY: segments named by the directory are live.
+                // SAFETY: the directory points only to live segments.
                 let segment = unsafe { pointer.as_ref() };
                 if let Some(place) = segment.insert(probe, id) {
                     return (pointer, place);
@@ -422,7 +369,7 @@ impl<T> Table<T> {
         place: Place,
         before_merge: impl Fn(&Self, &Segment),
     ) {
-        // SAFETY: segments named by the directory are live; this one is not used after the merge.
+        // SAFETY: the directory points only to live segments; this one is not used after the merge.
         let segment = unsafe { segment.as_ref() };
         let prefix = segment.prefix(place);
         segment.remove(place);
@@ -440,7 +387,7 @@ impl<T> Table<T> {
         let Some(here) = self.directory.pointer(probe) else {
             return;
         };
-        // SAFETY: segments named by the directory are live.
+        // SAFETY: the directory points only to live segments.
         let depth = unsafe { here.as_ref() }.depth();
         let Some(there) = self.directory.buddy(probe, depth) else {
             return;
@@ -560,13 +507,7 @@ impl<T> Table<T> {
 
     /// Whether a pass of compaction has begun and is not finished.
     pub fn is_compacting(&self) -> bool {
-        self.compaction.is_running()
-    }
-
-    /// See [`Store::compact`](crate::Store::compact).
-    pub(crate) fn compact(&mut self, steps: &mut u32) -> usize {
-        self.compaction
-            .advance(&self.directory, &mut self.slab, steps)
+        self.compaction.is_some()
     }
 
     /// Frees all memory at once. Records with an object or their own heap block must have been freed before.
@@ -583,7 +524,7 @@ impl<T> Table<T> {
         unsafe { self.marking.clear() }
         // SAFETY: only the segments referred to records, and they are freed.
         unsafe { self.slab.clear() }
-        self.compaction = Compaction::default();
+        self.compaction = None;
         if let Some(cold) = &mut self.cold {
             cold.counts = ColdCounts::default();
         }

@@ -167,12 +167,8 @@ impl<T> Table<T> {
         if let Some((segment, _)) = self.directory.at(Probe::new(random).prefix())
             && let Some(marks) = segment.marks()
         {
-            line(
-                marks
-                    .get(Place::at(drawn_position(random, 1)))
-                    .as_ptr()
-                    .cast(),
-            );
+            let place = Place::at(drawn_position(random, 1));
+            line(marks.get(place).as_ptr().cast());
         }
     }
 

@@ -11,7 +11,7 @@ use std::marker::PhantomData;
 
 /// The steps for finding a key in the list.
 const SEEK_STEPS: u64 = 15;
-/// An estimate counts the entries of so many ranges.
+/// How many ranges an estimate counts exactly.
 const SAMPLED_RANGES: usize = 8;
 
 /// The ranges of keys in which the values lie that meet a condition.
@@ -160,7 +160,8 @@ impl<C: Cover> FieldIndex for Keyed<C> {
             key = next.key;
             span = Some((span.map_or(from, |(start, _)| start), to));
         }
-        // The other ranges are taken to have the same share of the entries around them.
+        // Extrapolate: assume that the remaining ranges contain the same share of the entries between their first and
+        // last key.
         let (start, seen) = span.unwrap_or_default();
         let end = self.entries.seek(|entry| entry.key <= cover.last());
         let [seen, all] = [seen, end].map(|to| self.entries.between(start, to) as u64);

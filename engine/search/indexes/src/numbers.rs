@@ -4,7 +4,6 @@ use crate::keyed::{self, Cover};
 use dovetail_seam::index::{Condition, IndexType, Kind, Value};
 use std::ops::{Bound, RangeBounds as _};
 
-/// The member.
 pub(crate) static NUMBERS: IndexType = IndexType {
     name: "numbers",
     kind: Kind::Number,

@@ -1,14 +1,13 @@
 //! The member for places on the earth, their text, and the distance between two.
 //!
 //! As in `GEOADD`, a place counts as the middle of its cell in a grid of 2^26 columns and rows. The rows form bands of
-//! 4.6 km. A key has the band, then the column, then the row within the band. So a circle covers one range of keys in each
-//! of its bands, or two if it crosses the date line.
+//! 4.6 km. A key has the band, then the column, then the row within the band. So a circle covers one range of keys in
+//! each of its bands, or two if it crosses the date line.
 
 use crate::keyed::{self, Cover};
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_seam::index::{Condition, IndexType, Kind, Point, Value};
 
-/// The member.
 pub(crate) static PLACES: IndexType = IndexType {
     name: "places",
     kind: Kind::Place,
@@ -25,7 +24,7 @@ const COLUMN_BITS: u32 = 27;
 /// The bits for the row within its band.
 const ROW_BITS: u32 = 14;
 const ROW_MASK: u64 = (1 << ROW_BITS) - 1;
-/// A cover is so many degrees wider than its circle, because of rounding.
+/// The ranges of a circle are this many degrees wider than the circle, because of rounding.
 const MARGIN: f64 = 1e-6;
 
 /// Reads a longitude and a latitude, with a comma or a space between them. `None` also if `GEOADD` would refuse them.
@@ -47,7 +46,9 @@ pub fn metres(from: Point, to: Point) -> f64 {
     2.0 * EARTH_RADIUS_METRES * haversine.sqrt().min(1.0).asin()
 }
 
-fn is_on_map(place: Point) -> bool {
+/// Whether `GEOADD` would accept this longitude and latitude.
+#[must_use]
+pub fn is_on_map(place: Point) -> bool {
     place.x.abs() <= LONGITUDE_MAX && place.y.abs() <= LATITUDE_MAX
 }
 
@@ -120,10 +121,8 @@ impl Cover for Bands {
         let columns = if centre.y.abs() + height > 89.0 {
             [span(-180.0, 180.0); 2]
         } else {
-            let width = (angle.sin() / centre.y.to_radians().cos())
-                .asin()
-                .to_degrees()
-                + MARGIN;
+            let sine = angle.sin() / centre.y.to_radians().cos();
+            let width = sine.asin().to_degrees() + MARGIN;
             match (centre.x - width, centre.x + width) {
                 (west @ ..-180.0, east) => [span(-180.0, east), span(west + 360.0, 180.0)],
                 (west, east @ 180.0..) => [span(-180.0, east - 360.0), span(west, 180.0)],

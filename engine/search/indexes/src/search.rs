@@ -2,9 +2,9 @@
 
 use dovetail_seam::index::{DocId, DocSet, Progress, Resume};
 
-/// Up to this number, documents are added to a set one by one.
+/// Up to this many documents are added to a set one by one.
 const FEW: usize = 8;
-/// If one of so many documents is found, setting bits is quicker than sorting.
+/// If more than one in `DENSE` documents is found, setting bits is quicker than sorting.
 const DENSE: usize = 256;
 
 /// What [`pause`] has kept; the default for a search that begins.

@@ -32,7 +32,6 @@ struct Leaf {
     entries: Vec<Entry>,
 }
 
-/// The list.
 #[derive(Debug, Default)]
 pub(crate) struct Sorted {
     leaves: Vec<Leaf>,

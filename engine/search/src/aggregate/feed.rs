@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 /// An answer of a shard.
 pub(crate) struct Batch {
     pub(crate) from: NodeId,
-    /// The hits that it has found since its last answer.
+    /// The number of hits that the shard has found since its last answer.
     pub(crate) hits: u64,
     pub(crate) has_more: bool,
     pub(crate) rows: Vec<u8>,
@@ -20,16 +20,16 @@ pub(crate) struct Batch {
 pub(super) struct Feed {
     /// The shards that have answered, each with whether it has more rows.
     shards: Vec<(NodeId, bool)>,
-    /// Packed rows, each with the place of their shard.
+    /// Batches of packed rows, each with the position of its shard in `shards`.
     batches: VecDeque<(usize, Vec<u8>)>,
     /// The bytes of the first batch that were taken.
     taken: usize,
-    /// So many more hits of the shards count for the total.
+    /// How many more hits of the shards may be added to the total of the reply.
     countable: u64,
 }
 
 impl Feed {
-    /// One without answers, for which at most `countable` hits count.
+    /// An empty feed. At most `countable` hits of the shards count for the total of the reply.
     pub(super) fn new(countable: u64) -> Self {
         Self {
             countable,
@@ -42,7 +42,7 @@ impl Feed {
         self.shards.iter().filter(|it| it.1).map(|it| it.0)
     }
 
-    /// Takes a batch. Returns what it adds to the total.
+    /// Stores a batch. Returns the number that must be added to the total of the reply.
     pub(super) fn receive(&mut self, batch: Batch, costs: &mut Costs) -> Result<u64, CmdError> {
         let known = self.shards.iter().position(|it| it.0 == batch.from);
         let place = known.unwrap_or(self.shards.len());
@@ -59,18 +59,16 @@ impl Feed {
         Ok(hits)
     }
 
-    /// Whether it has a row.
     pub(super) fn has_row(&self) -> bool {
         !self.batches.is_empty()
     }
 
-    /// Gives the next row.
     pub(super) fn next_row(&mut self, row: &mut Row, costs: &mut Costs) -> Outcome {
         let damaged = || CmdError::fixed("ERR a shard has sent damaged rows");
         let (place, batch) = self.batches.front().ok_or_else(damaged)?;
         let mut rest = &batch[self.taken..];
         unpack(&mut rest, row).ok_or_else(damaged)?;
-        // This keeps the order of each shard, and no two rows tie.
+        // Interleave the sequences of the shards: each shard keeps its order, and no two rows get the same sequence.
         let sequence = row.sequence.wrapping_mul(self.shards.len() as u64);
         row.sequence = sequence.wrapping_add(*place as u64);
         row.position = row.sequence;

@@ -7,22 +7,23 @@ use dovetail_base::map::{Map, map};
 use dovetail_context::{CmdError, Outcome};
 use std::collections::BTreeMap;
 
-/// So many groups are kept in a hash table. More would make it grow with a pause.
+/// The most groups in the hash table. A larger table would pause the server when it grows, so further groups go to a
+/// tree.
 const FEW_MAX: usize = 1792;
-/// The lists of one row put it into at most so many groups.
+/// The most groups that one row may belong to.
 const COMBINATIONS_MAX: usize = 65_536;
 
-/// The groups.
 #[derive(Debug)]
 pub(super) struct Group {
     columns: Vec<usize>,
     reducers: Vec<Reducer>,
-    /// The first groups, until the last row has come.
+    /// The first [`FEW_MAX`] groups. After the last row, they move to `many` to be sorted.
     few: Map<Box<[Value]>, Box<[State]>>,
     many: BTreeMap<Box<[Value]>, Box<[State]>>,
-    /// The values that are looked up, and later the results for the first group.
+    /// While rows come in, the key of the group that is looked up. Afterwards, the results of the reducers for the next
+    /// group.
     scratch: Vec<Value>,
-    /// The number of groups that it has given.
+    /// The number of groups that [`Self::pop`] has returned.
     given: u64,
     seed: u64,
 }
@@ -33,7 +34,6 @@ fn bytes_of(key: &[Value], states: &[State]) -> usize {
 }
 
 impl Group {
-    /// One without groups.
     pub(super) fn new(columns: Vec<usize>, reducers: Vec<Reducer>, seed: u64) -> Self {
         Self {
             columns,
@@ -46,7 +46,8 @@ impl Group {
         }
     }
 
-    /// If all reducers can work with summaries: returns the stage that makes them on a shard, and from now on takes its rows.
+    /// Divides the grouping for a cluster, if all reducers can work with summaries. Returns the stage with which a
+    /// shard makes the summaries; `self` then merges them.
     pub(super) fn split_off_part(&mut self) -> Option<Self> {
         if !self.reducers.iter().all(Reducer::is_summable) {
             return None;
@@ -60,7 +61,8 @@ impl Group {
         Some(Self::new(columns, parts, self.seed))
     }
 
-    /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their items.
+    /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their
+    /// items.
     pub(super) fn push(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
         let items = |column: &usize| match row.get(*column) {
             Some(Value::List(items)) if !items.is_empty() => &items[..],
@@ -110,12 +112,12 @@ impl Group {
         Ok(())
     }
 
-    /// The number of groups, until it has given the first one.
+    /// The number of groups; `None` once [`Self::pop`] has returned one.
     pub(super) fn len_before_first(&self) -> Option<usize> {
         (self.given == 0).then(|| self.few.len() + self.many.len())
     }
 
-    /// Moves a group from the hash table into the tree. Returns false if all are there.
+    /// Moves one group from `few` to `many`. Returns false if `few` is empty.
     fn settle(&mut self) -> bool {
         let next = self.few.extract_if(|_, _| true).next();
         next.map(|(key, states)| self.many.insert(key, states))
@@ -131,12 +133,8 @@ impl Group {
         let Some(mut first) = self.many.first_entry() else {
             return Next::End;
         };
-        for (reducer, state) in self
-            .reducers
-            .iter()
-            .zip(first.get_mut())
-            .skip(self.scratch.len())
-        {
+        let pairs = self.reducers.iter().zip(first.get_mut());
+        for (reducer, state) in pairs.skip(self.scratch.len()) {
             let Some(result) = reducer.finish(state) else {
                 return Next::Later;
             };

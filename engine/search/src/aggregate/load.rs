@@ -1,17 +1,12 @@
 //! The stage that gives a row values of its document.
 
 use super::row::{Around, Row};
-use crate::catalog::Source;
+use crate::catalog::{Source, load_steps};
 use crate::expression::Value;
 use crate::schema::KeyType;
-use dovetail_base::DbIndex;
 use dovetail_context::{CmdError, cold};
 use dovetail_seam::index::DocId;
 use std::rc::Rc;
-
-/// The steps of finding a key, and of reading a cold value.
-const KEY_STEPS: u64 = 150;
-const DISK_STEPS: u64 = 10_000;
 
 /// Where a value comes from.
 #[derive(Debug)]
@@ -20,7 +15,7 @@ pub(super) enum Origin {
     Key,
     /// The words and tags by which the document matches the query.
     Terms,
-    /// What the index keeps of this field for sorting.
+    /// The value that the index keeps for sorting by this field of the schema.
     Sorted(usize),
     /// A field of the hash, or a JSONPath.
     Path(Vec<u8>),
@@ -48,10 +43,9 @@ impl Load {
             return Ok(false);
         }
         let (doc, mut reads_key) = (row.doc, self.loads_all);
-        let name = || index.document(doc).map(|document| document.key);
         for (column, origin) in &self.columns {
             match origin {
-                Origin::Key => row.set(*column, name().map(Value::text)),
+                Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
                 Origin::Terms => row.set(*column, terms(doc, around)),
                 Origin::Sorted(field) => row.set(*column, index.sort_value(*field, doc)),
                 Origin::Path(_) | Origin::Digits(_) => reads_key = true,
@@ -61,23 +55,17 @@ impl Load {
         if !reads_key {
             return Ok(true);
         }
-        let found = name().and_then(|name| keyspace.peek_db(DbIndex(0)).peek(&keyspace.key(name)));
-        let Some(entry) = found else {
+        let Some(entry) = index.entry_of(keyspace, doc) else {
             return Ok(false);
         };
-        around.costs.steps += if entry.is_cold() {
-            DISK_STEPS
-        } else {
-            KEY_STEPS
-        };
+        around.costs.steps += load_steps(entry);
         let key_type = index.schema().key_type;
         let read = cold::with_value(keyspace, entry, |entry| {
             Source::of(entry, key_type).map(|source| self.read(&source, key_type, row))
         })?;
         // JSON is printed, which takes longer than a copy.
-        around
-            .costs
-            .copy(row.bytes() * if key_type == KeyType::Json { 8 } else { 2 });
+        let factor = if key_type == KeyType::Json { 8 } else { 2 };
+        around.costs.copy(row.bytes() * factor);
         Ok(read.is_some())
     }
 

@@ -2,7 +2,8 @@
 //!
 //! Each hit of the search becomes a row, and passes through the stages until one of them holds it: a sorting or a
 //! grouping. When the search is done, each such stage in turn gives its rows to those after it. Rows that pass the last
-//! stage are written to a page. The work can pause after each row, for other clients or until the next read of a cursor.
+//! stage are written to a page. The work can pause after each row, for other clients or until the next read of a
+//! cursor.
 //!
 //! | module | task |
 //! | --- | --- |
@@ -34,7 +35,7 @@ pub(crate) use feed::Batch;
 pub(crate) use page::Page;
 pub(crate) use request::{Paging, Request};
 
-use crate::catalog::{Catalog, Claim, Limits, Remainder, SharedIndex};
+use crate::catalog::{Catalog, Claim, Remainder, SharedIndex};
 use crate::expression::Value;
 use crate::matching::{SLICE, Search};
 use dovetail_base::Micros;
@@ -64,14 +65,15 @@ pub(crate) enum Side {
 /// A running aggregation.
 pub(crate) struct Aggregation {
     pub(crate) index: SharedIndex,
-    /// On a coordinator it never runs: the rows come from `feed`.
+    /// A coordinator does not run this search: its rows come from `feed`.
     pub(crate) search: Search,
     pub(crate) side: Side,
     feed: Option<Feed>,
-    /// On a coordinator: the token under which the shards wait, and when it has asked them last.
+    /// On a coordinator: the number from which the shards compute the ids of their cursors, and when they were last
+    /// asked.
     pub(crate) token: u64,
     pub(crate) asked_at: Micros,
-    /// The number of loaded columns. It tells whether two nodes have made the same plan.
+    /// The number of loaded columns. A shard compares it with the coordinator's, to detect that their schemas differ.
     pub(crate) loads: u64,
     pub(crate) paging: Option<Paging>,
     adds_scores: bool,
@@ -86,9 +88,10 @@ struct Pipeline {
     counters: Vec<u64>,
     /// The columns after the last stage.
     names: Vec<Vec<u8>>,
-    /// The stage that gives its rows at present.
+    /// The position of the stage from which [`Self::pull`] takes rows at present.
     giving: usize,
-    /// The total of a reply counts the rows that come to this stage; after a grouping it is the number of groups.
+    /// The total of a reply is the number of rows that enter the stages at this position. After a grouping, it is the
+    /// number of groups instead.
     counted: usize,
 }
 
@@ -108,7 +111,7 @@ impl Pipeline {
             }
             self.counters[at] += 1;
             if let Stage::Limit { left: 0, .. } = stage {
-                // Nothing more is wanted from the stages before it.
+                // The limit is reached, so the earlier stages need not give their remaining rows.
                 self.giving = at;
             }
         }
@@ -121,7 +124,7 @@ impl Pipeline {
     }
 
     /// Takes the rows of the shards, and then goes on like [`Self::pull`].
-    fn drink(
+    fn read_feed(
         &mut self,
         feed: &mut Feed,
         around: &mut Around<'_>,
@@ -183,21 +186,18 @@ impl Aggregation {
         ctx: &mut Ctx<'_>,
         index: SharedIndex,
         request: Request<'_>,
-        limits: &Limits,
-        (side, room): (Side, usize),
+        side: Side,
+        room: usize,
     ) -> Result<Self, String> {
         let (options, adds_scores) = (&request.matching, request.adds_scores);
-        let mut search = options.start(&index, request.query, limits, adds_scores)?;
+        let config = &ctx.config.search;
+        let mut search = options.start(&index, request.query, config, adds_scores)?;
         let mut names = search.distance_names().to_vec();
         names.extend(adds_scores.then(|| b"__score".to_vec()));
         let hits_have_values = !names.is_empty();
         let borrowed = index.borrow();
-        let mut plan = Plan::new(
-            borrowed.schema(),
-            names,
-            options.dialect(limits),
-            ctx.rng.bits(),
-        );
+        let dialect = options.dialect(config);
+        let mut plan = Plan::new(borrowed.schema(), names, dialect, ctx.rng.bits());
         for step in request.steps {
             plan.add(step)?;
         }
@@ -208,9 +208,9 @@ impl Aggregation {
         let local = usize::from(orders_hits && nearest.is_none());
         let (stages, counted, feed) = match side {
             Side::Whole => (plan.stages, counted, None),
-            Side::Shard => (split(plan.stages, local, plan.width).shard, 0, None),
+            Side::Shard => (split(plan.stages, local, plan.width).0, 0, None),
             Side::Coordinator => {
-                let stages = split(plan.stages, local, plan.width).coordinator;
+                let (_, stages) = split(plan.stages, local, plan.width);
                 let (counted, hits) = counting(&stages, counted == 1, nearest);
                 (stages, counted, Some(Feed::new(hits)))
             }
@@ -243,7 +243,8 @@ impl Aggregation {
         })
     }
 
-    /// Continues until `page` is full, or there are no more rows. A coordinator also stops if it [`Self::wants_rows`].
+    /// Continues until `page` is full, or there are no more rows. A coordinator also stops when [`Self::wants_rows`] is
+    /// true.
     pub(crate) fn advance(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -265,20 +266,21 @@ impl Aggregation {
             search: None,
         };
         if let Some(feed) = &mut self.feed {
-            return self.pipeline.drink(feed, &mut around, page, steps);
+            return self.pipeline.read_feed(feed, &mut around, page, steps);
         }
         let (mut row, mut outcome) = (Row::default(), Ok(()));
         let progress = self.search.advance(steps, &mut |index, hit| {
             row.reset(hit.doc, index.sequence_of(hit.doc));
-            row.values
-                .extend(hit.distances.iter().map(|it| it.map(Value::Number)));
+            let distances = hit.distances.iter().map(|it| it.map(Value::Number));
+            row.values.extend(distances);
             if self.adds_scores {
                 row.values.push(Some(Value::Number(hit.score)));
             }
             if outcome.is_ok() {
                 outcome = self.pipeline.push(0, &mut row, &mut around, page);
             }
-            // Only on a shard can a hit reach the page at once. A full one ends the turn.
+            // Only on a shard can a hit pass all stages at once. When that fills the page, report enough steps to end
+            // the turn.
             let ending = if page.is_full() { SLICE.0 } else { 0 };
             ROW_STEPS + ending + take(&mut around.costs.steps)
         });
@@ -322,10 +324,8 @@ impl Aggregation {
 
     /// The stages in the words of FT.PROFILE, each with the number of rows that have left it.
     pub(crate) fn stages(&self) -> impl ExactSizeIterator<Item = (&'static str, u64)> {
-        let Pipeline {
-            stages, counters, ..
-        } = &self.pipeline;
-        stages.iter().map(Stage::name).zip(counters.iter().copied())
+        let names = self.pipeline.stages.iter().map(Stage::name);
+        names.zip(self.pipeline.counters.iter().copied())
     }
 }
 

@@ -2,35 +2,29 @@
 
 use super::row::{Costs, Row};
 use super::wire::pack;
-use crate::matching::{Results, end_row};
+use crate::matching::{Rows, named};
 use dovetail_context::Outcome;
-use dovetail_resp::{Protocol, Reply, ReplyBuf};
+use dovetail_resp::{Protocol, Reply};
 
-/// The rows of one reply.
 #[derive(Debug)]
 pub(crate) struct Page {
-    buf: ReplyBuf,
+    rows: Rows,
     protocol: Protocol,
-    rows: usize,
     rows_max: usize,
     /// The documents or groups that were counted since the page began.
     pub(super) count: u64,
-    /// That count at the time of the first row.
+    /// The value of `count` when the first row was added.
     total: Option<u64>,
-    /// On a shard: the packed rows, and the number of bytes with which it is full.
+    /// On a shard: the packed rows, and the length in bytes at which the page is full.
     batch: Option<(Vec<u8>, usize)>,
 }
 
 impl Page {
-    /// An empty page for so many rows, which will be a part of `reply`.
+    /// An empty page for at most `rows_max` rows, in the protocol of `reply`.
     pub(crate) fn new(reply: &Reply<'_>, rows_max: usize) -> Self {
-        let mut buf = ReplyBuf::new();
-        buf.limit(reply.buf.most().max(1));
-        let protocol = reply.protocol;
         Self {
-            buf,
-            protocol,
-            rows: 0,
+            rows: Rows::new(reply),
+            protocol: reply.protocol,
             rows_max,
             count: 0,
             total: None,
@@ -38,7 +32,7 @@ impl Page {
         }
     }
 
-    /// An empty page of a shard, which is full with so many `bytes`.
+    /// An empty page of a shard, which is full once its rows have `bytes` bytes.
     pub(crate) fn for_batch(reply: &Reply<'_>, bytes: usize) -> Self {
         Self {
             batch: Some((Vec::new(), bytes)),
@@ -46,9 +40,8 @@ impl Page {
         }
     }
 
-    /// Whether it takes no more rows.
     pub(crate) fn is_full(&self) -> bool {
-        self.rows >= self.rows_max || (self.batch.as_ref()).is_some_and(|it| it.0.len() >= it.1)
+        self.rows.len >= self.rows_max || (self.batch.as_ref()).is_some_and(|it| it.0.len() >= it.1)
     }
 
     /// Adds a row with the columns `names`.
@@ -58,25 +51,22 @@ impl Page {
             costs.copy(row.bytes());
             return Ok(());
         }
-        let before = self.buf.len();
+        let before = self.rows.buf.len();
         let mut reply = Reply {
-            buf: &mut self.buf,
+            buf: &mut self.rows.buf,
             protocol: self.protocol,
         };
         if reply.is_resp3() {
             reply.map(2);
-            reply.simple("extra_attributes");
-            row.reply(names, &mut reply);
-            reply.simple("values");
-            reply.array(0);
-        } else {
-            row.reply(names, &mut reply);
         }
-        self.rows += 1;
+        row.reply(names, named("extra_attributes", &mut reply));
+        if reply.is_resp3() {
+            named("values", &mut reply).array(0);
+        }
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
-        costs.copy(self.buf.len().saturating_sub(before));
-        end_row(&mut self.buf, &mut costs.claim)
+        costs.copy(self.rows.buf.len().saturating_sub(before));
+        self.rows.end_row(&mut costs.claim)
     }
 
     /// Writes the answer of a shard: the count, whether more may follow, and the packed rows.
@@ -87,15 +77,9 @@ impl Page {
         reply.bulk_or_null(self.batch.as_ref().map(|it| &it.0));
     }
 
-    /// Writes the total and the rows: see [`Results::reply`].
+    /// Writes the total and the rows: see [`Rows::reply`].
     pub(crate) fn reply(&mut self, is_profiled: bool, reply: &mut Reply<'_>) {
-        let (total, rows) = (self.total.unwrap_or(self.count), self.rows);
-        Results {
-            total,
-            buf: &mut self.buf,
-            rows,
-            width: 1,
-        }
-        .reply(is_profiled, reply);
+        let total = self.total.unwrap_or(self.count);
+        self.rows.reply(total, 1, is_profiled, reply);
     }
 }

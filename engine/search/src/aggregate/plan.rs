@@ -8,6 +8,7 @@ use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
 use crate::expression::{Expression, MATCHED_TERMS};
 use crate::schema::{FieldKind, KeyType, Schema};
+use crate::text::shown;
 
 /// The rows that `SORTBY` gives without `MAX` or `LIMIT`.
 const SORTED_ROWS: usize = 10;
@@ -17,13 +18,14 @@ const COLUMNS_MAX: usize = 2048;
 /// The stages so far.
 pub(super) struct Plan<'s> {
     pub(super) stages: Vec<Stage>,
-    /// The names of the columns that the rows have after them.
+    /// The names of the columns that a row has after the last of `stages`.
     pub(super) names: Vec<Vec<u8>>,
     /// The most columns that the row of a document has at any stage.
     pub(super) width: usize,
-    /// The number of columns that they load from documents.
+    /// The number of columns that `stages` load from documents.
     pub(super) loads: u64,
-    /// The columns that have the form in which the index sorts, which a `LOAD` replaces.
+    /// The columns that hold the index's value for sorting (such as text in lower case). A later `LOAD` replaces it
+    /// with the stored value.
     normalized: Vec<usize>,
     schema: &'s Schema,
     dialect: u8,
@@ -31,13 +33,13 @@ pub(super) struct Plan<'s> {
     /// Whether the rows are groups, which have no document.
     is_grouped: bool,
     loads_all: bool,
-    /// Whether a stage asks the search, which must be done by then.
+    /// Whether a stage needs `matched_terms()`, which can only be computed when the search is done.
     asks_search: bool,
 }
 
 /// The error `before`, the name in quotes, and `after`.
 fn about(before: &str, name: &[u8], after: &str) -> String {
-    format!("{before} `{}`{after}", String::from_utf8_lossy(name))
+    format!("{before} `{}`{after}", shown(name))
 }
 
 impl<'s> Plan<'s> {
@@ -63,7 +65,6 @@ impl<'s> Plan<'s> {
         }
     }
 
-    /// Adds the stages of a step.
     pub(super) fn add(&mut self, step: Step<'_>) -> Result<(), String> {
         match step {
             Step::LoadAll | Step::Load(_) if self.is_grouped => {
@@ -102,18 +103,15 @@ impl<'s> Plan<'s> {
         }
     }
 
-    /// Adds a first stage that puts the hits in order, if their order can be seen; returns whether it did. The hits of KNN
-    /// are ordered by their first column, the distance, and are at most the `nearest` ones.
+    /// Inserts a first stage that sorts the hits, unless the first `SORTBY` or `GROUPBY` makes their order irrelevant.
+    /// Returns whether it did. With KNN, the stage sorts by the distance in column 0, and keeps `nearest` rows.
     pub(super) fn order_hits(&mut self, nearest: Option<usize>, hits_have_values: bool) -> bool {
         let mut most = usize::MAX;
+        let is_load = |stage: &Stage| matches!(stage, Stage::Load(_));
         for (at, stage) in self.stages.iter().enumerate() {
             match stage {
                 Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_) => continue,
-                Stage::Limit { skip, left }
-                    if self.stages[..at]
-                        .iter()
-                        .all(|it| matches!(it, Stage::Load(_))) =>
-                {
+                Stage::Limit { skip, left } if self.stages[..at].iter().all(is_load) => {
                     most = skip.saturating_add(*left);
                 }
                 Stage::Limit { .. } => {}
@@ -133,7 +131,6 @@ impl<'s> Plan<'s> {
         true
     }
 
-    /// The column with this name.
     fn column(&self, name: &[u8]) -> Option<usize> {
         self.names.iter().position(|it| it == name)
     }
@@ -149,7 +146,7 @@ impl<'s> Plan<'s> {
         column
     }
 
-    /// Changes the last stage if it loads, and otherwise a new one.
+    /// Applies `change` to the last stage if that is a [`Load`], and otherwise to a new one.
     fn load_stage(&mut self, change: impl FnOnce(&mut Load)) {
         if let Some(Stage::Load(load)) = self.stages.last_mut() {
             return change(load);
@@ -163,7 +160,8 @@ impl<'s> Plan<'s> {
         self.stages.push(Stage::Load(load));
     }
 
-    /// Loads `path` as `name`, unless that has a value already. With `is_as_stored`, a number keeps its spelling.
+    /// Loads `path` into the column `name`, unless that column has a value already. With `is_as_stored`, a reply shows
+    /// a number as the hash has it.
     fn load(&mut self, path: &[u8], name: &[u8], is_as_stored: bool) -> usize {
         if let Some(column) = self.column(name).filter(|it| !self.normalized.contains(it)) {
             return column;
@@ -249,10 +247,8 @@ impl<'s> Plan<'s> {
     fn group(&mut self, properties: &[&[u8]], steps: Vec<Reduce<'_>>) -> Result<(), String> {
         let (mut columns, mut reducers, mut names) = (Vec::new(), Vec::new(), Vec::new());
         for name in properties {
-            columns.push(
-                self.read(name, true)
-                    .ok_or_else(|| about("No such property", name, ""))?,
-            );
+            let column = self.read(name, true);
+            columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
             names.push(name.to_vec());
         }
         for step in steps {

@@ -24,14 +24,15 @@ pub(super) enum Function {
 /// The memory of a [`Kept`] with the first node of its tree.
 const KEPT_BYTES: usize = 200;
 
-/// What a reducer gets and gives. A summary is a list of the three numbers of a [`State`].
+/// What a reducer takes and returns. In a cluster, shards return a *summary*: a list of the three numbers of a
+/// [`State`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
-    /// Values, and the result.
+    /// Takes values and returns the result.
     Whole,
-    /// Values, and a summary.
+    /// On a shard: takes values and returns a summary.
     Part,
-    /// Summaries, and the result.
+    /// On a coordinator: takes summaries and returns the result.
     Merge,
 }
 
@@ -49,7 +50,7 @@ pub(super) struct Reducer {
 /// What a reducer knows of one group.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// The values that have counted.
+    /// The number of values so far, without the skipped ones.
     count: u64,
     /// Their sum, minimum, maximum or mean.
     number: f64,
@@ -71,14 +72,12 @@ struct Kept {
 }
 
 impl State {
-    /// Frees one of its values. Returns false if dropping the rest is quick.
+    /// Frees one of the kept values. Returns false if dropping the rest is quick.
     pub(super) fn free(&mut self) -> bool {
-        self.kept
-            .as_mut()
-            .is_some_and(|kept| kept.counts.pop_first().is_some())
+        let kept = self.kept.as_mut();
+        kept.is_some_and(|kept| kept.counts.pop_first().is_some())
     }
 
-    /// Counts a number.
     fn add_number(&mut self, function: Function, number: f64) {
         self.count += 1;
         self.number = match function {
@@ -96,19 +95,13 @@ impl State {
 
     /// Counts the numbers that a summary stands for.
     fn add_summary(&mut self, function: Function, summary: &Value) -> Option<()> {
-        let Value::List(items) = summary else {
-            return None;
-        };
-        let [
-            Value::Number(count),
-            Value::Number(number),
-            Value::Number(squares),
-        ] = items[..]
-        else {
+        use Value::{List, Number};
+        let List(items) = summary else { return None };
+        let [Number(count), Number(number), Number(squares)] = items[..] else {
             return None;
         };
         let (before, distance) = (self.count as f64, number - self.number);
-        // The count travels in the bits of a number.
+        // The shard has put the bits of the `u64` into an `f64`, so that no digit is lost.
         let count = Some(count.to_bits()).filter(|it| *it > 0)?;
         self.count = self.count.saturating_add(count);
         self.squares += squares;
@@ -126,7 +119,7 @@ impl State {
         Some(())
     }
 
-    /// Counts a value among its equals.
+    /// Counts how often `value` occurs.
     fn add_value(&mut self, function: Function, value: &Value, around: &mut Around<'_>) -> Outcome {
         let counts = &mut self.kept.get_or_insert_default().counts;
         let count = counts.entry(value.clone()).or_default();
@@ -167,7 +160,7 @@ fn is_nested(value: &Value) -> bool {
 }
 
 impl Reducer {
-    /// Whether it needs only a summary of its values.
+    /// Whether the result can be computed from summaries.
     pub(super) const fn is_summable(&self) -> bool {
         use Function::{Average, Count, Deviation, Max, Min, Sum};
         matches!(self.function, Count | Sum | Average | Min | Max | Deviation)
@@ -200,10 +193,9 @@ impl Reducer {
                 let by = self.by.and_then(|by| row.get(by)).unwrap_or(&Value::Null);
                 let chosen = &mut state.kept.get_or_insert_default().chosen;
                 let is_first = chosen.last().is_none_or(|(position, best)| {
-                    let order = if is_descending {
-                        best.compare(by)
-                    } else {
-                        by.compare(best)
+                    let order = match is_descending {
+                        true => best.cmp(by),
+                        false => by.cmp(best),
                     };
                     order.then(row.position.cmp(position)).is_lt()
                 });
@@ -225,7 +217,7 @@ impl Reducer {
         Ok(())
     }
 
-    /// The result, or `None` after one small step towards it.
+    /// Returns the result. With many values it returns `None` after each small step, and must be called again.
     pub(super) fn finish(&self, state: &mut State) -> Option<Value> {
         if self.role == Role::Part {
             let summary = [f64::from_bits(state.count), state.number, state.squares];
@@ -251,18 +243,13 @@ impl Reducer {
         Some(Value::Number(match self.function {
             Function::List => return Some(Value::List(kept.list.into())),
             Function::First { .. } => {
-                return Some(
-                    kept.chosen
-                        .into_iter()
-                        .next()
-                        .map_or(Value::Null, |it| it.1),
-                );
+                let first = kept.chosen.into_iter().next();
+                return Some(first.map_or(Value::Null, |it| it.1));
             }
             Function::Sample(_) => {
                 kept.chosen.sort_by_key(|it| it.0);
-                return Some(Value::List(
-                    kept.chosen.into_iter().map(|it| it.1).collect(),
-                ));
+                let values = kept.chosen.into_iter().map(|it| it.1);
+                return Some(Value::List(values.collect()));
             }
             Function::Count | Function::Distinct => count,
             Function::Deviation => (state.squares / (count - 1.0).max(1.0)).sqrt(),

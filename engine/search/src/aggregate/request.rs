@@ -1,13 +1,16 @@
 //! Reads the words of FT.AGGREGATE after the query.
 
 use super::reducers::Function;
+use crate::arguments::{
+    self, ABSENT, MALFORMED, Renamed, bad, read_format, renamed, unknown, whole_number,
+};
 use crate::expression::Expression;
 use crate::matching;
+use crate::text::shown;
 use dovetail_base::Micros;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_context::options::{Options, is};
 use dovetail_resp::Args;
-use std::ops::RangeInclusive;
 
 /// The most steps of a request, reducers of a step, and words of a list.
 const ITEMS_MAX: usize = 1024;
@@ -16,14 +19,10 @@ const SAMPLE_MAX: usize = 1000;
 /// The default of `MAXIDLE`, and its limit.
 const IDLE_MAX: Micros = Micros::from_secs(300);
 
-const NO_ARGUMENT: &str = "Expected an argument, but none provided";
-const WRONG_TYPE: &str = "Could not convert argument to expected type";
-
 /// A step as it is written. Names of properties have no `@`.
 pub(super) enum Step<'a> {
     LoadAll,
-    /// Paths with their names.
-    Load(Vec<(&'a [u8], &'a [u8])>),
+    Load(Vec<Renamed<'a>>),
     Apply(Expression, &'a [u8]),
     Filter(Expression),
     Arrange(Arrange<'a>),
@@ -67,39 +66,14 @@ pub(crate) struct Request<'a> {
     pub(super) counts_all: bool,
 }
 
-/// The error for the arguments of `keyword`.
-fn bad(keyword: &str, why: &str) -> String {
-    format!("Bad arguments for {keyword}: {why}")
-}
-
-/// The error for a word that has no meaning.
-fn unknown(word: &[u8], position: usize, place: &str) -> String {
-    let word = String::from_utf8_lossy(word);
-    format!("Unknown argument `{word}` at position {position} for {place}")
-}
-
 /// A number that is not negative.
 fn natural(word: &[u8]) -> Option<usize> {
     usize::try_from(parse_i64(word)?).ok()
 }
 
-/// The argument of `keyword`: a number in a range.
-fn within(
-    word: Option<&[u8]>,
-    keyword: &str,
-    range: RangeInclusive<usize>,
-) -> Result<usize, String> {
-    let word = word.ok_or_else(|| bad(keyword, NO_ARGUMENT))?;
-    let number = parse_i64(word).ok_or_else(|| bad(keyword, WRONG_TYPE))?;
-    let number = usize::try_from(number).ok().filter(|it| range.contains(it));
-    number.ok_or_else(|| bad(keyword, "Value is outside acceptable bounds"))
-}
-
-/// A count, and so many words.
+/// Reads the count after `keyword`, and then that many words.
 fn counted<'a>(words: &mut Options<'a>, keyword: &str) -> Result<Vec<&'a [u8]>, String> {
-    let count = within(words.next(), keyword, 0..=ITEMS_MAX)?;
-    let list: Option<_> = (0..count).map(|_| words.next()).collect();
-    list.ok_or_else(|| bad(keyword, NO_ARGUMENT))
+    arguments::counted(words, ITEMS_MAX).map_err(|problem| bad(keyword, problem))
 }
 
 /// A name without its `@`.
@@ -116,9 +90,8 @@ impl<'a> Request<'a> {
             ..Self::default()
         };
         while let Some(word) = words.peek() {
-            let mut at = words.position();
-            if request.matching.read_option(args, &mut at)? {
-                words = Options::from(args, at);
+            let at = words.position();
+            if request.matching.read_option(&mut words)? {
                 continue;
             }
             words.skip(1);
@@ -139,15 +112,16 @@ impl<'a> Request<'a> {
         words: &mut Options<'a>,
         rows_max: usize,
     ) -> Result<bool, String> {
-        let keyword = String::from_utf8_lossy(word).to_ascii_uppercase();
+        let keyword = shown(word).to_ascii_uppercase();
         match keyword.as_str() {
             "LOAD" if words.take("*") => self.steps.push(Step::LoadAll),
-            "LOAD" => self.steps.push(read_load(words)?),
+            "LOAD" => {
+                let paths = renamed(counted(words, "LOAD")?, "LOAD", bare)?;
+                self.steps.push(Step::Load(paths));
+            }
             "GROUPBY" => self.steps.push(read_group(words)?),
             "APPLY" | "FILTER" => {
-                let text = words
-                    .next()
-                    .ok_or_else(|| bad("APPLY/FILTER", NO_ARGUMENT))?;
+                let text = words.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
                 let expression = Expression::parse(text)?;
                 self.steps.push(match keyword.as_str() {
                     "FILTER" => Step::Filter(expression),
@@ -162,15 +136,7 @@ impl<'a> Request<'a> {
             "WITHCURSOR" => self.paging = Some(read_paging(words)?),
             "ADDSCORES" => self.adds_scores = true,
             "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
-            "FORMAT" => {
-                let format = words.next().ok_or("Need an argument for FORMAT")?;
-                if !is(format, "STRING") {
-                    return Err(format!(
-                        "FORMAT {} is not supported",
-                        String::from_utf8_lossy(format)
-                    ));
-                }
-            }
+            "FORMAT" => read_format(words)?,
             "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
                 return Err(format!("{keyword} is not supported on FT.AGGREGATE"));
             }
@@ -217,7 +183,7 @@ impl<'a> Arrange<'a> {
                 ([b'@', name @ ..], _) => keys.push((name, false)),
                 (_, Some(key)) if is(word, "ASC") || is(word, "DESC") => key.1 = is(word, "DESC"),
                 _ => {
-                    let word = String::from_utf8_lossy(word);
+                    let word = shown(word);
                     return Err(format!("MISSING ASC or DESC after sort field ({word})"));
                 }
             }
@@ -226,10 +192,8 @@ impl<'a> Arrange<'a> {
             return Err(format!("Cannot sort by more than {SORT_KEYS_MAX} fields"));
         }
         if words.take("MAX") {
-            let most = words
-                .next()
-                .and_then(natural)
-                .ok_or_else(|| bad("MAX", WRONG_TYPE))?;
+            let most = words.next().and_then(natural);
+            let most = most.ok_or_else(|| bad("MAX", MALFORMED))?;
             self.count = (most > 0).then_some(most);
         }
         Ok(())
@@ -237,13 +201,10 @@ impl<'a> Arrange<'a> {
 
     /// Reads what follows `LIMIT`.
     fn read_limit(&mut self, words: &mut Options<'a>) -> Result<(), String> {
-        let (offset, count) = words
-            .next()
-            .zip(words.next())
-            .ok_or("LIMIT requires two arguments")?;
-        let (offset, count) = natural(offset)
-            .zip(natural(count))
-            .ok_or("LIMIT needs two numeric arguments")?;
+        let pair = words.next().zip(words.next());
+        let (offset, count) = pair.ok_or("LIMIT requires two arguments")?;
+        let numbers = natural(offset).zip(natural(count));
+        let (offset, count) = numbers.ok_or("LIMIT needs two numeric arguments")?;
         if offset > 0 && count == 0 {
             return Err("The `offset` of the LIMIT must be 0 when `num` is 0".into());
         }
@@ -258,32 +219,17 @@ fn read_paging(words: &mut Options<'_>) -> Result<Paging, String> {
         count: 1000,
         idle: IDLE_MAX,
     };
+    let positive = |word, option| whole_number(word, 1..=usize::MAX).map_err(|it| bad(option, it));
     loop {
         if words.take("COUNT") {
-            paging.count = within(words.next(), "COUNT", 1..=usize::MAX)?;
+            paging.count = positive(words.next(), "COUNT")?;
         } else if words.take("MAXIDLE") {
-            let millis = within(words.next(), "MAXIDLE", 1..=usize::MAX)? as u64;
+            let millis = positive(words.next(), "MAXIDLE")? as u64;
             paging.idle = Micros::from_millis(millis.min(IDLE_MAX.as_millis()));
         } else {
             return Ok(paging);
         }
     }
-}
-
-/// Reads the list of `LOAD`.
-fn read_load<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
-    let (mut list, mut paths) = (counted(words, "LOAD")?.into_iter().peekable(), Vec::new());
-    while let Some(path) = list.next().map(bare) {
-        paths.push(match list.next_if(|word| is(word, "AS")) {
-            Some(_) => (
-                path,
-                list.next()
-                    .ok_or("LOAD path AS name - must be accompanied with NAME")?,
-            ),
-            None => (path, path),
-        });
-    }
-    Ok(Step::Load(paths))
 }
 
 /// Reads what follows `GROUPBY`.
@@ -292,29 +238,22 @@ fn read_group<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
     for name in &mut names {
         let word = *name;
         *name = word.strip_prefix(b"@").ok_or_else(|| {
-            let name = String::from_utf8_lossy(word);
-            bad(
-                "GROUPBY",
-                &format!("Unknown property `{name}`. Did you mean `@{name}`?"),
-            )
+            let name = shown(word);
+            let problem = format!("Unknown property `{name}`. Did you mean `@{name}`?");
+            bad("GROUPBY", &problem)
         })?;
     }
     let mut reducers = Vec::new();
     while reducers.len() < ITEMS_MAX && words.take("REDUCE") {
-        let function = words.next().ok_or_else(|| bad("REDUCE", NO_ARGUMENT))?;
-        let function = String::from_utf8_lossy(function);
+        let function = words.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
+        let function = shown(function);
         let arguments = counted(words, &function)?;
         let name = match words.take("AS") {
-            true => words.next().ok_or_else(|| bad("AS", NO_ARGUMENT))?.to_vec(),
+            true => words.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec(),
             false => {
-                let list = arguments
-                    .iter()
-                    .map(|word| bare(word))
-                    .collect::<Vec<_>>()
-                    .join(&b',');
-                [&b"__generated_alias"[..], function.as_bytes(), &list]
-                    .concat()
-                    .to_ascii_lowercase()
+                let list: Vec<_> = arguments.iter().map(|word| bare(word)).collect();
+                let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
+                parts.concat().to_ascii_lowercase()
             }
         };
         reducers.push(reducer(&function, &arguments, name)?);
@@ -339,25 +278,21 @@ fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Red
         "TOLIST" => Function::List,
         "QUANTILE" | "RANDOM_SAMPLE" if of.is_none() => return Err(missing()),
         "QUANTILE" => {
-            let share = words
-                .next()
-                .and_then(parse_double)
-                .ok_or_else(|| bad(title, WRONG_TYPE))?;
+            let share = words.next().and_then(parse_double);
+            let share = share.ok_or_else(|| bad(title, MALFORMED))?;
             if !(0.0..=1.0).contains(&share) {
                 return Err("Percentage must be between 0.0 and 1.0".into());
             }
             // The result is exact, which meets any resolution.
-            if words
-                .next()
-                .is_some_and(|word| natural(word).is_none_or(|it| it == 0))
-            {
+            if matches!(words.next().map(natural), Some(None | Some(0))) {
                 return Err("Invalid resolution".into());
             }
             Function::Quantile(share)
         }
-        "RANDOM_SAMPLE" => match within(words.next(), "<sample size>", 0..=usize::MAX)? {
-            size @ ..=SAMPLE_MAX => Function::Sample(size),
-            _ => return Err("Sample size too large".into()),
+        "RANDOM_SAMPLE" => match whole_number(words.next(), 0..=usize::MAX) {
+            Ok(size @ ..=SAMPLE_MAX) => Function::Sample(size),
+            Ok(_) => return Err("Sample size too large".into()),
+            Err(problem) => return Err(bad("<sample size>", problem)),
         },
         "FIRST_VALUE" => {
             if words.next_if(|word| is(word, "BY")).is_some() {

@@ -18,13 +18,15 @@ pub(super) struct Row {
     pub(super) sequence: u64,
     /// As `sequence`, until a sorting gives the row a new place. It decides which row of a group is the first.
     pub(super) position: u64,
-    /// The hash of the document's key, from the time when a sorting holds the row. Its number may be reused meanwhile.
+    /// The hash of the document's key, set when a sorting stores the row. It shows whether `doc` was given to another
+    /// key meanwhile.
     pub(super) key_hash: Option<u64>,
-    /// By column. The last ones may be left out if they are missing.
+    /// The value of each column. Missing values at the end may be left out.
     pub(super) values: Vec<Option<Value>>,
     /// The names and values that `LOAD *` has found.
     pub(super) fields: Vec<(Box<[u8]>, Value)>,
-    /// The text that expressions have handled. They share one limit, because a row passes its stages without a pause.
+    /// The bytes of text that all expressions have handled for this row. They share one limit, because a row passes its
+    /// stages without a pause.
     pub(super) computed_bytes: usize,
 }
 
@@ -37,12 +39,10 @@ impl Row {
         self.fields.clear();
     }
 
-    /// The value in a column.
     pub(super) fn get(&self, column: usize) -> Option<&Value> {
         self.values.get(column)?.as_ref()
     }
 
-    /// Replaces the value in a column.
     pub(super) fn set(&mut self, column: usize, value: Option<Value>) {
         while self.values.len() <= column {
             self.values.push(None);
@@ -59,10 +59,8 @@ impl Row {
 
     /// Writes the map of its values. A column hides a field of the same name.
     pub(super) fn reply(&self, names: &[Vec<u8>], reply: &mut Reply<'_>) {
-        let columns = names
-            .iter()
-            .zip(&self.values)
-            .filter(|it| it.0 != MATCHED_TERMS);
+        let columns = names.iter().zip(&self.values);
+        let columns = columns.filter(|it| it.0 != MATCHED_TERMS);
         let columns = columns.filter_map(|(name, value)| Some((&name[..], value.as_ref()?)));
         let fields = self.fields.iter().map(|(name, value)| (&name[..], value));
         let fields = fields.filter(|field| columns.clone().all(|column| column.0 != field.0));
@@ -82,12 +80,12 @@ pub(super) struct Costs {
     pub(super) steps: u64,
     /// The bytes that sortings and groups may take.
     pub(super) room: usize,
-    /// The bytes that they have.
+    /// The bytes that sortings and groups hold now.
     pub(super) claim: Claim,
 }
 
 impl Costs {
-    /// Counts the work for so many bytes.
+    /// Counts the steps for copying `bytes` bytes.
     pub(super) const fn copy(&mut self, bytes: usize) {
         self.steps += bytes as u64 / 16;
     }
@@ -106,12 +104,13 @@ impl Costs {
     }
 }
 
-/// The memory for an item of so many bytes. Small ones need more than twice as much, in nodes of trees that are half full.
+/// The real memory of an item of `bytes` bytes. A small item needs more than twice its size, because nodes of trees are
+/// half full.
 fn footprint(bytes: usize) -> usize {
     bytes + bytes.min(1024) + 32
 }
 
-/// The surroundings of the stages.
+/// What all stages may use besides the row.
 pub(super) struct Around<'a> {
     pub(super) index: &'a Index,
     pub(super) keyspace: &'a Keyspace,
@@ -124,29 +123,24 @@ pub(super) struct Around<'a> {
 impl Around<'_> {
     /// The hash of the key of a document.
     pub(super) fn key_hash(&self, doc: DocId) -> Option<u64> {
-        Some(
-            self.keyspace
-                .hasher()
-                .hash_one(self.index.document(doc)?.key),
-        )
+        let key = self.index.document(doc)?.key;
+        Some(self.keyspace.hasher().hash_one(key))
     }
 
     /// Whether a document that has changed since it was found still matches the query.
     pub(super) fn still_matches(&mut self, doc: DocId) -> bool {
         self.costs.steps += 100;
-        self.search
-            .as_mut()
-            .is_some_and(|search| search.still_matches(self.index, doc))
+        let search = self.search.as_mut();
+        search.is_some_and(|search| search.still_matches(self.index, doc))
     }
 }
 
 /// What a stage that holds rows answers when it is asked for the next one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Next {
-    /// It has written the row.
+    /// The stage has written the next row.
     Row,
-    /// It has worked, but has no row yet.
+    /// The stage has done some work, and must be asked again.
     Later,
-    /// It has no more rows.
     End,
 }

@@ -10,22 +10,21 @@ use std::rc::Rc;
 /// The rows that [`Order`] sorts in one piece.
 const RUN: usize = 1024;
 
-/// Puts rows that have no values yet in document order: it sorts short runs, and merges them as rows are wanted. It needs
-/// far less time and memory than [`Sort`].
+/// Puts rows that have no values yet in document order: it sorts short runs, and merges them as rows are wanted. It
+/// needs far less time and memory than [`Sort`].
 #[derive(Debug, Default)]
 pub(super) struct Order {
     /// Sequences with their documents.
     unsorted: Vec<(u64, DocId)>,
     /// Each run is in falling order, and is found by its lowest sequence.
     runs: BTreeMap<u64, Vec<(u64, DocId)>>,
-    /// Only so many of the first rows are wanted.
+    /// How many of the first rows are wanted.
     most: usize,
-    /// Enough rows are known up to this sequence.
+    /// At least `most` rows have this sequence or a lower one, so rows with a higher one are dropped.
     last: u64,
 }
 
 impl Order {
-    /// An empty one.
     pub(super) fn new(most: usize) -> Self {
         Self {
             most,
@@ -34,7 +33,6 @@ impl Order {
         }
     }
 
-    /// Takes a row.
     pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
         if row.sequence > self.last {
             return Ok(());
@@ -100,20 +98,18 @@ fn compare(keys: &[(usize, bool)], a: &Row, b: &Row) -> Ordering {
     };
     for &(column, is_descending) in keys {
         let order = match (a.get(column), b.get(column)) {
-            (Some(a), Some(b)) => directed(a.compare(b), is_descending),
+            (Some(a), Some(b)) => directed(a.cmp(b), is_descending),
             (a, b) => a.is_none().cmp(&b.is_none()),
         };
         if order.is_ne() {
             return order;
         }
     }
-    directed(
-        a.sequence.cmp(&b.sequence),
-        keys.last().is_some_and(|key| key.1),
-    )
+    let is_descending = keys.last().is_some_and(|key| key.1);
+    directed(a.sequence.cmp(&b.sequence), is_descending)
 }
 
-/// A row that knows its order.
+/// A row with the columns by which it is compared.
 #[derive(Debug)]
 struct Ranked(Row, SortKeys);
 
@@ -142,14 +138,13 @@ impl Eq for Ranked {}
 pub(super) struct Sort {
     keys: SortKeys,
     rows: BTreeSet<Ranked>,
-    /// Only so many of the first rows are kept.
+    /// How many of the first rows are kept.
     most: usize,
-    /// The number of rows that it has given.
+    /// The number of rows that [`Self::pop`] has returned.
     given: u64,
 }
 
 impl Sort {
-    /// An empty one.
     pub(super) const fn new(keys: SortKeys, most: usize) -> Self {
         let rows = BTreeSet::new();
         Self {
@@ -160,19 +155,15 @@ impl Sort {
         }
     }
 
-    /// An empty one with the same order and limit.
+    /// An empty sorting with the same columns and limit.
     pub(super) fn twin(&self) -> Self {
         Self::new(Rc::clone(&self.keys), self.most)
     }
 
-    /// Takes a row.
     pub(super) fn push(&mut self, row: &mut Row, around: &mut Around<'_>) -> Outcome {
         if self.rows.len() >= self.most {
-            if self
-                .rows
-                .last()
-                .is_none_or(|last| compare(&self.keys, row, &last.0).is_gt())
-            {
+            let is_before_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_gt();
+            if self.rows.last().is_none_or(is_before_row) {
                 return Ok(());
             }
             if let Some(last) = self.rows.pop_last() {
@@ -186,18 +177,15 @@ impl Sort {
         around.costs.hold(row.bytes())
     }
 
-    /// Gives the next row.
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
-        let Some(Ranked(first, _)) = self.rows.pop_first() else {
+        let Some(first) = self.rows.pop_first() else {
             return Next::End;
         };
         self.given += 1;
         costs.steps += 20;
-        costs.release(first.bytes());
-        *row = Row {
-            position: self.given,
-            ..first
-        };
+        costs.release(first.0.bytes());
+        *row = first.0;
+        row.position = self.given;
         Next::Row
     }
 

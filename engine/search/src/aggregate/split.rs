@@ -1,19 +1,18 @@
 //! Divides the stages between the shards and the coordinator. Both make the same plan, and keep their half.
 //!
-//! The cut is at the first stage that needs the rows of all shards. A shard runs that stage too, as far as it saves rows.
-//! It also does the later loads, into spare columns, from which the coordinator moves the values in their turn.
+//! The cut is at the first stage that needs the rows of all shards. A shard runs that stage too, as far as it saves
+//! rows. It also does the later loads, into spare columns, from which the coordinator moves the values in their turn.
 
 use super::load::Load;
 use super::stage::Stage;
 
-/// The two halves of a plan.
-pub(super) struct Halves {
-    pub(super) shard: Vec<Stage>,
-    pub(super) coordinator: Vec<Stage>,
-}
-
-/// Divides `stages`. The first `local` of them stay on the shards in any case. The columns from `spare` on have no name.
-pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> Halves {
+/// Divides `stages` into those of the shards and those of the coordinator. The first `local` stages always go to the
+/// shards. The columns from `spare` on are unused.
+pub(super) fn split(
+    mut stages: Vec<Stage>,
+    local: usize,
+    mut spare: usize,
+) -> (Vec<Stage>, Vec<Stage>) {
     let is_for_one_row =
         |it: &&Stage| matches!(it, Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_));
     let cut = local + stages[local..].iter().take_while(is_for_one_row).count();
@@ -38,13 +37,10 @@ pub(super) fn split(mut stages: Vec<Stage>, local: usize, mut spare: usize) -> H
         *stage = Stage::Move(moves);
     }
     stages.extend(early.map(Stage::Load));
-    Halves {
-        shard: stages,
-        coordinator,
-    }
+    (stages, coordinator)
 }
 
-/// What a shard can do of the coordinator's first stage.
+/// The part of the coordinator's first stage that a shard can do in advance, so that it sends fewer rows.
 fn share_of(stage: &mut Stage) -> Option<Stage> {
     match stage {
         Stage::Limit { skip, left } => Some(Stage::Limit {
@@ -58,8 +54,9 @@ fn share_of(stage: &mut Stage) -> Option<Stage> {
     }
 }
 
-/// How a coordinator with these `stages` gets the total of one server, which may count only the `needed` documents.
-/// Returns the stage at which it counts rows, and how many hits of the shards it counts.
+/// Says how a coordinator gets the total that a single server would reply. With `is_needed`, such a server counts only
+/// the documents that were needed for the first row. Returns the position of the stage at which the coordinator counts
+/// rows, and the most hits of the shards that it adds.
 pub(super) fn counting(stages: &[Stage], is_needed: bool, nearest: Option<usize>) -> (usize, u64) {
     match (is_needed, nearest, stages.first()) {
         (true, Some(_), _) => (1, 0),

@@ -12,7 +12,7 @@ use dovetail_context::CmdError;
 pub(super) struct Formula(pub(super) Expression, pub(super) Vec<usize>);
 
 impl Formula {
-    /// Its value, or `None` if it needs one that the row lacks.
+    /// The value for `row`; `None` if the expression reads a property that the row lacks.
     fn compute(&self, row: &mut Row, costs: &mut Costs) -> Result<Option<Value>, CmdError> {
         let Self(expression, columns) = self;
         costs.steps += 5 + 2 * expression.text().len() as u64;
@@ -23,7 +23,7 @@ impl Formula {
         };
         match expression.compute(&mut row.computed_bytes, &mut property) {
             Ok(value) => Ok(Some(value)),
-            Err(Failure::Missing(_)) => Ok(None),
+            Err(Failure::Missing) => Ok(None),
             Err(Failure::Error(text)) => Err(CmdError::text(text)),
         }
     }
@@ -33,9 +33,10 @@ impl Formula {
 #[derive(Debug)]
 pub(super) enum Stage {
     Load(Load),
-    /// Stands for a load on a coordinator: moves values from the first of two columns to the second.
+    /// Replaces a load on a coordinator, because the shard has loaded the values into spare columns. Each pair is a
+    /// spare column and the real one.
     Move(Vec<(usize, usize)>),
-    /// Writes to this column.
+    /// `APPLY`, with the column for the result.
     Apply(Formula, usize),
     Filter(Formula),
     /// Drops `skip` rows, and then passes `left` rows.
@@ -85,9 +86,8 @@ impl Stage {
                 return Ok(row.get(*column).is_some());
             }
             Self::Filter(formula) => {
-                return Ok(formula
-                    .compute(row, around.costs)?
-                    .is_some_and(|it| it.is_true()));
+                let value = formula.compute(row, around.costs)?;
+                return Ok(value.is_some_and(|it| it.is_true()));
             }
             Self::Limit { skip: 0, left: 0 } | Self::Count => {}
             Self::Limit { skip: 0, left } => {

@@ -7,10 +7,10 @@ use dovetail_context::{CmdError, Ctx, Outcome};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// All queries together get this fraction of `maxmemory`, and at least so many bytes.
+/// All queries together may use `maxmemory / SHARE` bytes, but at least `SHARE_MIN`.
 const SHARE: u64 = 10;
 const SHARE_MIN: usize = 8 << 20;
-/// Queries of at most so many bytes may exceed the limit by a half, so that large ones cannot lock them out.
+/// A query of at most this many bytes may exceed the common limit by half, so that large queries cannot lock it out.
 const SMALL: usize = 1 << 20;
 
 const FULL: CmdError = CmdError::fixed(
@@ -31,12 +31,12 @@ impl Drop for Counted {
     }
 }
 
-/// Pieces of replies. Connections take them for values of the dataset, so they are counted here until they are sent.
+/// Shared pieces of replies. A connection does not count them, because it takes them for values of the dataset. So they
+/// are counted here until they are sent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Pieces(Rc<RefCell<Vec<(Bytes, Counted)>>>);
 
 impl Pieces {
-    /// Whether there are none.
     pub(super) fn is_empty(&self) -> bool {
         self.0.borrow().is_empty()
     }
@@ -51,7 +51,7 @@ impl Pieces {
 #[derive(Debug)]
 pub(crate) struct Claim {
     own: Counted,
-    /// The bytes that it has added to `pieces`.
+    /// The bytes that this query has added to `pieces`.
     shared: usize,
     pieces: Pieces,
     /// The limit of the total, if there is one.
@@ -77,12 +77,12 @@ impl Claim {
         self.own.bytes
     }
 
-    /// Whether it competes with others for a limit.
+    /// Whether there is a limit, and the query is not [`SMALL`].
     pub(crate) const fn is_large(&self) -> bool {
         self.most.is_some() && self.own.bytes + self.shared > SMALL
     }
 
-    /// Says that the query has so many `bytes` now. Only growth can fail.
+    /// Sets the memory of the query to `bytes`. Only growth can fail.
     pub(crate) fn resize(&mut self, bytes: usize) -> Outcome {
         let before = std::mem::replace(&mut self.own.bytes, bytes);
         self.own.total.set(self.own.total.get() - before + bytes);
@@ -96,7 +96,7 @@ impl Claim {
         (self.own.total.get() <= most).then_some(()).ok_or(FULL)
     }
 
-    /// Says that the query has so many `bytes` less.
+    /// Reduces the memory of the query by `bytes`.
     pub(crate) fn release(&mut self, bytes: usize) {
         let bytes = bytes.min(self.own.bytes);
         self.own.bytes -= bytes;

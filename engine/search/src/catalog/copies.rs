@@ -2,7 +2,7 @@
 
 use super::saved::dictionary_commands;
 use super::{Catalog, Index, SharedIndex, slots::Served};
-use crate::schema::saved::{Items, VERSIONS, list, string};
+use crate::schema::saved::{Items, VERSION, list, string};
 use crate::schema::{Members, Schema};
 use dovetail_base::Micros;
 use dovetail_context::Ctx;
@@ -11,41 +11,35 @@ use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
 
-/// For so long a removed name is not copied back, so that a query cannot undo a removal that runs on all shards.
+/// How long a removed index or alias is not copied back from another shard. Otherwise a query could undo a removal that
+/// has not reached all shards yet.
 const REFUSAL: Micros = Micros::from_secs(60);
 
 /// An index with its aliases, but without documents.
 pub(crate) struct Definition {
     pub(crate) schema: Schema,
-    aliases: Vec<Vec<u8>>,
+    pub(super) aliases: Vec<Vec<u8>>,
 }
 
 impl Definition {
-    fn add_to(&self, items: &mut Items) {
-        self.schema.save(items);
-        items.strings(&self.aliases);
-    }
-
-    fn read_from(items: &mut ItemReader, members: &Members) -> Result<Self, Damaged> {
+    /// Reads a definition in the format `version` of snapshots.
+    pub(super) fn read_from(
+        items: &mut ItemReader,
+        version: u16,
+        members: &Members,
+    ) -> Result<Self, Damaged> {
         Ok(Self {
-            schema: Schema::load(items, *VERSIONS.start(), members)?,
+            schema: Schema::load(items, version, members)?,
             aliases: list(items, string)?,
         })
     }
 
-    /// The items that a snapshot has of it, as the words of a request.
-    pub(crate) fn to_words(&self) -> Vec<Vec<u8>> {
-        let mut items = Items::default();
-        self.add_to(&mut items);
-        words_of(items)
-    }
-
-    /// The reverse of [`Self::to_words`].
+    /// The reverse of [`Catalog::definition_words`].
     pub(crate) fn from_words<'w>(
         words: impl Iterator<Item = &'w [u8]>,
         members: &Members,
     ) -> Option<Self> {
-        Self::read_from(&mut items_of(words)?, members).ok()
+        Self::read_from(&mut items_of(words)?, VERSION, members).ok()
     }
 
     /// An index that no catalog has.
@@ -68,14 +62,15 @@ impl Handover {
         members: &Members,
     ) -> Option<Self> {
         let items = &mut items_of(words)?;
+        let definition = |items: &mut ItemReader| Definition::read_from(items, VERSION, members);
         Some(Self {
-            definitions: list(items, |items| Definition::read_from(items, members)).ok()?,
+            definitions: list(items, definition).ok()?,
             dictionaries: list(items, |items| Ok((string(items)?, list(items, string)?))).ok()?,
         })
     }
 }
 
-/// Each item behind a letter for its kind.
+/// One word for each item: a letter for its kind, and then its value.
 fn words_of(items: Items) -> Vec<Vec<u8>> {
     let word = |item| match item {
         ModuleItem::Signed(it) | ModuleItem::Unsigned(it) => format!("u{it}").into_bytes(),
@@ -124,7 +119,7 @@ impl Copies {
         self.removed.iter().any(|it| it.0 > now && it.1 == name)
     }
 
-    /// Whether `index` was copied or loaded, and lacks documents yet.
+    /// Whether `index` was copied or loaded, and its first scan is still running.
     pub(crate) fn is_incomplete(&mut self, index: &Index) -> bool {
         if index.scanned().is_none() {
             self.scanning.remove(&index.schema().name);
@@ -134,21 +129,33 @@ impl Copies {
 }
 
 impl Catalog {
-    /// The definition of the index with this name or alias.
-    pub(crate) fn definition(&self, name: &[u8]) -> Option<Definition> {
-        let schema = self.find(name)?.borrow().schema().clone();
+    /// Appends `schema` and the aliases of its index to `items`.
+    fn add_definition(&self, schema: &Schema, items: &mut Items) {
+        schema.save(items);
         let aliases = self.aliases.iter().filter(|it| *it.1 == schema.name);
-        let aliases = aliases.map(|it| it.0.clone()).collect();
-        Some(Definition { schema, aliases })
+        items.strings(&aliases.map(|it| it.0.clone()).collect::<Vec<_>>());
+    }
+
+    /// The number of indexes, and the [`Definition`] of each.
+    pub(super) fn definitions(&self) -> Items {
+        let mut items = Items::default();
+        items.count(self.indexes.len());
+        for index in self.indexes.values() {
+            self.add_definition(index.borrow().schema(), &mut items);
+        }
+        items
+    }
+
+    /// The [`Definition`] of the index with `schema`, as the words of a request.
+    pub(crate) fn definition_words(&self, schema: &Schema) -> Vec<Vec<u8>> {
+        let mut items = Items::default();
+        self.add_definition(schema, &mut items);
+        words_of(items)
     }
 
     /// All definitions and dictionaries, as the words of a request.
     pub(super) fn handover_words(&self) -> Vec<Vec<u8>> {
-        let mut items = Items::default();
-        items.count(self.indexes.len());
-        for definition in self.names().filter_map(|name| self.definition(name)) {
-            definition.add_to(&mut items);
-        }
+        let mut items = self.definitions();
         items.count(self.dictionaries.len());
         for (name, words) in &self.dictionaries {
             (items.string(name)).strings(&words.iter().cloned().collect::<Vec<_>>());
@@ -165,14 +172,15 @@ impl Catalog {
         for (name, words) in handover.dictionaries {
             if !words.is_empty() && !self.dictionaries.contains_key(&name) {
                 dictionary_commands(&name, words.iter(), &mut |words| ctx.propagate_as(words));
-                self.dictionaries.insert(name, words.into_iter().collect());
+                self.dictionaries.entry(name).or_default().extend(words);
                 has_changed = true;
             }
         }
         has_changed
     }
 
-    /// Adds those parts of `copy` that are missing and not refused, and propagates them. Returns whether there were any.
+    /// Adds those parts of `copy` that are missing and not refused, and propagates them. Returns whether there were
+    /// any.
     pub(crate) fn take_copy(&mut self, ctx: &mut Ctx<'_>, copy: Definition) -> bool {
         let (name, now) = (copy.schema.name.clone(), ctx.now.monotonic);
         let mut has_changed = !self.has_index(&name);

@@ -10,16 +10,16 @@ use std::fmt::Debug;
 
 /// The most cursors of one index.
 pub(crate) const CURSORS_MAX: usize = 128;
-/// The ids from this one on are those of parts: cursors on a shard, which a coordinator reads.
+/// Cursors with this id or a higher one are *parts*: cursors on a shard that a coordinator reads, not a client.
 pub(crate) const PART_IDS: u64 = 1 << 62;
-/// How often the pieces of replies are looked at.
+/// How often the pieces of replies that were sent are freed.
 const SWEEP: Micros = Micros::from_millis(10);
 /// The work of one call of [`Cursors::expire`].
 const FREEING: Steps = Steps(2000);
 
 /// The rows that a cursor has yet to return.
 pub(crate) trait Remainder: Any + Debug {
-    /// Frees a part of them. When it is done, dropping the rest is quick.
+    /// Frees some of the rows. After `Done`, dropping the rest is quick.
     fn drain(&mut self, steps: &mut Steps) -> Progress;
 
     /// About how much memory they have taken.
@@ -32,12 +32,11 @@ pub(crate) struct Cursor {
     pub(crate) index: SharedIndex,
     /// The name of that index.
     pub(crate) name: Vec<u8>,
-    /// It is deleted at this time.
+    /// When the cursor is deleted if it is not read.
     pub(crate) deadline: Micros,
     pub(crate) remainder: Box<dyn Remainder>,
 }
 
-/// All cursors.
 #[derive(Debug, Default)]
 pub(crate) struct Cursors {
     by_id: BTreeMap<u64, Cursor>,
@@ -45,7 +44,7 @@ pub(crate) struct Cursors {
     /// The rows of ended aggregations. The catalog frees them in the background, so that no client waits for that.
     discarded: Vec<Box<dyn Remainder>>,
     pub(super) pieces: Pieces,
-    /// When `pieces` are looked at next.
+    /// When the sent `pieces` are freed next.
     sweep_at: Micros,
 }
 
@@ -60,22 +59,15 @@ impl Cursors {
         self.of_clients().count()
     }
 
-    /// The number of all cursors.
     pub(crate) fn len_with_parts(&self) -> usize {
         self.by_id.len()
     }
 
     /// The number of cursors of an index, without those of a dropped one that had the same name.
     pub(crate) fn count_of(&self, name: &[u8]) -> usize {
-        let named = self.of_clients().filter(|cursor| cursor.name == name);
-        named
-            .filter(|cursor| {
-                !cursor
-                    .index
-                    .try_borrow()
-                    .is_ok_and(|index| index.is_dropped())
-            })
-            .count()
+        let is_dropped = |it: &Cursor| it.index.try_borrow().is_ok_and(|index| index.is_dropped());
+        let counts = |it: &&Cursor| it.name == name && !is_dropped(it);
+        self.of_clients().filter(counts).count()
     }
 
     /// About how much memory all cursors hold, also those of dropped indexes.
@@ -83,7 +75,6 @@ impl Cursors {
         self.by_id.values().map(|it| it.remainder.bytes()).sum()
     }
 
-    /// The cursor with this id.
     pub(crate) fn get(&self, id: u64) -> Option<&Cursor> {
         self.by_id.get(&id)
     }
@@ -98,14 +89,13 @@ impl Cursors {
         id
     }
 
-    /// Removes a cursor.
     pub(crate) fn take(&mut self, id: u64) -> Option<Box<dyn Remainder>> {
         let cursor = self.by_id.remove(&id)?;
         self.deadlines.remove(&(cursor.deadline, id));
         Some(cursor.remainder)
     }
 
-    /// Frees rows that nobody will read: a few at once, many in the background.
+    /// Frees rows that no client will read: a few at once, many in the background.
     pub(crate) fn discard(&mut self, mut remainder: Box<dyn Remainder>) {
         if remainder.drain(&mut { FREEING }) == Progress::More {
             self.discarded.push(remainder);
@@ -139,12 +129,8 @@ impl Cursors {
             self.pieces.free_sent();
             self.sweep_at = now.plus(SWEEP);
         }
-        let expired = self
-            .deadlines
-            .first()
-            .filter(|first| first.0 <= now)
-            .copied();
-        let remainder = expired.and_then(|(_, id)| self.take(id));
+        let expired = self.deadlines.first().filter(|first| first.0 <= now);
+        let remainder = expired.copied().and_then(|(_, id)| self.take(id));
         if let Some(remainder) = remainder.or_else(|| self.discarded.pop()) {
             self.discard(remainder);
         }

@@ -15,7 +15,8 @@ pub(super) const FREE_STEPS: u64 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Document<'d> {
     pub(crate) key: &'d [u8],
-    /// It grows with each write of a document, and orders results that are otherwise equal.
+    /// The place in the order of writes: each write gives the document a higher one. It orders results that are
+    /// otherwise equal.
     pub(crate) sequence: u64,
     pub(crate) score: f32,
     /// See `Words::length`.
@@ -31,14 +32,14 @@ struct Record {
     score: f32,
     length: u32,
     max_frequency: u32,
-    /// A hash of what the words were made of. `None` until the document is complete.
+    /// A hash of the texts and settings from which the words were made. `None` until the document is complete.
     fingerprint: Option<NonZeroU64>,
 }
 
 /// The table of documents.
 #[derive(Debug)]
 pub(super) struct Documents {
-    /// Those in the slots that are served, and the others.
+    /// The documents in the hash slots that this node serves, and those in other slots.
     pub(super) shown: DocSet,
     pub(super) hidden: DocSet,
     served: Served,
@@ -84,10 +85,8 @@ impl Documents {
     }
 
     pub(super) fn get(&self, doc: DocId) -> Option<Document<'_>> {
-        let record = self
-            .records
-            .get(doc)
-            .filter(|it| it.fingerprint.is_some())?;
+        let is_complete = |record: &&Record| record.fingerprint.is_some();
+        let record = self.records.get(doc).filter(is_complete)?;
         Some(Document {
             key: &record.key,
             sequence: self.sequence_of(doc),
@@ -171,7 +170,7 @@ impl Documents {
         self.free.insert(doc);
     }
 
-    /// The memory of the way from numbers to documents, and of the way from keys to numbers.
+    /// The memory of the table from numbers to documents, and of the table from keys to numbers.
     pub(super) fn bytes(&self) -> (usize, usize) {
         let columns = self.records.bytes() + self.sequences.bytes() + self.payloads.bytes();
         (columns + self.key_bytes, self.numbers.memory())

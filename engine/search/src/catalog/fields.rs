@@ -10,12 +10,12 @@ use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps, Value};
 use std::borrow::Cow;
 use std::rc::Rc;
 
-/// Memory that serves all documents, one after the other.
+/// Buffers that are reused for each document.
 #[derive(Debug, Default)]
 pub(super) struct Buffers {
-    /// Those of the field that is being indexed.
+    /// The values of the field that is being indexed.
     pub(super) values: Values,
-    /// Those of all text fields so far.
+    /// The values of the document's text fields so far.
     pub(super) texts: Texts,
     tags: Values,
 }
@@ -38,12 +38,13 @@ impl Failures {
 /// The state of one field.
 #[derive(Debug, Default)]
 pub(super) struct FieldState {
-    /// `None` after NOINDEX, and for text: all text fields share one.
+    /// The index of the field. `None` with NOINDEX, and for text, because all text fields share one index.
     pub(super) member: Option<Box<dyn FieldIndex>>,
     /// With INDEXMISSING, the documents that lack the field.
     pub(super) missing: DocSet,
     pub(super) failures: Failures,
-    /// The inverted bits of the first number, so that the default stands for a NaN, which no document has.
+    /// Each document's first number, with its bits inverted. So the default 0 reads as NaN, which means that there is
+    /// no number.
     numbers: Blocks<u64>,
     /// The first string of a SORTABLE field.
     strings: Blocks<Option<Rc<[u8]>>>,
@@ -86,24 +87,16 @@ impl FieldState {
         }
         let figures: Vec<_>;
         let indexed: Vec<_> = match field.kind {
-            FieldKind::Text { .. } => {
+            FieldKind::Text(_) => {
                 buffers.texts.add(field, values);
                 return Ok(());
             }
-            FieldKind::Tag {
-                separator,
-                is_case_sensitive,
-            } => {
+            FieldKind::Tag(tags) => {
+                let (keeps_case, keeps_empty) = (tags.is_case_sensitive, field.indexes_empty);
                 buffers.tags.clear();
                 for value in values.strings() {
                     let add = &mut |tag: &[u8]| buffers.tags.push(tag);
-                    text::tags(
-                        value,
-                        separator,
-                        is_case_sensitive,
-                        field.indexes_empty,
-                        add,
-                    );
+                    text::tags(value, tags.separator, keeps_case, keeps_empty, add);
                 }
                 buffers.tags.strings().map(Value::Tag).collect()
             }
@@ -112,9 +105,8 @@ impl FieldState {
                 values.numbers.iter().copied().map(Value::Number).collect()
             }
             FieldKind::Geo => {
-                let places = values
-                    .strings()
-                    .map(|it| places::parse(it).map(Value::Place));
+                let place = |text| places::parse(text).map(Value::Place);
+                let places = values.strings().map(place);
                 places.collect::<Option<_>>().ok_or("Invalid geo string")?
             }
             FieldKind::Shape { .. } => {
@@ -122,7 +114,7 @@ impl FieldState {
                 figures = parsed.map_err(|error| format!("Error indexing geoshape: {error}"))?;
                 figures.iter().map(Value::Shape).collect()
             }
-            FieldKind::Vector { settings, .. } => {
+            FieldKind::Vector(_, settings) => {
                 let vectors = values.strings().map(|it| vector(it, settings.bytes()));
                 vectors.collect::<Result<_, _>>()?
             }

@@ -20,9 +20,9 @@ use std::rc::{Rc, Weak};
 /// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
 const BUCKET_STEPS: u64 = 30;
 const DOCUMENT_STEPS: u64 = 1000;
-/// A scan goes on after so many steps of the members, even if writes keep them busy.
+/// The indexes of fields may delay a scan by at most this many calls of `work`, even if writes keep them busy.
 const SCAN_WAITS_MAX: u8 = 32;
-/// FT.DROPINDEX DD deletes so many documents in a slice.
+/// How many documents FT.DROPINDEX DD deletes in a slice.
 const DOOMED_AT_ONCE: u64 = 32;
 
 /// A scan over all keys.
@@ -30,7 +30,7 @@ const DOOMED_AT_ONCE: u64 = 32;
 struct Scan {
     cursor: u64,
     seen: usize,
-    /// How often the members have worked since its last step.
+    /// How often the indexes of fields have worked since the last step of the scan.
     waits: u8,
 }
 
@@ -44,7 +44,7 @@ pub(crate) struct Index {
     text: Box<dyn FieldIndex>,
     fields: Vec<FieldState>,
     scan: Option<Scan>,
-    /// Whether a scan has begun, so that no key is left out when it ends.
+    /// Whether a scan was ever begun. Without one (SKIPINITIALSCAN), older keys may be missing from the index.
     was_scanned: bool,
     watchers: Vec<Weak<RefCell<DocSet>>>,
     failures: Failures,
@@ -110,6 +110,12 @@ impl Index {
     /// `None` if it is gone or hidden.
     pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
         (self.documents.get(doc)).filter(|_| !self.hidden().contains(doc))
+    }
+
+    /// The key of a document, unless that key has expired. This does not count as an access.
+    pub(crate) fn entry_of<'k>(&self, keyspace: &'k Keyspace, doc: DocId) -> Option<Entry<'k>> {
+        let key = keyspace.key(self.document(doc)?.key);
+        keyspace.peek_db(DB).peek(&key)
     }
 
     /// Loads the documents, and perhaps their words, into the processor's cache. The loads overlap.
@@ -219,7 +225,7 @@ impl Index {
         }
     }
 
-    /// Takes a schema that begins with the fields of the present one.
+    /// Replaces the schema by one that has the same fields, and perhaps more after them.
     pub(super) fn add_to_schema(&mut self, schema: Schema, members: &Members) {
         let added = schema.fields[self.fields.len()..].iter();
         (self.fields).extend(added.map(|it| FieldState::new(members.open(it))));
@@ -263,13 +269,15 @@ impl Index {
         }
     }
 
-    /// How many documents the next slice of FT.DROPINDEX DD may leave: fewer each time, however many are written.
+    /// How many documents may be left after the next slice of FT.DROPINDEX DD. The number falls each time, so the
+    /// command ends even if clients keep adding documents.
     pub(super) fn spare_fewer(&mut self) -> u64 {
         self.spared = (self.spared.min(self.all_docs().len())).saturating_sub(DOOMED_AT_ONCE);
         self.spared
     }
 
-    /// Makes a key a document, or removes it. Returns whether it is one. A document `keeps_order` when it is only scanned.
+    /// Indexes a key, or removes its document. Returns whether the key is a document now. A scan sets `keeps_order`, so
+    /// that a known document keeps its sequence.
     fn take(
         &mut self,
         keyspace: &Keyspace,
@@ -301,7 +309,7 @@ impl Index {
     /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
     fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
         self.schema.filter.as_ref().is_none_or(|filter| {
-            let result = filter.evaluate(&mut |position| {
+            let result = filter.compute(&mut 0, &mut |position| {
                 let name = filter.properties()[position].as_slice();
                 match self.schema.field(name) {
                     Some((_, field)) if matches!(field.kind, FieldKind::Numeric) => {
@@ -316,7 +324,7 @@ impl Index {
         })
     }
 
-    /// Indexes all fields. Returns false if a value refuses the document, which the caller must then remove.
+    /// Indexes all fields. Returns false if a value cannot be indexed; the caller must then remove the document.
     fn put(
         &mut self,
         key: &[u8],
@@ -336,7 +344,7 @@ impl Index {
                     _ => state.missing.remove(doc),
                 };
             }
-            // A text that is no figure only leaves the field empty.
+            // An invalid shape leaves its field empty, but does not refuse the document.
             let is_tolerant = read.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
             if let Err(error) = read.and_then(|_| state.put(doc, field, buffers)) {
                 state.failures.note(&error, key);
@@ -391,22 +399,15 @@ impl Index {
     /// Continues the scan.
     pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         let store = keyspace.peek_db(DB).store();
-        while let Some(Scan {
-            cursor, mut seen, ..
-        }) = self.scan
-        {
-            let cursor = store.scan(cursor, &mut |entry| {
-                seen += 1;
+        while let Some(mut scan) = self.scan {
+            scan.cursor = store.scan(scan.cursor, &mut |entry| {
+                scan.seen += 1;
                 if self.schema.covers(entry.key()) {
                     self.take(keyspace, entry.key(), Some(entry), buffers, true);
                     steps.spend(DOCUMENT_STEPS);
                 }
             });
-            self.scan = (cursor != 0).then_some(Scan {
-                cursor,
-                seen,
-                waits: 0,
-            });
+            self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
             if !steps.spend(BUCKET_STEPS) {
                 break;
             }
@@ -426,7 +427,8 @@ impl Index {
         }
     }
 
-    /// Does a part of the work. The members come before a scan: if their work piled up, the scan would have to do it.
+    /// Does a part of the work. The indexes of fields come before a scan: if their work piled up, each write of the
+    /// scan would have to do some of it.
     pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         if self.is_dropped {
             self.is_freed = self.fields.iter_mut().all(|it| it.drain(&mut steps))
@@ -446,7 +448,8 @@ impl Index {
         }
     }
 
-    /// Asserts that all documents are keys, and that all keys are documents unless there may be a reason why not.
+    /// Asserts that each document is a key. Also asserts that each fitting key is a document, unless a running or
+    /// skipped scan, a FILTER or a failure can explain a gap.
     pub(super) fn check(&self, keyspace: &Keyspace) {
         self.members().for_each(FieldIndex::check);
         let is_complete = self.was_scanned

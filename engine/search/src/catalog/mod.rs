@@ -34,12 +34,11 @@ pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
-pub(crate) use source::Source;
+pub(crate) use source::{KEY_STEPS, Source, load_steps};
 
 use crate::schema::{Members, Schema};
 use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_config::{Scorer, Search};
 use dovetail_context::Ctx;
 use dovetail_context::module::{self, ModuleState};
 use dovetail_dataset::keyspace::{EventClasses, Keyspace};
@@ -57,7 +56,7 @@ use std::rc::Rc;
 const DB: DbIndex = DbIndex(0);
 /// The work of one step in the background.
 const STEP: Steps = Steps(2000);
-/// A database with at most so many keys is scanned at once, so that the next command finds all documents.
+/// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
 /// How often temporary indexes are looked at, even if none is about to expire: the server may have changed its role.
 const EXPIRY_RETRY: Micros = Micros::from_secs(1);
@@ -65,35 +64,8 @@ const EXPIRY_RETRY: Micros = Micros::from_secs(1);
 /// An index, as the catalog and the searches that are under way share it.
 pub(crate) type SharedIndex = Rc<RefCell<Index>>;
 
-/// The directives that queries need. `usize::MAX` stands for no limit.
-#[derive(Clone, Debug)]
-pub(crate) struct Limits {
-    pub(crate) default_dialect: u8,
-    pub(crate) default_scorer: Scorer,
-    pub(crate) min_prefix: usize,
-    pub(crate) max_expansions: usize,
-    pub(crate) max_search_results: usize,
-    pub(crate) max_aggregate_results: usize,
-}
-
-impl From<&Search> for Limits {
-    fn from(config: &Search) -> Self {
-        fn most(limit: impl TryInto<usize>) -> usize {
-            limit.try_into().unwrap_or(usize::MAX)
-        }
-        Self {
-            default_dialect: config.default_dialect.try_into().unwrap_or(1),
-            default_scorer: config.default_scorer,
-            min_prefix: most(config.min_prefix),
-            max_expansions: most(config.max_prefix_expansions),
-            max_search_results: most(config.max_search_results),
-            max_aggregate_results: most(config.max_aggregate_results),
-        }
-    }
-}
-
 /// The state of the module.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Catalog {
     pub(crate) dictionaries: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
     pub(crate) cursors: Cursors,
@@ -117,22 +89,12 @@ impl Catalog {
     /// A catalog without indexes, whose fields will be indexed by the first of `types` that fits.
     pub(crate) fn new(seed: u64, types: Vec<&'static IndexType>) -> Self {
         Self {
-            dictionaries: BTreeMap::new(),
-            cursors: Cursors::default(),
-            copies: Copies::default(),
-            aliases: BTreeMap::new(),
             members: Members { seed, types },
-            room: Room::default(),
-            slots: Slots::default(),
-            indexes: BTreeMap::new(),
-            busy: VecDeque::new(),
             next_expiry: Micros::NEVER,
-            carried: Vec::new(),
-            buffers: Buffers::default(),
+            ..Self::default()
         }
     }
 
-    /// The names of all indexes.
     pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.indexes.keys().map(Vec::as_slice)
     }
@@ -143,13 +105,13 @@ impl Catalog {
     }
 
     /// The index with this name, or else with this alias.
-    pub(crate) fn find(&self, name: &[u8]) -> Option<SharedIndex> {
+    pub(crate) fn resolve(&self, name: &[u8]) -> Option<SharedIndex> {
         let by_alias = || self.indexes.get(self.aliases.get(name)?);
         self.indexes.get(name).or_else(by_alias).cloned()
     }
 
-    /// Adds an index, or changes the one with the name of `schema`: then it only gets more fields or synonyms. If it
-    /// `scans`, it also takes the keys that exist.
+    /// Adds an index. If one has the name of `schema` already, it gets the additional fields or synonyms. With `scans`,
+    /// the existing keys are indexed too.
     pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
         let shared = match self.indexes.get(&schema.name) {
             Some(shared) => {
@@ -176,7 +138,8 @@ impl Catalog {
         enqueue(&mut self.busy, &shared, &mut index);
     }
 
-    /// Drops an index with its aliases, and perhaps `deletes` its documents. Tells `propagate` the commands that do the same.
+    /// Drops an index with its aliases, and with `deletes` also its documents. Calls `propagate` with the commands that
+    /// do the same.
     pub(crate) fn drop_index(
         &mut self,
         ctx: &mut Ctx<'_>,
@@ -196,7 +159,8 @@ impl Catalog {
         propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
     }
 
-    /// Deletes some documents for a request that will drop their index. It is done when the rest can go with the index.
+    /// Deletes some documents for FT.DROPINDEX DD. Returns `Done` when so few are left that [`Self::drop_index`] can
+    /// delete them at once.
     pub(crate) fn thin_out(&mut self, ctx: &mut Ctx<'_>, shared: &SharedIndex) -> Progress {
         let mut index = shared.borrow_mut();
         // The scan must go on even while memory is full. What it finds is deleted at once.
@@ -248,7 +212,8 @@ impl Catalog {
     }
 }
 
-/// Deletes the keys of all documents but `spared`. Tells `propagate` the commands that do the same.
+/// Deletes the keys of the documents, until `spared` documents are left. Calls `propagate` with the commands that do
+/// the same.
 fn delete_documents(
     ctx: &mut Ctx<'_>,
     index: &Index,
@@ -308,7 +273,15 @@ impl ModuleState for Catalog {
     }
 
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
-        self.write_commands(out);
+        for index in self.indexes.values() {
+            index.borrow().schema().commands(out);
+        }
+        for (alias, name) in &self.aliases {
+            out(&[b"FT._ALIASADDIFNX", alias, name]);
+        }
+        for (name, words) in &self.dictionaries {
+            saved::dictionary_commands(name, words.iter(), out);
+        }
     }
 
     fn handover(&self) -> Option<Vec<Vec<u8>>> {
@@ -333,7 +306,7 @@ impl ModuleState for Catalog {
             self.expire(ctx);
         }
         if !self.room.is_left(ctx) {
-            // Only the work of dropped indexes needs no memory.
+            // Memory is full. Only dropped indexes may work, because they free memory.
             match self.busy.iter().position(|it| it.borrow().is_dropped()) {
                 Some(at) => self.busy.swap(0, at),
                 None => return self.room.rest(now),

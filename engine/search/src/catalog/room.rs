@@ -3,16 +3,16 @@
 use dovetail_base::Micros;
 use dovetail_context::Ctx;
 
-/// Indexes may grow beyond `maxmemory` by this fraction of it, and at least by so many bytes. Eviction and spilling
-/// begin only beyond the limit, and need time to notice.
+/// Indexes may exceed `maxmemory` by `maxmemory / EXCESS_SHARE` bytes, and at least by `EXCESS_MIN`. Eviction and
+/// spilling begin only beyond the limit, and need time to make room.
 const EXCESS_SHARE: u64 = 100;
 const EXCESS_MIN: u64 = 1 << 20;
-/// How often full memory is looked at.
+/// How often the memory is checked again while it is full.
 const RETRY: Micros = Micros::from_millis(20);
-/// A shorter wait is not shown: it is normal while keys are evicted.
+/// A shorter wait for memory is not reported to clients: it is normal while keys are evicted.
 const SHOWN_AFTER: Micros = Micros::from_secs(1);
 
-/// The wait for memory.
+/// Whether the building of indexes waits for memory, and since when.
 #[derive(Debug, Default)]
 pub(crate) struct Room {
     full_since: Option<Micros>,

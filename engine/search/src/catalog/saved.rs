@@ -1,11 +1,10 @@
 //! What outlasts the process: the blocks of the module in snapshots, and the commands for a log without a snapshot.
 //!
-//! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count, then
-//! for each dictionary its name, a count, and its words, each with the score 1.
+//! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count,
+//! then for each dictionary its name, a count, and its words, each with the score 1.
 
-use super::Catalog;
-use crate::schema::Schema;
-use crate::schema::saved::{Items, VERSIONS, list, string};
+use super::{Catalog, Definition};
+use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
@@ -15,7 +14,7 @@ use dovetail_seam::value_type::{
 use std::collections::BTreeSet;
 
 /// The blocks, in the versions that are written.
-const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), *VERSIONS.start());
+const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
 const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
 /// The most words in one FT.DICTADD of a rewritten log.
 const WORDS_IN_COMMAND: usize = 64;
@@ -31,7 +30,8 @@ fn is_known(id: ModuleId) -> bool {
 }
 
 impl Catalog {
-    /// Whether the catalog answers for the blocks with `id`: not if it could not read one, and has written none itself.
+    /// Whether the catalog understands the blocks with `id`. It does not if it has failed to read one, and has written
+    /// none itself.
     pub(super) fn owns(&self, id: ModuleId) -> bool {
         let is_written = (id == INDEXES && !self.indexes.is_empty())
             || (id == DICTIONARIES && !self.dictionaries.is_empty());
@@ -40,13 +40,6 @@ impl Catalog {
 
     /// Replaces the blocks of the module by those that say what the catalog has now.
     pub(crate) fn save(&self, keyspace: &mut Keyspace) {
-        let mut indexes = Items::default();
-        indexes.count(self.indexes.len());
-        for (name, index) in &self.indexes {
-            index.borrow().schema().save(&mut indexes);
-            let aliases = self.aliases.iter().filter(|alias| alias.1 == name);
-            indexes.strings(&aliases.map(|alias| alias.0.clone()).collect::<Vec<_>>());
-        }
         let mut dictionaries = Items::default();
         dictionaries.count(self.dictionaries.len());
         for (name, words) in &self.dictionaries {
@@ -56,13 +49,12 @@ impl Catalog {
             }
         }
         let own = [
-            (INDEXES, BlockPlace::BeforeKeys, indexes.0),
+            (INDEXES, BlockPlace::BeforeKeys, self.definitions().0),
             (DICTIONARIES, BlockPlace::AfterKeys, dictionaries.0),
         ];
-        // Without an empty block, a server that lacks the module can load the snapshot.
-        let own = own
-            .into_iter()
-            .filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
+        // Leave out empty blocks, so that a server without the module can load the snapshot.
+        let own = own.into_iter();
+        let own = own.filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
         let own = own.map(|(id, place, items)| ModuleBlock {
             place,
             data: Opaque::new(id, items),
@@ -73,7 +65,7 @@ impl Catalog {
         keyspace.set_module_blocks(kept.cloned().chain(own).collect());
     }
 
-    /// Fills the empty catalog from the blocks. A block is taken as a whole, or carried.
+    /// Fills the empty catalog from the blocks. A block that cannot be read as a whole goes to `carried`.
     pub(super) fn load(&mut self, keyspace: &Keyspace) {
         self.carried.clear();
         for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
@@ -98,14 +90,15 @@ impl Catalog {
     ) -> Result<(), Damaged> {
         let mut names = BTreeSet::new();
         let indexes = list(items, |items| {
-            let schema = Schema::load(items, version, &self.members)?;
-            if self.has_index(&schema.name) || !names.insert(schema.name.clone()) {
+            let definition = Definition::read_from(items, version, &self.members)?;
+            let name = &definition.schema.name;
+            if self.has_index(name) || !names.insert(name.clone()) {
                 return Err(Damaged("two indexes have the same name"));
             }
-            Ok((schema, list(items, string)?))
+            Ok(definition)
         })?;
         check_end(items)?;
-        for (schema, aliases) in indexes {
+        for Definition { schema, aliases } in indexes {
             let aliases = aliases.into_iter().map(|it| (it, schema.name.clone()));
             self.aliases.extend(aliases);
             self.copies.scanning.insert(schema.name.clone());
@@ -123,19 +116,6 @@ impl Catalog {
         }
         Ok(())
     }
-
-    /// Gives `out` the commands that build all indexes, aliases and dictionaries.
-    pub(super) fn write_commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
-        for index in self.indexes.values() {
-            index.borrow().schema().commands(out);
-        }
-        for (alias, name) in &self.aliases {
-            out(&[b"FT._ALIASADDIFNX", alias, name]);
-        }
-        for (name, words) in &self.dictionaries {
-            dictionary_commands(name, words.iter(), out);
-        }
-    }
 }
 
 /// Gives `out` the commands that add `words` to the dictionary `name`.
@@ -152,7 +132,8 @@ pub(super) fn dictionary_commands<'w>(
 
 /// Items that are left over show that the format is another one.
 fn check_end(items: &ItemReader) -> Result<(), Damaged> {
-    (items.left() == 0)
-        .then_some(())
-        .ok_or(Damaged("items are left over"))
+    match items.left() {
+        0 => Ok(()),
+        _ => Err(Damaged("items are left over")),
+    }
 }

@@ -15,7 +15,7 @@ const SLICE: Steps = Steps(20_000);
 const SLOT_STEPS: u64 = 2;
 const KEY_STEPS: u64 = 80;
 const INDEX_STEPS: u64 = 20;
-/// About so many keys are visited in one piece.
+/// About how many keys are visited in one piece.
 const BATCH: usize = 32;
 
 /// The slots that this node serves, as all indexes share them. `None` for all, as outside a cluster.
@@ -32,9 +32,9 @@ impl Served {
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     pub(super) served: Served,
-    /// The slots whose documents may be hidden or shown by mistake.
+    /// The slots that were gained or lost, and whose keys have not all been visited since.
     pending: SlotSet,
-    /// Where the visit of the first of them goes on.
+    /// The cursor of the scan over the keys of the first `pending` slot.
     cursor: u64,
 }
 

@@ -7,15 +7,17 @@ use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::with_text;
 use dovetail_indexes::vectors::encode;
-use dovetail_json::path::{Node, Number, View};
+use dovetail_json::path::{Node as _, Number, View};
 use dovetail_json::{ValueRef, document_of, print};
 use dovetail_seam::index::VectorSettings;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
+/// The steps for finding a key whose value is in memory.
+pub(crate) const KEY_STEPS: u64 = 150;
 /// From this dialect on, a JSONPath gives an array of all its matches.
 const DIALECT_OF_ARRAYS: u8 = 3;
-/// Buffers that have grown beyond so many entries are freed before their next use.
+/// A buffer is shrunk to this many entries before its next use.
 const KEPT_CAPACITY: usize = 1 << 16;
 
 /// The value of a key that is a document.
@@ -57,16 +59,16 @@ impl Values {
     /// Adds what a JSONPath with a single match gives.
     fn add_match(&mut self, node: ValueRef<'_>, kind: &FieldKind) -> Result<(), String> {
         let problem = match (node.view(), kind) {
-            (View::String(_), FieldKind::Numeric | FieldKind::Vector { .. }) => {
+            (View::String(_), FieldKind::Numeric | FieldKind::Vector(..)) => {
                 "String type can represent only TEXT, TAG, GEO or GEOMETRY field"
             }
-            (View::Bool(value), FieldKind::Tag { .. }) => {
+            (View::Bool(value), FieldKind::Tag(_)) => {
                 self.push(if value { b"true" } else { b"false" });
                 return Ok(());
             }
             (View::Null | View::String(_), _)
             | (View::Number(_), FieldKind::Numeric)
-            | (View::Array, FieldKind::Vector { .. }) => return self.add_element(node, kind),
+            | (View::Array, FieldKind::Vector(..)) => return self.add_element(node, kind),
             (View::Array, FieldKind::Shape { .. }) => "Array type cannot represent GEOMETRY field",
             (View::Array, _) => {
                 return (node.children()).try_for_each(|(_, child)| self.add_element(child, kind));
@@ -86,7 +88,7 @@ impl Values {
             (_, FieldKind::Numeric) => {
                 return Err("NUMERIC fields can only contain numeric or nulls".into());
             }
-            (_, FieldKind::Vector { settings, .. }) => self.add_vector(node, settings)?,
+            (_, FieldKind::Vector(_, settings)) => self.add_vector(node, settings)?,
             (View::String(text), _) => self.push(text),
             _ => return Err("TEXT/TAG fields can only contain strings or nulls".into()),
         }
@@ -155,7 +157,8 @@ impl<'e> Source<'e> {
         }
     }
 
-    /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it cannot be indexed.
+    /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it cannot be
+    /// indexed.
     pub(super) fn read(&self, field: &Field, values: &mut Values) -> Result<bool, String> {
         values.clear();
         match *self {
@@ -179,6 +182,11 @@ impl<'e> Source<'e> {
     }
 }
 
+/// The steps for finding the key `entry` and reading its value, which may be on disk.
+pub(crate) fn load_steps(entry: Entry<'_>) -> u64 {
+    if entry.is_cold() { 10_000 } else { KEY_STEPS }
+}
+
 /// The string at `path`, if there is a path.
 pub(super) fn text_at(source: &Source<'_>, path: Option<&[u8]>) -> Option<Rc<[u8]>> {
     match source.load(path?, 1)? {
@@ -198,7 +206,7 @@ pub(super) fn number_at(source: &Source<'_>, path: &[u8]) -> Option<f64> {
 
 /// A number in a hash.
 fn number(text: &[u8]) -> Result<f64, String> {
-    /// The error shows at most so many bytes of the text.
+    /// The most bytes of the text that the error shows.
     const SHOWN: usize = 128;
     parse_score(text).ok_or_else(|| {
         let shown = String::from_utf8_lossy(&text[..text.len().min(SHOWN)]);

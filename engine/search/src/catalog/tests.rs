@@ -75,7 +75,7 @@ impl Server {
     fn run(&mut self, words: &[&[u8]]) {
         let (catalog, args) = (&mut self.catalog, OwnedArgs::from_words(words));
         let from = |first| Options::from(&args.args(), first);
-        let present = || catalog.find(words[1]).unwrap().borrow().schema().clone();
+        let present = || catalog.resolve(words[1]).unwrap().borrow().schema().clone();
         let schema = match words[0] {
             b"FT._ALIASADDIFNX" => {
                 return drop(catalog.aliases.insert(words[1].into(), words[2].into()));
@@ -204,7 +204,7 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
     let mut server = Server::loading(Vec::new());
     (0..KEYS).for_each(|n| server.write(&format!("k{n}"), Some(n)));
     server.say("FT.CREATE i PREFIX 1 k SCHEMA n NUMERIC n AS tag TAG SORTABLE n AS text TEXT");
-    let index = server.catalog.find(b"i").unwrap();
+    let index = server.catalog.resolve(b"i").unwrap();
     let changed = index.borrow_mut().watch_changes();
     for n in 0..KEYS / 8 {
         assert!(index.borrow().scanned().is_some());

@@ -1,4 +1,5 @@
-//! The texts of one document. Most writes leave them as they are, and a fingerprint then saves the work of splitting them.
+//! The texts of one document. Most writes leave them as they are, and a fingerprint then saves the work of splitting
+//! them.
 
 use super::source::Values;
 use crate::schema::{Field, FieldKind};
@@ -25,19 +26,14 @@ impl Texts {
 
     /// Adds the `values` of a field, if it is text and indexed.
     pub(super) fn add(&mut self, field: &Field, values: &Values) {
-        if let FieldKind::Text {
-            number: Some(number),
-            weight,
-            has_stems,
-            ..
-        } = field.kind
+        if let FieldKind::Text(text) = field.kind
+            && let Some(number) = text.number
         {
-            let indexes_empty = field.indexes_empty;
             let field = TextField {
                 number,
-                weight,
-                has_stems,
-                indexes_empty,
+                weight: text.weight,
+                has_stems: text.has_stems,
+                indexes_empty: field.indexes_empty,
             };
             values.strings().for_each(|it| self.values.push(it));
             self.fields.push((field, values.strings().count()));

@@ -1,22 +1,21 @@
 //! FT.AGGREGATE, and FT.CURSOR, which reads its further rows.
 
 use super::batches::{self, Wish};
-use super::cluster::{self, Lookup, Pause, Round, Turn};
+use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
+use super::turns::{self, Stop, Turn};
 use crate::aggregate::{Aggregation, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
-use crate::matching::SLICE;
 use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_context::module::{self, state};
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
-use dovetail_seam::index::{Progress, Steps};
+use dovetail_seam::index::Progress;
 use std::any::Any;
 use std::rc::Rc;
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.aggregate", -2, aggregate)
         .of(Group::Search, SINCE, "O(N) for N matching documents; O(N log(N)) if all are sorted or returned")
@@ -44,18 +43,18 @@ pub(super) struct Running {
     pub(super) page: Page,
     /// The id of its cursor, if it has one already.
     id: Option<u64>,
-    /// What a coordinator is asking the shards.
+    /// The request to the shards that a coordinator has begun.
     round: Option<(Wish, Round)>,
-    /// FT.CURSOR DEL.
+    /// The request is FT.CURSOR DEL.
     is_deleted: bool,
-    /// The reply, while the shards are told to drop the rows of an aggregation that has failed.
+    /// The error of a failed aggregation. It is replied after the shards were told to drop their rows.
     failure: Option<CmdError>,
 }
 
 impl Running {
     /// Begins an aggregation of the index that word 1 names. The query is the word at `from`.
     pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
-        let index = common::open(ctx, args.get(1), || common::no_such_index(args.get(1)))?;
+        let index = common::open(ctx, args.get(1), common::no_such_index)?;
         Self::on(ctx, index, args, from, Side::Whole)
     }
 
@@ -67,9 +66,9 @@ impl Running {
         from: usize,
         side: Side,
     ) -> Result<Self, CmdError> {
-        let limits = common::limits(ctx);
-        let request =
-            Request::read(args, from, limits.max_aggregate_results).map_err(CmdError::text)?;
+        let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
+        let request = Request::read(args, from, rows_max.unwrap_or(usize::MAX));
+        let request = request.map_err(CmdError::text)?;
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
             let catalog = state::<Catalog>(ctx);
@@ -81,7 +80,7 @@ impl Running {
             // Cursors outlast their clients, so all of them share the room of one reply.
             room = room.saturating_sub(cursors.bytes());
         }
-        let aggregation = Aggregation::start(ctx, index, request, &limits, (side, room));
+        let aggregation = Aggregation::start(ctx, index, request, side, room);
         let aggregation = Box::new(aggregation.map_err(CmdError::text)?);
         Ok(Self::of(ctx, aggregation, None))
     }
@@ -101,11 +100,7 @@ impl Running {
 
     /// Works on the page: for one turn, or to its end if the request cannot be suspended.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
-        let mut steps = if module::may_suspend(ctx) {
-            SLICE
-        } else {
-            Steps::ALL
-        };
+        let mut steps = turns::steps(ctx);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         self.aggregation.before_pause();
         Ok(progress)
@@ -113,13 +108,12 @@ impl Running {
 
     /// Frees the rows that it still holds, without a pause.
     pub(super) fn discard(self, ctx: &Ctx<'_>) {
-        state::<Catalog>(ctx)
-            .borrow_mut()
-            .cursors
-            .discard(self.aggregation);
+        let catalog = state::<Catalog>(ctx);
+        catalog.borrow_mut().cursors.discard(self.aggregation);
     }
 
-    /// Lets it wait as a cursor for at most `idle`, under the first free id from `id` on. Returns that id.
+    /// Stores the aggregation as a cursor that may be idle for `idle`. It gets the first free id from `id` on, which is
+    /// returned.
     pub(super) fn park(self, ctx: &Ctx<'_>, id: u64, idle: Micros) -> u64 {
         let index = Rc::clone(&self.aggregation.index);
         let name = index.borrow().schema().name.clone();
@@ -135,16 +129,16 @@ impl Running {
     /// Does the work of a turn, and replies if the page is complete.
     fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
         match (self.turn(ctx), self.failure.clone()) {
-            (Ok(Some(pause)), _) => pause.keep(ctx, self),
-            (Ok(None), None) => self.reply(ctx),
-            (Err(error), None)
+            (Ok(()), None) => self.reply(ctx),
+            (Err(pause @ (Stop::UsedUp | Stop::Waits)), _) => return pause.outcome(ctx, self),
+            (Err(Stop::Failed(error)), None)
                 if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
             {
                 let round = Wish::End.to_round(&mut self.aggregation, ctx.now.monotonic);
                 (self.round, self.failure) = (Some((Wish::End, round)), Some(error));
                 module::suspend(ctx, self);
             }
-            (_, Some(error)) | (Err(error), None) => {
+            (_, Some(error)) | (Err(Stop::Failed(error)), None) => {
                 self.discard(ctx);
                 return Err(error);
             }
@@ -152,19 +146,17 @@ impl Running {
         Ok(())
     }
 
-    /// Does the work of a turn. The page is complete unless there is a pause.
-    fn turn(&mut self, ctx: &mut Ctx<'_>) -> Result<Option<Pause>, CmdError> {
+    /// Does the work of a turn. After `Ok`, the page is complete.
+    fn turn(&mut self, ctx: &mut Ctx<'_>) -> Turn {
         if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
             // A cursor from the time when this node was the only shard would miss the documents that have left.
-            return Err(batches::GONE);
+            return Err(batches::GONE.into());
         }
         if let Some((wish, round)) = &mut self.round {
             match round.advance(ctx) {
-                Ok(Turn::Pause(pause)) => return Ok(Some(pause)),
-                // A shard that was not told drops its rows later.
-                _ if *wish == Wish::End => return Ok(None),
-                Ok(Turn::Done(answers)) => batches::receive(self, answers)?,
-                Err(error) => return Err(error),
+                // An error does not matter here: a shard that has missed `END` drops its rows after a timeout.
+                Ok(_) | Err(Stop::Failed(_)) if *wish == Wish::End => return Ok(()),
+                answers => batches::receive(self, answers?)?,
             }
         }
         let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
@@ -173,7 +165,8 @@ impl Running {
         self.round = wish.map(|wish| (wish, wish.to_round(&mut self.aggregation, now)));
         match wish {
             Some(_) if !module::may_suspend(ctx) => self.turn(ctx),
-            _ => Ok((wish.is_some() || !is_done).then_some(Pause::UsedUp)),
+            None if is_done => Ok(()),
+            _ => Err(Stop::UsedUp),
         }
     }
 
@@ -199,7 +192,6 @@ impl Running {
     }
 }
 
-/// FT.AGGREGATE.
 fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_spread = cluster::is_spread(ctx);
     if !is_spread && cluster::is_behind(ctx) {
@@ -207,7 +199,8 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     if let Some(running) = module::resume::<Running>(ctx) {
         if is_spread && running.aggregation.side == Side::Whole {
-            // It has begun on the only shard, which may have lost documents since.
+            // The aggregation began when this node was the only shard. Documents may have moved away since, so start
+            // again.
             running.discard(ctx);
         } else {
             return running.run(ctx);
@@ -217,12 +210,9 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Running::start(ctx, args, 2)?.run(ctx);
     }
     let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
-    let index = match lookup.advance(ctx)? {
-        Turn::Done(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
-        Turn::Pause(pause) => {
-            pause.keep(ctx, lookup);
-            return Ok(());
-        }
+    let index = match lookup.advance(ctx) {
+        Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
+        Err(stop) => return stop.outcome(ctx, lookup),
     };
     let mut running = Running::on(ctx, index, args, 2, Side::Coordinator)?;
     let round = batches::first_round(ctx, args, &mut running.aggregation);
@@ -230,7 +220,6 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     running.run(ctx)
 }
 
-/// FT.CURSOR.
 fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(running) = module::resume::<Running>(ctx) {
         return running.run(ctx);
@@ -266,7 +255,7 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
         _ => return Err(CmdError::Syntax),
     };
     if cluster::is_spread(ctx) {
-        // This refusal leaves the cursor as it is.
+        // Check this before the cursor is taken, so that an error does not delete the cursor.
         cluster::reachable(ctx)?;
     }
     let mut aggregation = take(ctx, id, CmdError::fixed("Cursor not found"))?;

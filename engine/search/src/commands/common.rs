@@ -1,10 +1,11 @@
 //! What the handlers share: finding an index, and the checks before it is used.
 
-use crate::catalog::{Catalog, Limits, SharedIndex};
+use crate::catalog::{Catalog, SharedIndex};
 use crate::schema::Schema;
 use dovetail_base::DbIndex;
 use dovetail_context::module::{state, state_changed};
 use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_seam::index::{Condition, DocSet, FieldIndex, Steps};
 
 /// The version of Redis that made search a part of the server.
 pub(super) const SINCE: &str = "8.0.0";
@@ -13,10 +14,10 @@ pub(super) const SINCE: &str = "8.0.0";
 pub(super) fn open(
     ctx: &Ctx<'_>,
     name: &[u8],
-    missing: impl FnOnce() -> CmdError,
+    missing: fn(&[u8]) -> CmdError,
 ) -> Result<SharedIndex, CmdError> {
-    let index = state::<Catalog>(ctx).borrow().find(name);
-    let index = index.ok_or_else(missing)?;
+    let index = state::<Catalog>(ctx).borrow().resolve(name);
+    let index = index.ok_or_else(|| missing(name))?;
     check_use(ctx, index.borrow().schema())?;
     index.borrow_mut().count_use(ctx.now.monotonic);
     Ok(index)
@@ -30,7 +31,8 @@ pub(super) fn check_use(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
     check_rights(ctx, schema, false)
 }
 
-/// Refuses a user who may not read all keys that can be documents, or may not change them if the command `deletes` them.
+/// Refuses a user who may not read all keys with the prefixes of `schema`. With `deletes`, the user must also be
+/// allowed to change them.
 pub(super) fn check_rights(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
     let keys = (DbIndex(0), &schema.prefixes[..]);
     let is_allowed = (ctx.user()).is_none_or(|it| it.may_use_prefixes(ctx.command, keys, deletes));
@@ -45,17 +47,19 @@ pub(super) fn no_such_index(name: &[u8]) -> CmdError {
 }
 
 /// The error of most other commands for an index that does not exist.
-pub(super) const fn unknown_index() -> CmdError {
-    CmdError::fixed("Unknown index name")
+pub(super) const UNKNOWN_INDEX: CmdError = CmdError::fixed("Unknown index name");
+/// The same error as FT.SPELLCHECK and FT.TAGVALS spell it.
+pub(super) const UNKNOWN_INDEX_CAPITAL: CmdError = CmdError::fixed("Unknown Index name");
+
+/// The documents that have exactly this word or tag.
+pub(super) fn documents_with(words: &dyn FieldIndex, word: &[u8]) -> DocSet {
+    let (word, mut found) = (Condition::Word(word.to_vec()), DocSet::new());
+    let _done = words.find(&word, &mut None, &mut { Steps::ALL }, &mut found);
+    found
 }
 
-/// The directives that queries need.
-pub(super) fn limits(ctx: &Ctx<'_>) -> Limits {
-    Limits::from(&ctx.config.search)
-}
-
-/// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. Nothing may be
-/// borrowed.
+/// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. The catalog
+/// and its indexes must not be borrowed.
 pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
     state::<Catalog>(ctx).borrow().save(ctx.keyspace);
     state_changed(ctx);

@@ -1,11 +1,12 @@
 //! The commands that define indexes, their aliases and their synonyms.
 //!
-//! The log and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made before.
+//! The log and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made
+//! before.
 
-use super::common::{self, SINCE, unknown_index};
+use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::{cluster, spelling};
 use crate::catalog::Catalog;
-use crate::schema::{Field, FieldKind, Schema};
+use crate::schema::{Field, Schema};
 use dovetail_base::DbIndex;
 use dovetail_context::module::{may_suspend, state, suspend};
 use dovetail_context::options::is;
@@ -29,7 +30,6 @@ const fn row(name: &'static str, arity: i16, cost: &'static str, flags: Flags) -
         .flags(flags)
 }
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     row("ft.create", -5, SCANS, GROW).doc(
         CREATE,
@@ -99,15 +99,8 @@ pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Whether the `error` of a shard says that it has made the change before.
 pub(super) fn says_unchanged(error: &[u8]) -> bool {
-    let mut known = [
-        INDEX_EXISTS,
-        NO_INDEX,
-        ALIAS_EXISTS,
-        NO_ALIAS,
-        "Duplicate field",
-    ]
-    .into_iter();
-    known.any(|it| error.starts_with(it.as_bytes()))
+    let known = [INDEX_EXISTS, NO_INDEX, ALIAS_EXISTS, NO_ALIAS];
+    known.iter().any(|it| error.starts_with(it.as_bytes())) || error.starts_with(b"Duplicate field")
 }
 
 /// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
@@ -128,18 +121,10 @@ fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
     Ok(())
 }
 
-/// Words that sound alike are not found. A primary or a file may still define such a field, or the whole index would be lost.
+/// PHONETIC is not implemented. It is accepted from a primary or the log all the same, because otherwise the whole
+/// index would be lost.
 fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
-    let is_phonetic = |it: &Field| {
-        matches!(
-            it.kind,
-            FieldKind::Text {
-                is_phonetic: true,
-                ..
-            }
-        )
-    };
-    if fields.iter().any(is_phonetic) && !ctx.replays_records() {
+    if fields.iter().any(Field::is_phonetic) && !ctx.replays_records() {
         return Err(CmdError::fixed("PHONETIC is not supported"));
     }
     Ok(())
@@ -158,7 +143,8 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     refuse_phonetic(ctx, &schema.fields)?;
     common::check_rights(ctx, &schema, schema.temporary_ms.is_some())?;
     if catalog.borrow().aliases.contains_key(name) {
-        // The new index hides the alias, and gets the queries of its users.
+        // The new index will get the queries for the alias of the same name. So the client must be allowed to use the
+        // alias's index.
         open_aliased(ctx, name)?;
     }
     let scans = !schema.options.skip_initial_scan;
@@ -167,7 +153,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let mut words = Options::from(args, 2);
     let scans = !words.take("SKIPINITIALSCAN");
     if !words.take("SCHEMA") {
@@ -179,11 +165,8 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut first = words;
     let path = first.next().ok_or(CmdError::fixed("No fields provided"))?;
     let name = first.take("AS").then(|| first.next()).flatten();
-    let is_known = index
-        .borrow()
-        .schema()
-        .field(name.unwrap_or(path))
-        .is_some();
+    let name = name.unwrap_or(path);
+    let is_known = index.borrow().schema().field(name).is_some();
     let catalog = state::<Catalog>(ctx);
     let schema = (index.borrow().schema()).with_fields(&mut words, &catalog.borrow().members);
     match schema.map_err(CmdError::text) {
@@ -199,18 +182,15 @@ fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(CmdError::Arity(ctx.command_name().into()));
+        return Err(ctx.arity_error());
     }
     let catalog = state::<Catalog>(ctx);
-    if catalog.borrow().find(args.get(1)).is_none() {
+    if catalog.borrow().resolve(args.get(1)).is_none() {
         return unchanged(ctx, CmdError::fixed(NO_INDEX));
     }
-    let index = common::open(ctx, args.get(1), unknown_index)?;
-    let (name, is_temporary) = {
-        let index = index.borrow();
-        let schema = index.schema();
-        (schema.name.clone(), schema.temporary_ms.is_some())
-    };
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    let name = index.borrow().schema().name.clone();
+    let is_temporary = index.borrow().schema().temporary_ms.is_some();
     let has = |option| args.try_get(2).is_some_and(|word| is(word, option));
     let deletes = match ctx.command_name().contains("dropindex") {
         true => has("DD"),
@@ -232,58 +212,47 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn add_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    check_alias(ctx, args)?;
-    if state::<Catalog>(ctx)
-        .borrow()
-        .aliases
-        .contains_key(args.get(1))
-    {
+    if check_alias(ctx, args)? {
         return unchanged(ctx, CmdError::fixed(ALIAS_EXISTS));
     }
     set_alias(ctx, args, "FT._ALIASADDIFNX")
 }
 
 fn update_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    check_alias(ctx, args)?;
-    if state::<Catalog>(ctx)
-        .borrow()
-        .aliases
-        .contains_key(args.get(1))
-    {
+    if check_alias(ctx, args)? {
         open_aliased(ctx, args.get(1))?;
     }
     set_alias(ctx, args, "FT.ALIASUPDATE")
 }
 
-/// Checks that word 1 may be an alias of the index that word 2 names.
-fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let unknown = || CmdError::fixed("Unknown index name (or name is an alias itself)");
-    common::open(ctx, args.get(2), unknown)?;
+/// Checks that word 1 may be an alias of the index that word 2 names. Returns whether that alias exists already.
+fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    const UNKNOWN: CmdError = CmdError::fixed("Unknown index name (or name is an alias itself)");
+    common::open(ctx, args.get(2), |_| UNKNOWN)?;
     let catalog = state::<Catalog>(ctx);
     if !catalog.borrow().has_index(args.get(2)) {
-        return Err(unknown());
+        return Err(UNKNOWN);
     }
-    // An index may be given the name of an alias, so a rewritten log can have them in this order.
+    // An index may be created with the name of an existing alias. A rewritten log then adds the alias after the index,
+    // so allow that.
     if catalog.borrow().has_index(args.get(1)) && !ctx.replays_records() {
         return Err(CmdError::fixed(
             "Alias conflicts with an existing index name",
         ));
     }
-    Ok(())
+    Ok(catalog.borrow().aliases.contains_key(args.get(1)))
 }
 
 /// Checks that the client may use the index to which an existing `alias` leads.
 fn open_aliased(ctx: &Ctx<'_>, alias: &[u8]) -> Outcome {
     let name = state::<Catalog>(ctx).borrow().aliases[alias].clone();
-    common::open(ctx, &name, unknown_index).map(drop)
+    common::open(ctx, &name, |_| UNKNOWN_INDEX).map(drop)
 }
 
 fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
     let (alias, name) = (args.get(1).to_vec(), args.get(2).to_vec());
-    state::<Catalog>(ctx)
-        .borrow_mut()
-        .aliases
-        .insert(alias, name);
+    let catalog = state::<Catalog>(ctx);
+    catalog.borrow_mut().aliases.insert(alias, name);
     changed(ctx, args, command)
 }
 
@@ -303,7 +272,7 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let mut schema = index.borrow().schema().clone();
     let mut words = Options::from(args, 3);
     let scans = !words.take("SKIPINITIALSCAN");
@@ -315,7 +284,7 @@ fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn dump_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let index = common::open(ctx, args.get(1), unknown_index)?;
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     let index = index.borrow();
     let synonyms = index.schema().synonyms.iter();
     ctx.reply.map(synonyms.len());

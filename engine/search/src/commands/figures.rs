@@ -11,7 +11,7 @@ use dovetail_seam::index::Sizes;
 pub(super) struct Figures {
     pub(super) documents: u64,
     pub(super) last_sequence: u64,
-    /// Of all fields but vectors and shapes; its records are those of all fields.
+    /// The words and bytes of all fields but vectors and shapes, and the records of all fields.
     pub(super) inverted: Sizes,
     /// The bytes of vectors, of shapes, of the table of documents, of the values for sorting, and of the table of keys.
     pub(super) bytes: [u64; 5],
@@ -24,7 +24,7 @@ pub(super) struct Figures {
     /// For each dialect, on how many nodes a query has used it.
     pub(super) dialects: [u64; 4],
     pub(super) uses: u64,
-    /// Those of the whole index, then those of each field.
+    /// The failures of the whole index, then those of each field.
     pub(super) failures: Vec<Failures>,
 }
 
@@ -38,17 +38,15 @@ impl Figures {
             let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
             inverted.records += records;
             match field.kind {
-                FieldKind::Vector { .. } => vectors += bytes,
+                FieldKind::Vector(..) => vectors += bytes,
                 FieldKind::Shape { .. } => shapes += bytes,
                 _ => inverted.bytes += bytes,
             }
             failures.push(index.failures(Some(position)).clone());
         }
         let [documents, sorted, table] = index.table_bytes().map(|bytes| bytes as u64);
-        let (keys, is_scanning) = (
-            ctx.keyspace.peek_db(ctx.db).len(),
-            index.scanned().is_some(),
-        );
+        let keys = ctx.keyspace.peek_db(ctx.db).len();
+        let is_scanning = index.scanned().is_some();
         let catalog = module::state::<Catalog>(ctx);
         let is_held_up = is_scanning && catalog.borrow().room.holds_up_scans(ctx.now.monotonic);
         Self {
@@ -66,7 +64,7 @@ impl Figures {
         }
     }
 
-    /// The counters that are added up, in the order in which they travel.
+    /// The counters that are added up over the shards, in their order in a shard's answer.
     fn sums(&mut self) -> impl Iterator<Item = &mut u64> {
         let single = [
             &mut self.documents,
@@ -94,7 +92,7 @@ impl Figures {
         }
     }
 
-    /// Adds the answer of a shard, if it is one.
+    /// Adds the answer of a shard. `None` if it has the wrong form.
     pub(super) fn add_answer(&mut self, answer: Value) -> Option<()> {
         let Value::Array(values) = answer else {
             return None;
@@ -108,7 +106,7 @@ impl Figures {
         for sum in self.sums() {
             *sum += number(values.next())?;
         }
-        // Each shard counts each query.
+        // Each shard counts every query, so take the maximum instead of the sum.
         self.uses = self.uses.max(number(values.next())?);
         let known = self.failures.len().max(values.len() / 3);
         self.failures.resize_with(known, Failures::default);

@@ -1,21 +1,22 @@
 //! The commands that show indexes and settings: FT.INFO, FT._LIST, FT.TAGVALS and FT.CONFIG.
 
-use super::cluster::{self, BAD_ANSWER, Kept, Step};
-use super::common::{self, SINCE, unknown_index};
+use super::cluster::{self, BAD_ANSWER};
+use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::figures::Figures;
+use super::turns::{self, Kept, Turn};
+use crate::arguments::whole_number;
 use crate::catalog::{CURSORS_MAX, Catalog, Failures};
 use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
-use crate::schema::{Field, FieldKind, Schema, whole_number};
+use crate::schema::{Field, FieldKind, Schema, surface_name};
 use crate::text::Language;
 use dovetail_base::number::parse_i64;
 use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
 use dovetail_context::module::state;
 use dovetail_context::options::is;
 use dovetail_context::rows::{UNORDERED, VARIES};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.info", -2, info)
         .of(Group::Search, SINCE, "O(K) for K fields")
@@ -43,7 +44,8 @@ pub(super) const SPECS: &[Spec] = &[
         ),
 ];
 
-/// Writes a name as Redis does here: as a simple string, unless that cannot hold it.
+/// Writes a name as Redis does in FT.INFO: as a simple string, or as a bulk string if it has a line break or is not
+/// UTF-8.
 fn name(reply: &mut Reply<'_>, text: impl AsRef<[u8]>) {
     match std::str::from_utf8(text.as_ref()) {
         Ok(text) if !text.contains(['\r', '\n']) => reply.simple(text),
@@ -91,7 +93,7 @@ impl<'m, 'r> Map<'m, 'r> {
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
-        let gathered = cluster::gather(ctx, "INFO", args, Some(unknown_index()))?;
+        let gathered = cluster::gather(ctx, "INFO", args, Some(UNKNOWN_INDEX))?;
         if let Some((answers, Some(index))) = gathered {
             let mut figures = Figures::default();
             for (_, answer) in answers {
@@ -100,7 +102,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             describe(ctx, index.borrow().schema(), figures);
         }
     } else if !cluster::is_behind(ctx) {
-        let index = common::open(ctx, args.get(1), unknown_index)?;
+        let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
         let figures = Figures::of(ctx, &index.borrow());
         describe(ctx, index.borrow().schema(), figures);
     }
@@ -108,14 +110,10 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// `INFO index`: the [`Figures`] of this shard.
-pub(super) fn info_part(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    _: &mut Kept,
-) -> Result<Step, CmdError> {
-    let index = common::open(ctx, args.get(1), unknown_index)?;
+pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
     Figures::of(ctx, &index.borrow()).answer(&mut ctx.reply);
-    Ok(Step::Done)
+    Ok(())
 }
 
 /// Writes the reply of FT.INFO.
@@ -132,7 +130,8 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
     (map.member("hash_indexing_failures")).unsigned(figures.failures[0].count);
     map.member("total_indexing_time").double(0.0);
     map.member("indexing").integer((figures.scans > 0).into());
-    // Keys come and go during a scan. Clients take 1 for its end.
+    // The share is only an estimate, because keys come and go. It stays below 1, which clients take for the end of the
+    // scan.
     let share = (figures.scanned as f64 / figures.keys.max(1) as f64).min(0.99);
     (map.member("percent_indexed")).double(if figures.scans > 0 { share } else { 1.0 });
     map.member("number_of_uses").unsigned(figures.uses);
@@ -155,19 +154,11 @@ fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
         (dialects.member(&format!("dialect_{dialect}"))).integer((seen > 0).into());
     }
     dialects.end();
-    failures(
-        map.member("Index Errors"),
-        &figures.failures[0],
-        figures.held_up > 0,
-    );
+    failures(&mut map, &figures.failures[0], figures.held_up > 0);
     map.member("field statistics").array(schema.fields.len());
-    for (position, field) in schema.fields.iter().enumerate() {
+    for (field, own) in schema.fields.iter().zip(&figures.failures[1..]) {
         let mut statistics = begin_field(map.reply, field);
-        failures(
-            statistics.member("Index Errors"),
-            &figures.failures[1 + position],
-            false,
-        );
+        failures(&mut statistics, own, false);
         statistics.end();
     }
     map.end();
@@ -204,19 +195,11 @@ fn attribute(reply: &mut Reply<'_>, field: &Field) {
     let mut map = begin_field(reply, field);
     map.name("type", field.kind.name());
     match field.kind {
-        FieldKind::Text { weight, .. } => map.member("WEIGHT").double(weight),
-        FieldKind::Tag { separator, .. } => map.name("SEPARATOR", separator.as_slice()),
+        FieldKind::Text(text) => map.member("WEIGHT").double(text.weight),
+        FieldKind::Tag(tags) => map.name("SEPARATOR", tags.separator.as_slice()),
         FieldKind::Numeric | FieldKind::Geo => {}
-        FieldKind::Shape { is_spherical } => {
-            map.name(
-                "coord_system",
-                if is_spherical { "SPHERICAL" } else { "FLAT" },
-            );
-        }
-        FieldKind::Vector {
-            algorithm,
-            settings,
-        } => {
+        FieldKind::Shape { is_spherical } => map.name("coord_system", surface_name(is_spherical)),
+        FieldKind::Vector(algorithm, settings) => {
             map.name("algorithm", algorithm.to_ascii_uppercase());
             map.name("data_type", name_of(COMPONENTS, &settings.component));
             map.member("dim").count(settings.dimension);
@@ -243,13 +226,12 @@ fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
     let (inverted, [vectors, shapes, documents, sorted, keys]) = (&figures.inverted, figures.bytes);
     let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
     let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
-    let mean = |sum: u64, count: u64| {
-        if count == 0 {
-            f64::NAN
-        } else {
-            sum as f64 / count as f64
-        }
+    let mean = |sum: u64, count: u64| match count {
+        0 => f64::NAN,
+        _ => sum as f64 / count as f64,
     };
+    let records_per_doc = mean(inverted.records, figures.documents);
+    let bytes_per_record = mean(inverted.bytes, inverted.records);
     map.member("num_docs").unsigned(figures.documents);
     map.member("max_doc_id").unsigned(figures.last_sequence);
     map.member("num_terms").unsigned(inverted.words);
@@ -267,14 +249,8 @@ fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
         ("text_overhead_sz_mb", 0.0),
         ("total_index_memory_sz_mb", megabytes(total)),
         ("geoshapes_sz_mb", megabytes(shapes)),
-        (
-            "records_per_doc_avg",
-            mean(inverted.records, figures.documents),
-        ),
-        (
-            "bytes_per_record_avg",
-            mean(inverted.bytes, inverted.records),
-        ),
+        ("records_per_doc_avg", records_per_doc),
+        ("bytes_per_record_avg", bytes_per_record),
         ("offsets_per_term_avg", 0.0),
         ("offset_bits_per_record_avg", 0.0),
     ] {
@@ -299,9 +275,9 @@ fn garbage(reply: &mut Reply<'_>) {
     map.end();
 }
 
-fn failures(reply: &mut Reply<'_>, failures: &Failures, waits_for_memory: bool) {
+fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool) {
     let last = failures.last.as_ref();
-    let mut map = Map::begin(reply);
+    let mut map = Map::begin(outer.member("Index Errors"));
     map.member("indexing failures").unsigned(failures.count);
     map.name("last indexing error", last.map_or("N/A", |it| &it.0));
     (map.member("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
@@ -312,24 +288,19 @@ fn failures(reply: &mut Reply<'_>, failures: &Failures, waits_for_memory: bool) 
 }
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if !cluster::is_spread(ctx) {
-        return list_part(ctx, args, &mut None).map(drop);
+    match cluster::is_spread(ctx) {
+        true => cluster::reply_union(ctx, "LIST", args, None, |to, index| name(to, index)),
+        false => turns::run(ctx, args, list_part),
     }
-    if let Some((answers, _)) = cluster::gather(ctx, "LIST", args, None)? {
-        let all = cluster::union(answers)?;
-        ctx.reply.set(all.len());
-        all.iter().for_each(|it| name(&mut ctx.reply, it));
-    }
-    Ok(())
 }
 
 /// `LIST ""`: the indexes of this node.
-pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Result<Step, CmdError> {
+pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Turn {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
     ctx.reply.set(catalog.names().len());
     catalog.names().for_each(|it| name(&mut ctx.reply, it));
-    Ok(Step::Done)
+    Ok(())
 }
 
 /// The names of the settings with their values.
@@ -356,10 +327,9 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let option = args.get(2);
     if is(args.get(1), "SET") {
         if args.len() > 4 {
-            return Err(CmdError::Arity(ctx.command_name().into()));
+            return Err(ctx.arity_error());
         }
-        let words = &mut Options::from(args, 3);
-        set(&mut ctx.config.search, option, words).map_err(CmdError::fixed)?;
+        set(&mut ctx.config.search, option, args.try_get(3)).map_err(CmdError::fixed)?;
         ctx.reply.ok();
         return Ok(());
     }
@@ -383,10 +353,10 @@ fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-fn set(config: &mut Search, option: &[u8], words: &mut Options<'_>) -> Result<(), &'static str> {
-    let value = words.peek().unwrap_or_default();
-    let mut from = |least| whole_number(words, least..=usize::MAX).map(|it| it as u64);
-    let mut most = || match parse_i64(value) {
+fn set(config: &mut Search, option: &[u8], word: Option<&[u8]>) -> Result<(), &'static str> {
+    let value = word.unwrap_or_default();
+    let from = |least| whole_number(word, least..=usize::MAX).map(|it| it as u64);
+    let most = || match parse_i64(value) {
         Some(..0) => Ok(-1),
         _ => from(0).map(u64::cast_signed),
     };

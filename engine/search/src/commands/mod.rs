@@ -13,6 +13,7 @@
 //! | `suggest` | SUG* |
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
 //! | `figures` | the counters of INFO |
+//! | `turns` | how a request spreads its work over several turns |
 //! | `common` | what the handlers share |
 
 mod aggregate;
@@ -27,6 +28,7 @@ mod search;
 mod spelling;
 mod suggest;
 mod tags;
+mod turns;
 
 use dovetail_context::Spec;
 

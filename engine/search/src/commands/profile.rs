@@ -1,16 +1,17 @@
 //! FT.PROFILE: a search or an aggregation, followed by the work that it has done.
 
 use super::aggregate::Running;
+use super::cluster;
 use super::common::SINCE;
-use super::{cluster, search};
-use crate::matching::{Search, named};
+use super::search::Job;
+use super::turns::{Kept, Turn, pause, resumed};
+use crate::matching::{Search, begin_profile, named};
 use dovetail_context::options::is;
 use dovetail_context::rows::VARIES;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::Progress;
 
-/// The row of the command.
 pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
     .of(
         Group::Search,
@@ -25,12 +26,10 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
     )];
 
 fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let is_search = is(args.get(2), "search");
-    if !is_search && !is(args.get(2), "aggregate") {
+    if !is(args.get(2), "search") && !is(args.get(2), "aggregate") {
         return Err(CmdError::fixed("No `SEARCH` or `AGGREGATE` provided"));
     }
-    let is_limited = is(args.get(3), "limited");
-    let query_at = 4 + usize::from(is_limited);
+    let query_at = 4 + usize::from(is_limited(args));
     if !is(args.get(query_at - 1), "query") {
         return Err(CmdError::fixed("The QUERY keyword is expected"));
     }
@@ -42,41 +41,37 @@ fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "ERR FT.PROFILE is not supported in a cluster with several shards",
         ));
     }
-    if cluster::is_behind(ctx) {
-        return Ok(());
-    }
-    if !is_search {
-        return aggregate(ctx, args, query_at, is_limited);
-    }
-    if let Some(search) = search::run(ctx, args, query_at, true)? {
-        write(ctx, &search, &[], is_limited);
-    }
-    Ok(())
+    cluster::run_alone(ctx, args, part)
 }
 
-fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>, query_at: usize, is_limited: bool) -> Outcome {
-    let mut running = match module::resume::<Running>(ctx) {
-        Some(running) => running,
-        None => Running::start(ctx, args, query_at)?,
-    };
+fn is_limited(args: &Args<'_>) -> bool {
+    is(args.get(3), "limited")
+}
+
+fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let query_at = 4 + usize::from(is_limited(args));
+    if is(args.get(2), "search") {
+        let mut job = Job::run(ctx, args, query_at, None, kept)?;
+        job.page.finish(job.search.hits(), true, &mut ctx.reply);
+        write(ctx, &job.search, &[], is_limited(args));
+        return Ok(());
+    }
+    let mut running = resumed(kept).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor")),
         None => running.advance(ctx),
     };
     match progress {
-        Ok(Progress::More) => {
-            module::suspend(ctx, running);
-            return Ok(());
-        }
+        Ok(Progress::More) => return pause(kept, running),
         Ok(Progress::Done) => {
             running.page.reply(true, &mut ctx.reply);
             let stages: Vec<_> = running.aggregation.stages().collect();
-            write(ctx, &running.aggregation.search, &stages, is_limited);
+            write(ctx, &running.aggregation.search, &stages, is_limited(args));
         }
         Err(_) => {}
     }
     running.discard(ctx);
-    progress.map(drop)
+    Ok(progress.map(drop)?)
 }
 
 /// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its turns.
@@ -98,15 +93,11 @@ fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited:
     search.profile(is_limited, reply);
     list("Result processors profile", 1 + stages.len(), reply);
     for (name, counter) in [("Index", search.hits())].iter().chain(stages) {
-        reply.map(2);
-        ["Type", name, "Counter"]
-            .iter()
-            .for_each(|it| reply.simple(it));
-        reply.unsigned(*counter);
+        begin_profile(name, *counter, 0, 0, reply);
     }
 }
 
-/// Begins a pair of the profile. In RESP2 it is an array of the name and so many `values`.
+/// Begins a pair of the profile. In RESP2 the pair is an array of the name and `values` more elements.
 fn section(name: &str, values: usize, reply: &mut Reply<'_>) {
     if !reply.is_resp3() {
         reply.array(1 + values);

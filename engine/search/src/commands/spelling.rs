@@ -1,24 +1,27 @@
 //! The commands for spelling: FT.SPELLCHECK, and those for its dictionaries.
 
-use super::cluster::{self, Answers, BAD_ANSWER, Kept, Step};
-use super::common::{self, SINCE};
+use super::cluster::{self, Answers, BAD_ANSWER};
+use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
+use super::turns::{self, Kept, Turn, pause, resumed};
+use crate::arguments::whole_number;
 use crate::catalog::{Catalog, Index, SharedIndex};
-use crate::matching::SLICE;
+use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
-use dovetail_context::options::integer_within;
 use dovetail_context::rows::GROW;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
 use dovetail_resp::{Args, Reply, Value};
-use dovetail_seam::index::{Condition, DocSet, Pattern, Progress, Resume, Steps, TextFields, Word};
+use dovetail_seam::index::{
+    Condition, FieldIndex, Pattern, Progress, Resume, Steps, TextFields, Word,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
+const BAD_DISTANCE: &str = "bad distance given, distance must be a natural number between 1 to 4";
 const PER_WORD: &str = "O(N) for N words";
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.spellcheck", -3, check)
         .of(Group::Search, SINCE, "O(N) for N words in the index and in the included dictionaries")
@@ -41,21 +44,15 @@ pub(super) const SPECS: &[Spec] = &[
         .doc("dictionary", "Returns the words of a dictionary."),
 ];
 
-/// The words of a dictionary.
 type Dictionary = BTreeSet<Vec<u8>>;
 
 /// Calls `change` with each word of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
     let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
-    let mut words = state
-        .borrow_mut()
-        .dictionaries
-        .remove(name)
-        .unwrap_or_default();
-    let count = args
-        .iter_from(2)
-        .filter(|word| change(&mut words, word))
-        .count();
+    let words = state.borrow_mut().dictionaries.remove(name);
+    let mut words = words.unwrap_or_default();
+    let changes = args.iter_from(2).filter(|it| change(&mut words, it));
+    let count = changes.count();
     if !words.is_empty() {
         state.borrow_mut().dictionaries.insert(name.to_vec(), words);
     }
@@ -81,26 +78,21 @@ pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     match cluster::is_spread(ctx) {
-        true => cluster::reply_union(ctx, "DICTDUMP", args, None),
-        false => dump_part(ctx, args, &mut None).map(drop),
+        true => cluster::reply_union(ctx, "DICTDUMP", args, None, |to, word| to.bulk(word)),
+        false => turns::run(ctx, args, dump_part),
     }
 }
 
 /// `DICTDUMP dictionary`: the words on this node.
-pub(super) fn dump_part(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    _: &mut Kept,
-) -> Result<Step, CmdError> {
+pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
     let words = catalog.dictionaries.get(args.get(1));
     ctx.reply.set(words.map_or(0, Dictionary::len));
-    words
-        .into_iter()
-        .flatten()
-        .for_each(|word| ctx.reply.bulk(word));
-    Ok(Step::Done)
+    for word in words.into_iter().flatten() {
+        ctx.reply.bulk(word);
+    }
+    Ok(())
 }
 
 /// The options of FT.SPELLCHECK.
@@ -120,24 +112,15 @@ impl<'a> Options<'a> {
             distance: 1,
             ..Self::default()
         };
-        let up_to_four = |word| u8::try_from(integer_within(word, 1, 4).ok()?).ok();
+        let up_to_four = |word| u8::try_from(whole_number(word, 1..=4).ok()?).ok();
         let mut words = args.iter_from(3);
         while let Some(word) = words.next() {
             match word.to_ascii_uppercase().as_slice() {
-                b"DISTANCE" => {
-                    let word = words
-                        .next()
-                        .ok_or("DISTANCE arg is given but no DISTANCE comes after")?;
-                    options.distance = up_to_four(word).ok_or(
-                        "bad distance given, distance must be a natural number between 1 to 4",
-                    )?;
+                b"DISTANCE" if words.len() == 0 => {
+                    return Err("DISTANCE arg is given but no DISTANCE comes after".into());
                 }
-                b"DIALECT" => {
-                    let dialect = words.next().and_then(up_to_four);
-                    options.dialect = Some(
-                        dialect.ok_or("DIALECT requires a non negative integer >=1 and <= 4")?,
-                    );
-                }
+                b"DISTANCE" => options.distance = up_to_four(words.next()).ok_or(BAD_DISTANCE)?,
+                b"DIALECT" => options.dialect = Some(up_to_four(words.next()).ok_or(BAD_DIALECT)?),
                 b"TERMS" => {
                     let pair = words.next().zip(words.next());
                     let (how, name) =
@@ -178,55 +161,38 @@ struct Check {
     missing: Vec<Vec<u8>>,
     /// The number of documents.
     total: u64,
-    /// The number of words that are done, and how far the next one is.
+    /// The number of `words` whose search is done, and where the search for the next one continues.
     done: usize,
     from: Resume,
 }
 
 impl Check {
-    /// Adds the words in `node` that are not `known`.
+    /// Adds the words below `node` for which `is_known` is false.
     fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
         self.seen += 1;
-        match &node.test {
-            Test::Word {
-                pattern: Pattern::Exact(word),
-                fields,
-            } if !is_known(word) => {
-                let (word, fields, similar) = (word.clone(), *fields, BTreeMap::new());
-                self.words.push(Unknown {
-                    position: self.seen,
-                    word,
-                    fields,
-                    similar,
-                });
-            }
-            Test::And { all, .. } | Test::Or(all) => {
-                all.iter().for_each(|it| self.add(it, is_known))
-            }
-            Test::Not(node) | Test::Optional(node) => self.add(node, is_known),
-            _ => {}
+        if let Test::Word(Pattern::Exact(word), fields) = &node.test
+            && !is_known(word)
+        {
+            self.words.push(Unknown {
+                position: self.seen,
+                word: word.clone(),
+                fields: *fields,
+                similar: BTreeMap::new(),
+            });
         }
+        node.parts().iter().for_each(|it| self.add(it, is_known));
     }
 
     /// Looks for similar words in the index.
     fn advance(&mut self, index: &Index, distance: u8, mut steps: Steps) -> Progress {
-        while let Some(Unknown {
-            word,
-            fields,
-            similar,
-            ..
-        }) = self.words.get_mut(self.done)
-        {
-            let pattern = Pattern::Fuzzy(word.clone(), distance);
-            let progress = index
-                .text()
-                .words(&pattern, &mut self.from, &mut steps, &mut |found| {
-                    match documents_with(index, found, *fields) {
-                        0 => None,
-                        count => similar.insert(found.text.to_vec(), count),
-                    };
-                    ControlFlow::Continue(())
-                });
+        while let Some(unknown) = self.words.get_mut(self.done) {
+            let (text, pattern) = (index.text(), Pattern::Fuzzy(unknown.word.clone(), distance));
+            let progress = text.words(&pattern, &mut self.from, &mut steps, &mut |found| {
+                if let count @ 1.. = count_documents(text, found, unknown.fields) {
+                    unknown.similar.insert(found.text.to_vec(), count);
+                }
+                ControlFlow::Continue(())
+            });
             if progress == Progress::More {
                 return progress;
             }
@@ -251,21 +217,25 @@ impl Check {
         }
     }
 
-    /// The check of a cluster. A word is unknown, and a dictionary missing, if all shards say so.
+    /// Merges the answers of the shards. A word is unknown, or a dictionary missing, only if all shards say so.
     fn merged(answers: Answers) -> Option<Self> {
         let (mut check, shards) = (Self::default(), answers.len());
         let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
-        let mut missing = BTreeMap::<_, BTreeSet<_>>::new();
-        for (shard, answer) in &answers {
+        let mut missing: Option<Dictionary> = None;
+        for (_, answer) in &answers {
             let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
             else {
                 return None;
             };
             check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
+            let mut lacking = Dictionary::new();
             for name in names {
                 let Value::Bulk(name) = name else { return None };
-                missing.entry(name).or_default().insert(shard);
+                if missing.as_ref().is_none_or(|it| it.contains(name)) {
+                    lacking.insert(name.clone());
+                }
             }
+            missing = Some(lacking);
             for one in unknown {
                 let [Value::Integer(position), Value::Bulk(word), pairs @ ..] = elements(one)?
                 else {
@@ -282,23 +252,23 @@ impl Check {
                 }
             }
         }
-        missing.retain(|_, lacking| lacking.len() == shards);
-        check.missing = missing.into_keys().cloned().collect();
-        words.retain(|_, it| it.0 == shards);
-        let words = words
-            .into_iter()
-            .map(|((position, word), (_, similar))| Unknown {
-                position,
-                word: word.clone(),
-                fields: TextFields::MAX,
-                similar,
-            });
-        check.words = words.collect();
+        check.missing.extend(missing.into_iter().flatten());
+        for ((position, word), (votes, similar)) in words {
+            if votes == shards {
+                check.words.push(Unknown {
+                    position,
+                    word: word.clone(),
+                    fields: TextFields::MAX,
+                    similar,
+                });
+            }
+        }
         Some(check)
     }
 
     /// Replies with the similar words, the most frequent first.
-    fn reply(self, reply: &mut Reply<'_>, shows_counts: bool) -> Outcome {
+    fn reply(self, args: &Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+        let shows_counts = Options::read(args).map_err(CmdError::text)?.shows_counts;
         if let Some(name) = self.missing.first() {
             let text = format!("Dict does not exist: {}", name.escape_ascii());
             return Err(CmdError::text(text));
@@ -307,17 +277,14 @@ impl Check {
         let is_resp3 = reply.is_resp3();
         if is_resp3 {
             reply.map(1 + usize::from(shows_counts));
-            if shows_counts {
-                reply.simple("total_docs");
-                reply.unsigned(total);
-            }
-            reply.simple("results");
-            reply.map(self.words.len());
         } else {
             reply.array(self.words.len() + usize::from(shows_counts));
-            if shows_counts {
-                reply.unsigned(total);
-            }
+        }
+        if shows_counts {
+            named("total_docs", reply).unsigned(total);
+        }
+        if is_resp3 {
+            named("results", reply).map(self.words.len());
         }
         let whole = if shows_counts { 1 } else { total.max(1) };
         for unknown in self.words {
@@ -352,22 +319,14 @@ fn elements(value: &Value) -> Option<&[Value]> {
 }
 
 /// The number of documents that have `word` in one of `fields`; 0 for a stem.
-fn documents_with(index: &Index, word: Word<'_>, fields: TextFields) -> u64 {
+fn count_documents(text: &dyn FieldIndex, word: Word<'_>, fields: TextFields) -> u64 {
     if !is_plain_word(word.text) {
         return 0;
     } else if fields == TextFields::MAX {
         return word.documents;
     }
-    let (text, mut all, mut steps) = (index.text(), DocSet::new(), Steps::ALL);
-    let _done = text.find(
-        &Condition::Word(word.text.to_vec()),
-        &mut None,
-        &mut steps,
-        &mut all,
-    );
-    let occurrences = all
-        .iter()
-        .filter_map(|doc| text.occurrences(doc, word.id, None));
+    let all = common::documents_with(text, word.text).into_iter();
+    let occurrences = all.filter_map(|doc| text.occurrences(doc, word.id, None));
     occurrences.filter(|it| it.fields & fields != 0).count() as u64
 }
 
@@ -400,93 +359,54 @@ fn begin(
     };
     let (included, excluded) = (existing(&options.included), existing(&options.excluded));
     check.add(&query::parse(query, &reading)?.root, &|word| {
+        let mut excluded = excluded.iter().copied().flatten();
         index.text().estimate(&Condition::Word(word.to_vec())) > 0
-            || excluded
-                .iter()
-                .copied()
-                .flatten()
-                .any(|it| *lower(it) == *word)
+            || excluded.any(|it| *lower(it) == *word)
     });
     for Unknown { word, similar, .. } in &mut check.words {
         let pattern = Pattern::Fuzzy(word.clone(), options.distance);
         let is_near = selector(&pattern);
-        let near = included
-            .iter()
-            .copied()
-            .flatten()
-            .filter(|it| is_near(&lower(it)));
+        let included = included.iter().copied().flatten();
+        let near = included.filter(|it| is_near(&lower(it)));
         similar.extend(near.map(|it| (it.to_vec(), 0)));
     }
     Ok(check)
 }
 
-const fn unknown_index() -> CmdError {
-    CmdError::fixed("Unknown Index name")
-}
-
 fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let done = if cluster::is_spread(ctx) {
-        let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(unknown_index()))?;
-        let merged = gathered.map(|(answers, _)| Check::merged(answers).ok_or(BAD_ANSWER));
-        merged.transpose()?
-    } else if cluster::is_behind(ctx) {
-        None
-    } else {
-        let mut kept = module::resume::<Kept>(ctx).flatten();
-        let done = check_here(ctx, args, &mut kept)?;
-        if done.is_none() {
-            module::suspend(ctx, kept);
-        }
-        done
-    };
-    done.map_or(Ok(()), |check| {
-        let options = Options::read(args).map_err(CmdError::text)?;
-        check.reply(&mut ctx.reply, options.shows_counts)
+    if !cluster::is_spread(ctx) {
+        return cluster::run_alone(ctx, args, |ctx, args, kept| {
+            Ok(check_here(ctx, args, kept)?.reply(args, &mut ctx.reply)?)
+        });
+    }
+    let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(UNKNOWN_INDEX_CAPITAL))?;
+    gathered.map_or(Ok(()), |(answers, _)| {
+        let check = Check::merged(answers).ok_or(BAD_ANSWER)?;
+        check.reply(args, &mut ctx.reply)
     })
 }
 
 /// `SPELLCHECK index query ...`: see [`Check::answer`].
-pub(super) fn check_part(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    kept: &mut Kept,
-) -> Result<Step, CmdError> {
-    let Some(check) = check_here(ctx, args, kept)? else {
-        return Ok(Step::UsedUp);
-    };
-    check.answer(&mut ctx.reply);
-    Ok(Step::Done)
+pub(super) fn check_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    check_here(ctx, args, kept)?.answer(&mut ctx.reply);
+    Ok(())
 }
 
 /// Does a slice of the check with the documents of this node, and returns it when it is done.
-fn check_here(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    kept: &mut Kept,
-) -> Result<Option<Check>, CmdError> {
-    let shared = common::open(ctx, args.get(1), unknown_index)?;
-    let index = shared.borrow();
-    let options = Options::read(args).map_err(CmdError::text)?;
-    let earlier = kept
-        .take()
-        .and_then(|it| it.downcast::<(SharedIndex, Check)>().ok());
-    let mut check = match earlier {
-        Some(earlier) if Rc::ptr_eq(&earlier.0, &shared) => earlier.1,
+fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check> {
+    let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+    let (index, options) = (shared.borrow(), Options::read(args)?);
+    let mut check = match resumed::<(SharedIndex, Check)>(kept) {
+        Some((earlier, check)) if Rc::ptr_eq(&earlier, &shared) => check,
         _ => {
             let state = module::state::<Catalog>(ctx);
-            let (query, dialect) = (args.get(2), common::limits(ctx).default_dialect);
-            begin(&state.borrow(), &index, query, &options, dialect).map_err(CmdError::text)?
+            let dialect = default_dialect(&ctx.config.search);
+            begin(&state.borrow(), &index, args.get(2), &options, dialect)?
         }
     };
-    let steps = if module::may_suspend(ctx) {
-        SLICE
-    } else {
-        Steps::ALL
-    };
-    if check.advance(&index, options.distance, steps) == Progress::More {
-        *kept = Some(Box::new((Rc::clone(&shared), check)));
-        return Ok(None);
+    if check.advance(&index, options.distance, turns::steps(ctx)) == Progress::More {
+        return pause(kept, (Rc::clone(&shared), check));
     }
     check.total = index.counted_docs();
-    Ok(Some(check))
+    Ok(check)
 }

@@ -1,9 +1,10 @@
 //! The commands for suggestions: FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN.
 
 use super::common::SINCE;
+use crate::arguments::{ABSENT, whole_number};
 use crate::suggestions::{Suggestions, characters};
 use dovetail_context::collections::{notify_write, read, read_number};
-use dovetail_context::options::{double, integer, is};
+use dovetail_context::options::{double, is};
 use dovetail_context::rows::{DELETE, FAST_READ, GROW, READ, UPDATE};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, module};
 use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses};
@@ -11,11 +12,9 @@ use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::{Args, Reply};
 
 const LOGARITHMIC: &str = "O(log(N)) for N suggestions";
-const NO_VALUE: &str = "Expected an argument, but none provided";
 /// The most characters in a prefix.
 const PREFIX_MAX: usize = 99;
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.sugadd", -4, add)
         .of(Group::Search, SINCE, LOGARITHMIC)
@@ -61,7 +60,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         if is(word, "INCR") {
             increments = true;
         } else if is(word, "PAYLOAD") {
-            let missing = || CmdError::text(format!("Invalid payload: {NO_VALUE}"));
+            let missing = || CmdError::text(format!("Invalid payload: {ABSENT}"));
             payload = words.next().ok_or_else(missing)?;
         } else {
             return Err(CmdError::quoting("Unknown argument `", word, "`"));
@@ -97,15 +96,6 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The number after MAX.
-fn most_of(word: Option<&[u8]>) -> Result<usize, &'static str> {
-    let number = integer(word.ok_or(NO_VALUE)?);
-    match number.map_err(|_| "Could not convert argument to expected type")? {
-        most @ 1..=0xffff_ffff => Ok(most.try_into().unwrap_or(usize::MAX)),
-        _ => Err("Value is outside acceptable bounds"),
-    }
-}
-
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut is_fuzzy, mut with_scores, mut with_payloads, mut most) = (false, false, false, 5);
     let mut words = args.iter_from(3);
@@ -116,7 +106,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             b"WITHPAYLOADS" => with_payloads = true,
             b"MAX" => {
                 let refusal = |why| CmdError::text(format!("MAX: {why}"));
-                most = most_of(words.next()).map_err(refusal)?;
+                most = whole_number(words.next(), 1..=0xffff_ffff).map_err(refusal)?;
             }
             _ => return Err(CmdError::quoting("Unrecognized argument: ", word, "")),
         }

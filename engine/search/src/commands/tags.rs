@@ -1,17 +1,15 @@
 //! FT.TAGVALS, which collects the tags of a field in slices.
 
-use super::cluster::{self, Kept, Step};
-use super::common;
+use super::cluster;
+use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
+use super::turns::{self, Kept, Turn, pause, resumed};
 use crate::catalog::SharedIndex;
-use crate::matching::SLICE;
+use crate::matching::Rows;
 use crate::schema::FieldKind;
-use dovetail_context::module::{may_suspend, resume, suspend};
 use dovetail_context::{CmdError, Ctx, Outcome};
-use dovetail_resp::{Args, Protocol, Reply, ReplyBuf};
-use dovetail_seam::index::{Condition, DocSet, FieldIndex, Pattern, Progress, Resume, Steps, Word};
+use dovetail_resp::{Args, Protocol, Reply};
+use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, Word};
 use std::ops::ControlFlow;
-
-const NO_INDEX: CmdError = CmdError::fixed("Unknown Index name");
 
 /// A walk over the tags of a field.
 struct Walk {
@@ -19,26 +17,22 @@ struct Walk {
     field: usize,
     from: Resume,
     /// The tags so far, as the reply will have them.
-    written: ReplyBuf,
-    count: usize,
+    written: Rows,
 }
 
 impl Walk {
     fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
-        let index = common::open(ctx, args.get(1), || NO_INDEX)?;
+        let index = common::open(ctx, args.get(1), |_| NO_INDEX)?;
         let field = match index.borrow().schema().field(args.get(2)) {
-            Some((position, field)) if matches!(field.kind, FieldKind::Tag { .. }) => position,
+            Some((position, field)) if matches!(field.kind, FieldKind::Tag(_)) => position,
             Some(_) => return Err(CmdError::fixed("Not a tag field")),
             None => return Err(CmdError::fixed("No such field")),
         };
-        let mut written = ReplyBuf::new();
-        written.limit(ctx.reply.buf.most().max(1));
         Ok(Self {
             index,
             field,
             from: None,
-            written,
-            count: 0,
+            written: Rows::new(&ctx.reply),
         })
     }
 
@@ -47,63 +41,41 @@ impl Walk {
         if index.is_dropped() {
             return Err(NO_INDEX);
         }
-        let mut reply = Reply {
-            buf: &mut self.written,
-            protocol: Protocol::Resp2,
+        let Some(tags) = index.field_index(self.field) else {
+            return Ok(Progress::Done);
         };
-        let all = Pattern::Prefix(Vec::new());
-        Ok(index
-            .field_index(self.field)
-            .map_or(Progress::Done, |tags| {
-                tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
-                    if is_shown(tag, tags, index.hidden()) {
-                        reply.bulk(tag.text);
-                        self.count += 1;
-                    }
-                    ControlFlow::Continue(())
-                })
-            }))
+        let (buf, protocol) = (&mut self.written.buf, Protocol::Resp2);
+        let (mut reply, all) = (Reply { buf, protocol }, Pattern::Prefix(Vec::new()));
+        Ok(tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
+            if is_shown(tag, tags, index.hidden()) {
+                reply.bulk(tag.text);
+                self.written.len += 1;
+            }
+            ControlFlow::Continue(())
+        }))
     }
 }
 
 /// Whether a document that is not `hidden` has the tag.
 fn is_shown(tag: Word<'_>, tags: &dyn FieldIndex, hidden: &DocSet) -> bool {
-    tag.documents > hidden.len() || {
-        let (word, mut found, mut steps) = (
-            Condition::Word(tag.text.to_vec()),
-            DocSet::new(),
-            Steps::ALL,
-        );
-        let _is_done = tags.find(&word, &mut None, &mut steps, &mut found);
-        !found.is_subset(hidden)
-    }
+    tag.documents > hidden.len() || !common::documents_with(tags, tag.text).is_subset(hidden)
 }
 
-/// The handler.
+/// FT.TAGVALS.
 pub(super) fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    if cluster::is_spread(ctx) {
-        cluster::reply_union(ctx, "TAGVALS", args, Some(NO_INDEX))?;
-    } else if !cluster::is_behind(ctx) {
-        let mut kept: Kept = resume(ctx).flatten();
-        if matches!(part(ctx, args, &mut kept)?, Step::UsedUp) {
-            suspend(ctx, kept);
-        }
+    match cluster::is_spread(ctx) {
+        true => cluster::reply_union(ctx, "TAGVALS", args, Some(NO_INDEX), |to, tag| to.bulk(tag)),
+        false => cluster::run_alone(ctx, args, part),
     }
-    Ok(())
 }
 
 /// `TAGVALS index field`: the tags on this node.
-pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Result<Step, CmdError> {
-    let mut walk = match kept.take().and_then(|it| it.downcast::<Walk>().ok()) {
-        Some(walk) => walk,
-        None => Box::new(Walk::begin(ctx, args)?),
-    };
-    let steps = if may_suspend(ctx) { SLICE } else { Steps::ALL };
-    if walk.collect_some(steps)? == Progress::More {
-        *kept = Some(walk);
-        return Ok(Step::UsedUp);
+pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
+    if walk.collect_some(turns::steps(ctx))? == Progress::More {
+        return pause(kept, walk);
     }
-    ctx.reply.set(walk.count);
-    ctx.reply.buf.append(&mut walk.written);
-    Ok(Step::Done)
+    ctx.reply.set(walk.written.len);
+    ctx.reply.buf.append(&mut walk.written.buf);
+    Ok(())
 }

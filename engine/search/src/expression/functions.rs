@@ -8,13 +8,12 @@ use std::ops::RangeInclusive;
 
 /// The longest text that `format` makes. No other function makes a text much longer than its arguments.
 const TEXT_MAX: usize = 4 << 20;
-/// `split` ignores the parts after so many.
+/// The most parts that `split` returns.
 const PARTS_MAX: usize = 1024;
 
 /// A value, or the text of an error.
 type Outcome = Result<Value, String>;
 
-/// A function.
 #[derive(Debug)]
 pub(super) struct Function {
     name: &'static str,
@@ -24,27 +23,24 @@ pub(super) struct Function {
 /// What a function computes.
 #[derive(Debug)]
 enum Body {
-    /// Of a number; NaN for anything else.
+    /// A function of one number. Any other argument gives NaN.
     Math(fn(f64) -> f64),
-    /// Of a time since 1970; null for anything else.
+    /// A function of a Unix time that is not negative. Any other argument gives null.
     Time(fn(Date) -> i64),
-    /// Of so many arguments.
+    /// A function whose number of arguments is in this range.
     Any(RangeInclusive<usize>, fn(&Call<'_>) -> Outcome),
 }
 
-/// A row for [`Body::Math`].
 const fn math(name: &'static str, compute: fn(f64) -> f64) -> Function {
     let body = Body::Math(compute);
     Function { name, body }
 }
 
-/// A row for [`Body::Time`].
 const fn of_time(name: &'static str, compute: fn(Date) -> i64) -> Function {
     let body = Body::Time(compute);
     Function { name, body }
 }
 
-/// A row for [`Body::Any`].
 const fn any(
     name: &'static str,
     counts: RangeInclusive<usize>,
@@ -119,10 +115,8 @@ impl Function {
         match &self.body {
             Body::Math(compute) => Ok(Value::Number(values[0].number().map_or(f64::NAN, compute))),
             Body::Time(compute) => {
-                let date = values[0]
-                    .number()
-                    .filter(|it| *it >= 0.0)
-                    .and_then(Date::at);
+                let seconds = values[0].number().filter(|it| *it >= 0.0);
+                let date = seconds.and_then(Date::at);
                 Ok(date.map_or(Value::Null, |date| Value::Number(compute(date) as f64)))
             }
             Body::Any(_, compute) => compute(&Call { name, values }),
@@ -130,7 +124,6 @@ impl Function {
     }
 }
 
-/// The arguments of a call.
 struct Call<'c> {
     name: &'static str,
     values: &'c [Value],
@@ -211,12 +204,12 @@ fn contains(call: &Call<'_>) -> Outcome {
     Ok(Value::Number(count))
 }
 
-/// Some bytes of a text. A negative start counts from the end; a negative count leaves out so many at the end.
+/// `substr(text, start, count)`. A negative `start` counts from the end. A negative `count` is the number of bytes that
+/// are left out at the end.
 fn substr(call: &Call<'_>) -> Outcome {
     let (from, count) = (call.integer(1)?, call.integer(2)?);
-    let text = call
-        .text(0)
-        .map_err(|_| "Invalid type for substr. Expected string")?;
+    let text = call.text(0);
+    let text = text.map_err(|_| "Invalid type for substr. Expected string")?;
     let cut = |text: &[u8], at: i64| {
         let distance = usize::try_from(at.unsigned_abs()).unwrap_or(usize::MAX);
         match at < 0 {
@@ -239,14 +232,11 @@ fn format(call: &Call<'_>) -> Outcome {
         }
         match *pattern.next().ok_or("Bad format string!")? {
             b'%' => text.push(b'%'),
-            letter => match values
-                .next()
-                .ok_or("Not enough arguments for format")?
-                .plain()
-            {
+            letter => match values.next().map(Value::plain) {
+                None => return Err("Not enough arguments for format".into()),
                 _ if letter != b's' => return Err("Unknown format specifier passed".into()),
-                Value::Null => text.extend_from_slice(b"(null)"),
-                value => text.extend_from_slice(&value.to_text()),
+                Some(Value::Null) => text.extend_from_slice(b"(null)"),
+                Some(value) => text.extend_from_slice(&value.to_text()),
             },
         }
         if text.len() > TEXT_MAX {
@@ -266,10 +256,8 @@ fn split(call: &Call<'_>) -> Outcome {
         move |byte: &u8| set[usize::from(*byte)]
     };
     let text = call.text(0)?;
-    let (separates, is_stripped) = (
-        set_of(call.text_or(1, b",")?),
-        set_of(call.text_or(2, b" ")?),
-    );
+    let separates = set_of(call.text_or(1, b",")?);
+    let is_stripped = set_of(call.text_or(2, b" ")?);
     let parts = text.split(separates).filter_map(|part| {
         let first = part.iter().position(|byte| !is_stripped(byte))?;
         let last = part.iter().rposition(|byte| !is_stripped(byte))?;
@@ -321,8 +309,7 @@ fn geodistance(call: &Call<'_>) -> Outcome {
         [x, y, to_x, to_y] => (of_numbers(x, y), of_numbers(to_x, to_y)),
         _ => (None, None),
     };
-    let metres = from
-        .zip(to)
-        .map_or(f64::NAN, |(from, to)| places::metres(from, to));
+    let ends = from.zip(to);
+    let metres = ends.map_or(f64::NAN, |(from, to)| places::metres(from, to));
     Ok(Value::Number((metres * 100.0).round() / 100.0))
 }

@@ -49,28 +49,13 @@ impl Expression {
         &self.properties
     }
 
-    /// Computes its value. `property` gets a position in [`Self::properties`]. `bytes` counts the text that functions read
-    /// and make, which has a limit.
+    /// Computes the value. `property` is called with a position in [`Self::properties`]. `bytes` counts the text that
+    /// functions read and make; the computation fails when it exceeds a limit.
     pub(crate) fn compute(
         &self,
         bytes: &mut usize,
         property: &mut dyn FnMut(usize) -> Option<Value>,
     ) -> Result<Value, Failure> {
         self.root.compute(&mut tree::Scope { property, bytes })
-    }
-
-    /// As [`Self::compute`], with the text of the error.
-    pub(crate) fn evaluate(
-        &self,
-        property: &mut dyn FnMut(usize) -> Option<Value>,
-    ) -> Result<Value, String> {
-        self.compute(&mut 0, property)
-            .map_err(|failure| match failure {
-                Failure::Missing(at) => format!(
-                    "{}: has no value, consider using EXISTS if applicable",
-                    String::from_utf8_lossy(&self.properties[at])
-                ),
-                Failure::Error(text) => text,
-            })
     }
 }

@@ -1,11 +1,12 @@
 //! Parses an expression.
 //!
-//! From loose to tight: `&& ||`, `!`, comparisons, `+ -`, `* / % ^`, signs. Operators of one level apply from left to right,
-//! as in Redis: `2*3^2` is 36, and `1||0&&0` is 0.
+//! From loose to tight: `&& ||`, `!`, comparisons, `+ -`, `* / % ^`, signs. Operators of one level apply from left to
+//! right, as in Redis: `2*3^2` is 36, and `1||0&&0` is 0.
 
 use super::functions;
 use super::tree::{Node, Operator};
 use super::value::Value;
+use crate::text::{shown, unescape};
 use dovetail_base::double::parse_bound;
 use std::cmp::Ordering;
 
@@ -44,15 +45,13 @@ const LEVELS: [&[(&str, Operator)]; 4] = [
 
 /// Makes sure that NaN is printed as `nan`.
 fn unsigned_nan(number: f64) -> f64 {
-    if number.is_nan() {
-        number.abs()
-    } else {
-        number
+    match number.is_nan() {
+        true => number.abs(),
+        false => number,
     }
 }
 
-/// The kinds of tokens.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Kind {
     Number,
     Quoted,
@@ -60,10 +59,11 @@ enum Kind {
     Symbol,
     /// An operator, or any other character.
     Sign,
+    #[default]
     End,
 }
 
-/// The state of parsing.
+#[derive(Default)]
 struct Parser<'t> {
     text: &'t [u8],
     /// The next token.
@@ -83,14 +83,7 @@ struct Parser<'t> {
 pub(super) fn parse(text: &[u8]) -> Result<(Node, Vec<Vec<u8>>), String> {
     let mut parser = Parser {
         text,
-        kind: Kind::End,
-        token: b"",
-        end: 0,
-        offset: 0,
-        near: b"",
-        tokens: 0,
-        depth: 0,
-        properties: Vec::new(),
+        ..Parser::default()
     };
     parser.advance()?;
     let root = parser.level(0)?;
@@ -100,7 +93,7 @@ pub(super) fn parse(text: &[u8]) -> Result<(Node, Vec<Vec<u8>>), String> {
     }
 }
 
-/// The length of the run from `from` on of bytes that pass `test` or follow a backslash, plus `from`.
+/// The offset at which a run of bytes ends that begins at `from`. Its bytes pass `test`, or are escaped by a backslash.
 fn run_end(text: &[u8], from: usize, test: impl Fn(u8) -> bool) -> usize {
     let mut at = from;
     while let Some(&byte) = text.get(at) {
@@ -116,12 +109,8 @@ fn run_end(text: &[u8], from: usize, test: impl Fn(u8) -> bool) -> usize {
 /// The kind and the length of the token with which `text` begins.
 fn scan(text: &[u8]) -> (Kind, usize) {
     let is_name = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_' || !byte.is_ascii();
-    let digits = |from: usize| {
-        from + text[from..]
-            .iter()
-            .take_while(|it| it.is_ascii_digit())
-            .count()
-    };
+    let is_digit = |byte: &&u8| byte.is_ascii_digit();
+    let digits = |from: usize| from + text[from..].iter().take_while(is_digit).count();
     match text {
         [] => (Kind::End, 0),
         [b'0'..=b'9', ..] | [b'.', b'0'..=b'9', ..] => {
@@ -149,24 +138,6 @@ fn scan(text: &[u8]) -> (Kind, usize) {
     }
 }
 
-/// Removes the backslashes before punctuation and spaces.
-fn unescaped(mut text: &[u8]) -> Vec<u8> {
-    let mut plain = Vec::with_capacity(text.len());
-    loop {
-        let (byte, rest) = match text {
-            [b'\\', next, rest @ ..]
-                if next.is_ascii_punctuation() || next.is_ascii_whitespace() =>
-            {
-                (next, rest)
-            }
-            [byte, rest @ ..] => (byte, rest),
-            [] => return plain,
-        };
-        plain.push(*byte);
-        text = rest;
-    }
-}
-
 impl<'t> Parser<'t> {
     /// Returns the next token, and finds the one after it.
     fn advance(&mut self) -> Result<&'t [u8], String> {
@@ -188,7 +159,7 @@ impl<'t> Parser<'t> {
 
     /// The error for a token that does not fit.
     fn syntax_error(&self) -> String {
-        let near = String::from_utf8_lossy(self.near);
+        let near = shown(self.near);
         format!("Syntax error at offset {} near '{near}'", self.offset)
     }
 
@@ -240,16 +211,13 @@ impl<'t> Parser<'t> {
             (Kind::Number, digits) => {
                 number(parse_bound(digits).ok_or_else(|| self.syntax_error())?)
             }
-            (Kind::Quoted, [_, text @ .., _]) => Node::Constant(Value::text(&unescaped(text))),
+            (Kind::Quoted, [_, text @ .., _]) => Node::Constant(Value::text(&unescape(text))),
             (Kind::Property, [_, name @ ..]) => Node::Property(self.property(name)),
             (Kind::Symbol, name) if self.token == b"(" => self.call(name)?,
             (Kind::Symbol, b"NULL") => Node::Constant(Value::Null),
             (Kind::Symbol, b"inf") => number(f64::INFINITY),
             (Kind::Symbol, name) => {
-                return Err(format!(
-                    "Unknown symbol '{}'",
-                    String::from_utf8_lossy(name)
-                ));
+                return Err(format!("Unknown symbol '{}'", shown(name)));
             }
             (_, b"!") => Node::Not(Box::new(self.level(1)?)),
             (_, b"(") => {
@@ -286,7 +254,7 @@ impl<'t> Parser<'t> {
             }
             arguments.push(self.level(0)?);
         }
-        let name = String::from_utf8_lossy(name);
+        let name = shown(name);
         let lower = name.to_ascii_lowercase();
         let invalid = |_| functions::invalid_arguments(&lower);
         match lower.as_str() {

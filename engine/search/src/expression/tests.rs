@@ -1,6 +1,6 @@
 //! Tests of expressions. Unless a table says otherwise, Redis gives the same results.
 
-use super::{Expression, Value, number_text};
+use super::{Expression, Failure, Value, number_text};
 
 /// The result as text. `@n` is 10, `@s` is `Alpha one`, `@big` is long, and all other properties are missing.
 fn result(text: &str) -> String {
@@ -12,11 +12,15 @@ fn result(text: &str) -> String {
         }
     }
     let value = Expression::parse(text.as_bytes()).and_then(|expression| {
-        expression.evaluate(&mut |at| match &expression.properties()[at][..] {
+        let value = expression.compute(&mut 0, &mut |at| match &expression.properties()[at][..] {
             b"n" => Some(Value::Number(10.0)),
             b"s" => Some(Value::text(b"Alpha one")),
             b"big" => Some(Value::text(&vec![b'a'; 3 << 20])),
             _ => None,
+        });
+        value.map_err(|failure| match failure {
+            Failure::Missing => "missing".to_owned(),
+            Failure::Error(text) => text,
         })
     });
     value.map_or_else(|error| error, |value| shown(&value))
@@ -54,7 +58,7 @@ fn operators_bind_and_convert_as_in_redis() {
         'a'<1 => Error converting string 'a' to number
         'a'+1 => Could not convert value to a number
         NULL<1 && NULL==NULL && NULL!='' => 1
-        @none+1 => none: has no value, consider using EXISTS if applicable
+        @none+1 => missing
         exists(@none)+2*EXISTS(@n) => 2
         'a\'b\n' => a'b\n
         (1 => Syntax error at offset 1 near '1'

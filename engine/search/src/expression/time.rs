@@ -4,7 +4,7 @@ use super::value::truncated;
 
 /// The seconds of a day.
 pub(super) const DAY: i64 = 86_400;
-/// Times must be nearer to 1970 than so many seconds, so that no computation overflows.
+/// A time must be less than this many seconds from 1970, so that no computation overflows.
 const TIME_MAX: f64 = 6e16;
 /// The longest text of a date.
 const TEXT_MAX: usize = 1023;
@@ -53,7 +53,7 @@ pub(super) const fn days(year: i64, month: i64, day: i64) -> i64 {
 }
 
 impl Date {
-    /// The date so many `seconds` after 1970 began.
+    /// The date of a Unix time, unless that is out of range.
     pub(super) fn at(seconds: f64) -> Option<Self> {
         (seconds.abs() < TIME_MAX).then(|| Self::of(truncated(seconds)))
     }
@@ -66,9 +66,8 @@ impl Date {
         while days(year, 1, 1) > today {
             year -= 1;
         }
-        let month = (1..=12)
-            .rfind(|month| days(year, *month, 1) <= today)
-            .unwrap_or(1);
+        let has_begun = |month: &i64| days(year, *month, 1) <= today;
+        let month = (1..=12).rfind(has_begun).unwrap_or(1);
         let day = today - days(year, month, 0);
         Self {
             time,
@@ -158,12 +157,9 @@ const fn spelled_out(letter: u8) -> Option<&'static [u8]> {
 /// Takes the next part from `pattern`: a plain byte, or a letter after `%` with its flag, which is `%` if it has none.
 fn next_part(pattern: &mut &[u8]) -> Option<(u8, Option<u8>)> {
     let (part, rest) = match *pattern {
-        [
-            b'%',
-            flag @ (b'-' | b'_' | b'0' | b'^' | b'E' | b'O'),
-            letter,
-            rest @ ..,
-        ] => ((*letter, Some(*flag)), rest),
+        [b'%', flag, letter, rest @ ..] if b"-_0^EO".contains(flag) => {
+            ((*letter, Some(*flag)), rest)
+        }
         [b'%', letter, rest @ ..] => ((*letter, Some(b'%')), rest),
         [byte, rest @ ..] => ((*byte, None), rest),
         [] => return None,
@@ -202,7 +198,7 @@ pub(super) fn format(date: Date, mut pattern: &[u8]) -> Option<Vec<u8>> {
     (1..=TEXT_MAX).contains(&text.len()).then_some(text)
 }
 
-/// The rest of a text, and what its beginning has said.
+/// The unread rest of a text, and the parts of a date that were read so far.
 #[derive(Default)]
 struct Reader<'t> {
     text: &'t [u8],
@@ -226,12 +222,7 @@ pub(super) fn parse(text: &[u8], pattern: &[u8]) -> Option<i64> {
         ..Reader::default()
     };
     read.pattern(pattern)?;
-    let hour = read.hour
-        + if read.is_half_day && read.is_afternoon {
-            12
-        } else {
-            0
-        };
+    let hour = read.hour + 12 * i64::from(read.is_half_day && read.is_afternoon);
     Some(days(read.year, read.month, read.day) * DAY + hour * 3600 + read.minute * 60 + read.second)
 }
 
@@ -280,10 +271,8 @@ impl Reader<'_> {
             b'z' => {}
             b'Z' => {
                 let rest = self.text.trim_ascii_start();
-                self.text = &rest[rest
-                    .iter()
-                    .take_while(|it| !it.is_ascii_whitespace())
-                    .count()..];
+                let end = rest.iter().position(u8::is_ascii_whitespace);
+                self.text = &rest[end.unwrap_or(rest.len())..];
             }
             b'%' => self.text = self.text.strip_prefix(b"%")?,
             _ => return None,
@@ -312,10 +301,8 @@ impl Reader<'_> {
                 text.get(..*len)
                     .is_some_and(|it| it.eq_ignore_ascii_case(&name.as_bytes()[..*len]))
             };
-            Some((
-                position,
-                [name.len(), name.len().min(3)].into_iter().find(is_there)?,
-            ))
+            let mut lens = [name.len(), name.len().min(3)].into_iter();
+            Some((position, lens.find(is_there)?))
         })?;
         self.text = &text[len..];
         Some(position)

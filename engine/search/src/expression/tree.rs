@@ -10,8 +10,8 @@ const BYTES_MAX: usize = 64 << 20;
 /// Why an expression has no value.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// It needs the property at this position, which has none.
-    Missing(usize),
+    /// The expression reads a property that has no value.
+    Missing,
     /// The text of an error reply.
     Error(String),
 }
@@ -54,11 +54,10 @@ pub(super) struct Scope<'s> {
 }
 
 impl Node {
-    /// Its value.
     pub(super) fn compute(&self, scope: &mut Scope<'_>) -> Result<Value, Failure> {
         match self {
             Self::Constant(value) => Ok(value.clone()),
-            Self::Property(at) => (scope.property)(*at).ok_or(Failure::Missing(*at)),
+            Self::Property(at) => (scope.property)(*at).ok_or(Failure::Missing),
             Self::Optional(at) => Ok((scope.property)(*at).unwrap_or(Value::Null)),
             Self::Exists(inner) => match **inner {
                 Self::Property(at) => Ok(Value::truth((scope.property)(at).is_some())),
@@ -74,12 +73,11 @@ impl Node {
                 let values = values.collect::<Result<Vec<_>, _>>()?;
                 let result = function.call(&values).map_err(Failure::Error)?;
                 *scope.bytes += result.bytes() + values.iter().map(Value::bytes).sum::<usize>();
-                match *scope.bytes > BYTES_MAX {
-                    true => Err(Failure::Error(
-                        "The expression handles too much text".into(),
-                    )),
-                    false => Ok(result),
+                if *scope.bytes > BYTES_MAX {
+                    let text = "The expression handles too much text";
+                    return Err(Failure::Error(text.into()));
                 }
+                Ok(result)
             }
             Self::Chain(first, rest) => {
                 let mut left = first.compute(scope)?;
@@ -121,7 +119,7 @@ impl Operator {
 fn order<'v>(left: &'v Value, right: &'v Value) -> Result<Ordering, &'v Value> {
     match (left.plain(), right.plain()) {
         (Value::Null, _) | (_, Value::Null) | (Value::List(_), Value::List(_)) => {
-            Ok(left.compare(right))
+            Ok(left.cmp(right))
         }
         (Value::Number(_), _) | (_, Value::Number(_)) => {
             let (left, right) = (left.number().ok_or(left)?, right.number().ok_or(right)?);

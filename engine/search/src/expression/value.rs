@@ -1,6 +1,7 @@
 //! The values that expressions compute and that rows hold.
 
 use dovetail_base::double::{after_space, parse_score};
+use dovetail_base::general::format_general;
 use dovetail_base::number::Digits;
 use dovetail_resp::Reply;
 use std::borrow::Cow;
@@ -8,19 +9,19 @@ use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 use std::rc::Rc;
 
-/// A value. Equality and order are those of [`Value::compare`].
+/// The value of an expression, or of a column in a row.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Null,
     Number(f64),
     Text(Rc<[u8]>),
     List(Rc<[Self]>),
-    /// Counts as the first value, but replies show the second: 1.5, which is `[1.5]` in dialect 3. Only aggregations make it.
+    /// Computations use the first value, and replies show the second. Example: 1.5, which dialect 3 shows as `[1.5]`.
+    /// Only aggregations make such values.
     Shown(Rc<(Self, Self)>),
 }
 
 impl Value {
-    /// A text with a copy of `bytes`.
     pub(crate) fn text(bytes: &[u8]) -> Self {
         Self::Text(bytes.into())
     }
@@ -76,24 +77,6 @@ impl Value {
         }
     }
 
-    /// A total order, for sorting: null, the numbers, NaN, texts by their bytes, lists.
-    pub(crate) fn compare(&self, other: &Self) -> Ordering {
-        let rank = |value: &Self| match value {
-            Self::Number(_) => 1,
-            Self::Text(_) => 2,
-            Self::List(_) => 3,
-            _ => 0,
-        };
-        match (self.plain(), other.plain()) {
-            (Self::Number(a), Self::Number(b)) => {
-                a.partial_cmp(b).unwrap_or(a.is_nan().cmp(&b.is_nan()))
-            }
-            (Self::Text(a), Self::Text(b)) => a.cmp(b),
-            (Self::List(a), Self::List(b)) => a.cmp(b),
-            (a, b) => rank(a).cmp(&rank(b)),
-        }
-    }
-
     /// About how many bytes it takes in memory or in a reply.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>()
@@ -123,9 +106,23 @@ impl Value {
     }
 }
 
+/// A total order, for sorting: null, the numbers, NaN, texts by their bytes, lists.
 impl Ord for Value {
     fn cmp(&self, other: &Self) -> Ordering {
-        self.compare(other)
+        let rank = |value: &Self| match value {
+            Self::Number(_) => 1,
+            Self::Text(_) => 2,
+            Self::List(_) => 3,
+            _ => 0,
+        };
+        match (self.plain(), other.plain()) {
+            (Self::Number(a), Self::Number(b)) => {
+                a.partial_cmp(b).unwrap_or(a.is_nan().cmp(&b.is_nan()))
+            }
+            (Self::Text(a), Self::Text(b)) => a.cmp(b),
+            (Self::List(a), Self::List(b)) => a.cmp(b),
+            (a, b) => rank(a).cmp(&rank(b)),
+        }
     }
 }
 
@@ -137,7 +134,7 @@ impl PartialOrd for Value {
 
 impl PartialEq for Value {
     fn eq(&self, other: &Self) -> bool {
-        self.compare(other).is_eq()
+        self.cmp(other).is_eq()
     }
 }
 
@@ -169,23 +166,5 @@ fn whole(number: f64) -> Option<i64> {
 
 /// A number as replies show it: an integer in full, any other with 12 digits (`%.12g` in C).
 pub(crate) fn number_text(number: f64) -> String {
-    if let Some(whole) = whole(number) {
-        return whole.to_string();
-    }
-    let scientific = format!("{number:.11e}");
-    let Some((mantissa, exponent)) = scientific.split_once('e') else {
-        let sign = if number.is_sign_negative() { "-" } else { "" };
-        return format!("{sign}{}", if number.is_nan() { "nan" } else { "inf" });
-    };
-    let short = |digits: &str| match digits.contains('.') {
-        true => digits
-            .trim_end_matches('0')
-            .trim_end_matches('.')
-            .to_owned(),
-        false => digits.to_owned(),
-    };
-    match exponent.parse::<isize>().unwrap_or(0) {
-        exponent @ -4..12 => short(&format!("{number:.*}", exponent.abs_diff(11))),
-        exponent => format!("{}e{exponent:+03}", short(mantissa)),
-    }
+    whole(number).map_or_else(|| format_general(number, 12), |whole| whole.to_string())
 }

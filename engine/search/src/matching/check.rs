@@ -17,7 +17,7 @@ const POSITIONS_MAX: usize = 1 << 22;
 #[derive(Default)]
 pub(super) struct Places {
     positions: Vec<u32>,
-    /// The ranges of `positions` that belong to the parts of the open groups.
+    /// One range of `positions` for each part that has matched in the intersections and unions that are being checked.
     lists: Vec<Range<usize>>,
     /// A check has needed more than [`POSITIONS_MAX`]. From then on no word is found, and the search must fail.
     pub(super) is_exhausted: bool,
@@ -27,18 +27,15 @@ pub(super) struct Places {
 #[derive(Clone, Copy, Default)]
 pub(super) struct Needs {
     pub(super) score: bool,
-    /// The part appends its positions, sorted.
+    /// Whether the part must append its positions, sorted, to [`Places::positions`].
     positions: bool,
 }
 
 impl Needs {
-    /// The score, or nothing.
-    pub(super) const fn score(score: bool) -> Self {
-        Self {
-            score,
-            positions: false,
-        }
-    }
+    pub(super) const SCORE: Self = Self {
+        score: true,
+        positions: false,
+    };
 }
 
 /// The check of one document.
@@ -47,7 +44,8 @@ pub(super) struct Check<'c> {
     pub(super) scoring: &'c Scoring,
     pub(super) places: &'c mut Places,
     pub(super) doc: DocId,
-    /// The document may have changed since the expansion, so the ids of words say nothing about it.
+    /// Whether the document may have changed since the patterns were expanded. If so, each word's id must be looked up
+    /// again.
     pub(super) is_changed: bool,
     /// See [`Scoring::damping`].
     pub(super) damping: f64,
@@ -62,8 +60,8 @@ pub(super) struct Check<'c> {
 impl Check<'_> {
     /// The score of the document in `part`, or `None` if it does not match.
     ///
-    /// `is_candidate` says that the part has found the document, and that it has not changed since. The candidates of a part
-    /// must be checked in the order of their numbers.
+    /// `is_candidate` says that the part has found the document, and that it has not changed since. The candidates of a
+    /// part must be checked in the order of their numbers.
     #[inline]
     pub(super) fn part(
         &mut self,
@@ -105,16 +103,14 @@ impl Check<'_> {
             } => {
                 if !is_candidate {
                     self.steps += part.costs.checking;
-                    self.index
-                        .field_index(*field)
-                        .filter(|it| it.matches(self.doc, condition))?;
+                    let values = self.index.field_index(*field)?;
+                    values.matches(self.doc, condition).then_some(())?;
                 }
                 let counts = matches!(condition, Condition::Range(..) | Condition::Circle(..))
                     && !self.scoring.scorer.is_standard();
-                Some(if counts {
-                    self.scoring.word(1.0, 1, self.damping)
-                } else {
-                    0.0
+                Some(match counts {
+                    true => self.scoring.word(1.0, 1, self.damping),
+                    false => 0.0,
                 })
             }
             Kind::And(all) => self.intersection(all, is_candidate, needs),
@@ -173,10 +169,8 @@ impl Check<'_> {
             sum += self.member(&mut group, part, is_candidate)?;
         }
         self.measure(&group);
-        let Places {
-            positions, lists, ..
-        } = &mut *self.places;
-        let lists = &mut lists[group.first_list..];
+        let positions = &self.places.positions;
+        let lists = &mut self.places.lists[group.first_list..];
         if all.asks_for_positions() && !nearness::are_near(positions, lists, all.proximity) {
             return None;
         }
@@ -187,10 +181,9 @@ impl Check<'_> {
     fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
         let mut group = self.open(needs, false);
         let (mut total, mut all) = (0.0_f64, 0..any.parts.len());
-        while let Some(at) = if is_candidate {
-            self.next_with_doc(any)
-        } else {
-            all.next()
+        while let Some(at) = match is_candidate {
+            true => self.next_with_doc(any),
+            false => all.next(),
         } {
             match self.member(&mut group, &mut any.parts[at], is_candidate) {
                 None => {}

@@ -1,7 +1,7 @@
 //! Decides about single documents: whether they match, their scores, and their distances.
 
 use super::check::{Check, Needs, Places};
-use super::plan::{Part, comparison, each_test};
+use super::plan::{Part, comparison};
 use super::scores::Scoring;
 use crate::catalog::Index;
 use crate::query::{Knn, Query, Test};
@@ -11,14 +11,13 @@ use std::collections::BTreeSet;
 /// How much a plan knows about a document.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Known {
-    /// It is the next candidate.
+    /// The document is the plan's next candidate, and has not changed since the plan found it.
     Candidate,
-    /// It has not changed since the expansion.
+    /// The document has not changed since the patterns were expanded, so the plan's ids of words are valid for it.
     Words,
     Nothing,
 }
 
-/// Decides about single documents.
 pub(super) struct Judge {
     pub(super) scoring: Scoring,
     pub(super) needs_scores: bool,
@@ -57,24 +56,21 @@ impl Judge {
         let mut document = None;
         if is_scored || !is_candidate {
             let keys = self.keys.as_ref().filter(|_| !is_candidate);
-            document = index
-                .document(doc)
-                .filter(|it| keys.is_none_or(|keys| keys.contains(it.key)));
+            document = index.document(doc);
+            document = document.filter(|it| keys.is_none_or(|keys| keys.contains(it.key)));
             if document.is_none() {
                 return (None, 1);
             }
         }
         let mut check = self.check(index, doc, known);
         let Some(document) = document.filter(|_| is_scored) else {
-            let matches = check.part(plan, is_candidate, Needs::score(false));
+            let matches = check.part(plan, is_candidate, Needs::default());
             return (matches.map(|_| 0.0), check.steps);
         };
         check.damping = check.scoring.damping(document.length);
-        let words = check.part(plan, is_candidate, Needs::score(true));
-        (
-            words.map(|it| check.scoring.total(it, check.slop, &document)),
-            check.steps + 2,
-        )
+        let words = check.part(plan, is_candidate, Needs::SCORE);
+        let score = words.map(|it| check.scoring.total(it, check.slop, &document));
+        (score, check.steps + 2)
     }
 }
 
@@ -84,7 +80,7 @@ pub(super) struct Distances {
     pub(super) names: Vec<Vec<u8>>,
     /// The field, vector and radius of each range.
     ranges: Vec<(usize, Vec<u8>, f64)>,
-    /// Those of the present hit.
+    /// The distances of the present hit.
     pub(super) values: Vec<Option<f64>>,
 }
 
@@ -93,7 +89,7 @@ impl Distances {
         let mut all = Self::default();
         all.names
             .extend(query.knn.iter().map(|it| it.distance_as.clone()));
-        each_test(&query.root, &mut |test| {
+        query.root.each_test(&mut |test| {
             if let Test::Field {
                 field,
                 condition: Condition::Near { vector, radius, .. },
@@ -113,9 +109,8 @@ impl Distances {
         self.values.extend(of_knn.map(Some));
         let mut steps = 0;
         for (field, vector, radius) in &self.ranges {
-            let distance = index
-                .field_index(*field)
-                .and_then(|it| it.distance(doc, vector));
+            let vectors = index.field_index(*field);
+            let distance = vectors.and_then(|it| it.distance(doc, vector));
             self.values.push(distance.filter(|it| it <= radius));
             steps += comparison(index.schema(), *field);
         }

@@ -27,8 +27,9 @@ mod scores;
 mod search;
 mod sets;
 
-pub(crate) use request::{Request, counted, word};
-pub(crate) use results::{Results, end_row, named};
+pub(crate) use report::begin_profile;
+pub(crate) use request::{BAD_DIALECT, Request, default_dialect, read_list};
+pub(crate) use results::{Rows, named};
 pub(crate) use search::{Hit, Search};
 
 use dovetail_seam::index::Steps;

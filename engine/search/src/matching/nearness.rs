@@ -5,7 +5,8 @@
 use crate::query::Proximity;
 use std::ops::Range;
 
-/// Whether each list has a position such that together they are as near as `proximity` says. Uses the lists up.
+/// Whether one position can be chosen from each list such that they are as near as `proximity` demands. Changes
+/// `lists`.
 pub(super) fn are_near(
     positions: &[u32],
     lists: &mut [Range<usize>],
@@ -24,7 +25,8 @@ pub(super) fn are_near(
     }
 }
 
-/// Whether the lists follow `last` in their order: each at least `gap` further, and with at most `slop` words between all.
+/// Whether the lists follow `last` in their order: each at least `gap` further, and with at most `slop` words between
+/// all.
 fn follow(
     positions: &[u32],
     lists: &mut [Range<usize>],
@@ -46,11 +48,8 @@ fn follow(
 /// Whether a stretch of the document has a position of each list, and at most `slop` other words.
 fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool {
     let others = i64::try_from(lists.len() - 1).unwrap_or(i64::MAX);
-    let mut end = lists
-        .iter()
-        .map(|it| positions[it.start])
-        .max()
-        .unwrap_or(0);
+    let firsts = lists.iter().map(|it| positions[it.start]);
+    let mut end = firsts.max().unwrap_or(0);
     while let Some(first) = lists.iter_mut().min_by_key(|it| positions[it.start]) {
         let width = i64::from(end - positions[first.start]);
         if width > 0 && width - others <= slop {
@@ -65,16 +64,12 @@ fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool 
     false
 }
 
-/// By what some scorers divide the score of a group of so many `parts`: the root of the summed squares of the distances
-/// between successive lists.
+/// The number by which some scorers divide the score of a group of `parts` parts: the square root of the sum of the
+/// squared distances between successive lists.
 pub(super) fn slop(positions: &[u32], lists: &[Range<usize>], parts: usize) -> u32 {
-    let squares = lists.windows(2).map(|pair| {
-        u64::from(distance(
-            &positions[pair[0].clone()],
-            &positions[pair[1].clone()],
-        ))
-        .pow(2)
-    });
+    let of = |list: &Range<usize>| &positions[list.clone()];
+    let square = |pair: &[Range<usize>]| u64::from(distance(of(&pair[0]), of(&pair[1]))).pow(2);
+    let squares = lists.windows(2).map(square);
     let slop = match squares.fold(0, u64::saturating_add) {
         0 => parts.max(2) as u64 - 1,
         sum => sum.isqrt(),

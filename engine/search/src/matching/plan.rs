@@ -16,7 +16,7 @@ use std::ops::ControlFlow;
 const WORDS_MAX: usize = 100_000;
 /// The steps for looking a word up in a document, which is seldom in the processor's cache.
 pub(super) const LOOKUP: u64 = 12;
-/// A set of documents is copied or combined at about so many documents a step.
+/// About how many documents of a set are copied or combined in one step.
 const DENSE: u64 = 16;
 
 /// The documents of a set that are still to come, in the order of their numbers.
@@ -40,8 +40,8 @@ pub(super) fn words_of(index: &Index, field: Option<usize>) -> Option<&dyn Field
 /// MINPREFIX and MAXPREFIXEXPANSIONS.
 #[derive(Clone, Copy)]
 pub(super) struct Bounds {
-    pub(super) min_prefix: usize,
-    pub(super) max_expansions: usize,
+    pub(super) min_prefix: u64,
+    pub(super) max_expansions: u64,
 }
 
 /// The search for the words of all patterns of a query.
@@ -53,28 +53,22 @@ pub(super) struct Expansion {
     terms: Vec<(usize, Term)>,
     /// The pattern that is being expanded, and how many words it has so far.
     next: usize,
-    count: usize,
+    count: u64,
     from: Resume,
 }
 
 impl Expansion {
     /// Begins the search for the patterns below `root`.
     pub(super) fn of(root: &Node) -> Self {
-        let mut patterns = Vec::new();
-        each_test(root, &mut |test| match test {
-            Test::Word { pattern, .. } => patterns.push((None, pattern.clone())),
-            Test::Tags {
-                field,
-                patterns: own,
-            } => {
-                patterns.extend(own.iter().map(|it| (Some(*field), it.clone())));
+        let mut all = Self::default();
+        root.each_test(&mut |test| match test {
+            Test::Word(pattern, _) => all.patterns.push((None, pattern.clone())),
+            Test::Tags { field, patterns } => {
+                (all.patterns).extend(patterns.iter().map(|it| (Some(*field), it.clone())));
             }
             _ => {}
         });
-        Self {
-            patterns,
-            ..Self::default()
-        }
+        all
     }
 
     /// Continues the search.
@@ -86,23 +80,20 @@ impl Expansion {
     ) -> Result<Progress, String> {
         while let Some((field, pattern)) = self.patterns.get(self.next) {
             let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
-                if it.len() < bounds.min_prefix);
+                if (it.len() as u64) < bounds.min_prefix);
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
             let before = self.terms.len();
             let words = words_of(index, *field).filter(|_| !is_short);
             let progress = words.map_or(Progress::Done, |words| {
                 words.words(pattern, &mut self.from, steps, &mut |word| {
                     if takes_all || is_plain_word(word.text) {
-                        let (text, id, documents) = (word.text.to_vec(), word.id, word.documents);
-                        self.terms.push((
-                            self.next,
-                            Term {
-                                field: *field,
-                                text,
-                                id,
-                                documents,
-                            },
-                        ));
+                        let term = Term {
+                            field: *field,
+                            text: word.text.to_vec(),
+                            id: word.id,
+                            documents: word.documents,
+                        };
+                        self.terms.push((self.next, term));
                         self.count += 1;
                     }
                     match self.count < bounds.max_expansions && self.terms.len() <= WORDS_MAX {
@@ -131,38 +122,12 @@ impl Expansion {
         let mut builder = Builder {
             index,
             scoring,
-            text_fields: text_fields(index.schema(), |_| true),
+            text_fields: index.schema().text_bits(|_| true),
             terms: std::mem::take(&mut self.terms).into_iter().peekable(),
             patterns: 0,
         };
         builder.part(root)
     }
-}
-
-/// Calls `visit` with the test of `node` and of all nodes below it, in the order of the query.
-pub(super) fn each_test(node: &Node, visit: &mut dyn FnMut(&Test)) {
-    visit(&node.test);
-    match &node.test {
-        Test::And { all: nodes, .. } | Test::Or(nodes) => {
-            nodes.iter().for_each(|it| each_test(it, visit))
-        }
-        Test::Not(inner) | Test::Optional(inner) => each_test(inner, visit),
-        _ => {}
-    }
-}
-
-/// The bits of the text fields whose names are `wanted`.
-pub(super) fn text_fields(schema: &Schema, wanted: impl Fn(&[u8]) -> bool) -> TextFields {
-    schema
-        .fields
-        .iter()
-        .fold(0, |bits, field| match field.kind {
-            FieldKind::Text {
-                number: Some(number),
-                ..
-            } if wanted(&field.name) => bits | (1 << number),
-            _ => bits,
-        })
 }
 
 /// A part of a query that is ready to run, with the state of the search for its documents.
@@ -180,11 +145,11 @@ pub(super) struct Part {
 /// What the candidates of a part say.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Precision {
-    /// Nothing: they were not searched for.
+    /// The candidates were not searched for, so each document must be checked.
     Unknown,
-    /// No other document matches.
+    /// All matching documents are candidates, but some candidates may not match.
     Superset,
-    /// All of them match, and no other document.
+    /// The candidates are exactly the matching documents.
     Exact,
 }
 
@@ -241,11 +206,13 @@ impl Intersection {
 #[derive(Default)]
 pub(super) struct Union {
     pub(super) parts: Vec<Part>,
-    /// Of the words of one pattern, only the first that a document has counts for its score.
+    /// Whether the parts are the words of one pattern. Then only the first word that a document has counts for its
+    /// score.
     pub(super) is_one_pattern: bool,
-    /// The candidates of each part that has found them. With these a document is checked only by the parts that have it.
+    /// The candidates of each part that has found them. With these a document is checked only by the parts that have
+    /// it.
     pub(super) rests: Vec<Rest>,
-    /// The first candidate that is not in `rests` any more, for each position of a part.
+    /// The next candidate of each part, taken out of `rests`, with the position of the part.
     pub(super) heads: BinaryHeap<Reverse<(DocId, usize)>>,
 }
 
@@ -279,16 +246,12 @@ impl Part {
         }
         let documents = sum(&parts, |it| it.documents);
         let (finding, checking) = (sum(&parts, |it| it.finding), sum(&parts, |it| it.checking));
-        Self::new(
-            Kind::Or(Union {
-                parts,
-                is_one_pattern,
-                ..Union::default()
-            }),
-            documents,
-            finding,
-            checking,
-        )
+        let union = Union {
+            parts,
+            is_one_pattern,
+            ..Union::default()
+        };
+        Self::new(Kind::Or(union), documents, finding, checking)
     }
 
     fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
@@ -311,16 +274,14 @@ impl Part {
 }
 
 fn sum(parts: &[Part], cost: impl Fn(&Costs) -> u64) -> u64 {
-    parts
-        .iter()
-        .map(|it| cost(&it.costs))
-        .fold(0, u64::saturating_add)
+    let costs = parts.iter().map(|it| cost(&it.costs));
+    costs.fold(0, u64::saturating_add)
 }
 
 /// The steps for comparing the value of a document in `field` with that of a query.
 pub(super) fn comparison(schema: &Schema, field: usize) -> u64 {
     match schema.fields.get(field).map(|it| &it.kind) {
-        Some(FieldKind::Vector { settings, .. }) => 4 + settings.bytes() as u64 / 32,
+        Some(FieldKind::Vector(_, settings)) => 4 + settings.bytes() as u64 / 32,
         Some(FieldKind::Shape { .. }) => 100,
         Some(FieldKind::Geo) => 8,
         _ => 1,
@@ -344,7 +305,7 @@ impl Builder<'_> {
         let mut part = match &node.test {
             Test::All => Part::new(Kind::All, all, all / DENSE, 0),
             Test::Nothing => Part::nothing(),
-            Test::Word { fields, .. } => self.words(Some(*fields)),
+            Test::Word(_, fields) => self.words(Some(*fields)),
             Test::Tags { patterns, .. } => {
                 Part::union(patterns.iter().map(|_| self.words(None)).collect(), false)
             }
@@ -365,7 +326,7 @@ impl Builder<'_> {
                 let documents = self.index.missing(*field).len();
                 Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
             }
-            Test::And { all, proximity } => {
+            Test::And(all, proximity) => {
                 Part::intersection(all.iter().map(|it| self.part(it)).collect(), *proximity)
             }
             Test::Or(any) => Part::union(any.iter().map(|it| self.part(it)).collect(), false),
@@ -376,18 +337,12 @@ impl Builder<'_> {
         part
     }
 
-    /// A part that may match any document, whatever `inner` matches.
+    /// `-` or `~` around `inner`. Either can match any document, which decides its costs.
     fn around(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
         let (inner, all) = (self.part(inner), self.scoring.documents);
-        let Costs {
-            finding, checking, ..
-        } = inner.costs;
-        Part::new(
-            kind(Box::new(inner)),
-            all,
-            finding.saturating_add(all / DENSE),
-            checking,
-        )
+        let finding = inner.costs.finding.saturating_add(all / DENSE);
+        let checking = inner.costs.checking;
+        Part::new(kind(Box::new(inner)), all, finding, checking)
     }
 
     /// The union of the words of the next pattern.

@@ -6,81 +6,76 @@ use dovetail_config::Scorer;
 use dovetail_resp::Reply;
 use dovetail_seam::index::Condition;
 
-/// Writes the tree of `part`. `neighbours` is the number of hits, if the part is the filter of KNN.
-pub(super) fn plan(part: &Part, neighbours: Option<u64>, is_limited: bool, reply: &mut Reply<'_>) {
-    if let Some(neighbours) = neighbours {
-        begin("VECTOR", neighbours, (1, 0), reply);
-        reply.simple("Child iterator");
-        return plan(part, None, is_limited, reply);
-    }
-    let (name, parts) = match &part.kind {
-        Kind::All => ("WILDCARD", &[][..]),
-        Kind::Missing(_) => ("MISSING", &[][..]),
-        Kind::Field {
-            condition: Condition::Range(..),
-            ..
-        } => ("NUMERIC", &[][..]),
-        Kind::Field {
-            condition: Condition::Near { .. },
-            ..
-        } => ("VECTOR", &[][..]),
-        Kind::Field { .. } => ("GEO", &[][..]),
-        Kind::Or(any) if any.parts.is_empty() => ("EMPTY", &[][..]),
-        Kind::Or(any) => ("UNION", &any.parts[..]),
-        Kind::And(all) => ("INTERSECT", &all.parts[..]),
+/// Writes the tree of `part`. If `is_limited` is set, a union shows only the number of its parts.
+pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
+    let counter = part.counter;
+    let (name, parts): (_, &[Part]) = match &part.kind {
+        Kind::All => ("WILDCARD", &[]),
+        Kind::Missing(_) => ("MISSING", &[]),
+        Kind::Field { condition, .. } => match condition {
+            Condition::Range(..) => ("NUMERIC", &[]),
+            Condition::Near { .. } => ("VECTOR", &[]),
+            _ => ("GEO", &[]),
+        },
+        Kind::Or(any) if any.parts.is_empty() => ("EMPTY", &[]),
+        Kind::Or(any) => ("UNION", &any.parts),
+        Kind::And(all) => ("INTERSECT", &all.parts),
         Kind::Word { term, .. } => {
-            begin(
-                term.field.map_or("TEXT", |_| "TAG"),
-                part.counter,
-                (2, 0),
-                reply,
-            );
+            begin_profile(term.field.map_or("TEXT", |_| "TAG"), counter, 2, 0, reply);
             reply.simple("Term");
             reply.bulk(&term.text);
             reply.simple("Size");
             return reply.unsigned(term.documents);
         }
-        Kind::Not(inner) | Kind::Optional(inner) => {
-            let name = if matches!(part.kind, Kind::Not(_)) {
-                "NOT"
-            } else {
-                "OPTIONAL"
-            };
-            begin(name, part.counter, (1, 0), reply);
-            reply.simple("Child iterator");
-            return plan(inner, None, is_limited, reply);
-        }
+        Kind::Not(inner) => return parent("NOT", counter, inner, is_limited, reply),
+        Kind::Optional(inner) => return parent("OPTIONAL", counter, inner, is_limited, reply),
     };
-    if parts.is_empty() {
-        return begin(name, part.counter, (0, 0), reply);
+    let count = parts.len();
+    if count == 0 {
+        return begin_profile(name, counter, 0, 0, reply);
     }
     if is_limited && name == "UNION" {
-        begin(name, part.counter, (1, 0), reply);
+        begin_profile(name, counter, 1, 0, reply);
         reply.simple("Child iterators");
-        return reply.simple(&format!(
-            "The number of iterators in the union is {}",
-            parts.len()
-        ));
+        return reply.simple(&format!("The number of iterators in the union is {count}"));
     }
-    begin(name, part.counter, (1, parts.len() - 1), reply);
+    begin_profile(name, counter, 1, count - 1, reply);
     reply.simple("Child iterators");
     if reply.is_resp3() {
-        reply.array(parts.len());
+        reply.array(count);
     }
-    parts
-        .iter()
-        .for_each(|it| plan(it, None, is_limited, reply));
+    parts.iter().for_each(|it| plan(it, is_limited, reply));
 }
 
-/// Begins the map of a part, which has so many further `pairs`. In RESP2 it is an array with so many `extra` elements.
-fn begin(name: &str, counter: u64, (pairs, extra): (usize, usize), reply: &mut Reply<'_>) {
+/// Writes a node of the tree that has the single child `inner`.
+pub(super) fn parent(
+    name: &str,
+    counter: u64,
+    inner: &Part,
+    is_limited: bool,
+    reply: &mut Reply<'_>,
+) {
+    begin_profile(name, counter, 1, 0, reply);
+    reply.simple("Child iterator");
+    plan(inner, is_limited, reply);
+}
+
+/// Begins a map of FT.PROFILE with `Type` and `Counter`. The caller adds `pairs` more pairs, and in RESP2, where the
+/// map is an array, `extra` more elements.
+pub(crate) fn begin_profile(
+    name: &str,
+    counter: u64,
+    pairs: usize,
+    extra: usize,
+    reply: &mut Reply<'_>,
+) {
     match reply.is_resp3() {
         true => reply.map(2 + pairs),
         false => reply.array(2 * (2 + pairs) + extra),
     }
-    ["Type", name, "Counter"]
-        .iter()
-        .for_each(|it| reply.simple(it));
+    for text in ["Type", name, "Counter"] {
+        reply.simple(text);
+    }
     reply.unsigned(counter);
 }
 
@@ -106,7 +101,7 @@ pub(super) fn score(mut check: Check<'_>, plan: &mut Part, reply: &mut Reply<'_>
         return reply.null();
     };
     check.damping = scoring.damping(document.length);
-    let words = check.part(plan, false, Needs::score(true)).unwrap_or(0.0);
+    let words = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
     let (own, slop) = (document.score, check.slop);
     let product = format!("{words:.2} * document score {own:.2}");
     let text = match scoring.scorer {
@@ -115,15 +110,12 @@ pub(super) fn score(mut check: Check<'_>, plan: &mut Part, reply: &mut Reply<'_>
         }
         Scorer::Bm25 => format!("Final BM25 : words BM25 {product} / slop {slop}"),
         Scorer::TfIdf | Scorer::TfIdfByLength => {
-            format!(
-                "Final TFIDF : words TFIDF {product} / norm {} / slop {slop}",
-                scoring.norm(&document)
-            )
+            let norm = scoring.norm(&document);
+            format!("Final TFIDF : words TFIDF {product} / norm {norm} / slop {slop}")
         }
         Scorer::DisMax => {
-            return reason(&mut check, plan, document.length)
-                .unwrap_or_else(irrelevant)
-                .reply(reply);
+            let reason = reason(&mut check, plan, document.length);
+            return reason.unwrap_or_else(irrelevant).reply(reply);
         }
         Scorer::DocScore => return reply.simple(&format!("Document's score is {own:.2}")),
         Scorer::Hamming => {
@@ -146,7 +138,7 @@ fn irrelevant() -> Reason {
 
 /// Explains the score of `part` in a document of this `length`; `None` if it does not match.
 fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason> {
-    let score = check.part(part, false, Needs::score(true))?;
+    let score = check.part(part, false, Needs::SCORE)?;
     let (scorer, mean, weight) = (check.scoring.scorer, check.scoring.mean_length, part.weight);
     let mut shown = usize::MAX;
     let parts = match &mut part.kind {
@@ -161,11 +153,10 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         _ if score == 0.0 => return Some(irrelevant()),
         leaf => {
             let (word, idf, f) = match leaf {
-                Kind::Word { term, idf, .. } => (
-                    &term.text[..],
-                    *idf,
-                    check.occurrences(term, false)?.frequency,
-                ),
+                Kind::Word { term, idf, .. } => {
+                    let found = check.occurrences(term, false)?;
+                    (&term.text[..], *idf, found.frequency)
+                }
                 _ => (&b"*"[..], 1.0, 1),
             };
             let word = String::from_utf8_lossy(word).replace(['\r', '\n'], " ");
@@ -193,19 +184,13 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
         }
         _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
     };
-    Some(Reason(
-        text,
-        parts
-            .iter_mut()
-            .filter_map(|it| reason(check, it, length))
-            .take(shown)
-            .collect(),
-    ))
+    let reasons = parts.iter_mut().filter_map(|it| reason(check, it, length));
+    Some(Reason(text, reasons.take(shown).collect()))
 }
 
 /// Adds the words and tags of `part` by which the document of `check` matches.
 pub(super) fn terms(check: &mut Check<'_>, part: &mut Part, found: &mut Vec<Vec<u8>>) {
-    if check.part(part, false, Needs::score(false)).is_none() {
+    if check.part(part, false, Needs::default()).is_none() {
         return;
     }
     let parts = match &mut part.kind {

@@ -2,25 +2,26 @@
 
 use super::check::Places;
 use super::judge::Judge;
-use super::plan::{Bounds, text_fields};
+use super::plan::Bounds;
 use super::scores::Scoring;
 use super::search::Search;
-use crate::catalog::{Limits, SharedIndex};
-use crate::query::{self, Node, Proximity, Query, Reading, Test};
+use crate::arguments::{ABSENT, MALFORMED, bad};
+use crate::catalog::SharedIndex;
+use crate::query::{self, Node, Proximity, Query, Reading, Test, metres_in};
 use crate::schema::{FieldKind, Schema};
-use crate::text::Language;
+use crate::text::{Language, shown};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_config::Scorer;
-use dovetail_context::options::is;
-use dovetail_resp::Args;
+use dovetail_config::{Scorer, Search as Directives};
+use dovetail_context::options::{Options, is};
+use dovetail_indexes::places;
 use dovetail_seam::index::{Condition, Point, TextFields};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
+pub(crate) const BAD_DIALECT: &str = "DIALECT requires a non negative integer >=1 and <= 4";
 const TANH_FACTOR_DEFAULT: u64 = 4;
-const LATITUDE_MAX: f64 = 85.051_128_78;
 
 /// The options of a request that concern its query.
 #[derive(Debug, Default)]
@@ -41,91 +42,74 @@ pub(crate) struct Request<'a> {
     filters: Vec<(&'a [u8], Condition)>,
 }
 
-/// Takes the word at `at`, which is a value of `option`.
-pub(crate) fn word<'a>(args: &Args<'a>, at: &mut usize, option: &str) -> Result<&'a [u8], String> {
-    *at += 1;
-    args.try_get(*at - 1).ok_or_else(|| missing(option))
+/// The dialect of a request that has no DIALECT.
+pub(crate) fn default_dialect(config: &Directives) -> u8 {
+    config.default_dialect.try_into().unwrap_or(1)
 }
 
-/// Takes a number, and then so many words.
-pub(crate) fn counted<'a>(
-    args: &Args<'a>,
-    at: &mut usize,
+/// Reads the value of `option`.
+fn value<'a>(words: &mut Options<'a>, option: &str) -> Result<&'a [u8], String> {
+    words.next().ok_or_else(|| bad(option, ABSENT))
+}
+
+/// Reads a count, and then that many words. Unlike `arguments::counted`, it takes a negative count for malformed.
+pub(crate) fn read_list<'a>(
+    words: &mut Options<'a>,
     option: &str,
 ) -> Result<Vec<&'a [u8]>, String> {
-    let count = parse_u64(word(args, at, option)?).ok_or_else(|| unfit(option))?;
-    let count = usize::try_from(count)
-        .ok()
-        .filter(|it| *it <= args.len() - *at);
-    let count = count.ok_or_else(|| missing(option))?;
-    *at += count;
-    Ok((*at - count..*at).map(|it| args.get(it)).collect())
-}
-
-fn missing(option: &str) -> String {
-    format!("Bad arguments for {option}: Expected an argument, but none provided")
-}
-
-fn unfit(option: &str) -> String {
-    format!("Bad arguments for {option}: Could not convert argument to expected type")
-}
-
-/// `before`, and then a word of the client.
-fn naming(before: &str, word: &[u8]) -> String {
-    format!("{before}{}", String::from_utf8_lossy(word))
+    let count = parse_u64(value(words, option)?).ok_or_else(|| bad(option, MALFORMED))?;
+    (0..count).map(|_| value(words, option)).collect()
 }
 
 impl<'a> Request<'a> {
-    /// Takes the option at `at` with its values. Returns false, and takes nothing, if it is not one of these options.
-    pub(crate) fn read_option(&mut self, args: &Args<'a>, at: &mut usize) -> Result<bool, String> {
-        let option = args.try_get(*at).unwrap_or_default();
-        let next = &mut (*at + 1);
-        if is(option, "dialect") {
-            let dialect = word(args, next, "").map_err(|_| "Need an argument for DIALECT")?;
-            let [digit @ b'1'..=b'4'] = dialect else {
-                return Err("DIALECT requires a non negative integer >=1 and <= 4".to_owned());
+    /// Reads the next option with its values. Returns false, and reads nothing, if it is not one of the shared options.
+    pub(crate) fn read_option(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
+        if words.take("dialect") {
+            let [digit @ b'1'..=b'4'] = words.next().ok_or("Need an argument for DIALECT")? else {
+                return Err(BAD_DIALECT.to_owned());
             };
             self.dialect = Some(digit - b'0');
-        } else if is(option, "params") {
-            self.set_parameters(&counted(args, next, "PARAMS")?)?;
-        } else if is(option, "timeout") {
-            let timeout = word(args, next, "").map_err(|_| "Need argument for TIMEOUT")?;
+        } else if words.take("params") {
+            self.set_parameters(&read_list(words, "PARAMS")?)?;
+        } else if words.take("timeout") {
+            let timeout = words.next().ok_or("Need argument for TIMEOUT")?;
             parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
-        } else if is(option, "verbatim") {
+        } else if words.take("verbatim") {
             self.is_verbatim = true;
-        } else if is(option, "nostopwords") {
+        } else if words.take("nostopwords") {
             self.keeps_stop_words = true;
-        } else if is(option, "inorder") {
+        } else if words.take("inorder") {
             self.proximity.is_in_order = true;
-        } else if is(option, "slop") {
-            let slop = parse_i64(word(args, next, "SLOP")?).ok_or_else(|| unfit("SLOP"))?;
+        } else if words.take("slop") {
+            let slop = parse_i64(value(words, "SLOP")?).ok_or_else(|| bad("SLOP", MALFORMED))?;
             self.proximity.slop = u32::try_from(slop).ok();
-        } else if is(option, "infields") {
-            self.fields = counted(args, next, "INFIELDS")?.into_iter().collect();
-        } else if is(option, "inkeys") {
-            self.keys = Some(counted(args, next, "INKEYS")?);
-        } else if is(option, "language") {
-            let language = Language::from_name(word(args, next, "LANGUAGE")?);
+        } else if words.take("infields") {
+            self.fields.clear();
+            self.fields.extend(read_list(words, "INFIELDS")?);
+        } else if words.take("inkeys") {
+            self.keys = Some(read_list(words, "INKEYS")?);
+        } else if words.take("language") {
+            let language = Language::from_name(value(words, "LANGUAGE")?);
             self.language = Some(language.ok_or("No such language")?);
-        } else if is(option, "expander") {
-            let name = word(args, next, "EXPANDER")?;
+        } else if words.take("expander") {
+            let name = value(words, "EXPANDER")?;
             if !is(name, "default") {
-                return Err(naming("No such expander ", name));
+                return Err(format!("No such expander {}", shown(name)));
             }
-        } else if is(option, "scorer") {
-            let name = word(args, next, "SCORER")?;
-            self.scorer = Some(Scorer::named(name).ok_or_else(|| naming("No such scorer ", name))?);
-        } else if is(option, "bm25std_tanh_factor") {
-            let factor = parse_u64(word(args, next, "BM25STD_TANH_FACTOR")?);
+        } else if words.take("scorer") {
+            let name = value(words, "SCORER")?;
+            let unknown = || format!("No such scorer {}", shown(name));
+            self.scorer = Some(Scorer::named(name).ok_or_else(unknown)?);
+        } else if words.take("bm25std_tanh_factor") {
+            let factor = parse_u64(value(words, "BM25STD_TANH_FACTOR")?);
             let factor = factor.filter(|it| (1..=10_000).contains(it));
             self.tanh_factor =
                 Some(factor.ok_or("BM25STD_TANH_FACTOR must be between 1 and 10000 inclusive")?);
-        } else if is(option, "payload") {
-            self.payload = word(args, next, "PAYLOAD")?;
+        } else if words.take("payload") {
+            self.payload = value(words, "PAYLOAD")?;
         } else {
             return Ok(false);
         }
-        *at = *next;
         Ok(true)
     }
 
@@ -141,39 +125,29 @@ impl<'a> Request<'a> {
         self.parameters = words.chunks_exact(2).map(|it| (it[0], it[1])).collect();
         self.parameters.sort_unstable_by_key(|it| it.0);
         match self.parameters.windows(2).find(|it| it[0].0 == it[1].0) {
-            Some(twice) => Err(naming("Duplicate parameter `", twice[0].0) + "`"),
+            Some(twice) => Err(format!("Duplicate parameter `{}`", shown(twice[0].0))),
             None => Ok(()),
         }
     }
 
     /// Like [`Self::read_option`], for FILTER and GEOFILTER of FT.SEARCH.
-    pub(crate) fn read_filter(&mut self, args: &Args<'a>, at: &mut usize) -> Result<bool, String> {
-        let (option, left) = (args.get(*at), args.len() - *at - 1);
-        let value = |n| args.get(*at + n);
-        let (condition, values) = if is(option, "filter") {
-            if left < 3 {
-                return Err("FILTER requires 3 arguments".to_owned());
-            }
-            (
-                Condition::Range(bound(value(2), "lower")?, bound(value(3), "upper")?),
-                3,
-            )
-        } else if is(option, "geofilter") {
-            if left < 5 {
-                return Err("GEOFILTER requires 5 arguments".to_owned());
-            }
-            (circle([2, 3, 4, 5].map(value))?, 5)
+    pub(crate) fn read_filter(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
+        if words.take("filter") {
+            let [field, low, high] = exactly(words, "FILTER")?;
+            let range = Condition::Range(bound(low, "lower")?, bound(high, "upper")?);
+            self.filters.push((field, range));
+        } else if words.take("geofilter") {
+            let [field, rest @ ..] = exactly::<5>(words, "GEOFILTER")?;
+            self.filters.push((field, circle(rest)?));
         } else {
             return Ok(false);
-        };
-        self.filters.push((value(1), condition));
-        *at += 1 + values;
+        }
         Ok(true)
     }
 
     /// The dialect of the query and of the reply.
-    pub(crate) fn dialect(&self, limits: &Limits) -> u8 {
-        self.dialect.unwrap_or(limits.default_dialect)
+    pub(crate) fn dialect(&self, config: &Directives) -> u8 {
+        self.dialect.unwrap_or_else(|| default_dialect(config))
     }
 
     /// The language of the query.
@@ -186,35 +160,25 @@ impl<'a> Request<'a> {
         &self,
         schema: &Schema,
         text: &[u8],
-        limits: &Limits,
+        config: &Directives,
     ) -> Result<Query, String> {
         let reading = Reading {
             schema,
-            dialect: self.dialect(limits),
+            dialect: self.dialect(config),
             parameters: &self.parameters,
             language: self.language(schema),
             is_verbatim: self.is_verbatim,
             keeps_stop_words: self.keeps_stop_words,
             fields: match self.fields.is_empty() {
                 true => TextFields::MAX,
-                false => text_fields(schema, |name| self.fields.contains(name)),
+                false => schema.text_bits(|it| self.fields.contains(&it.name[..])),
             },
             proximity: self.proximity,
         };
         let Query { mut root, knn } = query::parse(text, &reading)?;
         if !self.filters.is_empty() {
-            let filters = self
-                .filters
-                .iter()
-                .map(|(name, condition)| filter(schema, name, condition));
-            let all = filters.chain([root]).collect();
-            root = Node {
-                test: Test::And {
-                    all,
-                    proximity: Proximity::default(),
-                },
-                weight: 1.0,
-            };
+            let filters = self.filters.iter().map(|it| filter(schema, it.0, &it.1));
+            root = Test::And(filters.chain([root]).collect(), Proximity::default()).into();
         }
         Ok(Query { root, knn })
     }
@@ -224,34 +188,43 @@ impl<'a> Request<'a> {
         &self,
         shared: &SharedIndex,
         text: &[u8],
-        limits: &Limits,
+        config: &Directives,
         needs_scores: bool,
     ) -> Result<Search, String> {
         let index = shared.borrow();
-        index.note_dialect(self.dialect(limits));
-        let query = self.query(index.schema(), text, limits)?;
+        index.note_dialect(self.dialect(config));
+        let query = self.query(index.schema(), text, config)?;
         let scoring = Scoring {
-            scorer: self.scorer.unwrap_or(limits.default_scorer),
+            scorer: self.scorer.unwrap_or(config.default_scorer),
             documents: index.counted_docs(),
             mean_length: index.mean_length(),
             payload: self.payload.to_vec(),
             tanh_factor: self.tanh_factor.unwrap_or(TANH_FACTOR_DEFAULT) as f64,
         };
+        let owned = |keys: &[&[u8]]| keys.iter().map(|it| it.to_vec()).collect();
         let judge = Judge {
             needs_scores: needs_scores && !scoring.is_void(),
             scoring,
-            keys: self
-                .keys
-                .as_ref()
-                .map(|keys| keys.iter().map(|it| it.to_vec()).collect()),
+            keys: self.keys.as_deref().map(owned),
             places: Places::default(),
         };
         let bounds = Bounds {
-            min_prefix: limits.min_prefix,
-            max_expansions: limits.max_expansions,
+            min_prefix: config.min_prefix,
+            max_expansions: config.max_prefix_expansions,
         };
         Ok(Search::new(Rc::clone(shared), query, bounds, judge))
     }
+}
+
+/// Reads the `N` values of `option`.
+fn exactly<'a, const N: usize>(
+    words: &mut Options<'a>,
+    option: &str,
+) -> Result<[&'a [u8]; N], String> {
+    if words.left() < N {
+        return Err(format!("{option} requires {N} arguments"));
+    }
+    Ok(std::array::from_fn(|_| words.next().unwrap_or_default()))
 }
 
 /// The lower or upper bound of FILTER.
@@ -260,21 +233,16 @@ fn bound(word: &[u8], which: &str) -> Result<Bound<f64>, String> {
         [b'(', number @ ..] => parse_score(number).map(Bound::Excluded),
         number => parse_score(number).map(Bound::Included),
     };
-    bound.ok_or_else(|| naming(&format!("Bad {which} range: "), word))
+    bound.ok_or_else(|| format!("Bad {which} range: {}", shown(word)))
 }
 
 /// The circle of GEOFILTER.
 fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
-    let number = |word, name| parse_score(word).ok_or_else(|| unfit(name));
-    let (x, y, radius) = (
-        number(x, "<lon>")?,
-        number(y, "<lat>")?,
-        number(radius, "<radius>")?,
-    );
-    let units = [("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
-    let known = units.iter().find(|it| is(unit, it.0));
-    let (_, metres) = known.ok_or_else(|| naming("Unknown distance unit ", unit))?;
-    if x.abs() > 180.0 || y.abs() > LATITUDE_MAX {
+    let number = |word, name| parse_score(word).ok_or_else(|| bad(name, MALFORMED));
+    let (x, y) = (number(x, "<lon>")?, number(y, "<lat>")?);
+    let radius = number(radius, "<radius>")?;
+    let metres = metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", shown(unit)))?;
+    if !places::is_on_map(Point { x, y }) {
         return Err("Invalid GeoFilter lat/lon".to_owned());
     }
     if radius <= 0.0 {
@@ -291,10 +259,5 @@ fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Node {
             (FieldKind::Numeric, Condition::Range(..)) | (FieldKind::Geo, Condition::Circle(..))
         ) && it.is_indexed
     });
-    let test = field.map_or(Test::Nothing, |(field, _)| Test::Field {
-        field,
-        condition: condition.clone(),
-        distance_as: None,
-    });
-    Node { test, weight: 1.0 }
+    Test::of_field(field, condition.clone()).into()
 }

@@ -4,52 +4,67 @@ use crate::catalog::Claim;
 use dovetail_context::{CmdError, Outcome};
 use dovetail_resp::{Reply, ReplyBuf};
 
-/// Rows are put aside in pieces of at least so many bytes.
+/// The least size of a piece; see [`Rows::end_row`].
 const PIECE_BYTES: usize = 120 << 10;
 
-/// The rows of a reply, in its protocol.
-pub(crate) struct Results<'r> {
-    pub(crate) total: u64,
-    pub(crate) buf: &'r mut ReplyBuf,
-    pub(crate) rows: usize,
-    /// The number of elements that a row has in RESP2.
-    pub(crate) width: usize,
+/// The rows of a reply. They go to a buffer of their own, because writing them may take several turns.
+#[derive(Debug)]
+pub(crate) struct Rows {
+    pub(crate) buf: ReplyBuf,
+    /// The number of rows in `buf`.
+    pub(crate) len: usize,
 }
 
-impl Results<'_> {
-    /// Writes the reply. If it `is_profiled`, one more element must follow, or in RESP3 one more pair.
-    pub(crate) fn reply(self, is_profiled: bool, reply: &mut Reply<'_>) {
+impl Rows {
+    /// An empty buffer with the size limit of `reply`.
+    pub(crate) fn new(reply: &Reply<'_>) -> Self {
+        let mut buf = ReplyBuf::new();
+        buf.limit(reply.buf.most().max(1));
+        Self { buf, len: 0 }
+    }
+
+    /// Must be called after each row. Cuts the buffer into pieces, so that neither its growth nor the final reply
+    /// copies all rows in one turn.
+    pub(crate) fn end_row(&mut self, claim: &mut Claim) -> Outcome {
+        self.len += 1;
+        let buf = &mut self.buf;
+        if buf.is_cut() || buf.len() > buf.most() {
+            return Err(CmdError::RESULT_TOO_LARGE);
+        }
+        if buf.len() - buf.spliced() >= PIECE_BYTES {
+            let piece = std::mem::take(buf.tail());
+            buf.splice(claim.piece_of(piece)?);
+        }
+        Ok(())
+    }
+
+    /// Writes `total` and the rows, each of which has `width` elements in RESP2. If `is_profiled` is set, the caller
+    /// must add the profile: one more element, or in RESP3 one more pair.
+    pub(crate) fn reply(
+        &mut self,
+        total: u64,
+        width: usize,
+        is_profiled: bool,
+        reply: &mut Reply<'_>,
+    ) {
         if reply.is_resp3() {
             reply.map(5 + usize::from(is_profiled));
             named("attributes", reply).array(0);
-            named("total_results", reply).unsigned(self.total);
+            named("total_results", reply).unsigned(total);
             named("format", reply).simple("STRING");
-            named("results", reply).array(self.rows);
+            named("results", reply).array(self.len);
         } else {
             if is_profiled {
                 reply.array(2);
             }
-            reply.array(1 + self.rows * self.width);
-            reply.unsigned(self.total);
+            reply.array(1 + self.len * width);
+            reply.unsigned(total);
         }
-        reply.buf.append(self.buf);
+        reply.buf.append(&mut self.buf);
         if reply.is_resp3() {
             named("warning", reply).array(0);
         }
     }
-}
-
-/// Must be called after each row. Puts the rows in `buf` aside when they are many, so that neither a growing buffer nor the
-/// reply copies them in one turn.
-pub(crate) fn end_row(buf: &mut ReplyBuf, claim: &mut Claim) -> Outcome {
-    if buf.is_cut() || buf.len() > buf.most() {
-        return Err(CmdError::RESULT_TOO_LARGE);
-    }
-    if buf.len() - buf.spliced() >= PIECE_BYTES {
-        let piece = std::mem::take(buf.tail());
-        buf.splice(claim.piece_of(piece)?);
-    }
-    Ok(())
 }
 
 /// Writes the name that the next value has in RESP3.

@@ -28,7 +28,7 @@ impl Scoring {
         self.scorer.is_standard() && self.mean_length <= 0.0
     }
 
-    /// The inverse document frequency of a word that so many `documents` have.
+    /// The inverse document frequency of a word that occurs in `documents` documents.
     #[expect(clippy::cast_possible_truncation, reason = "Redis rounds here")]
     pub(super) fn idf(&self, documents: u64) -> f64 {
         let (all, some) = (self.documents as f64, documents.max(1) as f64);

@@ -1,10 +1,11 @@
 //! A running search: its stages, and what it does about documents that change while it pauses.
 //!
-//! The first pass skips a document that has changed before its turn, because the sets know only its old values. A second
-//! pass expands the query again and checks these documents one by one. So each number of a document has one turn.
+//! The first pass skips a document that has changed before its turn, because the sets know only its old values. A
+//! second pass expands the query again and checks these documents one by one. So each number of a document has one
+//! turn.
 
 use super::judge::{Distances, Judge, Known, distance};
-use super::plan::{Bounds, Expansion, Part, Precision, Rest, comparison, each_test};
+use super::plan::{Bounds, Expansion, Part, Precision, Rest, comparison};
 use super::report;
 use super::sets::Finder;
 use crate::catalog::{Index, SharedIndex};
@@ -58,12 +59,12 @@ struct Run {
     first_plan: Option<Part>,
     /// The documents that the second pass will check.
     postponed: DocSet,
-    /// The documents that have changed since this pass began, without those that had their turn before.
+    /// The documents that have changed since this pass began, except those that the first pass had already checked.
     changed: DocSet,
     has_seen_changes: bool,
     /// KNN: whether the index has had hidden documents, so that even `*` is a filter.
     has_seen_hidden: bool,
-    /// The documents with lower numbers had their turn in the first pass.
+    /// The first pass has checked the documents with lower numbers than this one.
     turn: DocId,
     /// KNN: the documents that pass the filter, and the nearest of them.
     among: DocSet,
@@ -73,7 +74,7 @@ struct Run {
 /// What a search does next.
 enum Stage {
     Expand(Expansion),
-    /// With the bytes that the sets take so far.
+    /// Finds the candidates. Holds the bytes that their sets take so far.
     Find(u64),
     Check(Candidates),
     Nearest(Resume),
@@ -129,21 +130,17 @@ impl Run {
 
     /// What the plan knows about a document that is not its next candidate.
     fn known(&self, doc: DocId) -> Known {
-        if self.changed.contains(doc) {
-            Known::Nothing
-        } else {
-            Known::Words
+        match self.changed.contains(doc) {
+            true => Known::Nothing,
+            false => Known::Words,
         }
     }
 }
 
 impl Search {
-    /// A search that has not begun.
     pub(super) fn new(index: SharedIndex, query: Query, bounds: Bounds, judge: Judge) -> Self {
         let mut has_words = false;
-        each_test(&query.root, &mut |test| {
-            has_words |= matches!(test, Test::Word { .. });
-        });
+        (query.root).each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
         Self {
             index,
             bounds,
@@ -160,7 +157,6 @@ impl Search {
         }
     }
 
-    /// The query.
     pub(crate) const fn query(&self) -> &Query {
         &self.query
     }
@@ -170,12 +166,11 @@ impl Search {
         &self.distances.names
     }
 
-    /// Says that only [`Self::hits`] is of interest. Then hits may be counted without a visit.
+    /// Says that the caller needs only [`Self::hits`]. Then hits may be counted without being visited.
     pub(crate) const fn only_count(&mut self) {
         self.is_only_counting = true;
     }
 
-    /// The number of hits so far.
     pub(crate) const fn hits(&self) -> u64 {
         self.hits
     }
@@ -189,15 +184,9 @@ impl Search {
 
     /// Whether a hit that has changed since its visit still matches.
     pub(crate) fn still_matches(&mut self, index: &Index, doc: DocId) -> bool {
-        let (score, _) = self
-            .judge
-            .judge(index, &mut self.run.plan, doc, Known::Nothing, false);
-        score.is_some()
-            && self
-                .query
-                .knn
-                .as_ref()
-                .is_none_or(|it| distance(index, it, doc).is_some())
+        let (plan, knn) = (&mut self.run.plan, self.query.knn.as_ref());
+        let (score, _) = self.judge.judge(index, plan, doc, Known::Nothing, false);
+        score.is_some() && knn.is_none_or(|it| distance(index, it, doc).is_some())
     }
 
     /// The words and tags by which a hit matches, and the steps that finding them has cost.
@@ -216,12 +205,10 @@ impl Search {
     /// Writes the parts of the query, with the numbers of their documents.
     pub(crate) fn profile(&self, is_limited: bool, reply: &mut Reply<'_>) {
         let plan = self.run.first_plan.as_ref().unwrap_or(&self.run.plan);
-        report::plan(
-            plan,
-            self.query.knn.as_ref().map(|_| self.hits),
-            is_limited,
-            reply,
-        );
+        match self.query.knn {
+            Some(_) => report::parent("VECTOR", self.hits, plan, is_limited, reply),
+            None => report::plan(plan, is_limited, reply),
+        }
     }
 
     /// Continues the search, and visits hits: each at most once, in no particular order. When it is done, further calls
@@ -277,11 +264,8 @@ impl Search {
                     }
                 }),
             Stage::Find(kept_bytes) => {
-                let among = self
-                    .judge
-                    .keys
-                    .as_ref()
-                    .map_or(u64::MAX, |it| it.len() as u64);
+                let keys = self.judge.keys.as_ref();
+                let among = keys.map_or(u64::MAX, |it| it.len() as u64);
                 let mut finder = Finder {
                     index,
                     steps,
@@ -311,10 +295,9 @@ impl Search {
         let (mut candidates, precision) = (take(&mut self.run.plan.found), self.run.plan.precision);
         if let Some(keys) = &self.judge.keys {
             let named: DocSet = keys.iter().filter_map(|it| index.doc_of(it)).collect();
-            candidates = if precision == Precision::Unknown {
-                named
-            } else {
-                candidates & named
+            candidates = match precision {
+                Precision::Unknown => named,
+                _ => candidates & named,
             };
         }
         candidates -= index.hidden();
@@ -351,7 +334,7 @@ impl Search {
         std::mem::replace(&mut self.run.stage, Stage::Done)
     }
 
-    /// Checks candidates. Those that match are hits, or else pass the filter of KNN.
+    /// Checks candidates. One that matches is a hit; with KNN it only passes the filter, and may be among the nearest.
     fn check(
         &mut self,
         candidates: &mut Candidates,
@@ -367,9 +350,8 @@ impl Search {
                 Known::Words if is_first => Known::Candidate,
                 known => known,
             };
-            let (score, mut cost) =
-                self.judge
-                    .judge(index, &mut self.run.plan, doc, known, is_scored);
+            let plan = &mut self.run.plan;
+            let (score, mut cost) = self.judge.judge(index, plan, doc, known, is_scored);
             match score {
                 None => {}
                 Some(score) if !is_filter => cost += self.emit(index, (doc, score), None, visit),
@@ -428,9 +410,8 @@ impl Search {
         while let Some(&(doc, found_at)) = self.run.nearest.get(*next) {
             *next += 1;
             let known = self.run.known(doc);
-            let (score, mut cost) =
-                self.judge
-                    .judge(index, &mut self.run.plan, doc, known, is_scored);
+            let plan = &mut self.run.plan;
+            let (score, mut cost) = self.judge.judge(index, plan, doc, known, is_scored);
             let distance = match (known, &self.query.knn) {
                 (Known::Nothing, Some(knn)) => distance(index, knn, doc),
                 _ => Some(found_at),
@@ -463,16 +444,12 @@ impl Search {
         }
         self.hits += 1;
         let steps = self.distances.measure(index, doc, of_knn);
-        let (distances, neighbours) = (&self.distances.values[..], self.run.nearest.len());
-        steps
-            + visit(
-                index,
-                Hit {
-                    doc,
-                    score,
-                    distances,
-                    neighbours,
-                },
-            )
+        let hit = Hit {
+            doc,
+            score,
+            distances: &self.distances.values,
+            neighbours: self.run.nearest.len(),
+        };
+        steps + visit(index, hit)
     }
 }

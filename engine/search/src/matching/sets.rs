@@ -8,9 +8,9 @@ use crate::catalog::Index;
 use dovetail_seam::index::{Condition, DocSet, Progress, Steps};
 use std::cmp::Reverse;
 
-/// The sets of one search may take so many bytes.
+/// The most bytes that the sets of one search may take.
 const BYTES_MAX: u64 = 256 << 20;
-/// Copying or combining so many bytes of a set is a step.
+/// How many bytes of a set are copied or combined in one step.
 const BYTES_PER_STEP: u64 = 16;
 
 /// One call of the search for candidates.
@@ -25,7 +25,8 @@ pub(super) struct Finder<'f> {
 type Found = Result<Option<bool>, String>;
 
 impl Finder<'_> {
-    /// Continues to find the candidates of `part`, unless it is cheaper to check the `among` documents that can still match.
+    /// Continues to find the candidates of `part`, unless it is cheaper to check the `among` documents that can still
+    /// match.
     pub(super) fn gather(&mut self, part: &mut Part, among: u64) -> Result<Progress, String> {
         if among.saturating_mul(part.costs.checking) < part.costs.finding {
             return Ok(Progress::Done);
@@ -51,9 +52,8 @@ impl Finder<'_> {
                 condition,
                 from,
             } => {
-                let progress = index
-                    .field_index(*field)
-                    .map(|it| it.find(condition, from, self.steps, found));
+                let values = index.field_index(*field);
+                let progress = values.map(|it| it.find(condition, from, self.steps, found));
                 (progress != Some(Progress::More)).then_some(true)
             }
             Kind::And(intersection) => self.intersect(intersection, found)?,

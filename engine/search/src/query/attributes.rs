@@ -1,9 +1,10 @@
 //! The attributes after a part of a query: `=>{$name: value; ...}`.
 
-use super::lexer::{Kind, shown};
+use super::lexer::Kind;
 use super::parser::Parser;
 use super::words::{TERMS, is_expansion};
 use super::{Node, Proximity, Test};
+use crate::text::shown;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_seam::index::Condition;
 
@@ -41,9 +42,8 @@ impl<'q> Parser<'q> {
             distance_as,
         } = &mut node.test
         {
-            *epsilon = self
-                .range_options(*field, &mut all, distance_as)?
-                .or(*epsilon);
+            let given = self.range_options(*field, &mut all, distance_as)?;
+            *epsilon = given.or(*epsilon);
         }
         all.into_iter().try_for_each(|it| self.set(node, it))
     }
@@ -58,14 +58,13 @@ impl<'q> Parser<'q> {
         };
         let mut without_effect = Proximity::default();
         let proximity = match &mut node.test {
-            Test::And { proximity, .. } if !proximity.is_phrase => proximity,
+            Test::And(_, proximity) if !proximity.is_phrase => proximity,
             _ => &mut without_effect,
         };
         match &name.to_ascii_lowercase()[..] {
             b"weight" => {
-                let weight = parse_double(value)
-                    .filter(|it| *it >= 0.0)
-                    .ok_or_else(invalid)?;
+                let weight = parse_double(value).filter(|it| *it >= 0.0);
+                let weight = weight.ok_or_else(invalid)?;
                 match &mut node.test {
                     // Stems and synonyms do not get the weight of their word.
                     Test::Or(parts) if is_expansion(parts) => parts[0].weight = weight,
@@ -80,11 +79,8 @@ impl<'q> Parser<'q> {
                 };
             }
             b"inorder" => proximity.is_in_order = truth()? || self.reading.proximity.is_in_order,
-            b"phonetic" => {
-                if truth()? {
-                    return Err("field does not support phonetics".to_owned());
-                }
-            }
+            b"phonetic" if truth()? => return Err("field does not support phonetics".to_owned()),
+            b"phonetic" => {}
             _ => return Err(format!("Invalid attribute {}", shown(name))),
         }
         Ok(())

@@ -1,11 +1,11 @@
 //! The tree of a query as FT.EXPLAIN prints it.
 
-use super::lexer::shown;
 use super::ranges::RELATIONS;
-use super::words::{is_expansion, text_bit};
+use super::words::is_expansion;
 use super::{Knn, Node, Proximity, Query, Test};
 use crate::expression::number_text;
 use crate::schema::Schema;
+use crate::text::shown;
 use dovetail_seam::index::{Condition, Pattern, Point, Shape, TextFields};
 use std::borrow::Cow;
 use std::ops::Bound;
@@ -30,7 +30,6 @@ pub(crate) fn explain(query: &Query, schema: &Schema) -> String {
     printer.text
 }
 
-/// The state of [`explain`].
 struct Printer<'s> {
     schema: &'s Schema,
     text: String,
@@ -61,7 +60,7 @@ impl Printer<'_> {
         let line = match &node.test {
             Test::All => "<WILDCARD>".to_owned(),
             Test::Nothing => "<empty>".to_owned(),
-            Test::Word { pattern, fields } => self.prefix(*fields) + &pattern_text(pattern),
+            Test::Word(pattern, fields) => self.prefix(*fields) + &pattern_text(pattern),
             Test::Missing { field } => format!("ISMISSING{{{}}}", self.name(*field)),
             Test::Field {
                 field,
@@ -76,17 +75,16 @@ impl Printer<'_> {
             }
             Test::Not(part) => return self.block("NOT{", &end, |it| it.node(part)),
             Test::Optional(part) => return self.block("OPTIONAL{", &end, |it| it.node(part)),
-            Test::And { all, proximity } if proximity.is_phrase => {
-                return self.group("EXACT", node, all);
-            }
-            Test::And { all, .. } => return self.group("INTERSECT", node, all),
-            Test::Or(parts) => return self.group("UNION", node, parts),
+            Test::And(_, near) if near.is_phrase => return self.group("EXACT", node),
+            Test::And(..) => return self.group("INTERSECT", node),
+            Test::Or(_) => return self.group("UNION", node),
         };
         self.line(&(line + &end));
     }
 
-    /// An intersection or a union of `parts`.
-    fn group(&mut self, name: &str, node: &Node, parts: &[Node]) {
+    /// Prints an intersection or a union.
+    fn group(&mut self, name: &str, node: &Node) {
+        let parts = node.parts();
         let prefix = self.prefix(node.common_fields().unwrap_or(TextFields::MAX));
         let is_expanded = matches!(node.test, Test::Or(_)) && is_expansion(parts);
         self.block(&format!("{prefix}{name} {{"), &attributes(node), |it| {
@@ -102,17 +100,12 @@ impl Printer<'_> {
     /// `@a|b:` for these text fields; nothing for all.
     fn prefix(&self, fields: TextFields) -> String {
         let all = self.schema.fields.iter();
-        let selected = all.filter(|it| text_bit(it) & fields != 0);
+        let selected = all.filter(|it| it.text_bit() & fields != 0);
+        let names: Vec<_> = selected.map(|it| shown(&it.name)).collect();
         match fields {
             TextFields::MAX => String::new(),
             0 => "@NULL:".to_owned(),
-            _ => format!(
-                "@{}:",
-                selected
-                    .map(|it| shown(&it.name))
-                    .collect::<Vec<_>>()
-                    .join("|")
-            ),
+            _ => format!("@{}:", names.join("|")),
         }
     }
 
@@ -135,24 +128,18 @@ fn attributes(node: &Node) -> String {
         list = format!(" $weight: {};", number_text(node.weight));
     }
     match &node.test {
-        Test::Word {
-            pattern: Pattern::Exact(_),
-            ..
-        } if !list.is_empty() => {
+        Test::Word(Pattern::Exact(_), _) if !list.is_empty() => {
             return format!(" => {{{}}}", list.trim_start());
         }
-        Test::And { proximity, .. }
-            if !proximity.is_phrase && *proximity != Proximity::default() =>
-        {
+        Test::And(_, proximity) if !proximity.is_phrase && *proximity != Proximity::default() => {
             list.extend(proximity.slop.map(|it| format!(" $slop: {it};")));
             list += &format!(" $inorder: {};", proximity.is_in_order);
         }
         _ => {}
     }
-    if list.is_empty() {
-        list
-    } else {
-        format!(" => {{{list} }}")
+    match list.is_empty() {
+        true => list,
+        false => format!(" => {{{list} }}"),
     }
 }
 
@@ -205,10 +192,8 @@ fn condition_text(field: &str, condition: &Condition, distance_as: Option<&[u8]>
 /// A shape as well-known text.
 fn shape_text(shape: &Shape) -> String {
     let list = |points: &[Point]| {
-        let points: Vec<_> = points
-            .iter()
-            .map(|it| format!("{} {}", it.x, it.y))
-            .collect();
+        let text = |point: &Point| format!("{} {}", point.x, point.y);
+        let points: Vec<_> = points.iter().map(text).collect();
         format!("({})", points.join(","))
     };
     match shape {

@@ -1,6 +1,7 @@
 //! Splits the text of a query into tokens.
 
-/// What a token is.
+use crate::text::{is_escapable, shown};
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Word,
@@ -29,13 +30,14 @@ pub(super) enum Kind {
     End,
 }
 
-/// A piece of a query.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Token<'q> {
     pub(super) kind: Kind,
-    /// Its offset in the query; for a wildcard that of its text. The end has that of the last token.
+    /// The offset of the token in the query; for a wildcard, that of the text in its quotes. `End` has the offset of
+    /// the last token.
     pub(super) at: usize,
-    /// Without the marks around it, but with escapes. A token without a text has that of the last one with a text.
+    /// The text without quotes, stars, `$` or `@`, but with its escapes. A `Mark` and `End` keep the text of the token
+    /// before, which errors show.
     pub(super) text: &'q [u8],
     /// Whether `text` is the name of a parameter.
     pub(super) is_parameter: bool,
@@ -53,11 +55,6 @@ impl Token<'_> {
     }
 }
 
-/// A text of the client, for an error.
-pub(super) fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(text)
-}
-
 /// The tokens of a query. A copy looks ahead.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Lexer<'q> {
@@ -73,14 +70,8 @@ pub(super) struct Lexer<'q> {
 impl<'q> Lexer<'q> {
     /// Begins at the first token.
     pub(super) fn new(query: &'q [u8], is_dialect_1: bool) -> Self {
-        let token = Token {
-            kind: Kind::End,
-            at: 0,
-            text: b"",
-            is_parameter: false,
-        };
         let mut lexer = Self {
-            token,
+            token: token(Kind::End, b"", false),
             query,
             end: 0,
             is_dialect_1,
@@ -161,12 +152,10 @@ impl<'q> Lexer<'q> {
             }
             _ => {
                 let (word, number) = (name(rest).map_or(0, <[u8]>::len), self.number_length(rest));
-                let kind = if number < word {
-                    Kind::Word
-                } else {
-                    Kind::Number
+                let (kind, length) = match number < word {
+                    true => (Kind::Word, word),
+                    false => (Kind::Number, number),
                 };
-                let length = word.max(number);
                 (length > 0).then(|| (kind, &rest[..length], length))
             }
         }
@@ -231,11 +220,6 @@ const fn token(kind: Kind, text: &[u8], is_parameter: bool) -> Token<'_> {
     }
 }
 
-/// Whether a backslash before this byte is an escape.
-const fn is_escapable(byte: u8) -> bool {
-    byte.is_ascii_punctuation() || byte.is_ascii_whitespace()
-}
-
 /// The word at the beginning of `rest`, with its escapes.
 fn name(rest: &[u8]) -> Option<&[u8]> {
     let mut end = 0;
@@ -255,18 +239,4 @@ fn quoted(rest: &[u8]) -> Option<&[u8]> {
         end += if rest[end] == b'\\' { 2 } else { 1 };
     }
     Some(&rest[1..end])
-}
-
-/// The text without the backslashes of its escapes.
-pub(super) fn unescape(mut text: &[u8]) -> Vec<u8> {
-    let mut plain = Vec::with_capacity(text.len());
-    loop {
-        let (byte, rest) = match text {
-            [b'\\', byte, rest @ ..] if is_escapable(*byte) => (byte, rest),
-            [byte, rest @ ..] => (byte, rest),
-            [] => return plain,
-        };
-        plain.push(*byte);
-        text = rest;
-    }
 }

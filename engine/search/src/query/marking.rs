@@ -1,18 +1,16 @@
 //! HIGHLIGHT and SUMMARIZE: marks the words of a query in a text, and cuts the text to the parts around them.
 
-use super::lexer::shown;
 use super::{Node, Query, Test};
 use crate::schema::{FieldKind, Schema};
-use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK};
+use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK, shown};
 use dovetail_base::number::parse_u64;
 use dovetail_context::Options;
-use dovetail_resp::Args;
 use dovetail_seam::index::Pattern;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-/// `LEN` counts words of this many bytes.
+/// `LEN` is given in words, but is applied in bytes: each word counts as this many.
 const WORD_BYTES: usize = 6;
 /// Two hits with fewer words between them are in one fragment.
 const FRAGMENT_GAP: usize = 8;
@@ -53,20 +51,16 @@ struct Hit {
 }
 
 impl Marking {
-    /// Reads what follows HIGHLIGHT.
-    pub(crate) fn read_highlight(&mut self, args: &Args<'_>, at: &mut usize) -> Result<(), String> {
-        let mut words = Options::from(args, *at);
-        self.highlight = Some(Highlight::read(&mut words).ok_or("Bad arguments for HIGHLIGHT")?);
-        *at = words.position();
-        Ok(())
-    }
-
-    /// Reads what follows SUMMARIZE.
-    pub(crate) fn read_summarize(&mut self, args: &Args<'_>, at: &mut usize) -> Result<(), String> {
-        let mut words = Options::from(args, *at);
-        self.summary = Some(Summary::read(&mut words).ok_or("Bad arguments for SUMMARIZE")?);
-        *at = words.position();
-        Ok(())
+    /// Reads HIGHLIGHT or SUMMARIZE with its values. Returns false if the next word is neither.
+    pub(crate) fn read_option(&mut self, words: &mut Options<'_>) -> Result<bool, String> {
+        if words.take("HIGHLIGHT") {
+            self.highlight = Some(Highlight::read(words).ok_or("Bad arguments for HIGHLIGHT")?);
+        } else if words.take("SUMMARIZE") {
+            self.summary = Some(Summary::read(words).ok_or("Bad arguments for SUMMARIZE")?);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
     }
 
     /// Whether the search has one of the two options.
@@ -91,10 +85,11 @@ impl Marking {
         field_name: &[u8],
         text: &[u8],
     ) -> Option<Vec<u8>> {
-        let FieldKind::Text { has_stems, .. } = schema.field(field_name)?.1.kind else {
+        let FieldKind::Text(options) = schema.field(field_name)?.1.kind else {
             return None;
         };
-        // An option without FIELDS applies to those of the other one, or else to all.
+        // If only one of HIGHLIGHT and SUMMARIZE names FIELDS, the other applies to the same fields. If neither does,
+        // both apply to all.
         let is_selected = self.named().next().is_none() || self.named().any(|it| it == field_name);
         let applies =
             |own: &BTreeSet<Vec<u8>>| own.contains(field_name) || (own.is_empty() && is_selected);
@@ -103,7 +98,7 @@ impl Marking {
         if highlight.is_none() && summary.is_none() {
             return None;
         }
-        let hits = hits(query, schema, has_stems.then_some(language), text);
+        let hits = hits(query, schema, options.has_stems.then_some(language), text);
         let mut out = Vec::new();
         match summary {
             Some(summary) => summary.write(text, &hits, highlight, &mut out),
@@ -122,14 +117,13 @@ impl Marking {
 
 /// Reads FIELDS with its names, if it is there.
 fn read_fields(words: &mut Options<'_>) -> Option<BTreeSet<Vec<u8>>> {
-    let count = if words.take("FIELDS") {
-        read_count(words)?
-    } else {
-        0
-    };
-    (0..count)
-        .map(|_| words.next().map(<[u8]>::to_vec))
-        .collect()
+    let mut fields = BTreeSet::new();
+    if words.take("FIELDS") {
+        for _ in 0..read_count(words)? {
+            fields.insert(words.next()?.to_vec());
+        }
+    }
+    Some(fields)
 }
 
 fn read_count(words: &mut Options<'_>) -> Option<usize> {
@@ -138,10 +132,8 @@ fn read_count(words: &mut Options<'_>) -> Option<usize> {
 
 /// Reads a tag or a separator.
 fn read_mark(words: &mut Options<'_>) -> Option<Vec<u8>> {
-    words
-        .next()
-        .filter(|it| it.len() <= MAX_MARK_BYTES)
-        .map(<[u8]>::to_vec)
+    let mark = words.next()?;
+    (mark.len() <= MAX_MARK_BYTES).then(|| mark.to_vec())
 }
 
 impl Highlight {
@@ -184,47 +176,34 @@ impl Summary {
     /// Writes the fragments with the most hits in the order of the text, or its beginning if it has no hit.
     fn write(&self, text: &[u8], hits: &[Hit], highlight: Option<&Highlight>, out: &mut Vec<u8>) {
         if hits.is_empty() {
-            let limit = self
-                .fragments
-                .saturating_mul(self.length)
-                .saturating_mul(WORD_BYTES);
+            let words = self.fragments.saturating_mul(self.length);
+            let limit = words.saturating_mul(WORD_BYTES);
             let last = text::spans(text).find(|it| it.end > limit);
             out.extend(squeezed(&text[..last.map_or(text.len(), |it| it.end)]));
             return;
         }
-        let mut fragments: Vec<_> = hits
-            .chunk_by(|a, b| b.position - a.position <= FRAGMENT_GAP)
-            .collect();
+        let are_close = |a: &Hit, b: &Hit| b.position - a.position <= FRAGMENT_GAP;
+        let mut fragments: Vec<_> = hits.chunk_by(are_close).collect();
         fragments.sort_by_key(|it| Reverse(it.len()));
         fragments.truncate(self.fragments);
         fragments.sort_by_key(|it| it[0].position);
         let words: Vec<_> = text::spans(text).collect();
-        // No word is written twice: the first one that is still free.
+        // `free` is the position of the first word that no fragment has written yet.
         let mut free = 0;
         for (index, hits) in fragments.iter().enumerate() {
             let (first, last) = (hits[0].position, hits[hits.len() - 1].position);
             let between = last - first + 1 - hits.len();
             let context = (self.length.saturating_sub(between) / 2).saturating_mul(WORD_BYTES);
-            let next = fragments
-                .get(index + 1)
-                .map_or(words.len(), |it| it[0].position);
-            let before = words[free..first]
-                .iter()
-                .rev()
-                .take_while(|it| words[first].start - it.start < context);
-            let after = words[last + 1..next]
-                .iter()
-                .take_while(|it| it.end - words[last].end <= context);
+            let next = fragments.get(index + 1);
+            let next = next.map_or(words.len(), |it| it[0].position);
+            let before = words[free..first].iter().rev();
+            let after = words[last + 1..next].iter();
+            let before = before.take_while(|it| words[first].start - it.start < context);
+            let after = after.take_while(|it| it.end - words[last].end <= context);
             let start = words[first - before.count()].start;
             free = last + 1 + after.count();
-            let mut fragment = Vec::new();
-            write_marked(
-                text,
-                start..words[free - 1].end,
-                hits,
-                highlight,
-                &mut fragment,
-            );
+            let (span, mut fragment) = (start..words[free - 1].end, Vec::new());
+            write_marked(text, span, hits, highlight, &mut fragment);
             out.extend(squeezed(&fragment).chain(self.separator.iter().copied()));
         }
     }
@@ -233,12 +212,9 @@ impl Summary {
 /// The text with one space for each run of white space.
 fn squeezed(text: &[u8]) -> impl Iterator<Item = u8> {
     let runs = text.chunk_by(|a, b| a.is_ascii_whitespace() && b.is_ascii_whitespace());
-    runs.map(|run| {
-        if run[0].is_ascii_whitespace() {
-            b' '
-        } else {
-            run[0]
-        }
+    runs.map(|run| match run[0].is_ascii_whitespace() {
+        true => b' ',
+        false => run[0],
     })
 }
 
@@ -252,12 +228,8 @@ fn write_marked(
 ) {
     if let Some(Highlight { open, close, .. }) = tags {
         for Hit { span, .. } in hits {
-            for piece in [
-                &text[part.start..span.start],
-                open,
-                &text[span.clone()],
-                close,
-            ] {
+            let (before, word) = (&text[part.start..span.start], &text[span.clone()]);
+            for piece in [before, open, word, close] {
                 out.extend_from_slice(piece);
             }
             part.start = span.end;
@@ -270,48 +242,33 @@ fn write_marked(
 fn hits(query: &Query, schema: &Schema, stems: Option<Language>, text: &[u8]) -> Vec<Hit> {
     let (mut words, mut patterns) = (BTreeSet::new(), Vec::new());
     collect(&query.root, &mut words, &mut patterns);
-    let selectors: Vec<_> = patterns
-        .into_iter()
-        .take(MAX_PATTERNS)
-        .map(dovetail_indexes::selector)
-        .collect();
+    let patterns = patterns.into_iter().take(MAX_PATTERNS);
+    let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
     let has_marked = |mark: u8, rest: &[u8]| words.contains(&[&[mark], rest].concat()[..]);
     let mut word = Vec::new();
     let mut is_wanted = |raw: &[u8]| {
         word.clear();
         text::normalize(raw, &mut word);
         let stem = || stems?.indexed_stem(&word);
+        let groups = || schema.synonyms.groups_of(&word).iter();
         !word.is_empty()
             && !schema.stop_words.contains(&word)
             && (words.contains(&word[..])
                 || selectors.iter().any(|selects| selects(&word))
-                || schema
-                    .synonyms
-                    .groups_of(&word)
-                    .iter()
-                    .any(|it| has_marked(SYNONYM_MARK, it))
+                || groups().any(|it| has_marked(SYNONYM_MARK, it))
                 || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes())))
     };
-    let wanted = text::spans(text)
-        .enumerate()
-        .filter(|it| is_wanted(&text[it.1.clone()]));
-    wanted
-        .map(|(position, span)| Hit { span, position })
-        .collect()
+    let all = text::spans(text).enumerate();
+    let all = all.map(|(position, span)| Hit { span, position });
+    all.filter(|it| is_wanted(&text[it.span.clone()])).collect()
 }
 
 /// Collects the words and the other patterns that are not negated.
 fn collect<'q>(node: &'q Node, words: &mut BTreeSet<&'q [u8]>, patterns: &mut Vec<&'q Pattern>) {
     match &node.test {
-        Test::Word {
-            pattern: Pattern::Exact(word),
-            ..
-        } => words.extend([&word[..]]),
-        Test::Word { pattern, .. } => patterns.push(pattern),
-        Test::And { all: parts, .. } | Test::Or(parts) => {
-            parts.iter().for_each(|it| collect(it, words, patterns));
-        }
-        Test::Optional(part) => collect(part, words, patterns),
-        _ => {}
+        Test::Word(Pattern::Exact(word), _) => _ = words.insert(word),
+        Test::Word(pattern, _) => patterns.push(pattern),
+        Test::Not(_) => {}
+        _ => (node.parts().iter()).for_each(|it| collect(it, words, patterns)),
     }
 }

@@ -17,12 +17,12 @@ mod words;
 pub(crate) use explain::explain;
 pub(crate) use marking::Marking;
 pub(crate) use parser::parse;
+pub(crate) use ranges::metres_in;
 
-use crate::schema::Schema;
+use crate::schema::{Field, Schema};
 use crate::text::Language;
 use dovetail_seam::index::{Condition, Pattern, TextFields};
 
-/// A parsed query.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Query {
     pub(crate) root: Node,
@@ -45,18 +45,29 @@ impl From<Test> for Node {
 }
 
 impl Node {
-    /// The fields of its words, if it has only words and they are all in the same fields.
-    fn common_fields(&self) -> Option<TextFields> {
+    /// The nodes directly below this one.
+    pub(crate) fn parts(&self) -> &[Self] {
         match &self.test {
-            Test::Word { fields, .. } => Some(*fields),
-            Test::Not(part) | Test::Optional(part) => part.common_fields(),
-            Test::And { all: parts, .. } | Test::Or(parts) => {
-                let mut each = parts.iter().map(Self::common_fields);
-                each.next()?
-                    .filter(|first| each.all(|it| it == Some(*first)))
-            }
-            _ => None,
+            Test::And(parts, _) | Test::Or(parts) => parts,
+            Test::Not(part) | Test::Optional(part) => std::slice::from_ref(part),
+            _ => &[],
         }
+    }
+
+    /// Calls `visit` with the test of this node and of all nodes below it, in the order of the query.
+    pub(crate) fn each_test(&self, visit: &mut dyn FnMut(&Test)) {
+        visit(&self.test);
+        self.parts().iter().for_each(|it| it.each_test(visit));
+    }
+
+    /// The text fields in which the node looks, if it asks only for words, and for all of them in the same fields.
+    fn common_fields(&self) -> Option<TextFields> {
+        if let Test::Word(_, fields) = self.test {
+            return Some(fields);
+        }
+        let mut each = self.parts().iter().map(Self::common_fields);
+        let first = each.next()??;
+        each.all(|it| it == Some(first)).then_some(first)
     }
 }
 
@@ -67,11 +78,8 @@ pub(crate) enum Test {
     All,
     /// An empty query, or a part that nothing can match.
     Nothing,
-    /// Words of the text index, in one of `fields`. A stem or a group of synonyms has its mark, as `text` gives it.
-    Word {
-        pattern: Pattern,
-        fields: TextFields,
-    },
+    /// A word that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
+    Word(Pattern, TextFields),
     /// `@field:{...}`: one of the patterns.
     Tags {
         field: usize,
@@ -85,11 +93,8 @@ pub(crate) enum Test {
     },
     /// `ismissing(@field)`.
     Missing { field: usize },
-    /// All of them.
-    And {
-        all: Vec<Node>,
-        proximity: Proximity,
-    },
+    /// All of the parts.
+    And(Vec<Node>, Proximity),
     /// At least one of them.
     Or(Vec<Node>),
     /// `-`.
@@ -98,13 +103,24 @@ pub(crate) enum Test {
     Optional(Box<Node>),
 }
 
+impl Test {
+    /// The test of `condition` in a field that [`Schema::field`] has found. Without a field, nothing matches.
+    pub(crate) fn of_field(found: Option<(usize, &Field)>, condition: Condition) -> Self {
+        found.map_or(Self::Nothing, |(field, _)| Self::Field {
+            field,
+            condition,
+            distance_as: None,
+        })
+    }
+}
+
 /// How near the words of an intersection must be to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proximity {
-    /// At most so many other words may be between them.
+    /// The most other words that may be between the words of the intersection.
     pub(crate) slop: Option<u32>,
     pub(crate) is_in_order: bool,
-    /// It was written in quotes; then the slop is 0, and the words are in order.
+    /// Whether the words were written in quotes. Then the slop is 0, and the words are in order.
     pub(crate) is_phrase: bool,
 }
 
@@ -113,7 +129,7 @@ pub(crate) struct Proximity {
 pub(crate) struct Knn {
     pub(crate) field: usize,
     pub(crate) count: usize,
-    /// Its length fits the field.
+    /// The bytes of the vector, whose length fits the field.
     pub(crate) vector: Vec<u8>,
     pub(crate) ef_runtime: Option<usize>,
     /// The name of the distance in replies.

@@ -1,14 +1,15 @@
 //! The structure of a query: its operators, and their precedence in each dialect.
 //!
-//! From dialect 2, `-`, `~` and `@field:` bind tighter than "and", and that tighter than `|`. As in Redis, an "and" before a
-//! pattern, a number or a parameter binds tightest: `@name:john sm*` looks for both in the field.
+//! From dialect 2, `-`, `~` and `@field:` bind tighter than "and", and that tighter than `|`. As in Redis, an "and"
+//! before a pattern, a number or a parameter binds tightest: `@name:john sm*` looks for both in the field.
 //!
 //! In dialect 1, a row of plain words binds tightest, then `|`, `@field:`, "and", `-` and `~`.
 
-use super::lexer::{Kind, Lexer, Token, shown, unescape};
-use super::words::{PATTERNS, text_bit};
+use super::lexer::{Kind, Lexer, Token};
+use super::words::PATTERNS;
 use super::{Node, Query, Reading, Test};
 use crate::schema::Field;
+use crate::text::{shown, unescape};
 use dovetail_seam::index::TextFields;
 use std::collections::BTreeSet;
 
@@ -23,7 +24,6 @@ const TOO_LARGE: &str = "The query is too large";
 /// A part of a query; `None` if it has only stop words.
 pub(super) type Part = Result<Option<Node>, String>;
 
-/// Parses a query.
 pub(crate) fn parse(text: &[u8], reading: &Reading<'_>) -> Result<Query, String> {
     if text.len() > MAX_LENGTH {
         return Err(TOO_LARGE.to_owned());
@@ -42,12 +42,12 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>) -> Result<Query, String>
     parser.query()
 }
 
-/// The state of [`parse`].
 #[derive(Debug)]
 pub(super) struct Parser<'q> {
     pub(super) lexer: Lexer<'q>,
     pub(super) reading: &'q Reading<'q>,
-    /// Whether a word here gets no stems and synonyms. As in Redis, it gets none after `-` or `~`, or in the filter of KNN.
+    /// Whether a word here gets no stems and synonyms. As in Redis, it gets none after `-` or `~`, or in the filter of
+    /// KNN.
     pub(super) is_verbatim: bool,
     /// The text fields of the `@field:` around the current token.
     pub(super) scope: Option<TextFields>,
@@ -96,7 +96,7 @@ impl<'q> Parser<'q> {
         Ok(self.lexer.advance())
     }
 
-    /// Counts a node with so many bytes of text.
+    /// Counts a node with `bytes` bytes of text towards [`MAX_SIZE`].
     pub(super) fn use_room(&mut self, bytes: usize) -> Result<(), String> {
         let left = self.room.checked_sub(bytes + size_of::<Node>());
         self.room = left.ok_or(TOO_LARGE)?;
@@ -111,7 +111,7 @@ impl<'q> Parser<'q> {
             let position = parameters.iter().position(|it| it.0 == token.text);
             let position =
                 position.ok_or_else(|| format!("No such parameter `{}`", shown(token.text)))?;
-            // The search for it is work that must be limited, too.
+            // Count the linear search too, so that a query with very many parameters cannot take too long.
             self.use_room(position)?;
             value = parameters[position].1;
         }
@@ -119,8 +119,8 @@ impl<'q> Parser<'q> {
         Ok(value)
     }
 
-    /// The field that `name` means, with its position. It must be of the type that the schema calls `kind`. `None` if it
-    /// finds nothing: because it is not indexed, or because dialect 1 has no errors for wrong fields.
+    /// The field that `name` means, with its position. It must be of the type that the schema calls `kind`. `None` if
+    /// it finds nothing: because it is not indexed, or because dialect 1 has no errors for wrong fields.
     pub(super) fn field(
         &self,
         name: Token<'_>,
@@ -149,14 +149,7 @@ impl<'q> Parser<'q> {
         if parts.len() < 2 {
             return parts.pop();
         }
-        let proximity = self.reading.proximity;
-        Some(
-            Test::And {
-                all: parts,
-                proximity,
-            }
-            .into(),
-        )
+        Some(Test::And(parts, self.reading.proximity).into())
     }
 
     /// The whole query.
@@ -204,10 +197,9 @@ impl<'q> Parser<'q> {
 
     /// A query, or what stands in parentheses.
     fn expression(&mut self) -> Part {
-        if self.is_dialect_1() {
-            self.intersection(b"")
-        } else {
-            self.union()
+        match self.is_dialect_1() {
+            true => self.intersection(b""),
+            false => self.union(),
         }
     }
 
@@ -215,10 +207,9 @@ impl<'q> Parser<'q> {
     fn union(&mut self) -> Part {
         let mut parts = Vec::new();
         loop {
-            parts.extend(if self.is_dialect_1() {
-                self.operand()?
-            } else {
-                self.intersection(b"")?
+            parts.extend(match self.is_dialect_1() {
+                true => self.operand()?,
+                false => self.intersection(b"")?,
             });
             if !self.eat(b'|') {
                 return Ok(match parts.len() {
@@ -233,11 +224,7 @@ impl<'q> Parser<'q> {
     fn intersection(&mut self, ends: &[u8]) -> Part {
         let mut parts = Vec::new();
         loop {
-            let part = if self.is_dialect_1() {
-                self.union()?
-            } else {
-                self.operand()?
-            };
+            let part = self.factor()?;
             self.append(&mut parts, part);
             let goes_on = match self.kind() {
                 Kind::Mark(mark) => b"(-~%\"".contains(&mark) && !ends.contains(&mark),
@@ -249,24 +236,23 @@ impl<'q> Parser<'q> {
         }
     }
 
+    /// One part of an intersection, or what `@field:` applies to.
+    fn factor(&mut self) -> Part {
+        match self.is_dialect_1() {
+            true => self.union(),
+            false => self.operand(),
+        }
+    }
+
     /// Adds a part to an intersection. `(a b) c` is `a b c`, which matters for the distances between the words.
     fn append(&self, parts: &mut Vec<Node>, part: Option<Node>) {
         let is_plain =
             |it: &Node| it.weight == 1.0 && it.common_fields().is_none_or(|it| it == self.fields());
-        match (
-            parts.is_empty() && part.as_ref().is_some_and(is_plain),
-            part,
-        ) {
-            (
-                true,
-                Some(Node {
-                    test: Test::And { all, proximity },
-                    ..
-                }),
-            ) if proximity == self.reading.proximity => {
-                *parts = all;
-            }
-            (_, part) => parts.extend(part),
+        let Some(part) = part else { return };
+        let may_flatten = parts.is_empty() && is_plain(&part);
+        match part.test {
+            Test::And(all, near) if may_flatten && near == self.reading.proximity => *parts = all,
+            _ => parts.push(part),
         }
     }
 
@@ -274,13 +260,11 @@ impl<'q> Parser<'q> {
     fn operand(&mut self) -> Part {
         let first = self.single_operand()?;
         let mut followers = Vec::new();
-        while !self.is_dialect_1()
-            && (PATTERNS.contains(&self.kind())
-                || matches!(
-                    self.kind(),
-                    Kind::Number | Kind::Parameter | Kind::Mark(b'%')
-                ))
-        {
+        let is_follower = |kind| {
+            PATTERNS.contains(&kind)
+                || matches!(kind, Kind::Number | Kind::Parameter | Kind::Mark(b'%'))
+        };
+        while !self.is_dialect_1() && is_follower(self.kind()) {
             followers.extend(self.single_operand()?);
         }
         if followers.is_empty() {
@@ -331,10 +315,9 @@ impl<'q> Parser<'q> {
     fn unary(&mut self, operator: fn(Box<Node>) -> Test, ends: &[u8]) -> Part {
         self.lexer.advance();
         let outer = std::mem::replace(&mut self.is_verbatim, true);
-        let part = if self.is_dialect_1() {
-            self.intersection(ends)?
-        } else {
-            self.operand()?
+        let part = match self.is_dialect_1() {
+            true => self.intersection(ends)?,
+            false => self.operand()?,
         };
         self.is_verbatim = outer;
         Ok(part.map(|it| operator(Box::new(it)).into()))
@@ -360,15 +343,11 @@ impl<'q> Parser<'q> {
         let mut fields: TextFields = 0;
         for name in names {
             let found = self.field(name, Some("TEXT"))?;
-            fields |= found.map_or(0, |it| text_bit(it.1));
+            fields |= found.map_or(0, |it| it.1.text_bit());
         }
         let outer = self.scope;
         self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
-        let part = if self.is_dialect_1() {
-            self.union()
-        } else {
-            self.operand()
-        };
+        let part = self.factor();
         self.scope = outer;
         part
     }

@@ -1,10 +1,12 @@
 //! The parts of a query that ask for numbers, places and shapes.
 
 use super::Test;
-use super::lexer::{Kind, Token, shown};
+use super::lexer::{Kind, Token};
 use super::parser::Parser;
 use super::words::TERMS;
+use crate::text::shown;
 use dovetail_base::double::parse_bound;
+use dovetail_context::options::is;
 use dovetail_seam::index::{Condition, Point, Relation};
 use std::ops::Bound;
 
@@ -19,10 +21,13 @@ pub(super) const RELATIONS: [(&str, Relation); 4] = [
     ("INTERSECTS", Relation::Intersects),
 ];
 
-/// The units of a radius, in metres.
-const UNITS: [(&str, f64); 4] = [("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
+/// The length in metres of the unit of a radius.
+pub(crate) fn metres_in(unit: &[u8]) -> Option<f64> {
+    let units = [("m", 1.0), ("km", 1000.0), ("mi", 1609.34), ("ft", 0.3048)];
+    units.iter().find(|it| is(unit, it.0)).map(|it| it.1)
+}
 
-/// A number with the marks before it. What it means is known only when those after it have been read.
+/// A number with the `(` and `-` before it. Only the following tokens show whether it is a bound or a coordinate.
 #[derive(Clone, Copy, Debug)]
 struct Operand<'q> {
     token: Token<'q>,
@@ -94,12 +99,7 @@ impl<'q> Parser<'q> {
 
     /// Asks a field of the type `kind` for `condition`.
     fn condition(&self, name: Token<'_>, kind: &str, condition: Condition) -> Result<Test, String> {
-        let found = self.field(name, Some(kind))?;
-        Ok(found.map_or(Test::Nothing, |(field, _)| Test::Field {
-            field,
-            condition,
-            distance_as: None,
-        }))
+        Ok(Test::of_field(self.field(name, Some(kind))?, condition))
     }
 
     /// A number after `(` and `-`, which dialect 1 takes in any order.
@@ -141,22 +141,17 @@ impl<'q> Parser<'q> {
     /// What follows the longitude and the latitude of a centre.
     fn circle(&mut self, x: Operand<'q>, y: Operand<'q>) -> Result<Condition, String> {
         let radius = self.number_with_marks()?;
-        let unit = self.take(if self.is_dialect_1() {
-            &[Kind::Word]
-        } else {
-            TERMS
-        })?;
+        let unit = match self.is_dialect_1() {
+            true => self.take(&[Kind::Word])?,
+            false => self.take(TERMS)?,
+        };
         self.require(b']')?;
         let (x, y, radius) = (self.signed(x)?, self.signed(y)?, self.signed(radius)?);
-        let unit = self.value(unit)?;
-        let unit = UNITS
-            .iter()
-            .find(|it| it.0.as_bytes().eq_ignore_ascii_case(unit));
-        let problem = match unit {
+        let problem = match metres_in(self.value(unit)?) {
             None => "unit",
             _ if x.abs() > 180.0 || y.abs() > 90.0 => "lat/lon",
             _ if radius <= 0.0 => "radius",
-            Some((_, metres)) => return Ok(Condition::Circle(Point { x, y }, radius * metres)),
+            Some(metres) => return Ok(Condition::Circle(Point { x, y }, radius * metres)),
         };
         Err(format!("Invalid GeoFilter {problem}"))
     }

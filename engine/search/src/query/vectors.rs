@@ -1,14 +1,17 @@
 //! The parts of a query that ask for vectors: `KNN` and `VECTOR_RANGE`.
 
 use super::attributes::Attribute;
-use super::lexer::{Kind, Token, shown};
+use super::lexer::{Kind, Token};
 use super::parser::Parser;
 use super::ranges::{NUMBERS, invalid_number};
 use super::words::TERMS;
 use super::{Knn, Node, Query, Test};
 use crate::expression::number_text;
+use crate::schema::vector::FLAT;
 use crate::schema::{Field, FieldKind};
+use crate::text::shown;
 use dovetail_base::number::parse_double;
+use dovetail_context::options::is;
 use dovetail_seam::index::Condition;
 
 /// The attribute that names the distance.
@@ -60,9 +63,9 @@ impl<'q> Parser<'q> {
             let mut attributes = self.attributes()?;
             options.extend(take_named(&mut attributes, &OPTIONS));
             take_distance_name(&mut attributes, &mut distance_as)?;
-            attributes
-                .into_iter()
-                .try_for_each(|it| self.set(&mut filter, it))?;
+            for attribute in attributes {
+                self.set(&mut filter, attribute)?;
+            }
         }
         let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
             return Ok(Query {
@@ -73,10 +76,9 @@ impl<'q> Parser<'q> {
         let distance_as =
             distance_as.unwrap_or_else(|| [b"__", &found.name[..], b"_score"].concat());
         self.claim(&distance_as)?;
-        let search = if filter.test == Test::All {
-            Search::Nearest
-        } else {
-            Search::Hybrid
+        let search = match filter.test {
+            Test::All => Search::Nearest,
+            _ => Search::Hybrid,
         };
         let knn = Some(Knn {
             field,
@@ -116,11 +118,7 @@ impl<'q> Parser<'q> {
             radius,
             epsilon: None,
         };
-        Ok(Test::Field {
-            field,
-            condition,
-            distance_as: None,
-        })
+        Ok(Test::of_field(Some((field, found)), condition))
     }
 
     /// Takes the attributes that belong to a range of vectors out of the list. Returns the epsilon.
@@ -153,7 +151,7 @@ impl<'q> Parser<'q> {
     fn vector(&mut self, field: &Field, parameter: Token<'q>) -> Result<Vec<u8>, String> {
         let vector = self.value(parameter)?;
         match field.kind {
-            FieldKind::Vector { settings, .. } if settings.bytes() != vector.len() => Err(format!(
+            FieldKind::Vector(_, settings) if settings.bytes() != vector.len() => Err(format!(
                 "Error parsing vector similarity query: query vector blob size ({}) does not match index's \
                  expected size ({}).",
                 vector.len(),
@@ -179,17 +177,10 @@ impl<'q> Parser<'q> {
 impl Options {
     /// Checks the options of a search in `field`.
     fn read(field: &Field, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
-        let has_graph = !matches!(
-            field.kind,
-            FieldKind::Vector {
-                algorithm: "flat",
-                ..
-            }
-        );
+        let has_graph = !matches!(field.kind, FieldKind::Vector(FLAT, _));
         let mut options = Self::default();
-        let read = all
-            .iter()
-            .try_for_each(|it| options.set(has_graph, search, *it));
+        let set = |it: &Attribute<'_>| options.set(has_graph, search, *it);
+        let read = all.iter().try_for_each(set);
         let problem = match (read, options.is_ad_hoc == Some(true)) {
             (Err(problem), _) => problem,
             (_, true) if options.batch_size.is_some() => {
@@ -251,11 +242,7 @@ fn whole(text: &[u8]) -> Option<usize> {
 
 /// Takes the attributes with one of these names out of the list.
 fn take_named<'q>(attributes: &mut Vec<Attribute<'q>>, names: &[&str]) -> Vec<Attribute<'q>> {
-    let is_named = |it: &mut Attribute<'q>| {
-        names
-            .iter()
-            .any(|name| name.as_bytes().eq_ignore_ascii_case(it.0))
-    };
+    let is_named = |it: &mut Attribute<'q>| names.iter().any(|name| is(it.0, name));
     attributes.extract_if(.., is_named).collect()
 }
 

@@ -1,11 +1,10 @@
 //! The parts of a query that ask for words and tags.
 
-use super::lexer::{Kind, Token, unescape};
+use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
 use super::{Node, Proximity, Test};
-use crate::schema::{Field, FieldKind};
-use crate::text::{self, STEM_MARK, SYNONYM_MARK};
-use dovetail_seam::index::{Pattern, TextFields};
+use crate::text::{self, STEM_MARK, SYNONYM_MARK, unescape};
+use dovetail_seam::index::Pattern;
 
 /// The tokens that stand for one word.
 pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
@@ -18,15 +17,7 @@ const NEEDS_INDEXEMPTY: &str =
 /// Whether these alternatives are a word followed by its stems and synonyms.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
     matches!(parts.get(1).map(|it| &it.test),
-        Some(Test::Word { pattern: Pattern::Exact(word), .. }) if !text::is_plain_word(word))
-}
-
-/// The bit of a text field; none for other fields.
-pub(super) fn text_bit(field: &Field) -> TextFields {
-    match field.kind {
-        FieldKind::Text { number, .. } => number.map_or(0, |it| 1 << it),
-        _ => 0,
-    }
+        Some(Test::Word(Pattern::Exact(word), _)) if !text::is_plain_word(word))
 }
 
 /// A word of the query as the index has it.
@@ -63,14 +54,7 @@ impl<'q> Parser<'q> {
     /// What follows `@name:{`.
     pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
         let found = self.field(name, Some("TAG"))?;
-        let kind = found.map(|it| &it.1.kind);
-        let keeps_case = matches!(
-            kind,
-            Some(FieldKind::Tag {
-                is_case_sensitive: true,
-                ..
-            })
-        );
+        let keeps_case = found.is_some_and(|it| it.1.is_case_sensitive());
         let mut patterns = Vec::new();
         loop {
             patterns.push(self.tag(keeps_case)?);
@@ -83,15 +67,13 @@ impl<'q> Parser<'q> {
         if !self.is_dialect_1() {
             self.require(b'}')?;
         }
-        match found {
-            Some((_, it))
-                if !it.indexes_empty && patterns.contains(&Pattern::Exact(Vec::new())) =>
-            {
-                Err(NEEDS_INDEXEMPTY.to_owned())
-            }
-            Some((field, _)) => Ok(Test::Tags { field, patterns }),
-            None => Ok(Test::Nothing),
+        let Some((field, found)) = found else {
+            return Ok(Test::Nothing);
+        };
+        if !found.indexes_empty && patterns.contains(&Pattern::Exact(Vec::new())) {
+            return Err(NEEDS_INDEXEMPTY.to_owned());
         }
+        Ok(Test::Tags { field, patterns })
     }
 
     /// One tag of a list. Its words get single spaces between them.
@@ -108,11 +90,10 @@ impl<'q> Parser<'q> {
             }
             tag.push(b' ');
         }
-        Ok(Pattern::Exact(if keeps_case {
-            tag
-        } else {
-            text::lower(&tag).into_owned()
-        }))
+        if !keeps_case {
+            tag = text::lower(&tag).into_owned();
+        }
+        Ok(Pattern::Exact(tag))
     }
 
     /// One of [`PATTERNS`].
@@ -168,19 +149,17 @@ impl<'q> Parser<'q> {
         }
         let mut row = self.row(true)?;
         self.require(b'"')?;
-        Ok(if row.len() == 1 {
-            row.remove(0)
-        } else {
-            phrase_of(row)
+        Ok(match row.len() {
+            1 => row.remove(0),
+            _ => phrase_of(row),
         })
     }
 
     /// Words side by side in dialect 1. Only in quotes may stop words and numbers follow the second word.
     fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
-        let word = if is_quoted {
-            Self::verbatim
-        } else {
-            Self::expanded
+        let word = match is_quoted {
+            true => Self::verbatim,
+            false => Self::expanded,
         };
         let first = self.take(TERMS)?;
         let mut row = vec![word(self, first)?];
@@ -221,9 +200,8 @@ impl<'q> Parser<'q> {
         }
         let word = self.word(token)?;
         let groups = self.reading.schema.synonyms.groups_of(&word).iter();
-        let mut others: Vec<_> = groups
-            .map(|it| [&[SYNONYM_MARK][..], it].concat())
-            .collect();
+        let marked = groups.map(|it| [&[SYNONYM_MARK][..], it].concat());
+        let mut others: Vec<_> = marked.collect();
         if let Some(stem) = self.reading.language.stem(&word) {
             others.push([&[STEM_MARK], stem.as_bytes()].concat());
             others.extend((stem.as_bytes() != word).then(|| stem.as_bytes().to_vec()));
@@ -243,19 +221,18 @@ impl<'q> Parser<'q> {
     /// The word of a token. The empty one needs a field that can have it.
     fn word(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
         let word = plain(self.value(token)?);
-        if let (true, Some(scope @ 1..)) = (word.is_empty(), self.scope) {
-            let mut fields = self.reading.schema.fields.iter();
-            if !fields.any(|it| it.indexes_empty && text_bit(it) & scope != 0) {
-                return Err(NEEDS_INDEXEMPTY.to_owned());
-            }
+        if word.is_empty()
+            && let Some(scope @ 1..) = self.scope
+            && self.reading.schema.text_bits(|it| it.indexes_empty) & scope == 0
+        {
+            return Err(NEEDS_INDEXEMPTY.to_owned());
         }
         Ok(word)
     }
 
     /// Asks for `pattern` in the fields that are selected here.
     fn leaf(&self, pattern: Pattern) -> Node {
-        let fields = self.fields();
-        Test::Word { pattern, fields }.into()
+        Test::Word(pattern, self.fields()).into()
     }
 }
 
@@ -269,5 +246,5 @@ fn phrase_of(all: Vec<Node>) -> Node {
         is_in_order: true,
         is_phrase: true,
     };
-    Test::And { all, proximity }.into()
+    Test::And(all, proximity).into()
 }

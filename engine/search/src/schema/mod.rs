@@ -12,10 +12,10 @@ pub(crate) mod saved;
 pub(crate) mod vector;
 mod words;
 
-pub(crate) use parse::whole_number;
+pub(crate) use words::surface_name;
 
 use crate::expression::Expression;
-use crate::text::{Language, StopWords, Synonyms};
+use crate::text::{Language, StopWords, Synonyms, shown};
 use dovetail_json::path::Path;
 use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
 
@@ -25,8 +25,9 @@ const FIELDS_MAX: usize = 1024;
 const NARROW_TEXT_FIELDS: usize = 32;
 
 /// The type of the keys that are documents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum KeyType {
+    #[default]
     Hash,
     Json,
 }
@@ -47,11 +48,11 @@ impl KeyType {
 }
 
 /// Everything that FT.CREATE, FT.ALTER and FT.SYNUPDATE have said about an index.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Schema {
     pub(crate) name: Vec<u8>,
     pub(crate) key_type: KeyType,
-    /// At least one; an empty one stands for all keys.
+    /// There is at least one prefix. The empty prefix stands for all keys.
     pub(crate) prefixes: Vec<Vec<u8>>,
     pub(crate) filter: Option<Expression>,
     pub(crate) language: Language,
@@ -62,7 +63,7 @@ pub(crate) struct Schema {
     pub(crate) payload_field: Option<Vec<u8>>,
     pub(crate) stop_words: StopWords,
     pub(crate) synonyms: Synonyms,
-    /// The index and its documents are deleted when it was not used for so many milliseconds.
+    /// TEMPORARY: the index and its documents are deleted after this many milliseconds without a use.
     pub(crate) temporary_ms: Option<u64>,
     pub(crate) options: Options,
     /// FT.ALTER appends fields, so the position of a field never changes.
@@ -102,28 +103,54 @@ pub(crate) struct Field {
 /// The type of a field, with its options.
 #[derive(Clone, Debug)]
 pub(crate) enum FieldKind {
-    Text {
-        /// Its bit in `TextFields`; `None` after NOINDEX.
-        number: Option<u8>,
-        weight: f64,
-        has_stems: bool,
-        is_phonetic: bool,
-    },
-    Tag {
-        /// `None` if a value is one tag.
-        separator: Option<u8>,
-        is_case_sensitive: bool,
-    },
+    Text(TextOptions),
+    Tag(TagOptions),
     Numeric,
     Geo,
     Shape {
         is_spherical: bool,
     },
-    Vector {
-        /// The name of an `IndexType`.
-        algorithm: &'static str,
-        settings: VectorSettings,
-    },
+    /// The algorithm, which is the name of an [`IndexType`], and its attributes.
+    Vector(&'static str, VectorSettings),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TextOptions {
+    /// The position of the field's bit in [`TextFields`]; `None` with NOINDEX.
+    pub(crate) number: Option<u8>,
+    pub(crate) weight: f64,
+    pub(crate) has_stems: bool,
+    pub(crate) is_phonetic: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TagOptions {
+    /// `None` if a whole value is one tag.
+    pub(crate) separator: Option<u8>,
+    pub(crate) is_case_sensitive: bool,
+}
+
+impl Field {
+    /// The bit of an indexed text field; 0 for any other field.
+    pub(crate) fn text_bit(&self) -> TextFields {
+        match self.kind {
+            FieldKind::Text(text) => text.number.map_or(0, |it| 1 << it),
+            _ => 0,
+        }
+    }
+
+    /// Whether it is a text field with NOSTEM.
+    const fn lacks_stems(&self) -> bool {
+        matches!(self.kind, FieldKind::Text(text) if !text.has_stems)
+    }
+
+    pub(crate) const fn is_phonetic(&self) -> bool {
+        matches!(self.kind, FieldKind::Text(text) if text.is_phonetic)
+    }
+
+    pub(crate) const fn is_case_sensitive(&self) -> bool {
+        matches!(self.kind, FieldKind::Tag(tags) if tags.is_case_sensitive)
+    }
 }
 
 impl Schema {
@@ -131,19 +158,9 @@ impl Schema {
     fn new(name: &[u8]) -> Self {
         Self {
             name: name.to_vec(),
-            key_type: KeyType::Hash,
             prefixes: vec![Vec::new()],
-            filter: None,
-            language: Language::default(),
-            language_field: None,
             score: 1.0,
-            score_field: None,
-            payload_field: None,
-            stop_words: StopWords::default(),
-            synonyms: Synonyms::default(),
-            temporary_ms: None,
-            options: Options::default(),
-            fields: Vec::new(),
+            ..Self::default()
         }
     }
 
@@ -155,8 +172,13 @@ impl Schema {
 
     /// The number of text fields that are indexed.
     fn text_fields(&self) -> usize {
-        let is_text = |it: &&Field| it.is_indexed && matches!(it.kind, FieldKind::Text { .. });
-        self.fields.iter().filter(is_text).count()
+        self.fields.iter().filter(|it| it.text_bit() != 0).count()
+    }
+
+    /// The bits of those text fields that are `wanted`.
+    pub(crate) fn text_bits(&self, wanted: impl Fn(&Field) -> bool) -> TextFields {
+        let fields = self.fields.iter().filter(|it| wanted(it));
+        fields.fold(0, |bits, field| bits | field.text_bit())
     }
 
     /// Appends a field if it fits, and gives a text field its number.
@@ -179,12 +201,12 @@ impl Schema {
                 "'Field `{name}` cannot be defined with both `NOINDEX` and `INDEXMISSING`'"
             ));
         }
-        if let FieldKind::Text { number, .. } = &mut field.kind
+        if let FieldKind::Text(text) = &mut field.kind
             && field.is_indexed
         {
             let next = u8::try_from(self.text_fields()).ok();
             let next = next.filter(|next| u32::from(*next) < TextFields::BITS);
-            *number = Some(next.ok_or("Schema is limited to 128 TEXT fields")?);
+            text.number = Some(next.ok_or("Schema is limited to 128 TEXT fields")?);
         }
         self.fields.push(field);
         Ok(())
@@ -196,8 +218,8 @@ impl Schema {
     }
 }
 
-/// The members of the seam that can index fields.
-#[derive(Debug)]
+/// The implementations (*members*) of [`FieldIndex`] that can index fields.
+#[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) seed: u64,
     /// At least one of each kind. The first that fits is used.
@@ -220,25 +242,21 @@ impl Members {
     pub(crate) fn open(&self, field: &Field) -> Option<Box<dyn FieldIndex>> {
         let (mut name, mut wanted) = (None, Settings::default());
         let kind = match field.kind {
-            FieldKind::Text { .. } => return None,
-            FieldKind::Tag { .. } => Kind::Tag,
+            FieldKind::Text(_) => return None,
+            FieldKind::Tag(_) => Kind::Tag,
             FieldKind::Numeric => Kind::Number,
             FieldKind::Geo => Kind::Place,
             FieldKind::Shape { is_spherical } => {
                 wanted.is_spherical = is_spherical;
                 Kind::Shape
             }
-            FieldKind::Vector {
-                algorithm,
-                settings,
-            } => {
+            FieldKind::Vector(algorithm, settings) => {
                 (name, wanted.vector) = (Some(algorithm), Some(settings));
                 Kind::Vector
             }
         };
-        field
-            .is_indexed
-            .then(|| self.open_first(kind, name, wanted))
+        let open = || self.open_first(kind, name, wanted);
+        field.is_indexed.then(open)
     }
 
     fn open_first(
@@ -258,9 +276,4 @@ impl Members {
 pub(crate) fn json_path(text: &[u8]) -> Option<Path<'_>> {
     let path = Path::parse(std::str::from_utf8(text).ok()?).ok();
     path.filter(|path| !path.is_computed())
-}
-
-/// A word of a client, for an error.
-fn shown(word: &[u8]) -> std::borrow::Cow<'_, str> {
-    String::from_utf8_lossy(word)
 }

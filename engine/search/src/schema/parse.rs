@@ -1,37 +1,23 @@
 //! Reads the words of FT.CREATE and FT.ALTER.
 
-use super::{Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Schema, shown, vector};
+use super::{
+    Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Schema, TagOptions, TextOptions, vector,
+};
+use crate::arguments::{self, ABSENT, MALFORMED, counted, whole_number};
 use crate::expression::Expression;
-use crate::text::{Language, StopWords};
-use dovetail_base::number::{parse_double, parse_i64};
+use crate::text::{Language, StopWords, shown};
+use dovetail_base::number::parse_double;
 use dovetail_context::Options as Words;
-use std::ops::RangeInclusive;
 
-/// What can be wrong with the value of an option.
-pub(super) const ABSENT: &str = "Expected an argument, but none provided";
-pub(super) const MALFORMED: &str = "Could not convert argument to expected type";
-pub(super) const OUT_OF_BOUNDS: &str = "Value is outside acceptable bounds";
 /// The longest time after TEMPORARY: about a century.
 pub(super) const IDLE_SECONDS_MAX: usize = u32::MAX as usize;
 
 const PHONETIC_FORMAT: &str = "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double \
     metaphone (dm). Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)";
 
-/// Reads a whole number within `bounds`. The error says what is wrong with it.
-pub(crate) fn whole_number(
-    words: &mut Words<'_>,
-    bounds: RangeInclusive<usize>,
-) -> Result<usize, &'static str> {
-    let number = parse_i64(words.next().ok_or(ABSENT)?).ok_or(MALFORMED)?;
-    let number = usize::try_from(number).ok();
-    number.filter(|it| bounds.contains(it)).ok_or(OUT_OF_BOUNDS)
-}
-
-/// Reads a count, and so many words.
-fn counted(words: &mut Words<'_>) -> Result<Vec<Vec<u8>>, &'static str> {
-    let count = whole_number(words, 0..=usize::MAX)?;
-    let word = |_| words.next().map(<[u8]>::to_vec).ok_or(ABSENT);
-    (0..count).map(word).collect()
+/// Reads a count, and copies that many words.
+fn owned_list(words: &mut Words<'_>) -> Result<Vec<Vec<u8>>, &'static str> {
+    counted(words, usize::MAX).map(|list| list.into_iter().map(Vec::from).collect())
 }
 
 impl Schema {
@@ -71,7 +57,7 @@ impl Schema {
 
     fn read_option(&mut self, option: &[u8], words: &mut Words<'_>) -> Result<(), String> {
         let name = shown(option).to_ascii_uppercase();
-        let bad = |problem: &str| format!("Bad arguments for {name}: {problem}");
+        let bad = |problem: &str| arguments::bad(&name, problem);
         let mut value = || words.next().ok_or_else(|| bad(ABSENT));
         match name.as_str() {
             "ON" => {
@@ -91,14 +77,14 @@ impl Schema {
             "SCORE_FIELD" => self.score_field = Some(value()?.to_vec()),
             "PAYLOAD_FIELD" => self.payload_field = Some(value()?.to_vec()),
             "PREFIX" => {
-                self.prefixes = counted(words).map_err(bad)?;
+                self.prefixes = owned_list(words).map_err(bad)?;
                 if self.prefixes.is_empty() {
                     self.prefixes.push(Vec::new());
                 }
             }
-            "STOPWORDS" => self.stop_words = StopWords::own(counted(words).map_err(bad)?),
+            "STOPWORDS" => self.stop_words = StopWords::own(owned_list(words).map_err(bad)?),
             "TEMPORARY" => {
-                let seconds = whole_number(words, 0..=IDLE_SECONDS_MAX).map_err(bad)?;
+                let seconds = whole_number(words.next(), 0..=IDLE_SECONDS_MAX).map_err(bad)?;
                 self.temporary_ms = Some(seconds as u64 * 1000);
             }
             "NOOFFSETS" => (self.options.no_offsets, self.options.no_highlight) = (true, true),
@@ -149,16 +135,16 @@ impl Schema {
         let untyped = || format!("Field `{name}` does not have a type");
         let kind = words.next().ok_or_else(untyped)?.to_ascii_uppercase();
         Ok(match kind.as_slice() {
-            b"TEXT" => FieldKind::Text {
+            b"TEXT" => FieldKind::Text(TextOptions {
                 number: None,
                 weight: 1.0,
                 has_stems: true,
                 is_phonetic: false,
-            },
-            b"TAG" => FieldKind::Tag {
+            }),
+            b"TAG" => FieldKind::Tag(TagOptions {
                 separator: (self.key_type == KeyType::Hash).then_some(b','),
                 is_case_sensitive: false,
-            },
+            }),
             b"NUMERIC" => FieldKind::Numeric,
             b"GEO" => FieldKind::Geo,
             b"GEOSHAPE" => FieldKind::Shape {
@@ -173,21 +159,21 @@ impl Schema {
 impl Field {
     /// Reads one of the options that directly follow the type. Returns false if the next word is none of them.
     fn read_option(&mut self, words: &mut Words<'_>) -> Result<bool, String> {
-        let has_words = matches!(self.kind, FieldKind::Text { .. } | FieldKind::Tag { .. });
+        let has_words = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
         match &mut self.kind {
-            FieldKind::Text { has_stems, .. } if words.take("NOSTEM") => *has_stems = false,
-            FieldKind::Text { weight, .. } if words.take("WEIGHT") => {
-                let bad = || format!("Bad arguments for weight: {MALFORMED}");
-                *weight = words.next().and_then(parse_double).ok_or_else(bad)?;
+            FieldKind::Text(text) if words.take("NOSTEM") => text.has_stems = false,
+            FieldKind::Text(text) if words.take("WEIGHT") => {
+                let weight = words.next().and_then(parse_double);
+                text.weight = weight.ok_or_else(|| arguments::bad("weight", MALFORMED))?;
             }
-            FieldKind::Text { is_phonetic, .. } if words.take("PHONETIC") => {
+            FieldKind::Text(text) if words.take("PHONETIC") => {
                 let matcher = words.next().ok_or("PHONETIC requires an argument")?;
                 if !matches!(matcher, b"dm:en" | b"dm:fr" | b"dm:pt" | b"dm:es") {
                     return Err(PHONETIC_FORMAT.into());
                 }
-                *is_phonetic = true;
+                text.is_phonetic = true;
             }
-            FieldKind::Tag { separator, .. } if words.take("SEPARATOR") => {
+            FieldKind::Tag(tags) if words.take("SEPARATOR") => {
                 let word = words.next().ok_or("SEPARATOR requires an argument")?;
                 let &[byte] = word else {
                     let word = shown(word);
@@ -195,11 +181,9 @@ impl Field {
                         "Tag separator must be a single character. Got `{word}`"
                     ));
                 };
-                *separator = (byte != 0).then_some(byte);
+                tags.separator = (byte != 0).then_some(byte);
             }
-            FieldKind::Tag {
-                is_case_sensitive, ..
-            } if words.take("CASESENSITIVE") => *is_case_sensitive = true,
+            FieldKind::Tag(tags) if words.take("CASESENSITIVE") => tags.is_case_sensitive = true,
             _ if has_words && words.take("WITHSUFFIXTRIE") => self.has_suffixes = true,
             _ if has_words && words.take("INDEXEMPTY") => self.indexes_empty = true,
             _ if words.take("INDEXMISSING") => self.indexes_missing = true,
@@ -211,13 +195,9 @@ impl Field {
     /// Reads SORTABLE, UNF and NOINDEX.
     fn read_last_options(&mut self, words: &mut Words<'_>, key_type: KeyType) {
         let is_exact = match self.kind {
-            FieldKind::Vector { .. } => return,
-            FieldKind::Tag {
-                is_case_sensitive: true,
-                ..
-            }
-            | FieldKind::Numeric => true,
-            _ => key_type == KeyType::Json,
+            FieldKind::Vector(..) => return,
+            FieldKind::Numeric => true,
+            _ => self.is_case_sensitive() || key_type == KeyType::Json,
         };
         loop {
             if words.take("SORTABLE") {

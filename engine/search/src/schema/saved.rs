@@ -1,19 +1,25 @@
 //! A schema in a snapshot, in the format of Redis.
 //!
-//! Format: name, flags, the fields, the type of keys, the prefixes, FILTER and the three special fields, score, language,
-//! stop words, synonyms, TEMPORARY. Lists begin with their length, and all strings but stop words end with a NUL.
+//! Format: name, flags, the fields, the type of keys, the prefixes, FILTER and the three special fields, score,
+//! language, stop words, synonyms, TEMPORARY. Lists begin with their length, and all strings but stop words end with a
+//! NUL.
 
 use super::parse::IDLE_SECONDS_MAX;
 use super::vector::{COMPONENTS, DEFAULTS, DIMENSIONS, EFFORTS, FLAT, LINKS, METRICS, number_of};
-use super::{Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Options, Schema, json_path};
+use super::{
+    Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Options, Schema, TagOptions,
+    TextOptions, json_path,
+};
 use crate::expression::Expression;
 use crate::text::{Language, StopWords};
 use dovetail_seam::index::VectorSettings;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::ops::RangeInclusive;
 
-/// The versions that are read; the first is written. Later ones have one more number, and new types of vector fields.
-pub(crate) const VERSIONS: RangeInclusive<u16> = 23..=29;
+/// The version of the format that is written.
+pub(crate) const VERSION: u16 = 23;
+/// The versions that are read. Those after [`VERSION`] have one more number, and new types of vector fields.
+pub(crate) const VERSIONS: RangeInclusive<u16> = VERSION..=29;
 
 /// The flags of a schema.
 const OFFSETS: u64 = 1;
@@ -52,7 +58,8 @@ const INDEXES_MISSING: u64 = 0x200;
 
 /// The flags of a tag field, to which 1 is added for CASESENSITIVE.
 const TAG_FLAGS: u64 = 6;
-/// The algorithms for vectors. A graph has three numbers. Redis does not know the last one: the name of a member follows.
+/// The codes of the algorithms for vectors. HNSW has three numbers. `NAMED_ALGORITHM` is unknown to Redis; the name of
+/// an `IndexType` follows it.
 const FLAT_ALGORITHM: u64 = 0;
 const GRAPH_ALGORITHM: [u64; 3] = [2, 1, 0];
 const NAMED_ALGORITHM: u64 = 1000;
@@ -107,7 +114,7 @@ pub(crate) fn string(items: &mut ItemReader) -> Result<Vec<u8>, Damaged> {
     Ok(string)
 }
 
-/// Reads a length, and so many elements.
+/// Reads a length, and then that many elements.
 pub(crate) fn list<T>(
     items: &mut ItemReader,
     mut element: impl FnMut(&mut ItemReader) -> Result<T, Damaged>,
@@ -120,9 +127,8 @@ fn optional(items: &mut ItemReader) -> Result<Option<Vec<u8>>, Damaged> {
 }
 
 fn within(items: &mut ItemReader, bounds: RangeInclusive<usize>) -> Result<usize, Damaged> {
-    Some(items.number()?)
-        .filter(|it| bounds.contains(it))
-        .ok_or(INVALID)
+    let number = items.number()?;
+    bounds.contains(&number).then_some(number).ok_or(INVALID)
 }
 
 /// The sum of those bits that are set.
@@ -139,8 +145,8 @@ impl Schema {
             items.string(&field.name);
             items.optional((field.path != field.name).then_some(&field.path));
             let position = field.is_sortable.then(|| sortable.next()).flatten();
-            let (kind, options) = field.codes();
-            (items.number(kind).number(options)).number(position.unwrap_or(u64::MAX));
+            items.number(field.kind_code()).number(field.option_bits());
+            items.number(position.unwrap_or(u64::MAX));
             field.save_kind(items, self.key_type);
         }
         (items.string(self.key_type.name().as_bytes())).strings(&self.prefixes);
@@ -162,17 +168,15 @@ impl Schema {
 
     fn flags(&self) -> u64 {
         let of_field = |field: &Field| {
-            let (kind, options) = field.codes();
+            let kind = field.kind_code();
+            let refuses_empty = matches!(kind, TEXT | TAG) && !field.indexes_empty;
             bits(&[
-                (options & PHONETIC != 0, HAS_PHONETIC),
+                (field.is_phonetic(), HAS_PHONETIC),
                 (field.path != field.name, HAS_PATH),
                 (kind == VECTOR, HAS_VECTOR),
                 (kind == TEXT && field.has_suffixes, HAS_SUFFIXES),
                 (kind == SHAPE, HAS_SHAPE),
-                (
-                    matches!(kind, TEXT | TAG) && !field.indexes_empty,
-                    HAS_NON_EMPTY,
-                ),
+                (refuses_empty, HAS_NON_EMPTY),
             ])
         };
         let own = bits(&[
@@ -186,10 +190,7 @@ impl Schema {
             (self.temporary_ms.is_some(), TEMPORARY),
             (self.options.skip_initial_scan, SKIPS_SCAN),
         ]);
-        self.fields
-            .iter()
-            .map(of_field)
-            .fold(own, |all, it| all | it)
+        self.fields.iter().fold(own, |all, it| all | of_field(it))
     }
 
     /// Reads a schema in the format `version`, and checks it as FT.CREATE would.
@@ -213,7 +214,7 @@ impl Schema {
         schema.payload_field = optional(items)?;
         schema.score = items.double()?;
         schema.language = Language::from_number(items.unsigned()?).ok_or(INVALID)?;
-        if version > *VERSIONS.start() {
+        if version > VERSION {
             // INDEXALL: whether to keep the set of all documents, which is always kept here.
             items.unsigned()?;
         }
@@ -222,9 +223,9 @@ impl Schema {
         }
         if flags & SYNONYMS != 0 {
             for (word, groups) in list(items, |items| Ok((string(items)?, list(items, string)?)))? {
-                groups
-                    .iter()
-                    .for_each(|group| schema.synonyms.add(group, &word));
+                for group in groups {
+                    schema.synonyms.add(&group, &word);
+                }
             }
         }
         let idle_ms = items.unsigned()?.min(IDLE_SECONDS_MAX as u64 * 1000);
@@ -245,56 +246,46 @@ impl Schema {
 }
 
 impl Field {
-    /// The numbers for the type and for the options.
-    fn codes(&self) -> (u64, u64) {
-        let (kind, of_kind) = match self.kind {
-            FieldKind::Text {
-                has_stems,
-                is_phonetic,
-                ..
-            } => (
-                TEXT,
-                bits(&[(!has_stems, NO_STEMS), (is_phonetic, PHONETIC)]),
-            ),
-            FieldKind::Tag { .. } => (TAG, 0),
-            FieldKind::Numeric => (NUMERIC, 0),
-            FieldKind::Geo => (GEO, 0),
-            FieldKind::Shape { .. } => (SHAPE, 0),
-            FieldKind::Vector { .. } => (VECTOR, 0),
-        };
-        let options = bits(&[
+    const fn kind_code(&self) -> u64 {
+        match self.kind {
+            FieldKind::Text(_) => TEXT,
+            FieldKind::Tag(_) => TAG,
+            FieldKind::Numeric => NUMERIC,
+            FieldKind::Geo => GEO,
+            FieldKind::Shape { .. } => SHAPE,
+            FieldKind::Vector(..) => VECTOR,
+        }
+    }
+
+    fn option_bits(&self) -> u64 {
+        bits(&[
+            (self.lacks_stems(), NO_STEMS),
+            (self.is_phonetic(), PHONETIC),
             (self.is_sortable, SORTABLE),
             (!self.is_indexed, NOT_INDEXED),
             (self.is_unnormalized, UNNORMALIZED),
             (self.has_suffixes, SUFFIXES),
             (self.indexes_empty, INDEXES_EMPTY),
             (self.indexes_missing, INDEXES_MISSING),
-        ]);
-        (kind, options | of_kind)
+        ])
     }
 
     fn save_kind(&self, items: &mut Items, key_type: KeyType) {
         match self.kind {
-            FieldKind::Text { number, weight, .. } => {
-                items
-                    .number(number.map_or(u16::MAX, u16::from))
-                    .double(weight);
+            FieldKind::Text(text) => {
+                let number = text.number.map_or(u16::MAX, u16::from);
+                items.number(number).double(text.weight);
             }
-            FieldKind::Tag {
-                separator,
-                is_case_sensitive,
-            } => {
-                let separator = ModuleItem::Text(vec![separator.unwrap_or(0)]);
-                (items.number(TAG_FLAGS + u64::from(is_case_sensitive)).0).push(separator);
+            FieldKind::Tag(tags) => {
+                let separator = ModuleItem::Text(vec![tags.separator.unwrap_or(0)]);
+                items.number(TAG_FLAGS + u64::from(tags.is_case_sensitive));
+                items.0.push(separator);
             }
             FieldKind::Numeric | FieldKind::Geo => {}
             FieldKind::Shape { is_spherical } => {
                 items.number(is_spherical);
             }
-            FieldKind::Vector {
-                algorithm,
-                settings,
-            } => {
+            FieldKind::Vector(algorithm, settings) => {
                 let path = json_path(&self.path).filter(|_| key_type == KeyType::Json);
                 let has_several = path.is_some_and(|path| path.steps().is_none());
                 save_vector(items, algorithm, &settings, has_several);
@@ -311,17 +302,17 @@ impl Field {
         let kind = match kind {
             TEXT => {
                 let (_number, weight) = (items.unsigned()?, items.double()?);
-                FieldKind::Text {
+                FieldKind::Text(TextOptions {
                     number: None,
                     weight: Some(weight).filter(|it| !it.is_nan()).ok_or(INVALID)?,
                     has_stems: !has(NO_STEMS),
                     is_phonetic: has(PHONETIC),
-                }
+                })
             }
-            TAG => FieldKind::Tag {
+            TAG => FieldKind::Tag(TagOptions {
                 is_case_sensitive: items.unsigned()? & 1 != 0,
                 separator: items.text()?.first().copied().filter(|it| *it != 0),
-            },
+            }),
             NUMERIC => FieldKind::Numeric,
             GEO => FieldKind::Geo,
             SHAPE => FieldKind::Shape {
@@ -389,8 +380,5 @@ fn load_vector(items: &mut ItemReader, members: &Members) -> Result<FieldKind, D
         settings.ef_construction = within(items, EFFORTS)?;
         settings.ef_runtime = within(items, EFFORTS)?;
     }
-    Ok(FieldKind::Vector {
-        algorithm,
-        settings,
-    })
+    Ok(FieldKind::Vector(algorithm, settings))
 }

@@ -1,7 +1,8 @@
 //! The attributes of a vector field.
 
-use super::parse::{ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
-use super::{FieldKind, Members, shown};
+use super::{FieldKind, Members};
+use crate::arguments::{self, ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
+use crate::text::shown;
 use dovetail_base::number::parse_double;
 use dovetail_context::Options as Words;
 use dovetail_context::options::is;
@@ -52,20 +53,19 @@ pub(crate) fn name_of<T: PartialEq>(table: &[(T, &'static str)], value: &T) -> &
     table[number_of(table, value)].1
 }
 
-/// Reads one of the names in `table`.
-fn choice<T: Copy>(words: &mut Words<'_>, table: &[(T, &str)]) -> Result<T, &'static str> {
-    let word = words.next().ok_or(ABSENT)?;
+/// The value that `word` names in `table`.
+fn choice<T: Copy>(word: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'static str> {
+    let word = word.ok_or(ABSENT)?;
     let found = table.iter().find(|it| is(word, it.1));
     found.map(|it| it.0).ok_or(UNKNOWN)
 }
 
 /// Reads the words after VECTOR.
 pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKind, String> {
-    let bad = |what, problem| format!("Bad arguments for vector similarity {what}: {problem}");
     let algorithm = (words.next().ok_or(ABSENT))
         .and_then(|name| members.algorithm(name).ok_or(UNKNOWN))
         .map_err(|problem| bad("algorithm", problem))?;
-    let count = whole_number(words, 0..=usize::MAX);
+    let count = whole_number(words.next(), 0..=usize::MAX);
     let count = count.map_err(|problem| bad("number of parameters", problem))?;
     if count % 2 == 1 {
         return Err(format!(
@@ -77,7 +77,7 @@ pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKin
     for got in (0..count).step_by(2) {
         let short = || format!("Expected {count} parameters but got {got}");
         let attribute = words.next().ok_or_else(short)?;
-        read_attribute(&mut settings, algorithm, attribute, words)?;
+        read_attribute(&mut settings, algorithm, attribute, words.next())?;
         absent.retain(|name| !is(attribute, name));
     }
     match absent.first() {
@@ -85,10 +85,7 @@ pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKin
             "Missing mandatory parameter: cannot create {} index without specifying {name} argument",
             algorithm.to_ascii_uppercase()
         )),
-        None => Ok(FieldKind::Vector {
-            algorithm,
-            settings,
-        }),
+        None => Ok(FieldKind::Vector(algorithm, settings)),
     }
 }
 
@@ -96,43 +93,41 @@ fn read_attribute(
     settings: &mut VectorSettings,
     algorithm: &str,
     attribute: &[u8],
-    words: &mut Words<'_>,
+    word: Option<&[u8]>,
 ) -> Result<(), String> {
     let (title, has_graph) = (algorithm.to_ascii_uppercase(), algorithm != FLAT);
-    let mut number = |place: &mut usize, bounds| whole_number(words, bounds).map(|it| *place = it);
-    let (what, read) = match attribute.to_ascii_uppercase().as_slice() {
-        b"TYPE" => (
-            "type",
-            choice(words, COMPONENTS).map(|it| settings.component = it),
-        ),
-        b"DIM" => ("dim", number(&mut settings.dimension, DIMENSIONS)),
-        b"DISTANCE_METRIC" => (
-            "metric",
-            choice(words, METRICS).map(|it| settings.metric = it),
-        ),
-        // Hints for reserving memory. The members grow in small blocks and need none.
-        b"INITIAL_CAP" => ("initial cap", number(&mut 0, 0..=usize::MAX)),
-        b"BLOCK_SIZE" if !has_graph => ("blocksize", number(&mut 0, 1..=usize::MAX)),
-        b"M" if has_graph => ("m", number(&mut settings.links, LINKS)),
-        b"EF_CONSTRUCTION" if has_graph => (
-            "efConstruction",
-            number(&mut settings.ef_construction, EFFORTS),
-        ),
-        b"EF_RUNTIME" if has_graph => ("efRuntime", number(&mut settings.ef_runtime, EFFORTS)),
-        b"EPSILON" if has_graph => ("epsilon", epsilon(words).map(|it| settings.epsilon = it)),
-        _ => {
-            return Err(format!(
-                "Bad arguments for algorithm {title}: {}",
-                shown(attribute)
-            ));
+    let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
+    let number = |what, bounds| whole_number(word, bounds).map_err(|it| at(what, it));
+    match attribute.to_ascii_uppercase().as_slice() {
+        b"TYPE" => settings.component = choice(word, COMPONENTS).map_err(|it| at("type", it))?,
+        b"DIM" => settings.dimension = number("dim", DIMENSIONS)?,
+        b"DISTANCE_METRIC" => {
+            settings.metric = choice(word, METRICS).map_err(|it| at("metric", it))?
         }
-    };
-    read.map_err(|problem| {
-        format!("Bad arguments for vector similarity {title} index {what}: {problem}")
-    })
+        // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
+        b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
+        b"BLOCK_SIZE" if !has_graph => _ = number("blocksize", 1..=usize::MAX)?,
+        b"M" if has_graph => settings.links = number("m", LINKS)?,
+        b"EF_CONSTRUCTION" if has_graph => {
+            settings.ef_construction = number("efConstruction", EFFORTS)?
+        }
+        b"EF_RUNTIME" if has_graph => settings.ef_runtime = number("efRuntime", EFFORTS)?,
+        b"EPSILON" if has_graph => {
+            settings.epsilon = epsilon(word).map_err(|it| at("epsilon", it))?
+        }
+        _ => {
+            let place = format!("algorithm {title}");
+            return Err(arguments::bad(&place, &shown(attribute)));
+        }
+    }
+    Ok(())
 }
 
-fn epsilon(words: &mut Words<'_>) -> Result<f64, &'static str> {
-    let share = parse_double(words.next().ok_or(ABSENT)?).ok_or(MALFORMED)?;
+fn bad(what: &str, problem: &str) -> String {
+    arguments::bad(&format!("vector similarity {what}"), problem)
+}
+
+fn epsilon(word: Option<&[u8]>) -> Result<f64, &'static str> {
+    let share = parse_double(word.ok_or(ABSENT)?).ok_or(MALFORMED)?;
     (share >= 0.0).then_some(share).ok_or(OUT_OF_BOUNDS)
 }

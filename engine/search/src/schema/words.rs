@@ -33,6 +33,11 @@ fn names(flags: &[(bool, &'static str)]) -> Vec<&'static str> {
     flags.iter().filter(|it| it.0).map(|it| it.1).collect()
 }
 
+/// The coordinate system of a GEOSHAPE field, as FT.CREATE calls it.
+pub(crate) const fn surface_name(is_spherical: bool) -> &'static str {
+    if is_spherical { "SPHERICAL" } else { "FLAT" }
+}
+
 impl Options {
     /// The options as FT.INFO shows them.
     pub(crate) fn names(self) -> Vec<&'static str> {
@@ -50,12 +55,12 @@ impl FieldKind {
     /// The type, as FT.CREATE calls it.
     pub(crate) const fn name(&self) -> &'static str {
         match self {
-            Self::Text { .. } => "TEXT",
-            Self::Tag { .. } => "TAG",
+            Self::Text(_) => "TEXT",
+            Self::Tag(_) => "TAG",
             Self::Numeric => "NUMERIC",
             Self::Geo => "GEO",
             Self::Shape { .. } => "GEOSHAPE",
-            Self::Vector { .. } => "VECTOR",
+            Self::Vector(..) => "VECTOR",
         }
     }
 }
@@ -63,18 +68,11 @@ impl FieldKind {
 impl Field {
     /// The options that have no value, in the order of FT.INFO.
     pub(crate) fn flags(&self) -> Vec<&'static str> {
-        let (is_case_sensitive, has_stems) = match self.kind {
-            FieldKind::Tag {
-                is_case_sensitive, ..
-            } => (is_case_sensitive, true),
-            FieldKind::Text { has_stems, .. } => (false, has_stems),
-            _ => (false, true),
-        };
         names(&[
-            (is_case_sensitive, "CASESENSITIVE"),
+            (self.is_case_sensitive(), "CASESENSITIVE"),
             (self.is_sortable, "SORTABLE"),
             (self.is_unnormalized, "UNF"),
-            (!has_stems, "NOSTEM"),
+            (self.lacks_stems(), "NOSTEM"),
             (!self.is_indexed, "NOINDEX"),
             (self.has_suffixes, "WITHSUFFIXTRIE"),
             (self.indexes_empty, "INDEXEMPTY"),
@@ -85,27 +83,21 @@ impl Field {
     fn write(&self, command: &mut Command) {
         (command.word(&self.path).word("AS").word(&self.name)).word(self.kind.name());
         match self.kind {
-            FieldKind::Text {
-                weight,
-                is_phonetic,
-                ..
-            } => {
-                command.word("WEIGHT").number(weight);
-                if is_phonetic {
+            FieldKind::Text(text) => {
+                command.word("WEIGHT").number(text.weight);
+                if text.is_phonetic {
                     command.word("PHONETIC").word("dm:en");
                 }
             }
-            FieldKind::Tag { separator, .. } => {
-                command.word("SEPARATOR").word([separator.unwrap_or(0)]);
+            FieldKind::Tag(tags) => {
+                let separator = [tags.separator.unwrap_or(0)];
+                command.word("SEPARATOR").word(separator);
             }
             FieldKind::Numeric | FieldKind::Geo => {}
             FieldKind::Shape { is_spherical } => {
-                command.word(if is_spherical { "SPHERICAL" } else { "FLAT" });
+                command.word(surface_name(is_spherical));
             }
-            FieldKind::Vector {
-                algorithm,
-                settings,
-            } => {
+            FieldKind::Vector(algorithm, settings) => {
                 (command.word(algorithm)).number(if algorithm == FLAT { 6 } else { 14 });
                 (command.word("TYPE")).word(name_of(COMPONENTS, &settings.component));
                 command.word("DIM").number(settings.dimension);
@@ -118,9 +110,10 @@ impl Field {
                 }
             }
         }
-        let mut flags = self.flags();
-        flags.sort_by_key(|flag| matches!(*flag, "SORTABLE" | "UNF" | "NOINDEX"));
-        command.0.extend(flags.into_iter().map(Vec::from));
+        // The parser accepts these three flags only after all others.
+        let is_last = |flag: &&str| matches!(*flag, "SORTABLE" | "UNF" | "NOINDEX");
+        let (last, first): (Vec<_>, Vec<_>) = self.flags().into_iter().partition(is_last);
+        (command.0).extend(first.into_iter().chain(last).map(Vec::from));
     }
 }
 
@@ -153,11 +146,8 @@ impl Schema {
         command.word("SCHEMA");
         for (position, field) in self.fields.iter().enumerate() {
             if position > 0 {
-                (command
-                    .word("FT._ALTERIFNX")
-                    .word(&self.name)
-                    .word("SCHEMA"))
-                .word("ADD");
+                command.word("FT._ALTERIFNX").word(&self.name);
+                command.word("SCHEMA").word("ADD");
             }
             field.write(&mut command);
             command.send(out);

@@ -11,7 +11,7 @@ mod words;
 
 pub(crate) use language::Language;
 pub(crate) use lists::{StopWords, Synonyms};
-pub(crate) use split::{lower, normalize, spans, tags};
+pub(crate) use split::{is_escapable, lower, normalize, spans, tags, unescape};
 pub(crate) use words::{Analysis, TextField, Words};
 
 /// Stands before a stem.
@@ -22,4 +22,9 @@ pub(crate) const SYNONYM_MARK: u8 = b'~';
 /// Whether a word of the text index is neither a stem nor a group of synonyms.
 pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
     !matches!(word, [STEM_MARK | SYNONYM_MARK, ..])
+}
+
+/// Bytes from a client as text for an error or an explanation.
+pub(crate) fn shown(text: &[u8]) -> std::borrow::Cow<'_, str> {
+    String::from_utf8_lossy(text)
 }

@@ -42,7 +42,7 @@ pub(crate) fn spans(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Appends a word in lower case, without its escapes and control characters. Nothing may be left of it.
+/// Appends a word in lower case, without its escapes and control characters. The result may be empty.
 pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
     let start = out.len();
     if raw.iter().all(u8::is_ascii_alphanumeric) {
@@ -62,6 +62,25 @@ pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
     }
 }
 
+/// Whether a backslash before `byte` is an escape in a query or an expression.
+pub(crate) const fn is_escapable(byte: u8) -> bool {
+    byte.is_ascii_punctuation() || byte.is_ascii_whitespace()
+}
+
+/// A part of a query or an expression without the backslashes of its escapes.
+pub(crate) fn unescape(mut text: &[u8]) -> Vec<u8> {
+    let mut plain = Vec::with_capacity(text.len());
+    loop {
+        let (byte, rest) = match text {
+            [b'\\', byte, rest @ ..] if is_escapable(*byte) => (byte, rest),
+            [byte, rest @ ..] => (byte, rest),
+            [] => return plain,
+        };
+        plain.push(*byte);
+        text = rest;
+    }
+}
+
 /// The text in lower case. Bytes that are not UTF-8 stay.
 pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
     if text.is_ascii() {
@@ -73,7 +92,7 @@ pub(crate) fn lower(text: &[u8]) -> Cow<'_, [u8]> {
     }
     let mut out = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {
-        // Each character by itself: a prefix in lower case must stay a prefix of its word in lower case.
+        // Convert each character by itself: a prefix in lower case must stay a prefix of its word in lower case.
         for character in chunk.valid().chars().flat_map(char::to_lowercase) {
             out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
         }

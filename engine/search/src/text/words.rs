@@ -6,7 +6,7 @@ use std::ops::Range;
 
 /// The number of stems that are remembered: 1 MB.
 const KNOWN_STEMS: usize = 1 << 15;
-/// A list that has grown beyond so many entries is freed before the next document.
+/// A buffer is shrunk to this many entries before the next document.
 const KEPT_CAPACITY: usize = 1 << 16;
 
 /// How the texts of a document become words.
@@ -31,10 +31,11 @@ pub(crate) struct TextField {
 pub(crate) struct Words {
     bytes: Vec<u8>,
     occurrences: Vec<Occurrence>,
-    /// That of the last word.
+    /// The position of the last word.
     position: u32,
     length: u32,
-    /// Found by the hash of the word. A stemmer takes several times as long as all the rest.
+    /// A cache of stems, indexed by the hash of the word. The stemmer takes several times as long as all other work on
+    /// a word.
     stems: Vec<KnownStem>,
 }
 
@@ -49,12 +50,12 @@ struct Occurrence {
     weight: u32,
 }
 
-/// A word, followed by the end of its stem.
+/// A word with its stem. `bytes` has the word, and then the part of the stem after the first `shared` bytes.
 #[derive(Clone, Copy, Debug, Default)]
 struct KnownStem {
     language: Language,
     word_end: u8,
-    /// The stem begins with so many bytes of the word.
+    /// How many bytes at the start of the word are also the start of the stem.
     shared: u8,
     stem_end: u8,
     bytes: [u8; 28],
@@ -184,7 +185,7 @@ impl KnownStem {
         &self.bytes[..self.word_end.into()]
     }
 
-    /// Its two parts. Both are empty if the word is indexed without a stem.
+    /// The stem in two parts. Both are empty if the word is indexed without a stem.
     fn stem(&self) -> [&[u8]; 2] {
         let end = &self.bytes[self.word_end.into()..self.stem_end.into()];
         [&self.bytes[..self.shared.into()], end]

@@ -202,7 +202,7 @@ impl DelayedReplies {
         self.refuse(first.count()..self.batches.len(), error);
     }
 
-    /// Ends the wait of these batches for the disk and replicas, and replaces each reply to a write by `error`.
+    /// Stops these batches from waiting for the disk and replicas, and replaces each reply to a write by `error`.
     fn refuse(&mut self, batches: Range<usize>, error: &[u8]) {
         debug_assert!(
             !error.is_empty(),

@@ -54,28 +54,24 @@ impl Persist {
         purpose: SaveKind,
         context: &mut SaveContext<'_>,
     ) -> Result<(), String> {
-        let began = context.now.monotonic;
-        self.history_mut(purpose).last_try = Some(began);
+        self.history_mut(purpose).last_try = Some(context.now.monotonic);
         if purpose == SaveKind::Base && self.has_useless_increment() {
             let line = "Removing the temp incr aof file: the first rewrite has failed, and the next one \
                         contains its changes";
             context.log(log_event::AOF_FILE_REMOVED, line);
         }
         let started = self.try_start(purpose, context);
+        let (what, cannot) = match purpose {
+            SaveKind::Snapshot => ("Background saving", "Can't save in background"),
+            SaveKind::Base => (
+                "Background append only file rewriting",
+                "Can't rewrite append only file in background",
+            ),
+        };
         match &started {
-            Ok(how) => {
-                let what = match purpose {
-                    SaveKind::Snapshot => "Background saving",
-                    SaveKind::Base => "Background append only file rewriting",
-                };
-                context.log(log_event::SAVE_STARTED, &format!("{what} started {how}"));
-            }
+            Ok(how) => context.log(log_event::SAVE_STARTED, &format!("{what} started {how}")),
             Err(why) => {
-                let what = match purpose {
-                    SaveKind::Snapshot => "Can't save in background",
-                    SaveKind::Base => "Can't rewrite append only file in background",
-                };
-                context.log_failure(&format!("{what}: {why}"), why);
+                context.log_failure(cannot, why);
                 self.record_failure(purpose, why.clone());
             }
         }
@@ -97,10 +93,7 @@ impl Persist {
             SaveKind::Snapshot => self.snapshot_scheduled = false,
             SaveKind::Base => self.rewrite_scheduled = false,
         }
-        if let Some(error) = self
-            .obstacle_to_rewrite()
-            .filter(|_| purpose == SaveKind::Base)
-        {
+        if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
             return Err(error.to_string());
         }
         let save = self.store.begin_save(context.now, purpose);
@@ -165,26 +158,24 @@ impl Persist {
             // An AOF base file made of commands, not RDB, can only be written by a child process.
             false => SnapshotBy::Fork,
         };
-        let obstacle = match way {
-            _ if !options.allows_child() => Some(None),
-            SnapshotBy::Fork => None,
-            SnapshotBy::Slices => Some(None),
-            SnapshotBy::Auto => context.obstacle_to_fork().map(Some),
-        };
-        let reason = match obstacle {
-            Some(reason) => reason,
-            None => match fork(save, context, options) {
-                Ok((stopped_us, pid)) => {
-                    self.note_fork(stopped_us);
-                    return Ok(self.track(SavedBy::Child(pid), save, context, options));
+        // Why `snapshot-by auto` uses no child process.
+        let mut reason = None;
+        if options.allows_child() && way != SnapshotBy::Slices {
+            if way == SnapshotBy::Auto {
+                reason = context.obstacle_to_fork();
+            }
+            if reason.is_none() {
+                match fork(save, context, options) {
+                    Ok((stopped_us, pid)) => {
+                        self.note_fork(stopped_us);
+                        return Ok(self.track(SavedBy::Child(pid), save, context, options));
+                    }
+                    Err(refusal) if way == SnapshotBy::Auto => reason = Some(refusal),
+                    Err(refusal) => return Err(refusal),
                 }
-                Err(refusal) if way == SnapshotBy::Auto => {
-                    options.cold.iter().for_each(|cold| cold.end_scan());
-                    Some(refusal)
-                }
-                Err(refusal) => return Err(refusal),
-            },
-        };
+                options.cold.iter().for_each(|cold| cold.end_scan());
+            }
+        }
         if let Some(reason) = reason {
             let line = format!("snapshot-by auto: no child process is used, because {reason}");
             context.log(log_event::SAVE_STARTED, &line);
@@ -225,7 +216,7 @@ impl Persist {
             by,
             since: context.now.monotonic,
             changes: context.keyspace.change_count(),
-            keys: context.keys(),
+            keys: context.keyspace.iter().map(|db| db.len() as u64).sum(),
             facts: ChildProgress::default(),
             written_at: None,
             _cold: options.cold.clone(),
@@ -291,7 +282,7 @@ fn fork(
     let (keyspace, functions) = (&mut *context.keyspace, context.functions);
     let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
         let Some(save) = save else {
-            return send_snapshot(keyspace, functions, options, reporter).map(drop);
+            return send_snapshot(keyspace, functions, options, reporter);
         };
         match save.purpose {
             // The child finishes a snapshot even if the server is killed, because the next start needs it. It does

@@ -29,7 +29,7 @@ use dovetail_config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::LoadCounts;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
-use dovetail_seam::disk::{DiskError, Open};
+use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
@@ -71,7 +71,7 @@ pub struct SaveHistory {
     /// When the last successful save ended, in unix seconds.
     pub last_good_unix_secs: u64,
     /// When the last save began.
-    pub last_try: Option<Micros>,
+    last_try: Option<Micros>,
     /// The error of the last save. `None` if it succeeded.
     pub failure: Option<String>,
     /// Duration of the last save in seconds.
@@ -179,9 +179,9 @@ pub struct Persist {
     running: Option<RunningSave>,
     /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
     saved_changes: u64,
-    /// A snapshot starts as soon as no child is running.
+    /// A snapshot starts as soon as no other save is running.
     pub snapshot_scheduled: bool,
-    /// A rewrite of the append-only file starts as soon as no child is running.
+    /// A rewrite of the append-only file starts as soon as no other save is running.
     pub rewrite_scheduled: bool,
     /// The append-only file is switched on or off at the end of this turn.
     pub switch_scheduled: bool,
@@ -323,9 +323,7 @@ impl Persist {
     /// Whether a snapshot is being written in the background.
     #[must_use]
     pub fn is_saving_snapshot(&self) -> bool {
-        self.running
-            .as_ref()
-            .is_some_and(|running| running.purpose() == SaveKind::Snapshot)
+        (self.running_save()).is_some_and(|running| running.purpose() == SaveKind::Snapshot)
     }
 
     /// Whether the append-only file is being rewritten.
@@ -399,20 +397,12 @@ impl Persist {
     /// # Errors
     /// When the file does not exist or cannot be opened.
     pub fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
-        let name = config.persistence.dbfilename.to_text();
-        let path = folder(config).join(&name);
-        let mut disk = self.disk.borrow_mut();
-        let file = disk.open(&path, Open::Read);
-        let file = file.map_err(|error| error.to_string())?;
-        let len = disk.len(file);
-        disk.close(file);
-        let part = StoredFile {
-            path,
-            name,
-            role: FileRole::Snapshot,
-            len: len.map_err(|error| error.to_string())?,
-        };
-        Ok(vec![part])
+        let path = folder(config).join(config.persistence.dbfilename.to_text());
+        let len = resume::with_file(&mut *self.disk.borrow_mut(), &path, |disk, file| {
+            disk.len(file)
+        });
+        let len = len.map_err(|error| error.to_string())?;
+        Ok(vec![snapshot_file(path, len)])
     }
 
     /// Truncates a damaged file to `len` bytes.
@@ -442,8 +432,7 @@ impl Persist {
         self.store.begin(offset, begin, &rdb::empty_snapshot(now))?;
         self.mark_saved(changes);
         self.snapshots.last_good_unix_secs = now.unix_secs();
-        let progress = self.store.advance(now);
-        self.set_progress(now, progress);
+        self.update_progress(now);
         Ok(())
     }
 
@@ -455,14 +444,14 @@ impl Persist {
     /// Continues to write and sync the append-only file. Returns a line for the server's log when writing starts to
     /// fail or recovers.
     pub fn advance(&mut self, now: Now, config: &Config) -> Option<(LogEvent, String)> {
-        let next = self.store.advance(now);
+        let before = self.update_progress(now);
         debug_assert!(
-            next.released >= self.progress.released,
+            self.progress.released >= before.released,
             "replies up to offset {} were sent, but only {} is stored",
-            self.progress.released,
-            next.released
+            before.released,
+            self.progress.released
         );
-        let before = self.set_progress(now, next).failure;
+        let before = before.failure;
         self.update_restriction(config);
         if before.is_none() && self.progress.failure.is_none() {
             return None;
@@ -470,9 +459,10 @@ impl Persist {
         self.describe_trouble(before.as_ref())
     }
 
-    /// Stores `next` as the progress of the append-only file, and tracks since when writes fail. Returns the old
-    /// progress.
-    fn set_progress(&mut self, now: Now, next: Progress) -> Progress {
+    /// Lets the append-only file write and sync, stores its progress, and tracks since when writes fail. Returns the
+    /// old progress.
+    fn update_progress(&mut self, now: Now) -> Progress {
+        let next = self.store.advance(now);
         self.failing_since = match next.failure {
             Some(_) => self.failing_since.or(Some(now.monotonic)),
             None => None,
@@ -541,8 +531,8 @@ impl Persist {
             && self.snapshots.failure.is_some()
     }
 
-    /// Whether keys may be deleted in spite of [`PersistRestriction::ReadOnly`]. That is so if its only cause is a cold
-    /// value that the last snapshot could not read: no snapshot succeeds while its key exists.
+    /// Whether keys may be deleted in spite of [`PersistRestriction::ReadOnly`]. They may if writes are refused only
+    /// because the last snapshot could not read a cold value: no snapshot succeeds until the key of that value is deleted.
     #[must_use]
     pub fn allows_deletions(&self) -> bool {
         let failure = self.snapshots.failure.as_ref();
@@ -612,8 +602,7 @@ impl Persist {
             next.note_running_save();
         }
         self.store = next;
-        let progress = self.store.advance(now);
-        self.set_progress(now, progress);
+        self.update_progress(now);
         self.update_restriction(config);
         Ok(lost)
     }
@@ -657,11 +646,6 @@ impl Persist {
             !self.has_log_given_up || self.failing_since.is_some(),
             "replies do not wait for the log although it can be written"
         );
-        self.check_loading();
-        self.check_saves();
-    }
-
-    fn check_loading(&self) {
         assert_eq!(
             self.load.is_some(),
             self.restriction == PersistRestriction::Loading,
@@ -672,9 +656,6 @@ impl Persist {
             self.restriction == PersistRestriction::AsyncLoading,
             "whether another dataset is loaded, and whether commands are refused because of it"
         );
-    }
-
-    fn check_saves(&self) {
         self.snapshots.check();
         self.rewrites.check();
         if let Some(running) = &self.running {
@@ -695,9 +676,19 @@ impl Persist {
     /// When changes may be lost.
     pub fn close(&mut self, now: Now) -> PersistResult<()> {
         self.store.close(now)?;
-        let progress = self.store.advance(now);
-        self.set_progress(now, progress);
+        self.update_progress(now);
         Ok(())
+    }
+}
+
+/// Describes the snapshot file at `path`, which has `len` bytes.
+#[must_use]
+pub fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
+    StoredFile {
+        name: path.file_name().unwrap_or_default().display().to_string(),
+        path,
+        role: FileRole::Snapshot,
+        len,
     }
 }
 
@@ -735,10 +726,9 @@ fn settings(config: &Config, pid: u32) -> Settings {
             AppendFsync::No => Fsync::No,
         },
         no_fsync_on_rewrite: this.no_appendfsync_on_rewrite,
-        base_format: if this.aof_use_rdb_preamble {
-            Format::Rdb
-        } else {
-            Format::Commands
+        base_format: match this.aof_use_rdb_preamble {
+            true => Format::Rdb,
+            false => Format::Commands,
         },
         timestamps: this.aof_timestamp_enabled,
         checksums: this.aof_checksum,

@@ -47,19 +47,12 @@ impl Persist {
         let Some((path, end)) = describe(&self.store.find_files()?.files, config) else {
             return Ok(());
         };
-        let StreamPosition {
-            id,
-            offset,
-            db,
-            ancestors,
-        } = position;
+        let (id, offset, db) = (position.id, position.offset, position.db.0);
+        let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
         let mut disk = self.disk.borrow_mut();
         let file = disk.open(&path, Open::Create)?;
         // After a short write, the next start ignores the incomplete line.
-        let written = disk.write(
-            file,
-            format!("{id} {offset} {} {ancestors}{end}", db.0).as_bytes(),
-        );
+        let written = disk.write(file, line.as_bytes());
         disk.close(file);
         Ok(written.map(drop)?)
     }
@@ -80,20 +73,12 @@ impl Persist {
         disk.remove(&path).ok()?;
         let line = str::from_utf8(&line[..len.ok()?]).ok()?;
         let mut words = line.strip_suffix(&end)?.split(' ');
-        Some(StreamPosition {
-            id: ReplicationId::parse(words.next()?.as_bytes())?,
-            offset: words
-                .next()?
-                .parse()
-                .ok()
-                .filter(|offset| *offset < STORED_OFFSET_LIMIT)?,
-            db: DbIndex(
-                words
-                    .next()?
-                    .parse()
-                    .ok()
-                    .filter(|db| *db < config.limits.databases)?,
-            ),
+        let id = ReplicationId::parse(words.next()?.as_bytes())?;
+        let (offset, db) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
+            id,
+            offset,
+            db: DbIndex(db),
             ancestors: Ancestors::read(words.next()?.as_bytes()),
         })
     }

@@ -3,12 +3,13 @@
 //! Shape: the file has a head and a snapshot. The snapshot has the hot keys with their values, and the cold keys with
 //! their handles. The head identifies the program and the stored files (the snapshot or the log), and its checksum is
 //! the stamp under which the store keeps the cold values. `docs/formats/resume.md` has the format.
-//! Invariant: the file never holds the only copy of any data. In every doubt the stored files are loaded instead.
+//! Invariant: the file never holds the only copy of any data. If there is any doubt that it is valid, the stored files
+//! are loaded instead.
 //! Not here: loading the snapshot (`executor::load`), and deciding whether the stored files have all changes
 //! (`executor::durability`).
 
 use super::write_dataset::{FileSink, SnapshotOptions, write_head};
-use super::{Persist, SaveContext, folder};
+use super::{Persist, SaveContext, folder, snapshot_file};
 use dovetail_base::DbIndex;
 use dovetail_base::crc64::checksum;
 use dovetail_config::Config;
@@ -20,9 +21,7 @@ use dovetail_dataset::rdb::{
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_seam::cold::{ColdError, ColdResult, ColdStore};
 use dovetail_seam::disk::{Disk, DiskResult, FileId, Open};
-use dovetail_seam::persistence::{
-    self, FileRole, LogEnd, Save, SaveKind, StoredFile, unfinished_stem,
-};
+use dovetail_seam::persistence::{self, LogEnd, Save, SaveKind, StoredFile, unfinished_stem};
 use dovetail_seam::save_file::SaveFile;
 use std::path::{Path, PathBuf};
 
@@ -61,7 +60,8 @@ pub struct Resuming {
     program: u64,
     /// The resume file that was found at the start, or why it cannot be used. `None` if there was none.
     pub found: Option<Result<Resumable, String>>,
-    /// Set by a shutdown after which the stored files have all changes: counters that show any later change.
+    /// Set by a shutdown after which the stored files have all changes: the counters of changes and of keys, and the
+    /// replication offset. If one of them changes afterwards, no resume file is written.
     pub stored_at: Option<[u64; 3]>,
     /// The last file of the log in which a command has failed while it was loaded. Until a rewrite replaces this file,
     /// each start must replay it, because the failure must be reported, or must stop the start.
@@ -127,15 +127,8 @@ impl Persist {
             let why = "the snapshot, the append-only file or their configuration has changed since the shutdown";
             return Err(why.to_owned());
         }
-        let name = path.file_name().unwrap_or_default().display().to_string();
-        let role = FileRole::Snapshot;
         let found = Resumable {
-            file: StoredFile {
-                path,
-                name,
-                role,
-                len,
-            },
+            file: snapshot_file(path, len),
             snapshot_at: head.len() as u64,
             log_end: LogEnd {
                 len: log_len,
@@ -203,14 +196,7 @@ impl Persist {
         let head = [numbers.map(u64::to_le_bytes).as_flattened(), &handles.0].concat();
         let (save, disk) = (resume_save(context.config), &mut *self.disk.borrow_mut());
         let written = SaveFile::create(disk, &save).and_then(|mut file| {
-            let written = write_contents(
-                FileSink {
-                    disk,
-                    file: &mut file,
-                },
-                &head,
-                context,
-            );
+            let written = write_contents(FileSink(disk, &mut file), &head, context);
             file.complete(disk, &save, written)
         });
         let kept = written.map_err(|error| error.to_string()).and_then(|_| {
@@ -315,7 +301,7 @@ fn head_of(disk: &mut dyn Disk, file: FileId) -> DiskResult<(Vec<u8>, u64)> {
 }
 
 /// A number that changes when a file is changed or replaced: the checksum of its length, the time of its last change,
-/// and its first and last bytes. The last bytes of a snapshot or log usually have a checksum of all others.
+/// and its first and last bytes. The last bytes of a snapshot or log usually have a checksum of the whole file.
 fn fingerprint(disk: &mut dyn Disk, path: &Path) -> DiskResult<u64> {
     with_file(disk, path, |disk, file| {
         let (len, mut samples) = (disk.len(file)?, vec![0; 2 * SAMPLE_BYTES]);
@@ -329,7 +315,7 @@ fn fingerprint(disk: &mut dyn Disk, path: &Path) -> DiskResult<u64> {
 }
 
 /// Opens a file for reading, calls `with`, and closes the file.
-fn with_file<T>(
+pub(super) fn with_file<T>(
     disk: &mut dyn Disk,
     path: &Path,
     with: impl FnOnce(&mut dyn Disk, FileId) -> DiskResult<T>,

@@ -3,7 +3,7 @@
 //! Not here: how a save in the background begins (`begin_save`).
 
 use super::write_dataset::{SnapshotOptions, write_file};
-use super::{Persist, SaveHistory, SavedBy};
+use super::{Persist, RunningSave, SaveHistory, SavedBy};
 use dovetail_base::{Micros, Now};
 use dovetail_config::Config;
 use dovetail_dataset::keyspace::Keyspace;
@@ -48,7 +48,7 @@ pub struct SaveContext<'w> {
     pub position: Option<StreamPosition>,
 }
 
-/// The result of a child's save.
+/// The result of a save in the background.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FinishedSave {
     /// The file that was written. `None` for a snapshot that was streamed to replicas.
@@ -82,10 +82,7 @@ impl SaveContext<'_> {
                 },
             },
             unix_secs: self.now.unix_secs(),
-            used_memory: self
-                .host
-                .used_memory()
-                .saturating_sub(self.keyspace.idle_memory()),
+            used_memory: (self.host.used_memory()).saturating_sub(self.keyspace.idle_memory()),
             policy: self.config.memory.maxmemory_policy,
             timestamps: this.aof_timestamp_enabled,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
@@ -105,13 +102,10 @@ impl SaveContext<'_> {
         self.host.log(event, line);
     }
 
-    pub(super) fn log_failure(&mut self, line: &str, why: &str) {
-        let fields = [("reason", LogValue::Text(why))];
-        (self.host).log_with(log_event::SAVE_FAILED, line, &fields);
-    }
-
-    pub(super) fn keys(&self) -> u64 {
-        self.keyspace.iter().map(|db| db.len() as u64).sum()
+    /// Logs the line `what: why` about a save that has failed.
+    pub(super) fn log_failure(&mut self, what: &str, why: &str) {
+        let (line, fields) = (format!("{what}: {why}"), [("reason", LogValue::Text(why))]);
+        self.host.log_with(log_event::SAVE_FAILED, &line, &fields);
     }
 }
 
@@ -154,10 +148,10 @@ impl Persist {
                 self.saved_changes = context.keyspace.change_count();
                 self.record_success(SaveKind::Snapshot, context.now, 0);
             }
-            Err(why) => context.log(
-                log_event::SAVE_FAILED,
-                &format!("Error saving the DB: {why}"),
-            ),
+            Err(why) => {
+                let line = format!("Error saving the DB: {why}");
+                context.log(log_event::SAVE_FAILED, &line);
+            }
         }
         self.update_restriction(context.config);
         done
@@ -191,17 +185,15 @@ impl Persist {
             // After a disk error, the remaining keys need not be captured.
             context.keyspace.end_capture();
         }
-        let failure = match &running.save {
-            Some(save) => self.end(save.purpose, &running, &end, context),
-            None => end.failure(),
-        };
+        let failure = end.failure();
+        if !running.is_for_replicas() {
+            self.record_end(&running, &end, context);
+        }
         let now = context.now.monotonic;
         Some(FinishedSave {
             save: running.save,
             failure,
-            taken_over_in: running
-                .written_at
-                .map_or(Micros(0), |since| now.minus(since)),
+            taken_over_in: now.minus(running.written_at.unwrap_or(now)),
         })
     }
 
@@ -234,22 +226,12 @@ impl Persist {
         }
     }
 
-    /// Records and logs how a save has ended. Returns the error, if any.
-    fn end(
-        &mut self,
-        purpose: SaveKind,
-        running: &super::RunningSave,
-        end: &ChildEnd,
-        context: &mut SaveContext<'_>,
-    ) -> Option<String> {
-        let super::RunningSave {
-            since,
-            changes,
-            facts,
-            ..
-        } = *running;
-        self.history_mut(purpose).last_secs = Some(context.now.monotonic.minus(since).as_secs());
-        self.history_mut(purpose).cow_bytes = facts.cow_bytes[1];
+    /// Records and logs how the save of a file has ended.
+    fn record_end(&mut self, running: &RunningSave, end: &ChildEnd, context: &mut SaveContext<'_>) {
+        let (purpose, cow_bytes) = (running.purpose(), running.facts.cow_bytes[1]);
+        let history = self.history_mut(purpose);
+        history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
+        history.cow_bytes = cow_bytes;
         let what = match purpose {
             SaveKind::Snapshot => "Background saving",
             SaveKind::Base => "Background AOF rewrite",
@@ -267,10 +249,10 @@ impl Persist {
             self.note_failed_child(purpose, end, why, context);
         } else {
             if purpose == SaveKind::Snapshot {
-                self.saved_changes = changes;
+                self.saved_changes = running.changes;
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
             }
-            let megabytes = facts.cow_bytes[1] >> 20;
+            let megabytes = cow_bytes >> 20;
             let used_by = match running.by {
                 SavedBy::Child(_) => "by copy-on-write",
                 SavedBy::Slices(_) => "for data that waited for the disk",
@@ -283,15 +265,14 @@ impl Persist {
                 let line = "Background AOF rewrite finished successfully";
                 context.log(log_event::SAVE_ENDED, line);
             }
-            self.record_success(purpose, context.now, facts.cow_bytes[1]);
+            self.record_success(purpose, context.now, cow_bytes);
         }
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
-        failure
     }
 
-    /// Records and logs the failure of a child's save. A child that SIGUSR1 has ended does not count as failed.
+    /// Records and logs the failure of a save in the background. A child that SIGUSR1 has ended does not count as failed.
     fn note_failed_child(
         &mut self,
         purpose: SaveKind,
@@ -307,7 +288,7 @@ impl Persist {
                 SaveKind::Snapshot => "Background saving error",
                 SaveKind::Base => "Background AOF rewrite terminated with error",
             };
-            context.log_failure(&format!("{what}: {why}"), why);
+            context.log_failure(what, why);
         }
         self.record_failure(purpose, why.to_owned());
         if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
@@ -391,7 +372,7 @@ impl Persist {
         }
     }
 
-    /// Kills a running rewrite, because the append-only file is being switched off.
+    /// Kills a running rewrite, because its append-only file is switched off, or belongs to a dataset that is replaced.
     pub fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
         self.rewrite_scheduled = false;
         if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {

@@ -50,7 +50,8 @@ impl Persist {
         if self.snapshot_scheduled {
             return due(SaveKind::Snapshot, None);
         }
-        if self.must_retry_snapshot(now, config) {
+        // Without writes no save point is reached, so this retry cannot wait for one.
+        if self.refuses_for_snapshot(config) && self.may_retry_snapshot(now) {
             let why = "Writes are refused because the last snapshot failed. Saving...";
             return due(SaveKind::Snapshot, Some(why.to_owned()));
         }
@@ -92,9 +93,7 @@ impl Persist {
     fn needs_base(&self, now: Now) -> bool {
         let doublings = self.rewrites.failures_in_a_row.min(BASE_DOUBLINGS_MAX);
         let short = Micros(BASE_RETRY.0 << doublings);
-        let long = self
-            .delay_after_failures()
-            .filter(|_| !self.is_base_urgent());
+        let long = (self.delay_after_failures()).filter(|_| !self.is_base_urgent());
         let wait = long.unwrap_or(short);
         let rested = |last| now.monotonic.minus(last) >= wait;
         self.progress.needs_base && self.rewrites.last_try.is_none_or(rested)
@@ -109,25 +108,16 @@ impl Persist {
         if self.snapshots.failure.is_some() && !self.may_retry_snapshot(now) {
             return None;
         }
-        let age = now
-            .unix_secs()
-            .saturating_sub(self.snapshots.last_good_unix_secs);
-        points
-            .iter()
-            .find(|point| unsaved >= u64::from(point.changes) && age > point.seconds)
-            .cloned()
+        let age = (now.unix_secs()).saturating_sub(self.snapshots.last_good_unix_secs);
+        let is_reached =
+            |point: &&SavePoint| unsaved >= u64::from(point.changes) && age > point.seconds;
+        points.iter().find(is_reached).cloned()
     }
 
     /// Whether enough time has passed since the last snapshot began to try again after a failure.
     fn may_retry_snapshot(&self, now: Now) -> bool {
         let rested = |last| now.monotonic.minus(last) > RETRY;
         self.snapshots.last_try.is_none_or(rested)
-    }
-
-    /// Whether to retry a failed snapshot that makes the server refuse writes. Without writes no save point is
-    /// reached, so the retry cannot wait for one.
-    fn must_retry_snapshot(&self, now: Now, config: &Config) -> bool {
-        self.refuses_for_snapshot(config) && self.may_retry_snapshot(now)
     }
 
     /// The growth of the append-only file in percent, if it is enough for an automatic rewrite. Otherwise `None`.
@@ -146,10 +136,8 @@ impl Persist {
 
     /// Whether automatic rewrites are delayed after several failures.
     fn waits_after_failures(&self, now: Now) -> bool {
-        let last = self.rewrites.last_try;
-        self.delay_after_failures()
-            .zip(last)
-            .is_some_and(|(wait, last)| now.monotonic.minus(last) < wait)
+        let delayed = self.delay_after_failures().zip(self.rewrites.last_try);
+        delayed.is_some_and(|(wait, last)| now.monotonic.minus(last) < wait)
     }
 
     /// How long automatic rewrites are delayed after several failures: first by a minute, then by twice as

@@ -42,7 +42,7 @@ struct Encoded {
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
     /// The writer of a long value that is partly encoded, and where its next part begins.
     long: Option<(Writer<Pieces>, PartStart)>,
-    /// The values that are cold when their records are captured. They are encoded after all others, with `cold_usage`.
+    /// The values that are cold when their records are captured. They are encoded after the hot ones, with `cold_usage`.
     cold: Option<Rc<ColdSnapshot>>,
     cold_usage: Option<Usage>,
     /// Why a cold value cannot be read, so that the snapshot fails.
@@ -136,10 +136,8 @@ impl Encoded {
 
     /// The bytes of memory in all buffers.
     fn memory(&mut self) -> usize {
-        let writers = self
-            .writer
-            .iter_mut()
-            .chain(self.long.iter_mut().map(|it| &mut it.0));
+        let long = self.long.iter_mut().map(|it| &mut it.0);
+        let writers = self.writer.iter_mut().chain(long);
         let of_writers: usize = writers.map(|it| it.memory() + it.sink().memory()).sum();
         of_writers + self.rest.memory() + self.cold.as_ref().map_or(0, |cold| cold.memory())
     }
@@ -254,8 +252,8 @@ impl Slices {
         self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
     }
 
-    /// The bytes of memory in all buffers, whether they are filled or not. What is missing here counts towards
-    /// `maxmemory`, and costs keys.
+    /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
+    /// towards `maxmemory`, so keys would be evicted for it.
     pub(super) fn memory(&self) -> usize {
         let of_file = self.file.as_ref().map_or(0, |file| file.memory());
         of_file + self.sending_memory + self.encoder.0.borrow_mut().memory()
@@ -320,11 +318,6 @@ impl Slices {
         }
     }
 
-    /// The number of captured keys.
-    fn keys(&self) -> u64 {
-        self.encoder.0.borrow().keys
-    }
-
     /// How many records, or parts of long ones, have been encoded so far.
     fn steps(&self) -> u64 {
         self.encoder.0.borrow().steps
@@ -347,8 +340,9 @@ impl Slices {
     /// types as for a save by a child process.
     pub(super) fn poll(&mut self) -> (ChildProgress, Option<ChildEnd>) {
         let waiting = self.waiting_bytes();
+        let keys = self.encoder.0.borrow().keys;
         let progress = ChildProgress {
-            keys: self.keys(),
+            keys,
             cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
             reported_at: Micros(0),
         };

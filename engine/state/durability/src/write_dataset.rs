@@ -74,7 +74,7 @@ impl SnapshotOptions {
     }
 }
 
-/// Sends the dataset as an RDB snapshot through the child's output pipe. Returns its length.
+/// Sends the dataset as an RDB snapshot through the child's output pipe.
 ///
 /// # Errors
 /// When the parent has closed the pipe.
@@ -83,24 +83,11 @@ pub(super) fn send_snapshot(
     functions: &Functions,
     options: &SnapshotOptions,
     reporter: &mut dyn ProgressReporter,
-) -> Result<u64, String> {
-    let after_visit = after_visit_for(reporter);
-    let mut dataset = Dataset {
-        keyspace,
-        functions,
-        after_visit,
-        cold: options.cold.as_deref(),
-    };
+) -> Result<(), String> {
     let reporter = RefCell::new(reporter);
-    let mut counter = KeyCounter::new(&reporter, options.key_delay_us);
-    let sent = write_snapshot(
-        PipeSink(&reporter),
-        SaveKind::Snapshot,
-        &mut dataset,
-        options,
-        &mut counter,
-    );
-    counter.finish();
+    let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
+    let sent = write_snapshot(PipeSink(&reporter), SaveKind::Snapshot, &mut dataset);
+    dataset.counter.finish();
     sent
 }
 
@@ -112,15 +99,6 @@ impl Sink for PipeSink<'_, '_> {
 
     fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
         self.0.borrow_mut().send(bytes)
-    }
-}
-
-/// Decides whether records are freed as they are saved: only in a forked child, which has its own copy of the
-/// memory.
-fn after_visit_for(reporter: &dyn ProgressReporter) -> AfterVisit {
-    match reporter.owns_memory() {
-        true => AfterVisit::Free,
-        false => AfterVisit::Keep,
     }
 }
 
@@ -138,41 +116,24 @@ pub(super) fn write_file(
     reporter: &mut dyn ProgressReporter,
 ) -> DiskResult<u64> {
     let mut file = SaveFile::create(disk, save)?;
-    let sink = FileSink {
-        disk,
-        file: &mut file,
-    };
-    let after_visit = after_visit_for(reporter);
-    let mut dataset = Dataset {
-        keyspace,
-        functions,
-        after_visit,
-        cold: options.cold.as_deref(),
-    };
-    let reporter = RefCell::new(reporter);
-    let mut counter = KeyCounter::new(&reporter, options.key_delay_us);
+    let (sink, reporter) = (FileSink(disk, &mut file), RefCell::new(reporter));
+    let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
     let written = match save.format {
-        Format::Rdb => {
-            let written = write_snapshot(sink, save.purpose, &mut dataset, options, &mut counter);
-            written.map(drop)
-        }
-        Format::Commands => write_commands(sink, &mut dataset, options, &mut counter),
+        Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
+        Format::Commands => write_commands(sink, &mut dataset),
     };
-    counter.finish();
+    dataset.counter.finish();
     file.complete(disk, save, written)
 }
 
 /// Writes chunks to a file.
-pub(super) struct FileSink<'d> {
-    pub(super) disk: &'d mut dyn Disk,
-    pub(super) file: &'d mut SaveFile,
-}
+pub(super) struct FileSink<'d>(pub(super) &'d mut dyn Disk, pub(super) &'d mut SaveFile);
 
 impl Sink for FileSink<'_> {
     type Error = DiskError;
 
     fn chunk(&mut self, bytes: &[u8]) -> DiskResult<()> {
-        self.file.write(self.disk, bytes)
+        self.1.write(self.0, bytes)
     }
 }
 
@@ -180,34 +141,19 @@ impl Sink for FileSink<'_> {
 struct KeyCounter<'s, 't> {
     reporter: &'s RefCell<&'t mut dyn ProgressReporter>,
     keys: u64,
-    /// The length of each delay in microseconds, and the number of keys between two delays. 0 means no delays.
-    pause_us: u64,
-    every: u64,
+    /// If positive, the pause after each key in microseconds. If negative, a pause of one microsecond follows every
+    /// `-delay_us` keys.
+    delay_us: i32,
 }
 
 /// Progress is reported after this many keys.
 const KEYS_PER_REPORT: u64 = 1024;
 
-impl<'s, 't> KeyCounter<'s, 't> {
-    fn new(reporter: &'s RefCell<&'t mut dyn ProgressReporter>, delay_us: i32) -> Self {
-        let amount = u64::from(delay_us.unsigned_abs());
-        let (pause_us, every) = match delay_us {
-            0 => (0, 0),
-            1.. => (amount, 1),
-            _ => (1, amount),
-        };
-        Self {
-            reporter,
-            keys: 0,
-            pause_us,
-            every,
-        }
-    }
-
+impl KeyCounter<'_, '_> {
     #[inline]
     fn key(&mut self) {
         self.keys += 1;
-        if self.keys.is_multiple_of(KEYS_PER_REPORT) || self.every > 0 {
+        if self.keys.is_multiple_of(KEYS_PER_REPORT) || self.delay_us != 0 {
             self.slow();
         }
     }
@@ -216,8 +162,12 @@ impl<'s, 't> KeyCounter<'s, 't> {
     fn slow(&mut self) {
         let mut reporter = self.reporter.borrow_mut();
         reporter.report_keys(self.keys);
-        if self.every > 0 && self.keys.is_multiple_of(self.every) {
-            reporter.pause(self.pause_us);
+        let amount = u64::from(self.delay_us.unsigned_abs());
+        match self.delay_us {
+            0 => {}
+            1.. => reporter.pause(amount),
+            _ if self.keys.is_multiple_of(amount) => reporter.pause(1),
+            _ => {}
         }
     }
 
@@ -226,39 +176,64 @@ impl<'s, 't> KeyCounter<'s, 't> {
     }
 }
 
-/// The dataset to write, and whether each record is freed after it is written.
-struct Dataset<'k> {
+/// The dataset that is being written.
+struct Dataset<'k, 't> {
     keyspace: &'k mut Keyspace,
     functions: &'k Functions,
+    options: &'k SnapshotOptions,
+    /// Whether records are freed as they are saved: only in a forked child, which has its own copy of the memory.
     after_visit: AfterVisit,
-    cold: Option<&'k ColdSnapshot>,
+    counter: KeyCounter<'k, 't>,
 }
 
-impl Dataset<'_> {
+impl<'k, 't> Dataset<'k, 't> {
+    fn new(
+        keyspace: &'k mut Keyspace,
+        functions: &'k Functions,
+        options: &'k SnapshotOptions,
+        reporter: &'k RefCell<&'t mut dyn ProgressReporter>,
+    ) -> Self {
+        Self {
+            keyspace,
+            functions,
+            options,
+            after_visit: match reporter.borrow().owns_memory() {
+                true => AfterVisit::Free,
+                false => AfterVisit::Keep,
+            },
+            counter: KeyCounter {
+                reporter,
+                keys: 0,
+                delay_us: options.key_delay_us,
+            },
+        }
+    }
+
     /// The databases that are not empty.
     fn databases(&self) -> Vec<DbIndex> {
         let all = (0..).map(DbIndex).zip(self.keyspace.iter());
-        all.filter(|(_, db)| !db.is_empty())
-            .map(|(index, _)| index)
-            .collect()
+        let filled = all.filter(|(_, db)| !db.is_empty());
+        filled.map(|(index, _)| index).collect()
     }
 
     fn keys_in(&self, databases: &[DbIndex]) -> u64 {
-        databases
-            .iter()
-            .map(|index| self.keyspace.peek_db(*index).len() as u64)
-            .sum()
+        let keys_of = |index: &DbIndex| self.keyspace.peek_db(*index).len() as u64;
+        databases.iter().map(keys_of).sum()
     }
 
     /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails. The records have
-    /// their access clocks only `with_clocks`. Most cold records are left to [`Self::each_cold`].
+    /// their access clocks only if `with_clocks` is set. Most cold records are left to [`Self::each_cold`].
     fn each<E: ColdFailure>(
         &mut self,
         index: DbIndex,
         with_clocks: bool,
         visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let cold = self.cold;
+        let cold = self.options.cold.as_deref();
+        let mut visit = |entry: Entry<'_>| {
+            self.counter.key();
+            visit(entry)
+        };
         let mut visit = |entry: Entry<'_>| match cold.filter(|_| entry.is_cold()) {
             None => visit(entry),
             Some(cold) => {
@@ -274,13 +249,15 @@ impl Dataset<'_> {
         }
     }
 
-    /// Calls `visit` with the records that [`Self::each`] has left out, now with their values, until `visit` fails. It
-    /// gets the database of a record if that differs from the database of the one before.
+    /// Calls `visit` with the records that [`Self::each`] has left out, now with their values, until `visit` fails.
+    /// `visit` also gets the database of a record, if the record before was in another database.
     fn each_cold<E: ColdFailure>(
-        &self,
+        &mut self,
         visit: &mut impl FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(cold) = self.cold else { return Ok(()) };
+        let Some(cold) = self.options.cold.as_deref() else {
+            return Ok(());
+        };
         let by = match self.after_visit {
             AfterVisit::Free => Scanner::Child,
             AfterVisit::Keep => Scanner::Blocking,
@@ -289,6 +266,7 @@ impl Dataset<'_> {
         loop {
             let scanned = cold.scan(by, &mut |db, entry| {
                 if result.is_ok() {
+                    self.counter.key();
                     result = visit((selected.replace(db) != Some(db)).then_some(db), entry);
                 }
             });
@@ -299,7 +277,8 @@ impl Dataset<'_> {
     }
 }
 
-/// Stands in the error of each save that fails because of a cold value. A child reports its error only as a text.
+/// The error of each save that fails because of a cold value contains this text. The server recognizes such a failure
+/// by it, because a child process reports its error only as a text.
 pub(super) const UNREADABLE_VALUE: &str = "a cold value cannot be read";
 
 /// The error of a save that cannot read a cold value. The store does not know its key.
@@ -375,10 +354,9 @@ pub(super) fn write_head<S: Sink>(
 fn write_snapshot<S: Sink<Error: ColdFailure>>(
     sink: S,
     purpose: SaveKind,
-    dataset: &mut Dataset<'_>,
-    options: &SnapshotOptions,
-    counter: &mut KeyCounter<'_, '_>,
-) -> Result<u64, S::Error> {
+    dataset: &mut Dataset<'_, '_>,
+) -> Result<(), S::Error> {
+    let options = dataset.options;
     let mut writer = Writer::new(sink, options.encoding);
     write_head(&mut writer, purpose, dataset.functions, options)?;
     let databases = match options.parts.keys {
@@ -389,27 +367,22 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     for index in databases {
         let usage_of = dataset.keyspace.usage_reader(options.policy);
         let db = dataset.keyspace.peek_db(index);
-        writer.select(
-            u64::from(index.0),
-            db.len() as u64,
-            db.with_deadline() as u64,
-        )?;
-        let mut write = |entry: Entry<'_>| {
-            counter.key();
-            writer.key(entry, usage_of(entry))
-        };
+        writer.select(index.0.into(), db.len() as u64, db.with_deadline() as u64)?;
+        let mut write = |entry: Entry<'_>| writer.key(entry, usage_of(entry));
         dataset.each(index, Keyspace::records_usage(options.policy), &mut write)?;
     }
     dataset.each_cold(&mut |select, entry| {
         if let Some(index) = select {
             writer.select(u64::from(index.0), 0, 0)?;
         }
-        counter.key();
         writer.key(entry, Keyspace::usage_of_cold(options.policy))
     })?;
-    debug_assert_eq!(counter.keys, keys, "the number of keys in the snapshot");
+    debug_assert_eq!(
+        dataset.counter.keys, keys,
+        "the number of keys in the snapshot"
+    );
     writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
-    writer.finish().map(|(_, written)| written)
+    writer.finish().map(drop)
 }
 
 /// A snapshot with the carried data of modules and no keys, as the beginning of a base file of commands. No command could
@@ -425,12 +398,8 @@ fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     bytes
 }
 
-fn write_commands(
-    sink: FileSink<'_>,
-    dataset: &mut Dataset<'_>,
-    options: &SnapshotOptions,
-    counter: &mut KeyCounter<'_, '_>,
-) -> DiskResult<()> {
+fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResult<()> {
+    let options = dataset.options;
     let mut out = CommandStream {
         sink,
         bytes: Vec::new(),
@@ -445,10 +414,8 @@ fn write_commands(
     }
     out.bytes.extend_from_slice(&options.module_commands);
     for library in dataset.functions.libraries() {
-        log::command(
-            &mut out.bytes,
-            [b"FUNCTION".as_slice(), b"LOAD", &library.source],
-        );
+        let words = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
+        log::command(&mut out.bytes, words);
         out.flush_if_full();
     }
     let databases = dataset.databases();
@@ -457,7 +424,6 @@ fn write_commands(
         if let Some(index) = select {
             log::select(&mut out.bytes, index.0);
         }
-        counter.key();
         write_key(&mut out, entry);
         out.failure.take().map_or(Ok(()), Err)
     };
@@ -466,7 +432,10 @@ fn write_commands(
         dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
     }
     dataset.each_cold(&mut write)?;
-    debug_assert_eq!(counter.keys, keys, "the number of keys in the commands");
+    debug_assert_eq!(
+        dataset.counter.keys, keys,
+        "the number of keys in the commands"
+    );
     out.sink.chunk(&out.bytes)
 }
 

@@ -111,31 +111,28 @@ impl Backlog {
         let before = out.len() as u64;
         let ends = offset.saturating_add(most as u64);
         let mut at = usize::try_from(offset - self.begin).unwrap_or(usize::MAX);
-        while let Some(block) = self.full.get(at / BLOCK_BYTES) {
-            if self.begin + at as u64 >= ends {
-                debug_assert_eq!(
-                    out.len() as u64 - before,
-                    self.begin + at as u64 - offset,
-                    "the replica's offset would differ from what it gets"
-                );
-                return self.begin + at as u64;
-            }
+        let end = loop {
             let from = at % BLOCK_BYTES;
+            let Some(block) = self.full.get(at / BLOCK_BYTES) else {
+                out.tail().extend_from_slice(&self.open[from..]);
+                break self.end();
+            };
+            if self.begin + at as u64 >= ends {
+                break self.begin + at as u64;
+            }
             if BLOCK_BYTES - from < SPLICED_BYTES_MIN {
                 out.tail().extend_from_slice(&block[from..]);
             } else {
                 out.splice(block.slice(from..));
             }
             at += BLOCK_BYTES - from;
-        }
-        let from = at - self.full.len() * BLOCK_BYTES;
-        out.tail().extend_from_slice(&self.open[from..]);
+        };
         debug_assert_eq!(
             out.len() as u64 - before,
-            self.end() - offset,
+            end - offset,
             "the replica's offset would differ from what it gets"
         );
-        self.end()
+        end
     }
 
     /// Asserts that all full blocks have the same fixed size, on which the offset calculations rely.
@@ -151,7 +148,7 @@ impl Backlog {
     }
 
     /// Removes full blocks that end at or before `offset`.
-    pub fn forget(&mut self, offset: u64) {
+    pub(super) fn forget(&mut self, offset: u64) {
         let end = self.end();
         while !self.full.is_empty() && self.begin + BLOCK_BYTES as u64 <= offset {
             self.full.pop_front();

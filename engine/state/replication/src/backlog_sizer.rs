@@ -38,7 +38,7 @@ pub struct BacklogSizer {
 impl BacklogSizer {
     /// Takes a sample, about once a second. `end` is the length of the stream, and `dataset_bytes` the size
     /// of the dataset in bytes.
-    pub fn sample(&mut self, now: Micros, end: u64, dataset_bytes: u64) {
+    pub(super) fn sample(&mut self, now: Micros, end: u64, dataset_bytes: u64) {
         debug_assert!(
             self.last_sample.1 <= now,
             "time has gone back: the rate would be far too high"
@@ -53,13 +53,12 @@ impl BacklogSizer {
     }
 
     /// Records the duration of a full resync.
-    pub fn note_sync(&mut self, took: Micros) {
+    pub(super) fn note_sync(&mut self, took: Micros) {
         self.last_sync = took;
     }
 
     /// The size of the backlog in bytes, for a stream of length `end` and a limit of `memory` bytes.
-    #[must_use]
-    pub fn backlog_bytes(&self, end: u64, memory: u64) -> u64 {
+    pub(super) fn backlog_bytes(&self, end: u64, memory: u64) -> u64 {
         let time = Micros(self.last_sync.0.saturating_mul(2)).max(DISCONNECTED_MIN);
         let wanted = self.peak_rate.saturating_mul(time.as_secs());
         let wanted = wanted.min(self.dataset_bytes.max(DATASET_BYTES_MIN));

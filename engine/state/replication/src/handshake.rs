@@ -99,9 +99,11 @@ pub struct Handshake {
     /// The primary's cluster node ID, from CLUSTER MYID.
     pub node_id: Option<Vec<u8>>,
     /// Whether this replica has offered its data to a primary that seems to have lost them.
-    pub has_offered: bool,
+    pub(super) has_offered: bool,
     /// Whether the primary has answered this replica's offer of data with `+COMPLETE`: it has lost nothing.
-    pub is_complete: bool,
+    pub(super) is_complete: bool,
+    /// The replication ID and offset of the snapshot, once the primary has announced it with `+FULLRESYNC`.
+    pub(super) announced: Option<(ReplicationId, u64)>,
 }
 
 impl Handshake {
@@ -239,6 +241,7 @@ impl Handshake {
 
     fn on_reply(&mut self, line: &[u8], out: &mut Vec<u8>) -> Step {
         let shown = || String::from_utf8_lossy(&line[..line.len().min(256)]).into_owned();
+        let bad = || Step::Failed(format!("Bad protocol from MASTER: '{}'", shown()));
         let is_error = line.first() == Some(&b'-');
         match self.requests.pop_front() {
             Some(Request::Ping) if is_error && !is_auth_required(line) => {
@@ -252,16 +255,13 @@ impl Handshake {
                 return self.on_psync_reply(line, &shown(), out);
             }
             Some(Request::Snapshot) | None => {
-                return SnapshotEnd::parse(line).map_or_else(
-                    || Step::Failed(format!("Bad protocol from MASTER: '{}'", shown())),
-                    Step::Snapshot,
-                );
+                return SnapshotEnd::parse(line).map_or_else(bad, Step::Snapshot);
             }
             Some(Request::Offer) => self.is_complete = line == COMPLETE.as_bytes(),
             Some(request @ (Request::Info | Request::NodeId)) if line.starts_with(b"$") => {
                 let len = parse_u64(&line[1..]).and_then(|len| usize::try_from(len).ok());
                 let Some(len) = len.filter(|len| *len <= INFO_BYTES_MAX) else {
-                    return Step::Failed(format!("Bad protocol from MASTER: '{}'", shown()));
+                    return bad();
                 };
                 self.missing = len + LINE_BREAK.len();
                 self.requests.push_front(request);
@@ -282,7 +282,10 @@ impl Handshake {
         let bad = || Step::Failed(format!("Unexpected reply to PSYNC from MASTER: '{shown}'"));
         match words.as_slice() {
             [b"+FULLRESYNC", id, offset] => match (ReplicationId::parse(id), parse_u64(offset)) {
-                (Some(id), Some(offset @ 0..=OFFSET_MAX)) => Step::FullResync(id, offset),
+                (Some(id), Some(offset @ 0..=OFFSET_MAX)) => {
+                    self.announced = Some((id, offset));
+                    Step::FullResync(id, offset)
+                }
                 _ => bad(),
             },
             [b"+CONTINUE"] => Step::Continue(None),

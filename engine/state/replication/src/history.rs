@@ -26,10 +26,8 @@ impl ReplicationId {
     #[must_use]
     pub fn parse(text: &[u8]) -> Option<Self> {
         let digits: [u8; ID_BYTES] = text.try_into().ok()?;
-        digits
-            .iter()
-            .all(u8::is_ascii_alphanumeric)
-            .then_some(Self(digits))
+        let is_valid = digits.iter().all(u8::is_ascii_alphanumeric);
+        is_valid.then_some(Self(digits))
     }
 
     /// The digits as bytes.

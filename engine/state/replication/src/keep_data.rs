@@ -82,10 +82,7 @@ pub struct Ancestors([Option<(ReplicationId, u64)>; ANCESTORS_MAX]);
 impl Ancestors {
     /// Notes that the dataset has the changes of the stream `id` up to offset `end`.
     pub fn add(&mut self, id: ReplicationId, end: u64) {
-        let former = self
-            .0
-            .iter()
-            .position(|known| known.is_some_and(|known| known.0 == id));
+        let former = (self.0.iter()).position(|known| known.is_some_and(|known| known.0 == id));
         self.0[former.unwrap_or(0)..].rotate_left(1);
         self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }
@@ -202,9 +199,8 @@ impl Holdings {
     /// ahead.
     #[must_use]
     pub const fn keys_min(&self) -> u64 {
-        self.keys
-            .saturating_mul(self.keys_min_percent)
-            .div_ceil(100)
+        let hundredths = self.keys.saturating_mul(self.keys_min_percent);
+        hundredths.div_ceil(100)
     }
 
     /// The replication IDs of `other` that can be compared with this server's. Leaves out its previous ID if the

@@ -32,7 +32,7 @@ pub use keep_data::{Ancestors, Holdings, Objection, Sacrifice, ServerReport};
 pub use primary::{FailureKind, Loan, Primary, PrimaryConn, ReceivedFile, Receiving};
 pub use received_stream::Stream;
 pub use replicas::{FileTransfer, Replica, Replicas, SnapshotParts, Stage, SyncCommand};
-pub use restart_check::{Offer, RestartCheck};
+pub use restart_check::{Offer, REPLICA_WAIT, RestartCheck};
 pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 
 use dovetail_base::{ConnId, DbIndex, Micros};
@@ -151,7 +151,7 @@ pub struct Replication {
     /// Set after a restart, until it is known whether other servers have data that this one has lost.
     pub restart_check: Option<RestartCheck>,
     /// Whether this primary is known to have lost no acknowledged write in its restart, and so needs no data from
-    /// replicas.
+    /// its replicas.
     pub is_complete: bool,
     /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
     /// may hold changes that it lacks.
@@ -176,8 +176,8 @@ pub struct Replication {
     policy_waits: bool,
     copies: u32,
     restriction: ReplicationRestriction,
-    /// Add this to an offset of the recorded changes to get the offset in the replication stream. The sum may wrap
-    /// around.
+    /// Add this to an offset of the recorded changes (`context::propagation`) to get the offset in the replication
+    /// stream. The sum may wrap around.
     log_to_stream_offset: u64,
 }
 
@@ -259,11 +259,7 @@ impl Replication {
             let row = self.ack_policies.iter().find(|row| row.name == name);
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
-            for replica in self
-                .replicas
-                .servers()
-                .filter(|row| row.stage == Stage::Online)
-            {
+            for replica in (self.replicas.servers()).filter(|row| row.stage == Stage::Online) {
                 self.ack_policy.on_ack(replica.conn, replica.acked_offset);
             }
         }
@@ -274,6 +270,29 @@ impl Replication {
     #[inline]
     pub const fn is_replica(&self) -> bool {
         self.primary.is_some()
+    }
+
+    /// The connection to the primary, if this server is a replica.
+    #[must_use]
+    pub fn primary_conn(&self) -> Option<&PrimaryConn> {
+        Some(&self.primary.as_ref()?.conn)
+    }
+
+    /// Like [`Self::primary_conn`], to change the connection.
+    pub fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
+        Some(&mut self.primary.as_mut()?.conn)
+    }
+
+    /// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
+    /// if the snapshot continues this server's replication history.
+    #[must_use]
+    pub fn snapshot_keys_min(&self) -> u64 {
+        let place = self.primary_conn().and_then(PrimaryConn::snapshot_place);
+        let is_continued = place.is_some_and(|(id, offset)| self.history.continues(id, offset));
+        match &self.primary {
+            Some(primary) if !is_continued => primary.keys_min,
+            _ => 0,
+        }
     }
 
     /// The progress of a FAILOVER.
@@ -296,6 +315,12 @@ impl Replication {
     pub fn lagging(&self, offset: u64) -> impl Iterator<Item = &Replica> {
         let is_behind = move |row: &&Replica| row.is_follower() && row.acked_offset < offset;
         self.replicas.iter().filter(is_behind)
+    }
+
+    /// Whether a shutdown has begun its snapshot, and the stream has not grown since, so that the snapshot has all changes.
+    #[must_use]
+    pub fn has_last_save(&self) -> bool {
+        self.pending_shutdown.and_then(|it| it.saved_at) == Some(self.backlog.end())
     }
 
     /// Whether PSYNC and SYNC must wait, because this restarted primary may have lost data that its replicas still
@@ -380,10 +405,9 @@ impl Replication {
     #[must_use]
     pub fn stall_guard(&self, config: &Config) -> Option<Micros> {
         // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
-        let chosen = if self.waits_for_acks() {
-            STALL_GUARD_MS
-        } else {
-            0
+        let chosen = match self.waits_for_acks() {
+            true => STALL_GUARD_MS,
+            false => 0,
         };
         let guard = config.replication.stall_guard_ms.0.unwrap_or(chosen);
         (guard > 0).then(|| Micros::from_millis(u64::from(guard)))
@@ -460,8 +484,9 @@ impl Replication {
     /// The number of online replicas with a lag of at most `lag_secs`.
     #[must_use]
     pub fn good_replicas(&self, now: Micros, lag_secs: u32) -> usize {
-        let good = |row: &&Replica| row.is_good(now, lag_secs);
-        self.replicas.servers().filter(good).count()
+        let is_good =
+            |row: &&Replica| row.stage == Stage::Online && row.lag_secs(now) <= u64::from(lag_secs);
+        self.replicas.servers().filter(is_good).count()
     }
 
     /// Handles an acknowledgement (REPLCONF ACK) of a replica.
@@ -473,9 +498,8 @@ impl Replication {
             let sent = row.sent_offset;
             row.last_heard = now;
             row.acked_offset = row.acked_offset.max(offset.min(sent));
-            row.durable_offset = row
-                .durable_offset
-                .max(durable.map(|durable| durable.min(sent)));
+            let durable = durable.map(|durable| durable.min(sent));
+            row.durable_offset = row.durable_offset.max(durable);
             if row.stage == Stage::Loading {
                 row.stage = Stage::Online;
                 self.backlog_sizer.note_sync(now.minus(row.sync_since));
@@ -489,6 +513,17 @@ impl Replication {
                     row.acked_offset
                 );
                 self.ack_policy.on_ack(conn, row.acked_offset);
+            }
+        }
+    }
+
+    /// Notes how much of a snapshot file the replica `conn` has been sent. After the last byte, the replica is online.
+    pub fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
+        if let Some(row) = self.replicas.get_mut(conn) {
+            (row.stage, row.last_heard) = (Stage::ReceivingFile(transfer), now);
+            if transfer.at == transfer.len {
+                row.stage = Stage::Online;
+                self.backlog_sizer.note_sync(now.minus(row.sync_since));
             }
         }
     }
@@ -554,6 +589,16 @@ impl Replication {
         self.is_streaming = true;
     }
 
+    /// Replaces the stream by that of the primary, whose snapshot is at `offset` of the stream `id`. `is_known` is
+    /// false if the primary has not reported that position, and `id` is only a random one.
+    pub fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
+        self.history = History::new(id);
+        self.ancestors = (self.primary.as_ref().map(|it| it.ancestors)).unwrap_or_default();
+        self.backlog = Backlog::new(offset);
+        self.last_change = is_known.then_some(offset);
+        self.is_streaming = true;
+    }
+
     /// Continues the stream under another replication ID.
     pub fn change_id(&mut self, id: ReplicationId) {
         let end = self.backlog.end();
@@ -599,6 +644,12 @@ impl Replication {
         }
     }
 
+    /// Measures the write rate, for `repl-backlog-size auto`. Call it about once a second.
+    pub fn sample_stream(&mut self, now: Micros, used_memory: u64) {
+        let dataset = used_memory.saturating_sub(self.backlog.memory() as u64);
+        self.backlog_sizer.sample(now, self.backlog.end(), dataset);
+    }
+
     /// The size of the backlog in bytes: `repl-backlog-size`, or the computed size if that is `auto`.
     #[must_use]
     pub fn backlog_bytes(&self, config: &Config) -> u64 {
@@ -612,10 +663,7 @@ impl Replication {
 
     /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.
     pub fn trim(&mut self, config: &Config) {
-        let kept = self
-            .backlog
-            .end()
-            .saturating_sub(self.backlog_bytes(config));
+        let kept = (self.backlog.end()).saturating_sub(self.backlog_bytes(config));
         let needed = self.replicas.oldest_needed_offset().unwrap_or(u64::MAX);
         self.backlog.forget(kept.min(needed));
     }

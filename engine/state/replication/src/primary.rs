@@ -3,9 +3,10 @@
 use super::handover::Promotion;
 use super::handshake::Handshake;
 use super::history::ReplicationId;
-use super::keep_data::{Ancestors, Objection, Sacrifice};
+use super::keep_data::{Ancestors, Holdings, Objection, Sacrifice};
 use super::received_stream::Stream;
 use super::snapshot_receiver::SnapshotReceiver;
+use dovetail_aof::Reader;
 use dovetail_base::{Endpoint, Micros};
 use dovetail_config::Text;
 use dovetail_dataset::rdb::PushReader;
@@ -22,7 +23,7 @@ pub struct Receiving {
     pub file: Option<ReceivedFile>,
     /// The replication ID and offset of the snapshot. `None` after a plain SYNC, which does not
     /// report them.
-    pub place: Option<(ReplicationId, u64)>,
+    place: Option<(ReplicationId, u64)>,
 }
 
 /// The temporary file for a snapshot from the primary. It is loaded once it is complete.
@@ -45,11 +46,8 @@ pub enum PrimaryConn {
     Down(Micros),
     /// Connecting.
     Connecting(ConnectTicket),
-    /// Exchanging the handshake.
+    /// Exchanging the handshake, or waiting for the snapshot that the primary has announced in it.
     Handshaking(ConnectTicket, Box<Handshake>),
-    /// The primary has announced a full resync, and the snapshot follows. Its replication ID and offset are
-    /// `None` after a plain SYNC.
-    SnapshotAnnounced(ConnectTicket, Box<Handshake>, Option<(ReplicationId, u64)>),
     /// Receiving the snapshot.
     Receiving(ConnectTicket, Box<Receiving>),
     /// Loading the snapshot, which has this replication ID and offset.
@@ -66,10 +64,18 @@ impl PrimaryConn {
             Self::Down(_) => None,
             Self::Connecting(ticket)
             | Self::Handshaking(ticket, _)
-            | Self::SnapshotAnnounced(ticket, _, _)
             | Self::Receiving(ticket, _)
             | Self::Loading(ticket, _)
             | Self::Online(ticket, _) => Some(*ticket),
+        }
+    }
+
+    /// The replication ID and offset of the snapshot that is announced or being received, if the primary has sent them.
+    pub(super) fn snapshot_place(&self) -> Option<(ReplicationId, u64)> {
+        match self {
+            Self::Handshaking(_, handshake) => handshake.announced,
+            Self::Receiving(_, receiving) => receiving.place,
+            _ => None,
         }
     }
 
@@ -79,8 +85,8 @@ impl PrimaryConn {
         match self {
             Self::Down(_) => "connect",
             Self::Connecting(_) => "connecting",
-            Self::Handshaking(..) => "handshake",
-            Self::SnapshotAnnounced(..) | Self::Receiving(..) | Self::Loading(..) => "sync",
+            Self::Handshaking(_, handshake) if handshake.announced.is_none() => "handshake",
+            Self::Handshaking(..) | Self::Receiving(..) | Self::Loading(..) => "sync",
             Self::Online(..) => "connected",
         }
     }
@@ -88,6 +94,9 @@ impl PrimaryConn {
 
 /// The time until the next attempt to connect. It doubles with each full resync that fails.
 const RETRY: Micros = Micros::from_secs(1);
+/// How often `RETRY` may double, for each [`FailureKind`].
+const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
+const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
 /// Why the connection to the primary has ended. The kind decides when the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,19 +108,9 @@ pub enum FailureKind {
     Unsupported,
 }
 
-impl FailureKind {
-    /// How many times the delay before reconnecting may double after repeated failures of this kind.
-    const fn doublings_max(self) -> u32 {
-        match self {
-            Self::Transient => 3,
-            Self::Unsupported => 10,
-        }
-    }
-}
-
 /// Failed attempts to follow the primary.
 #[derive(Debug, Default)]
-pub struct SyncFailures {
+struct SyncFailures {
     /// Failures in a row.
     count: u32,
     /// Why the last attempt failed.
@@ -121,19 +120,11 @@ pub struct SyncFailures {
 }
 
 impl SyncFailures {
-    /// Notes a failure. Returns the time until the next attempt, and whether the error differs from the last one.
-    fn note(&mut self, kind: FailureKind, error: &str) -> (Micros, bool) {
-        self.last_wait = Micros(RETRY.0 << self.count.min(kind.doublings_max()));
+    /// Counts a failure. Returns the time until the next attempt.
+    fn back_off(&mut self, doublings_max: u32) -> Micros {
+        self.last_wait = Micros(RETRY.0 << self.count.min(doublings_max));
         self.count = self.count.saturating_add(1);
-        (self.last_wait, self.note_error(error))
-    }
-
-    fn note_error(&mut self, error: &str) -> bool {
-        let is_new = self.last_error != error;
-        if is_new {
-            error.clone_into(&mut self.last_error);
-        }
-        is_new
+        self.last_wait
     }
 }
 
@@ -165,7 +156,7 @@ pub struct Primary {
     /// Since when the replica has not been online.
     pub down_since: Micros,
     /// When the replica last came online.
-    pub online_since: Micros,
+    online_since: Micros,
     /// Whether the next connection must ask for a full resync, because this replica cannot execute the next changes.
     pub needs_snapshot: bool,
     /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
@@ -176,10 +167,9 @@ pub struct Primary {
     pub predecessor_contact: Option<Micros>,
     /// When the next acknowledgement (REPLCONF ACK) is due.
     pub next_ack: Micros,
-    /// Failed full resyncs.
-    pub failures: SyncFailures,
+    failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
-    pub unapplied: Vec<u8>,
+    unapplied: Vec<u8>,
     /// During a FAILOVER: the state of this server's request that its new primary promote itself.
     pub promotion: Promotion,
     /// How much of its own data this replica may lose when it syncs with the primary.
@@ -187,12 +177,12 @@ pub struct Primary {
     /// The `run_id` of the primary process that this replica followed last.
     pub run_id: Option<Vec<u8>>,
     /// The earlier replication IDs of the primary's data.
-    pub ancestors: Ancestors,
+    pub(super) ancestors: Ancestors,
     /// Why this replica keeps its data and does not follow the primary.
     pub objection: Option<Objection>,
     /// The minimum number of keys in the primary's snapshot. A smaller one is refused, so that this replica keeps
     /// its data.
-    pub keys_min: u64,
+    pub(super) keys_min: u64,
     /// Set while this server temporarily replicates from one of its own replicas, to get back data that it has lost.
     pub loan: Option<Loan>,
 }
@@ -223,6 +213,49 @@ impl Primary {
             keys_min: 0,
             loan: None,
         }
+    }
+
+    /// Writes the request that follows the handshake to `out`: PSYNC, or an offer of this replica's `holdings` if the
+    /// primary has lost them. `place` is this replica's replication ID and offset. Returns whether the request asks
+    /// for a partial resync.
+    ///
+    /// # Errors
+    /// Which data the primary lacks, if this replica keeps its own and does not follow.
+    pub fn end_handshake(
+        &mut self,
+        holdings: &Holdings,
+        place: (ReplicationId, u64),
+        out: &mut Vec<u8>,
+    ) -> Result<bool, String> {
+        let PrimaryConn::Handshaking(_, handshake) = &mut self.conn else {
+            return Ok(false);
+        };
+        let report = handshake.report.as_ref();
+        let promotes = self.promotion != Promotion::NotNeeded;
+        if !handshake.has_offered && !promotes {
+            // If the primary has not reported what data it has, decide later, by the number of keys in its snapshot.
+            let is_unknown = report.is_none() && self.sacrifice != Sacrifice::Everything;
+            self.keys_min = if is_unknown { holdings.keys_min() } else { 0 };
+            self.objection = report.and_then(|report| holdings.objection(report, self.sacrifice));
+        }
+        if handshake.is_complete {
+            self.objection = None;
+        }
+        if let Some(objection) = &self.objection {
+            if !objection.is_offer || handshake.has_offered {
+                return Err(objection.reason.clone());
+            }
+            handshake.send_offer(place.0, place.1, out);
+            return Ok(false);
+        }
+        self.run_id = report.map(|report| report.run_id.clone());
+        self.ancestors = (report.map(|report| holdings.ancestors_of(report))).unwrap_or_default();
+        if self.promotion == Promotion::Pending {
+            self.promotion = Promotion::Requested;
+        }
+        let is_partial = promotes || !self.needs_snapshot;
+        handshake.send_psync(is_partial.then_some(place), promotes, out);
+        Ok(is_partial)
     }
 
     /// Whether the primary has lost data that this replica can give back. The replica then offers them instead of
@@ -271,6 +304,57 @@ impl Primary {
         }
     }
 
+    /// Notes that the connection `ticket` to `peer` is being opened. A replication link has no `peer`.
+    pub fn begin_connecting(&mut self, ticket: ConnectTicket, peer: Option<Endpoint>, now: Micros) {
+        (self.conn, self.peer, self.last_heard) = (PrimaryConn::Connecting(ticket), peer, now);
+    }
+
+    /// Ends the handshake: the next byte from the primary belongs to its snapshot.
+    pub fn begin_receiving(&mut self, receiver: SnapshotReceiver, file: Option<ReceivedFile>) {
+        let (ticket, place) = (self.conn.ticket(), self.conn.snapshot_place());
+        debug_assert!(ticket.is_some(), "a snapshot arrives without a connection");
+        if let Some(ticket) = ticket {
+            let receiving = Receiving {
+                receiver,
+                file,
+                place,
+            };
+            self.conn = PrimaryConn::Receiving(ticket, Box::new(receiving));
+        }
+    }
+
+    /// Notes that the snapshot is complete and will replace the dataset. Returns the connection and what was received.
+    pub fn end_receiving(&mut self) -> Option<(ConnectTicket, Box<Receiving>)> {
+        let loading = PrimaryConn::Loading(self.conn.ticket()?, self.conn.snapshot_place());
+        let PrimaryConn::Receiving(ticket, receiving) = std::mem::replace(&mut self.conn, loading)
+        else {
+            debug_assert!(false, "there is no snapshot to load");
+            return None;
+        };
+        (self.was_online, self.predecessor_contact) = (false, None);
+        Some((ticket, receiving))
+    }
+
+    /// Keeps changes that arrive while the snapshot is being loaded, until [`Self::go_online`].
+    pub fn keep_early_changes(&mut self, bytes: &[u8]) {
+        self.unapplied.extend_from_slice(bytes);
+    }
+
+    /// Begins to read the primary's changes, from `offset` on.
+    pub fn go_online(&mut self, ticket: ConnectTicket, offset: u64, now: Micros) {
+        debug_assert!(
+            self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
+            "these changes belong to another connection"
+        );
+        // Accept values of any length: the primary has applied its own limit.
+        let mut stream = Stream::new(Reader::for_stream(offset).with_word_limit(u64::MAX));
+        stream.take(&std::mem::take(&mut self.unapplied));
+        self.conn = PrimaryConn::Online(ticket, Box::new(stream));
+        (self.was_online, self.needs_snapshot) = (true, false);
+        self.sacrifice = Sacrifice::Nothing;
+        (self.online_since, self.last_heard) = (now, now);
+    }
+
     /// Disconnects, and schedules the next attempt at `again`. Returns the old connection, which the caller
     /// closes.
     pub fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
@@ -282,26 +366,25 @@ impl Primary {
         std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
     }
 
-    /// Notes why the connection has ended; call it before [`Self::disconnect`]. Returns the time until the next
-    /// attempt, and whether the error differs from the last one.
-    pub fn note_failure(&mut self, now: Micros, kind: FailureKind, error: &str) -> (Micros, bool) {
+    /// Disconnects because of `error`, and schedules the next attempt. Returns the old connection, which the caller
+    /// closes, and whether the error differs from the last one.
+    pub fn fail(&mut self, now: Micros, kind: FailureKind, error: &str) -> (PrimaryConn, bool) {
         debug_assert!(
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
-        if self.is_online() {
-            // Reset the backoff if the replica stayed online for at least as long as the last backoff delay.
-            if now.minus(self.online_since) >= self.failures.last_wait {
-                self.failures = SyncFailures::default();
-            }
-            if kind == FailureKind::Transient {
-                return (Micros(0), self.failures.note_error(error));
-            }
+        // Reset the backoff if the replica stayed online for at least as long as the last backoff delay.
+        if self.is_online() && now.minus(self.online_since) >= self.failures.last_wait {
+            self.failures = SyncFailures::default();
         }
-        if self.is_syncing() || kind == FailureKind::Unsupported {
-            return self.failures.note(kind, error);
-        }
-        (RETRY, self.failures.note_error(error))
+        let wait = match kind {
+            FailureKind::Transient if self.is_online() => Micros(0),
+            FailureKind::Transient if !self.is_syncing() => RETRY,
+            FailureKind::Transient => self.failures.back_off(TRANSIENT_DOUBLINGS_MAX),
+            FailureKind::Unsupported => self.failures.back_off(UNSUPPORTED_DOUBLINGS_MAX),
+        };
+        let is_news = std::mem::replace(&mut self.failures.last_error, error.to_owned()) != error;
+        (self.disconnect(now, now.plus(wait)), is_news)
     }
 
     /// Whether a connection or an attempt to connect has failed since the backoff was last reset.
@@ -329,12 +412,10 @@ impl Primary {
     /// Whether a full resync is in progress.
     #[must_use]
     pub const fn is_syncing(&self) -> bool {
-        matches!(
-            self.conn,
-            PrimaryConn::SnapshotAnnounced(..)
-                | PrimaryConn::Receiving(..)
-                | PrimaryConn::Loading(..)
-        )
+        match &self.conn {
+            PrimaryConn::Handshaking(_, handshake) => handshake.announced.is_some(),
+            conn => matches!(conn, PrimaryConn::Receiving(..) | PrimaryConn::Loading(..)),
+        }
     }
 
     /// How long the replica has not been online, in seconds. `None` while it is.

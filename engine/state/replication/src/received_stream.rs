@@ -25,12 +25,6 @@ pub struct Stream {
     lent_memory: usize,
 }
 
-impl Default for Stream {
-    fn default() -> Self {
-        Self::new(Reader::for_stream(0))
-    }
-}
-
 impl Stream {
     /// A stream that continues at the offset of `reader`.
     #[must_use]
@@ -50,7 +44,7 @@ impl Stream {
     /// Returns the stream, and leaves an empty one that reports its memory until the caller puts it back.
     #[must_use]
     pub fn lend(&mut self) -> Self {
-        let stream = std::mem::take(self);
+        let stream = std::mem::replace(self, Self::new(Reader::for_stream(0)));
         self.lent_memory = stream.memory();
         stream
     }
@@ -91,9 +85,8 @@ impl Stream {
              primary's",
             self.pending.len()
         );
-        let len = usize::try_from(executed)
-            .unwrap_or(usize::MAX)
-            .min(self.pending.len());
+        let len = usize::try_from(executed).unwrap_or(usize::MAX);
+        let len = len.min(self.pending.len());
         backlog.append(&self.pending[..len]);
         self.pending.drain(..len);
         debug_assert!(

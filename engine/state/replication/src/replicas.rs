@@ -89,17 +89,20 @@ impl Stage {
         }
     }
 
+    /// The number of the background save, while it writes the snapshot for this replica.
+    #[must_use]
+    pub const fn save_number(self) -> Option<u64> {
+        match self {
+            Self::WaitingForFile(save) | Self::ReceivingSnapshot(save) => Some(save),
+            _ => None,
+        }
+    }
+
     /// Whether the replica has been assigned an offset in the replication stream: true once its snapshot has begun.
     #[must_use]
     pub const fn has_offset(self) -> bool {
-        matches!(
-            self,
-            Self::WaitingForFile(_)
-                | Self::ReceivingSnapshot(_)
-                | Self::ReceivingFile(_)
-                | Self::Loading
-                | Self::Online
-        )
+        self.save_number().is_some()
+            || matches!(self, Self::ReceivingFile(_) | Self::Loading | Self::Online)
     }
 }
 
@@ -195,12 +198,6 @@ impl Replica {
         (self.stage.has_offset() && !self.wants_snapshot_only).then_some(self.sent_offset)
     }
 
-    /// Whether the replica is online with a lag of at most `lag_secs`.
-    #[must_use]
-    pub fn is_good(&self, now: Micros, lag_secs: u32) -> bool {
-        self.stage == Stage::Online && self.lag_secs(now) <= u64::from(lag_secs)
-    }
-
     /// Seconds since it last sent something.
     #[must_use]
     pub fn lag_secs(&self, now: Micros) -> u64 {
@@ -226,7 +223,7 @@ impl Replicas {
     }
 
     /// Removes the row of `conn`.
-    pub fn remove(&mut self, conn: ConnId) -> Option<Replica> {
+    pub(super) fn remove(&mut self, conn: ConnId) -> Option<Replica> {
         let at = self.rows.iter().position(|row| row.conn == conn)?;
         Some(self.rows.remove(at))
     }
@@ -246,6 +243,13 @@ impl Replicas {
     pub fn iter(&self) -> impl Iterator<Item = &Replica> {
         let is_replica = |row: &&Replica| row.stage != Stage::Handshaking;
         self.rows.iter().filter(is_replica)
+    }
+
+    /// The connections of those rows of [`Self::iter`] that are `wanted`.
+    #[must_use]
+    pub fn conns(&self, wanted: &dyn Fn(&Replica) -> bool) -> Vec<ConnId> {
+        let rows = self.iter().filter(|row| wanted(row));
+        rows.map(|row| row.conn).collect()
     }
 
     /// The replicas that have requested a sync, to change them.
@@ -276,10 +280,7 @@ impl Replicas {
     /// Number of replicas that have everything before `offset` on disk.
     #[must_use]
     pub fn count_durable(&self, offset: u64) -> usize {
-        let has = |row: &&Replica| {
-            row.stage == Stage::Online
-                && row.durable_offset.is_some_and(|durable| durable >= offset)
-        };
+        let has = |row: &&Replica| row.stage == Stage::Online && row.durable_offset >= Some(offset);
         self.servers().filter(has).count()
     }
 
@@ -322,8 +323,7 @@ impl Replicas {
 
     /// The oldest offset that the backlog must keep for a replica. Bytes that still wait in a connection's output
     /// count as needed: they share the backlog's memory, and would otherwise be counted as data.
-    #[must_use]
-    pub fn oldest_needed_offset(&self) -> Option<u64> {
+    pub(super) fn oldest_needed_offset(&self) -> Option<u64> {
         let needed = self.iter().filter_map(|row| {
             let needed = row.needed_offset()?;
             Some(needed.saturating_sub(row.unsent_bytes))

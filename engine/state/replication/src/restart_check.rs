@@ -8,6 +8,14 @@ use super::ReplicationId;
 use dovetail_base::Micros;
 use dovetail_config::Text;
 
+/// How long a restarted primary waits for replicas to connect, and for a connection to one that has more data.
+pub const REPLICA_WAIT: Micros = Micros::from_secs(5);
+/// After one replica has offered lost data, how long to wait for replicas with more. They try to connect every
+/// second.
+const WAIT_FOR_OTHERS: Micros = Micros::from_millis(1500);
+/// How long a restarted primary waits for the log between the servers (a link) to report its data. After a crash,
+/// that log may still hold the connection of the old process.
+const WAIT_FOR_LOG: Micros = Micros::from_secs(60);
 /// The maximum number of offers kept from replicas that have data which this server has lost.
 const OFFERS_MAX: usize = 64;
 
@@ -28,7 +36,7 @@ pub struct Offer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestartCheck {
     /// When the check began.
-    pub since: Micros,
+    since: Micros,
     /// The dataset's change counter when the check began, to tell whether clients have written since.
     pub changes: u64,
     /// Whether writes wait until the check is over. A server that started empty accepts writes, because it cannot
@@ -37,7 +45,8 @@ pub struct RestartCheck {
     /// Since when this server has refused commands, so that a replica with more data is promoted in its place.
     pub gives_way_since: Option<Micros>,
     offers: Vec<Offer>,
-    first_offer_at: Option<Micros>,
+    /// After the first offer: until when other servers can make a better one.
+    others_due: Option<Micros>,
 }
 
 impl RestartCheck {
@@ -50,13 +59,13 @@ impl RestartCheck {
             holds_writes,
             gives_way_since: None,
             offers: Vec::new(),
-            first_offer_at: None,
+            others_due: None,
         }
     }
 
     /// Records that another server has data that this one has lost.
     pub fn add_offer(&mut self, now: Micros, offer: Offer) {
-        self.first_offer_at.get_or_insert(now);
+        self.others_due.get_or_insert(now.plus(WAIT_FOR_OTHERS));
         let is_same = |known: &Offer| (&known.host, known.port) == (&offer.host, offer.port);
         self.offers.retain(|known| !is_same(known));
         if self.offers.len() < OFFERS_MAX {
@@ -64,10 +73,26 @@ impl RestartCheck {
         }
     }
 
-    /// How many servers have reported that they have data which this server has lost.
+    /// Whether the wait is over: the time is up, or the `missing` number of servers have made an offer. While this
+    /// server `awaits_log`, only the time counts. After the first offer, other servers get some time for theirs.
     #[must_use]
-    pub const fn offers(&self) -> usize {
-        self.offers.len()
+    pub fn has_heard_enough(&self, now: Micros, missing: usize, awaits_log: bool) -> bool {
+        let waited = now.minus(self.since);
+        let is_over = match awaits_log {
+            true => waited >= WAIT_FOR_LOG,
+            false => waited >= REPLICA_WAIT || self.offers.len() >= missing,
+        };
+        is_over && self.others_due.is_none_or(|due| now >= due)
+    }
+
+    /// The next time after `now` at which [`Self::has_heard_enough`] can change without an event.
+    #[must_use]
+    pub fn next_deadline(&self, now: Micros) -> Micros {
+        let ends = [REPLICA_WAIT, WAIT_FOR_LOG].map(|wait| self.since.plus(wait));
+        let ends = ends.into_iter().chain(self.others_due);
+        // No timer is needed while waiting for a replica to take over: the cluster bus causes turns often enough.
+        let ends = ends.filter(|end| *end > now && self.gives_way_since.is_none());
+        ends.min().unwrap_or(Micros::NEVER)
     }
 
     /// Whether the server at `host` has reported that it has data which this server has lost.
@@ -75,12 +100,6 @@ impl RestartCheck {
     pub fn has_offer_of(&self, host: &str) -> bool {
         let mut offers = self.offers.iter();
         offers.any(|offer| offer.host.as_bytes() == host.as_bytes())
-    }
-
-    /// When another server first reported that it has data which this server has lost.
-    #[must_use]
-    pub const fn first_offer_at(&self) -> Option<Micros> {
-        self.first_offer_at
     }
 
     /// The offer with the most data.

@@ -103,9 +103,17 @@ impl SnapshotReceiver {
         let (now, later) = bytes.split_at(taken);
         *bytes = later;
         self.received += taken as u64;
+        // Of the tail and the new bytes together, the first `known` are surely data. `old` of those are in the tail.
         let known = (self.tail.len() + now.len()).saturating_sub(held);
         let old = known.min(self.tail.len());
-        self.keep(old, now, known - old, write)?;
+        for part in [&self.tail[..old], &now[..known - old]] {
+            if !part.is_empty() {
+                self.checksum.update(part);
+                write(part)?;
+            }
+        }
+        self.tail.drain(..old);
+        self.tail.extend_from_slice(&now[known - old..]);
         debug_assert!(
             self.tail.len() <= held,
             "the tail has {} bytes, but only the last {held} can be the checksum and the end marker",
@@ -124,31 +132,10 @@ impl SnapshotReceiver {
         // A checksum of 0 means that the primary does not compute checksums.
         let is_good =
             expected.is_ok_and(|expected| expected == 0 || expected == self.checksum.value());
-        Ok(if is_good {
-            ReceiveState::Complete
-        } else {
-            ReceiveState::Damaged
+        Ok(match is_good {
+            true => ReceiveState::Complete,
+            false => ReceiveState::Damaged,
         })
-    }
-
-    /// Passes the first `old` bytes of `tail` and the first `new` bytes of `bytes` to `write`. Appends the rest of
-    /// `bytes` to `tail`.
-    fn keep<E>(
-        &mut self,
-        old: usize,
-        bytes: &[u8],
-        new: usize,
-        write: &mut dyn FnMut(&[u8]) -> Result<(), E>,
-    ) -> Result<(), E> {
-        for part in [&self.tail[..old], &bytes[..new]] {
-            if !part.is_empty() {
-                self.checksum.update(part);
-                write(part)?;
-            }
-        }
-        self.tail.drain(..old);
-        self.tail.extend_from_slice(&bytes[new..]);
-        Ok(())
     }
 }
 

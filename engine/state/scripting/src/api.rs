@@ -1,17 +1,19 @@
 //! The `redis` table and other functions that scripts can call.
 
+use super::call::{Call, as_bytes, define, to_decimal};
 use super::convert::{self, FieldNames, truncated};
 use super::exchange::{ChangeTargets, Resume, Yield};
-use super::libraries::{JsonSettings, double, format_general};
+use super::libraries::JsonSettings;
 use super::lua_vm::{EngineLink, Environment};
 use super::pace;
 use super::raise::{self, ScriptError};
 use super::random::Random;
 use dovetail_base::double::DoubleText;
+use dovetail_base::general::format_general;
 use dovetail_base::number::write_i64;
 use dovetail_resp::Protocol;
 use dovetail_seam::log_event::LogLevel;
-use mlua::{Lua, MultiValue, Scope, Table, Value};
+use mlua::{IntoLuaMulti, Lua, MultiValue, Scope, Table, Value};
 use std::cell::Cell;
 use std::rc::Rc;
 
@@ -29,7 +31,7 @@ const SPARE_LEVELS: usize = 10;
 
 /// The state that the callbacks of one VM share.
 pub(super) struct Api<'a> {
-    link: &'a EngineLink<'a>,
+    pub(super) link: &'a EngineLink<'a>,
     pub(super) fields: FieldNames,
     /// Set when an error has ended the script: true if the error statistics already include that error.
     pub(super) failure: Cell<Option<bool>>,
@@ -37,7 +39,7 @@ pub(super) struct Api<'a> {
     /// A table that tests the remaining call depth: reading its field `n` makes `n` nested calls.
     nest: Table,
     /// The script has used a coroutine or `load`, so its calls may be nested deeper than the Lua stack shows.
-    hides_calls: Cell<bool>,
+    pub(super) hides_calls: Cell<bool>,
     /// The settings of `cjson`.
     pub(super) json: Rc<Cell<JsonSettings>>,
 }
@@ -68,9 +70,9 @@ impl<'a> Api<'a> {
 
     /// Resets the state that an earlier script may have changed: protocol, `redis.set_repl`, `cjson` settings and
     /// random seed.
-    pub(super) fn begin(&self, link: &EngineLink<'_>, restarts_random: bool) {
-        link.buffers.protocol.set(Protocol::Resp2);
-        link.buffers.change_targets.set(ChangeTargets::ALL);
+    pub(super) fn begin(&self, restarts_random: bool) {
+        self.link.buffers.protocol.set(Protocol::Resp2);
+        self.link.buffers.change_targets.set(ChangeTargets::ALL);
         self.failure.set(None);
         self.json.set(JsonSettings::default());
         self.random.begin();
@@ -91,9 +93,7 @@ impl<'a> Api<'a> {
                         return Err(raise::text(lua, "not enough memory"));
                     }
                 }
-                Value::Integer(value) => {
-                    words.push_with(|out| write_i64(out, *value));
-                }
+                Value::Integer(value) => words.push_with(|out| write_i64(out, *value)),
                 Value::Number(value) => words.push_with(|out| {
                     if value.is_nan() {
                         out.extend_from_slice(format_general(*value, 17).as_bytes());
@@ -129,11 +129,6 @@ impl<'a> Api<'a> {
         lua.set_memory_limit(0).map(drop)
     }
 
-    /// Notes that the script may nest calls that the stack does not show, by a coroutine or by `load`.
-    pub(super) fn note_hidden_calls(&self) {
-        self.hides_calls.set(true);
-    }
-
     pub(super) fn call(
         &self,
         lua: &Lua,
@@ -141,10 +136,7 @@ impl<'a> Api<'a> {
         on_error: OnError,
     ) -> mlua::Result<Value> {
         self.remove_memory_limit(lua)?;
-        let answer = match self.store_words(lua, args) {
-            Ok(()) => self.ask(lua, on_error),
-            Err(error) => Err(error),
-        };
+        let answer = (self.store_words(lua, args)).and_then(|()| self.ask(lua, on_error));
         lua.set_memory_limit(super::lua_vm::MEMORY_BYTES_MAX)?;
         settle(lua, answer, on_error)
     }
@@ -158,23 +150,14 @@ impl<'a> Api<'a> {
             "the script would read the reply of an older call"
         );
         let reply = self.link.buffers.reply.borrow();
-        let whole;
-        let bytes = match reply.as_contiguous() {
+        let bytes: &[u8] = match reply.as_contiguous() {
             Some(bytes) => bytes,
-            None => {
-                whole = reply.to_vec();
-                &whole
-            }
+            None => &reply.to_vec(),
         };
         if let [b'-', line @ .., b'\r', b'\n'] = bytes {
-            let raised = ScriptError::Reply {
-                line: line.to_vec(),
-                counted: true,
-            };
-            return match on_error {
-                OnError::Raise => Err(raised.into()),
-                OnError::Return => raise::to_lua_error(lua, Value::Error(Box::new(raised.into()))),
-            };
+            let (line, counted) = (line.to_vec(), true);
+            let raised = ScriptError::Reply { line, counted };
+            return settle(lua, Err(raised.into()), on_error);
         }
         if bytes.len() >= pace::LONG_BYTES {
             self.link.hurry(lua)?;
@@ -184,46 +167,59 @@ impl<'a> Api<'a> {
 
     /// The error line for an error that Lua code has raised, and whether the error statistics already include it.
     pub(super) fn error_line(&self, lua: &Lua, value: &Value) -> (Vec<u8>, bool) {
-        match raise::script_error_in(value) {
-            Some(ScriptError::Reply { line, counted }) => return (line, counted),
-            Some(ScriptError::Text(text)) => {
-                return ([b"ERR ".as_slice(), &text].concat(), false);
-            }
-            Some(ScriptError::Killed) => return (Vec::new(), false),
-            None => {}
-        }
-        match value {
-            Value::Table(table) => match self.fields.raised_err(table) {
-                Some(line) => (line, self.fields.is_counted(table)),
-                None => (b"ERR unknown error".to_vec(), false),
+        let text = match (raise::script_error_in(value), value) {
+            (Some(ScriptError::Reply { line, counted }), _) => return (line, counted),
+            (Some(ScriptError::Killed), _) => return (Vec::new(), false),
+            (Some(ScriptError::Text(text)), _) => text,
+            (None, Value::Table(table)) => match self.fields.raised_err(table) {
+                Some(line) => return (line, self.fields.is_counted(table)),
+                None => b"unknown error".to_vec(),
             },
-            Value::String(text) => {
+            (None, Value::String(text)) => {
                 let text = text.as_bytes();
-                let text = raise::with_script_position(lua, &text).unwrap_or_else(|| text.to_vec());
-                ([b"ERR ".as_slice(), &text].concat(), false)
+                raise::with_script_position(lua, &text).unwrap_or_else(|| text.to_vec())
             }
-            other => {
-                let text = other.to_string().unwrap_or_default();
-                (format!("ERR {text}").into_bytes(), false)
-            }
-        }
+            (None, other) => other.to_string().unwrap_or_default().into_bytes(),
+        };
+        ([b"ERR ".as_slice(), &text].concat(), false)
     }
 
-    fn log(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
+    /// Handles an error that the script did not catch: stores the error line and its position in the shared buffers.
+    pub(super) fn note_failure(&self, lua: &Lua, value: &Value) {
+        let (line, counted) = self.error_line(lua, value);
+        let buffers = self.link.buffers;
+        *buffers.text.borrow_mut() = convert::as_line(&line).to_vec();
+        *buffers.place.borrow_mut() = raise::place_of_script(lua);
+        self.failure.set(Some(counted));
+    }
+
+    /// Like [`define`], for a method of `self`.
+    fn define<R: IntoLuaMulti + 'static>(
+        &'a self,
+        scope: &'a Scope<'a, '_>,
+        table: &Table,
+        name: &'static str,
+        run: fn(&Self, &Call<'_>) -> mlua::Result<R>,
+    ) -> mlua::Result<()> {
+        let run = move |lua: &Lua, args: MultiValue| run(self, &Call::new(lua, &args, name));
+        table.raw_set(name, scope.create_function(run)?)
+    }
+
+    fn log(&self, &Call { lua, args, .. }: &Call<'_>) -> mlua::Result<()> {
         if args.len() < 2 {
             let line = "ERR redis.log() requires two arguments or more.";
             return Err(raise::reply(line));
         }
-        let Some(level) = args.front().and_then(as_integer) else {
-            let line = "ERR First argument must be a number (log level).";
-            return Err(raise::reply(line));
-        };
-        let level = match level {
-            0 => LogLevel::Debug,
-            1 => LogLevel::Verbose,
-            2 => LogLevel::Notice,
-            3 => LogLevel::Warning,
-            _ => return Err(raise::reply("ERR Invalid log level.")),
+        let level = match first_integer(args) {
+            Some(0) => LogLevel::Debug,
+            Some(1) => LogLevel::Verbose,
+            Some(2) => LogLevel::Notice,
+            Some(3) => LogLevel::Warning,
+            Some(_) => return Err(raise::reply("ERR Invalid log level.")),
+            None => {
+                let line = "ERR First argument must be a number (log level).";
+                return Err(raise::reply(line));
+            }
         };
         let words: Vec<Vec<u8>> = args.iter().skip(1).filter_map(as_bytes).collect();
         let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
@@ -232,11 +228,11 @@ impl<'a> Api<'a> {
         Ok(())
     }
 
-    fn set_protocol(&self, args: &MultiValue) -> mlua::Result<()> {
+    fn set_protocol(&self, &Call { args, .. }: &Call<'_>) -> mlua::Result<()> {
         if args.len() != 1 {
             return Err(raise::reply("ERR redis.setresp() requires one argument."));
         }
-        let protocol = match args.front().and_then(as_integer) {
+        let protocol = match first_integer(args) {
             Some(2) => Protocol::Resp2,
             Some(3) => Protocol::Resp3,
             _ => return Err(raise::reply("ERR RESP version must be 2 or 3.")),
@@ -246,11 +242,11 @@ impl<'a> Api<'a> {
     }
 
     /// `redis.set_repl`: sets whether the log and the replicas get the changes of the next commands.
-    fn set_change_targets(&self, args: &MultiValue) -> mlua::Result<()> {
+    fn set_change_targets(&self, &Call { args, .. }: &Call<'_>) -> mlua::Result<()> {
         if args.len() != 1 {
             return Err(raise::reply("ERR redis.set_repl() requires one argument."));
         }
-        let Some(bits @ 0..=3) = args.front().and_then(as_integer) else {
+        let Some(bits @ 0..=3) = first_integer(args) else {
             return Err(raise::reply(
                 "ERR Invalid replication flags. Use REPL_AOF, REPL_REPLICA, REPL_ALL or REPL_NONE.",
             ));
@@ -262,7 +258,7 @@ impl<'a> Api<'a> {
         Ok(())
     }
 
-    fn check_permission(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<bool> {
+    fn check_permission(&self, &Call { lua, args, .. }: &Call<'_>) -> mlua::Result<bool> {
         self.store_words(lua, args)?;
         match self.link.suspend(lua, Yield::AclCheck)? {
             Resume::Permission(Some(allowed)) => Ok(allowed),
@@ -292,68 +288,36 @@ pub(super) fn settle(
     }
 }
 
-/// A number, or a string with a number, truncated to an integer.
-fn as_integer(value: &Value) -> Option<i64> {
-    match value {
+/// The first argument as a number without its fraction.
+fn first_integer(args: &MultiValue) -> Option<i64> {
+    match args.front()? {
         Value::Integer(value) => Some(*value),
-        Value::Number(value) => Some(truncated(*value)),
-        Value::String(text) => {
-            let text = text.to_str().ok()?;
-            text.trim().parse().ok().map(truncated)
+        other => to_decimal(other).map(truncated),
+    }
+}
+
+/// `redis.error_reply` and `redis.status_reply`: a table with the one argument in `err` or in `ok`.
+fn reply_table(call: &Call<'_>, is_error: bool) -> mlua::Result<Value> {
+    let table = call.lua.create_table_with_capacity(0, 1)?;
+    match call.args.front().filter(|_| call.args.len() == 1) {
+        Some(Value::String(text)) if is_error => {
+            let text = text.as_bytes();
+            // Remove a leading dash, which is the RESP type byte. A text of one word gets the error code ERR.
+            let line = text.strip_prefix(b"-").unwrap_or(&text);
+            let code: &[u8] = if line.contains(&b' ') { b"" } else { b"ERR " };
+            table.raw_set("err", call.lua.create_string([code, line].concat())?)?;
         }
-        _ => None,
+        Some(Value::String(text)) => table.raw_set("ok", text)?,
+        _ => table.raw_set("err", "ERR wrong number or type of arguments")?,
     }
+    Ok(Value::Table(table))
 }
 
-/// A string, or a number converted to a string.
-pub(super) fn as_bytes(value: &Value) -> Option<Vec<u8>> {
-    match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        other => double(other).map(|number| format_general(number, 14).into_bytes()),
-    }
-}
-
-/// The error table that `error_reply` and `status_reply` return for wrong arguments.
-fn wrong_arguments(lua: &Lua) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    table.raw_set("err", "ERR wrong number or type of arguments")?;
-    Ok(table)
-}
-
-fn error_reply(lua: &Lua, args: &MultiValue) -> mlua::Result<Table> {
-    let Some(Value::String(text)) = args.front().filter(|_| args.len() == 1) else {
-        return wrong_arguments(lua);
-    };
-    let text = text.as_bytes();
-    // Remove a leading dash, which is the RESP type byte. A text of one word gets the error code ERR.
-    let line = text.strip_prefix(b"-").unwrap_or(&text);
-    let table = lua.create_table_with_capacity(0, 1)?;
-    let line = if line.contains(&b' ') {
-        line.to_vec()
-    } else {
-        [b"ERR ".as_slice(), line].concat()
-    };
-    table.raw_set("err", lua.create_string(line)?)?;
-    Ok(table)
-}
-
-fn status_reply(lua: &Lua, args: &MultiValue) -> mlua::Result<Table> {
-    let Some(Value::String(text)) = args.front().filter(|_| args.len() == 1) else {
-        return wrong_arguments(lua);
-    };
-    let table = lua.create_table_with_capacity(0, 1)?;
-    table.raw_set("ok", text)?;
-    Ok(table)
-}
-
-fn sha1hex(lua: &Lua, args: &MultiValue) -> mlua::Result<Value> {
-    if args.len() != 1 {
-        return Err(raise::reply("ERR wrong number of arguments"));
-    }
-    let digest = match args.front() {
+fn sha1hex(&Call { lua, args, .. }: &Call<'_>) -> mlua::Result<Value> {
+    let digest = match args.front().filter(|_| args.len() == 1) {
         Some(Value::String(text)) => sha1_smol::Sha1::from(&*text.as_bytes()),
         Some(other) => sha1_smol::Sha1::from(as_bytes(other).unwrap_or_default()),
-        None => sha1_smol::Sha1::new(),
+        None => return Err(raise::reply("ERR wrong number of arguments")),
     };
     let text = digest.digest().to_string();
     Ok(Value::String(lua.create_string(text)?))
@@ -367,8 +331,7 @@ pub(super) fn log_and_version<'s, 'e>(
     api: &'s Api<'s>,
 ) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let log = scope.create_function(move |lua, args: MultiValue| api.log(lua, &args))?;
-    table.raw_set("log", log)?;
+    api.define(scope, &table, "log", Api::log)?;
     let constants = [
         ("LOG_DEBUG", 0),
         ("LOG_VERBOSE", 1),
@@ -396,25 +359,17 @@ pub(super) fn redis<'s, 'e>(
     };
     table.raw_set("call", call(OnError::Raise)?)?;
     table.raw_set("pcall", call(OnError::Return)?)?;
-    let setresp = scope.create_function(move |_, args: MultiValue| api.set_protocol(&args))?;
-    table.raw_set("setresp", setresp)?;
-    let check = move |lua: &Lua, args: MultiValue| api.check_permission(lua, &args);
-    table.raw_set("acl_check_cmd", scope.create_function(check)?)?;
-    let error = lua.create_function(|lua, args: MultiValue| error_reply(lua, &args))?;
-    table.raw_set("error_reply", error)?;
-    let status = lua.create_function(|lua, args: MultiValue| status_reply(lua, &args))?;
-    table.raw_set("status_reply", status)?;
-    let digest = lua.create_function(|lua, args: MultiValue| sha1hex(lua, &args))?;
-    table.raw_set("sha1hex", digest)?;
-    let set_repl = move |_: &Lua, args: MultiValue| api.set_change_targets(&args);
-    table.raw_set("set_repl", scope.create_function(set_repl)?)?;
+    api.define(scope, &table, "setresp", Api::set_protocol)?;
+    api.define(scope, &table, "acl_check_cmd", Api::check_permission)?;
+    define(lua, &table, "error_reply", |call| reply_table(call, true))?;
+    define(lua, &table, "status_reply", |call| reply_table(call, false))?;
+    define(lua, &table, "sha1hex", sha1hex)?;
+    api.define(scope, &table, "set_repl", Api::set_change_targets)?;
     if environment == Environment::Scripts {
-        let replicate = lua.create_function(|_, ()| Ok(true))?;
-        table.raw_set("replicate_commands", replicate)?;
+        define(lua, &table, "replicate_commands", |_| Ok(true))?;
         // `redis.breakpoint` and `redis.debug` do nothing here. The debugger replaces them with working versions.
-        let breakpoint = lua.create_function(|_, ()| Ok(false))?;
-        table.raw_set("breakpoint", breakpoint)?;
-        table.raw_set("debug", lua.create_function(|_, _: MultiValue| Ok(()))?)?;
+        define(lua, &table, "breakpoint", |_| Ok(false))?;
+        define(lua, &table, "debug", |_| Ok(()))?;
     }
     let constants = [
         ("REPL_NONE", 0),
@@ -429,54 +384,25 @@ pub(super) fn redis<'s, 'e>(
     Ok(table)
 }
 
-/// The `os` table; it only has `clock`.
-pub(super) fn os<'s, 'e>(
+/// Adds the table `os`, which has only `clock`, to `globals`. Replaces `math.random` and `math.randomseed` by the
+/// generator of Redis, whose numbers are the same in every run.
+pub(super) fn add_clock_and_random<'s>(
     lua: &Lua,
-    scope: &'s Scope<'s, 'e>,
-    api: &'s Api<'s>,
-) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
-    let clock = scope.create_function(move |lua, ()| {
-        let nanos = match api.link.suspend(lua, Yield::Clock)? {
-            Resume::Clock(nanos) => nanos,
-            _ => 0,
-        };
-        #[expect(clippy::cast_precision_loss, reason = "a time for display")]
-        Ok(nanos as f64 / 1e9)
-    })?;
-    table.raw_set("clock", clock)?;
-    Ok(table)
-}
-
-/// Replaces `math.random` and `math.randomseed` by the generator of Redis, whose numbers are the same
-/// in every run.
-pub(super) fn random<'s, 'e>(
-    _lua: &Lua,
-    scope: &'s Scope<'s, 'e>,
+    scope: &'s Scope<'s, '_>,
     api: &'s Api<'s>,
     globals: &Table,
 ) -> mlua::Result<()> {
-    let math: Table = globals.raw_get("math")?;
-    let draw = move |lua: &Lua, args: MultiValue| api.random.draw(lua, &args);
-    math.raw_set("random", scope.create_function(draw)?)?;
-    let seed = scope.create_function(move |lua, args: MultiValue| {
-        let Some(seed) = args.front().and_then(as_integer) else {
-            let given = args.front();
-            return Err(raise::wrong_type(lua, 1, "randomseed", "number", given));
-        };
-        api.random.seed(seed);
-        Ok(())
+    let (os, math): (Table, Table) = (lua.create_table()?, globals.raw_get("math")?);
+    api.define(scope, &os, "clock", |api, call| {
+        Ok(match api.link.suspend(call.lua, Yield::Clock)? {
+            Resume::Clock(nanos) => nanos as f64 / 1e9,
+            _ => 0.0,
+        })
     })?;
-    math.raw_set("randomseed", seed)?;
-    Ok(())
-}
-
-/// Handles an error that the script did not catch: stores the error line and its position in the shared
-/// buffers.
-pub(super) fn note_failure(lua: &Lua, api: &Api<'_>, value: &Value) {
-    let (line, counted) = api.error_line(lua, value);
-    let buffers = api.link.buffers;
-    *buffers.text.borrow_mut() = convert::as_line(&line).to_vec();
-    *buffers.place.borrow_mut() = raise::place_of_script(lua);
-    api.failure.set(Some(counted));
+    globals.raw_set("os", os)?;
+    api.define(scope, &math, "random", |api, call| api.random.draw(call))?;
+    api.define(scope, &math, "randomseed", |api, call| {
+        let seed = first_integer(call.args).map(|seed| api.random.seed(seed));
+        seed.ok_or_else(|| call.wrong_type(0, "number", call.args.front()))
+    })
 }

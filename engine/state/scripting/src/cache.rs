@@ -4,7 +4,7 @@
 use super::debugger::{Debugged, OpenLua};
 use super::exchange::{Resume, Yield};
 use super::functions::Functions;
-use super::lua_vm::{Environment, LuaVm};
+use super::lua_vm::{Environment, LuaVm, NO_VM};
 use super::shebang::{self, Declared};
 use super::{BusyScript, Callee, ScriptRun};
 use bytes::Bytes;
@@ -169,18 +169,16 @@ impl Scripts {
     /// The SHA1 of a script.
     #[must_use]
     pub fn sha(&self, id: ScriptId) -> Sha {
-        self.get(id).map_or([b'0'; 40], |script| script.sha)
+        self.script(id).map_or([b'0'; 40], |script| script.sha)
     }
 
     /// The flags that the script declares in its first line.
     #[must_use]
     pub fn declared(&self, id: ScriptId) -> Declared {
-        self.get(id)
-            .map(|script| script.declared)
-            .unwrap_or_default()
+        self.script(id).map(|it| it.declared).unwrap_or_default()
     }
 
-    fn get(&self, id: ScriptId) -> Option<&Script> {
+    fn script(&self, id: ScriptId) -> Option<&Script> {
         self.scripts.get(id).and_then(Option::as_ref)
     }
 
@@ -254,17 +252,11 @@ impl Scripts {
     }
 
     fn compile(&mut self, id: ScriptId, source: &[u8]) -> Result<(), Vec<u8>> {
-        let no_vm = || b"ERR not enough memory for a Lua VM".to_vec();
         if self.vm.is_none() {
-            self.vm = Some(Box::new(
-                LuaVm::new(Environment::Scripts).ok_or_else(no_vm)?,
-            ));
+            self.vm = LuaVm::new(Environment::Scripts).map(Box::new);
         }
-        let vm = self.vm.as_mut().ok_or_else(no_vm)?;
-        let mut text = vm.buffers().text.borrow_mut();
-        text.clear();
-        text.extend_from_slice(source);
-        drop(text);
+        let vm = self.vm.as_mut().ok_or(NO_VM)?;
+        vm.set_source(source);
         match vm.resume(Resume::Compile { id }) {
             Some(Yield::Compiled(true)) => Ok(()),
             Some(_) => {
@@ -275,7 +267,7 @@ impl Scripts {
             None => {
                 // The compiled scripts were lost with the VM, so the cache is emptied: clients must send them again.
                 self.flush();
-                Err(no_vm())
+                Err(NO_VM.into())
             }
         }
     }
@@ -317,13 +309,12 @@ impl Scripts {
         );
         if let Callee::Script(id) = run.callee {
             debug_assert!(
-                self.get(id).is_some(),
+                self.script(id).is_some(),
                 "the script to run is not in the cache"
             );
             self.uses += 1;
-            let used = self.uses;
             if let Some(Some(script)) = self.scripts.get_mut(id) {
-                script.used = used;
+                script.used = self.uses;
             }
         }
         self.next = Some(run);
@@ -334,23 +325,22 @@ impl Scripts {
     /// # Errors
     /// The error for the client.
     pub fn vm_for_debugger(&mut self, run: &ScriptRun) -> Result<Box<LuaVm>, &'static str> {
-        let no_vm = "ERR not enough memory for a Lua VM";
         let open = self.open_for_debugger;
         let open = open.ok_or("ERR The Lua debugger is not available")?;
         let Callee::Script(id) = run.callee else {
             return Err("ERR Functions cannot be debugged, only scripts");
         };
-        let source = self.get(id).map(|script| script.source.clone());
+        let source = self.script(id).map(|script| script.source.clone());
         let source = source.ok_or("ERR the script is not in the cache any more")?;
         let from = shebang::read(&source).map_or(0, |(_, from)| from);
         let debugged = Debugged {
             open,
             source: source.clone(),
         };
-        let mut vm = Box::new(LuaVm::for_debugger(debugged).ok_or(no_vm)?);
-        *vm.buffers().text.borrow_mut() = source[from..].to_vec();
+        let mut vm = Box::new(LuaVm::start(Environment::Scripts, Some(debugged)).ok_or(NO_VM)?);
+        vm.set_source(&source[from..]);
         if vm.resume(Resume::Compile { id }) != Some(Yield::Compiled(true)) {
-            return Err(no_vm);
+            return Err(NO_VM);
         }
         if let Some(home) = &self.vm {
             vm.buffers().words.swap(&home.buffers().words);

@@ -1,8 +1,8 @@
 //! Conversion between RESP and Lua: replies of commands to Lua values, and results of scripts to
 //! replies.
 
+use super::call::{as_bytes, double};
 use super::exchange::{NestedErrors, ScriptOutcome};
-use super::libraries::{double, format_general};
 use dovetail_resp::{Protocol, Reply};
 use mlua::{Lua, LuaString, Table, Value};
 
@@ -58,10 +58,7 @@ impl FieldNames {
 
     /// The field `err` of a Lua table that a script has raised as an error; a number is converted to text.
     pub(super) fn raised_err(&self, table: &Table) -> Option<Vec<u8>> {
-        match table.raw_get::<Value>(&self.err).ok()? {
-            Value::String(text) => Some(text.as_bytes().to_vec()),
-            other => Some(format_general(double(&other)?, 14).into_bytes()),
-        }
+        as_bytes(&table.raw_get(&self.err).ok()?)
     }
 
     /// Whether the error in this Lua table is marked as already counted in the error statistics.
@@ -80,14 +77,6 @@ fn string_field(table: &Table, name: &LuaString) -> Option<LuaString> {
 fn table_field(table: &Table, name: &LuaString) -> Option<Table> {
     match table.raw_get::<Value>(name) {
         Ok(Value::Table(inner)) => Some(inner),
-        _ => None,
-    }
-}
-
-fn number_field(table: &Table, name: &LuaString) -> Option<f64> {
-    match table.raw_get::<Value>(name) {
-        Ok(Value::Number(value)) => Some(value),
-        Ok(Value::Integer(value)) => Some(number_of(value)),
         _ => None,
     }
 }
@@ -159,7 +148,7 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
     };
     let string = |bytes: &[u8]| Ok::<_, mlua::Error>(Value::String(lua.create_string(bytes)?));
     match kind {
-        b':' => Ok(number(integer(text))),
+        b':' => Ok(Value::Number(integer(text) as f64)),
         b'$' => match usize::try_from(integer(text)) {
             Ok(len) => string(wire.take(len)),
             Err(_) => Ok(Value::Boolean(false)),
@@ -167,10 +156,15 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
         b'+' => one(&fields.ok, string(text)?),
         b'-' => one(&fields.err, string(text)?),
         b'*' | b'>' => match usize::try_from(integer(text)) {
-            Ok(len) => read_array(lua, fields, wire, len),
+            Ok(len) => {
+                let table = lua.create_table_with_capacity(len, 0)?;
+                for index in 1..=len {
+                    table.raw_seti(index, read(lua, fields, wire)?)?;
+                }
+                Ok(Value::Table(table))
+            }
             Err(_) => Ok(Value::Boolean(false)),
         },
-        b'_' => Ok(Value::Nil),
         b'#' => Ok(Value::Boolean(text == b"t")),
         b',' => {
             let text = std::str::from_utf8(text).unwrap_or("0");
@@ -194,10 +188,9 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
             let inner = lua.create_table_with_capacity(0, len)?;
             for _ in 0..len {
                 let key = read(lua, fields, wire)?;
-                let value = if kind == b'~' {
-                    Value::Boolean(true)
-                } else {
-                    read(lua, fields, wire)?
+                let value = match kind {
+                    b'~' => Value::Boolean(true),
+                    _ => read(lua, fields, wire)?,
                 };
                 if !key.is_nil() {
                     inner.raw_set(key, value)?;
@@ -212,25 +205,6 @@ fn read(lua: &Lua, fields: &FieldNames, wire: &mut Wire<'_>) -> mlua::Result<Val
         }
         _ => Ok(Value::Nil),
     }
-}
-
-fn read_array(
-    lua: &Lua,
-    fields: &FieldNames,
-    wire: &mut Wire<'_>,
-    len: usize,
-) -> mlua::Result<Value> {
-    let table = lua.create_table_with_capacity(len, 0)?;
-    for index in 1..=len {
-        table.raw_seti(index, read(lua, fields, wire)?)?;
-    }
-    Ok(Value::Table(table))
-}
-
-/// Converts an integer to a Lua number, which is a double.
-#[expect(clippy::cast_precision_loss, reason = "Lua 5.1 has no wider type")]
-fn number(value: i64) -> Value {
-    Value::Number(value as f64)
 }
 
 /// Truncates a double to an integer as x86 does: a value out of range becomes the lowest integer.
@@ -263,25 +237,23 @@ pub(super) fn to_reply(
         nested: NestedErrors::default(),
     };
     writer.write(value, 0);
-    let nested = writer.nested;
-    if writer.left == 0 || writer.reply.buf.is_cut() {
-        reply.buf.clear(0);
-        reply.error(b"ERR the reply of the script is too large");
-        return (
-            ScriptOutcome::RepliedError { counted: false },
-            NestedErrors::default(),
-        );
-    }
-    match value {
-        Value::Table(table) if fields.err_of(table).is_some() => {
-            let counted = fields.is_counted(table);
-            (
-                ScriptOutcome::RepliedError { counted },
-                NestedErrors::default(),
-            )
-        }
-        _ => (ScriptOutcome::Replied, nested),
-    }
+    let counted = if writer.left == 0 || writer.reply.buf.is_cut() {
+        writer.reply.buf.clear(0);
+        writer
+            .reply
+            .error(b"ERR the reply of the script is too large");
+        false
+    } else if let Value::Table(table) = value
+        && fields.err_of(table).is_some()
+    {
+        fields.is_counted(table)
+    } else {
+        return (ScriptOutcome::Replied, writer.nested);
+    };
+    (
+        ScriptOutcome::RepliedError { counted },
+        NestedErrors::default(),
+    )
 }
 
 /// Writes a Lua value to a reply.
@@ -342,8 +314,8 @@ impl Writer<'_, '_> {
             }
             self.reply.error(line);
         } else if let Some(text) = string_field(table, &fields.ok) {
-            write_line(self.reply, b'+', as_line(&text.as_bytes()));
-        } else if let Some(value) = number_field(table, &fields.double) {
+            write_status(self.reply, as_line(&text.as_bytes()));
+        } else if let Some(value) = table.raw_get(&fields.double).ok().as_ref().and_then(double) {
             self.reply.double(value);
         } else if let Some(digits) = string_field(table, &fields.big_number)
             && table_field(table, &fields.map).is_none()
@@ -360,10 +332,8 @@ impl Writer<'_, '_> {
     /// Remembers the first word of an error inside the script's reply, so that it is added to the error statistics.
     fn note_error(&mut self, line: &[u8]) {
         let is_space = |byte: &u8| matches!(byte, b' ' | b'\r' | b'\n');
-        let mut words = line.split_inclusive(is_space);
-        self.nested
-            .uncounted
-            .push(words.next().unwrap_or_default().into());
+        let code = line.split_inclusive(is_space).next().unwrap_or_default();
+        self.nested.uncounted.push(code.into());
     }
 
     fn write_aggregate(&mut self, table: &Table, held: usize) {
@@ -406,13 +376,6 @@ impl Writer<'_, '_> {
     }
 }
 
-fn number_of(value: mlua::Integer) -> f64 {
-    match number(value) {
-        Value::Number(value) => value,
-        _ => 0.0,
-    }
-}
-
 /// Iterates over the pairs of a table. Holds only one pair at a time, because references to Lua values are limited.
 fn pairs_of(table: &Table) -> impl Iterator<Item = (Value, Value)> {
     table.pairs::<Value, Value>().map_while(Result::ok)
@@ -423,13 +386,13 @@ pub(super) fn as_line(text: &[u8]) -> &[u8] {
     &text[..memchr::memchr(0, text).unwrap_or(text.len())]
 }
 
-/// Writes a simple string or error. Line ends inside the text become spaces.
-fn write_line(reply: &mut Reply<'_>, kind: u8, text: &[u8]) {
+/// Writes a simple string. Line ends inside the text become spaces.
+fn write_status(reply: &mut Reply<'_>, text: &[u8]) {
     let clean = |byte: &u8| match byte {
         b'\r' | b'\n' => b' ',
         other => *other,
     };
-    let mut line = vec![kind];
+    let mut line = vec![b'+'];
     line.extend(text.iter().map(clean));
     line.extend_from_slice(b"\r\n");
     reply.raw(&line);

@@ -8,8 +8,8 @@
 #[cfg(test)]
 mod tests;
 
-use super::exchange::{KillReason, Registration, Resume, ScriptOutcome, Yield};
-use super::lua_vm::{Environment, LuaVm};
+use super::exchange::{KillReason, Resume, ScriptOutcome, Yield};
+use super::lua_vm::{Environment, LuaVm, NO_VM};
 use super::shebang::{self, Declared};
 use bytes::Bytes;
 use dovetail_base::map::{self, Map};
@@ -35,7 +35,7 @@ pub struct Function {
     pub description: Option<Bytes>,
     /// The flags of the function.
     pub flags: Declared,
-    /// Whether the function may keep its tables of keys and arguments; see [`Registration::may_keep_arguments`].
+    /// Whether the function may keep its tables of keys and arguments; see [`super::Registration::may_keep_arguments`].
     pub(super) may_keep_arguments: bool,
     /// The name of the library that has the function.
     library: Bytes,
@@ -64,6 +64,7 @@ pub enum RestorePolicy {
 }
 
 /// The context for loading a library: where it comes from, and where its log lines go.
+#[expect(missing_debug_implementations, reason = "a closure cannot be shown")]
 pub struct Loader<'l> {
     /// Whether the library is replayed from a snapshot, the log or the primary. It may then take longer to load.
     pub is_replay: bool,
@@ -71,19 +72,8 @@ pub struct Loader<'l> {
     pub log: &'l mut dyn FnMut(LogLevel, &str),
 }
 
-impl std::fmt::Debug for Loader<'_> {
-    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        out.debug_struct("Loader")
-            .field("is_replay", &self.is_replay)
-            .finish_non_exhaustive()
-    }
-}
-
 /// The result of loading a library. The error is the text of the error reply.
 type LoadResult<T> = Result<T, Vec<u8>>;
-
-/// The error line when there is no VM.
-const NO_VM: &[u8] = b"ERR not enough memory for a Lua VM";
 
 /// The functions of a server.
 #[derive(Debug)]
@@ -127,9 +117,7 @@ impl Functions {
     /// How many functions there are.
     #[must_use]
     pub fn count(&self) -> usize {
-        self.libraries()
-            .map(|library| library.functions.len())
-            .sum()
+        self.libraries().map(|it| it.functions.len()).sum()
     }
 
     /// Memory of the VM in bytes.
@@ -165,15 +153,12 @@ impl Functions {
         replaces: bool,
         loader: &mut Loader<'_>,
     ) -> LoadResult<Bytes> {
-        let (name, from) = shebang::read_library(source)?;
+        let (name, _) = shebang::read_library(source)?;
         if !replaces && self.libraries.contains_key(&*name) {
             return Err(already_exists("Library '", &name, "'"));
         }
-        let library = self.run(name, source, from, loader)?;
-        let name = library.name.clone();
-        let libraries = BTreeMap::from([(name.clone(), library)]);
-        self.add(libraries, RestorePolicy::Replace)?;
-        Ok(name)
+        self.restore(&[source.to_vec()], RestorePolicy::Replace, loader)?;
+        Ok(name.into())
     }
 
     /// Adds all these libraries: FUNCTION RESTORE.
@@ -229,9 +214,7 @@ impl Functions {
             for function in &library.functions {
                 let key = function.name.to_ascii_lowercase().into_boxed_slice();
                 // Redis accepts `f` and `F` in the same library. FCALL runs the first one.
-                self.by_name
-                    .entry(key)
-                    .or_insert_with(|| Rc::clone(function));
+                self.by_name.entry(key).or_insert(Rc::clone(function));
             }
             self.libraries.insert(name, library);
         }
@@ -322,7 +305,14 @@ impl Functions {
         }
         let name = Bytes::from(name);
         let functions = registered.into_iter().zip(first_id..);
-        let functions = functions.map(|(function, id)| function.into_function(id, &name));
+        let functions = functions.map(|(function, id)| Function {
+            id,
+            name: function.name.into(),
+            description: function.description.map(Bytes::from),
+            flags: function.flags,
+            may_keep_arguments: function.may_keep_arguments,
+            library: name.clone(),
+        });
         Ok(Library {
             functions: functions.map(Rc::new).collect(),
             source: Bytes::copy_from_slice(source),
@@ -379,22 +369,9 @@ impl Functions {
     }
 }
 
-impl Registration {
-    fn into_function(self, id: usize, library: &Bytes) -> Function {
-        Function {
-            id,
-            name: self.name.into(),
-            description: self.description.map(Bytes::from),
-            flags: self.flags,
-            may_keep_arguments: self.may_keep_arguments,
-            library: library.clone(),
-        }
-    }
-}
-
 fn already_exists(what: &str, name: &[u8], after: &str) -> Vec<u8> {
-    let parts = [b"ERR ", what.as_bytes(), name, after.as_bytes()];
-    [&parts.concat()[..], b" already exists"].concat()
+    let (what, after) = (what.as_bytes(), after.as_bytes());
+    [b"ERR ", what, name, after, b" already exists"].concat()
 }
 
 /// Compiles and runs a library. Its functions are in the buffer `registered` afterwards, even after an error.
@@ -404,10 +381,7 @@ fn run_library(
     code: &[u8],
     loader: &mut Loader<'_>,
 ) -> LoadResult<()> {
-    let mut text = vm.buffers().text.borrow_mut();
-    text.clear();
-    text.extend_from_slice(code);
-    drop(text);
+    vm.set_source(code);
     let ticks_max = match loader.is_replay {
         true => REPLAY_TICKS_MAX,
         false => LOAD_TICKS_MAX,

@@ -11,6 +11,7 @@
 
 mod api;
 mod cache;
+mod call;
 mod convert;
 mod debugger;
 mod exchange;
@@ -32,7 +33,7 @@ pub use exchange::{
     Words, Yield,
 };
 pub use functions::{Function, Functions, Library, Loader, RestorePolicy};
-pub use lua_vm::{Environment, LuaVm, MEMORY_BYTES_MAX};
+pub use lua_vm::{Environment, LuaVm};
 pub use shebang::Declared;
 
 use bytes::Bytes;

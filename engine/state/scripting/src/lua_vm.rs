@@ -27,7 +27,9 @@ use std::rc::Rc;
 /// tables go deeper and have their own limits. The system only allocates the pages in use.
 const STACK_BYTES: usize = 16 << 20;
 /// The memory limit for all scripts together, in bytes.
-pub const MEMORY_BYTES_MAX: usize = 1 << 30;
+pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
+/// The error when a VM cannot be created, or has ended.
+pub(super) const NO_VM: &str = "ERR not enough memory for a Lua VM";
 /// How many more bytes a Lua function may allocate when a hook calls it.
 const SPARE_BYTES: usize = 1 << 20;
 
@@ -62,12 +64,8 @@ impl LuaVm {
         Self::start(environment, None)
     }
 
-    /// Creates a VM that runs one script in the debugger.
-    pub(super) fn for_debugger(debugged: Debugged) -> Option<Self> {
-        Self::start(Environment::Scripts, Some(debugged))
-    }
-
-    fn start(environment: Environment, debugged: Option<Debugged>) -> Option<Self> {
+    /// Creates a VM. With `debugged`, it runs that one script in the debugger.
+    pub(super) fn start(environment: Environment, debugged: Option<Debugged>) -> Option<Self> {
         let buffers = Rc::new(SharedBuffers::default());
         let stack = DefaultStack::new(STACK_BYTES).ok()?;
         let vm_buffers = Rc::clone(&buffers);
@@ -84,6 +82,11 @@ impl LuaVm {
     #[must_use]
     pub fn buffers(&self) -> &SharedBuffers {
         &self.buffers
+    }
+
+    /// Gives the VM the source for the next [`Resume::Compile`] or [`Resume::Load`].
+    pub(super) fn set_source(&self, source: &[u8]) {
+        source.clone_into(&mut self.buffers.text.borrow_mut());
     }
 
     /// Whether the VM has ended after an internal error, and its code is lost.
@@ -178,11 +181,6 @@ impl EngineLink<'_> {
         self.interval.set(Some(instructions));
         install_hook(lua, &self.killed, instructions)
     }
-
-    /// Yields `step` to the executor while no script runs, and returns the executor's next request.
-    fn wait_for_work(&self, step: Yield) -> Resume {
-        self.yielder.suspend(step)
-    }
 }
 
 /// Installs the hook that yields ticks. After a kill it runs at every instruction.
@@ -231,8 +229,7 @@ fn globals<'s, 'e>(
     globals.raw_set("cmsgpack", libraries::cmsgpack(lua)?)?;
     globals.raw_set("struct", libraries::lua_struct(lua)?)?;
     globals.raw_set("redis", api::redis(lua, scope, api, environment)?)?;
-    globals.raw_set("os", api::os(lua, scope, api)?)?;
-    api::random(lua, scope, api, &globals)?;
+    api::add_clock_and_random(lua, scope, api, &globals)?;
     Ok(globals)
 }
 
@@ -241,13 +238,13 @@ fn globals<'s, 'e>(
 fn native<'s, 'e>(lua: &Lua, scope: &'s Scope<'s, 'e>, api: &'s Api<'s>) -> mlua::Result<Table> {
     let native = lua.create_table()?;
     let note_failure = scope.create_function(move |lua, value: Value| {
-        api::note_failure(lua, api, &value);
+        api.note_failure(lua, &value);
         Ok(())
     })?;
     native.raw_set("note_failure", note_failure)?;
     let calls = Cell::new(0_u32);
     let note_hidden_calls = scope.create_function(move |lua, ()| {
-        api.note_hidden_calls();
+        api.hides_calls.set(true);
         calls.set((calls.get() + 1) % pace::COROUTINES);
         match calls.get() {
             0 => call_from_hook(lua, TICK, false),
@@ -287,35 +284,25 @@ fn run_vm(
         kill_reason: Cell::default(),
         interval: Cell::default(),
     };
-    let compiled = CompiledScripts::new(&lua)?;
     let api = Api::new(&lua, &link)?;
-    let debugger = match debugged.zip(getlocal) {
-        None => None,
-        Some((debugged, getlocal)) => Some(Debugger::new(
-            &lua,
-            &link,
-            &api,
-            getlocal,
-            &debugged.source,
-        )?),
-    };
+    let compiled = CompiledScripts::new(&lua, &api)?;
+    let debugger = debugged.zip(getlocal);
+    let debugger = debugger.map(|(it, getlocal)| Debugger::new(&lua, &api, getlocal, &it.source));
+    let debugger = debugger.transpose()?;
     lua.scope(|scope| {
         let (link, api, compiled) = (&link, &api, &compiled);
         let globals = globals(&lua, scope, api, environment)?;
         if let Some(debugger) = &debugger {
             debugger.install(&lua, scope, &globals.raw_get("redis")?)?;
         }
-        let while_loading = match environment {
-            Environment::Scripts => None,
-            Environment::Functions => Some(register::redis_while_loading(
-                &lua, scope, api, link, compiled,
-            )?),
-        };
+        let while_loading = (environment == Environment::Functions)
+            .then(|| register::redis_while_loading(&lua, scope, api, compiled));
+        let while_loading = while_loading.transpose()?;
         let native = native(&lua, scope, api)?;
         let next_script =
             scope.create_function(move |lua, (ok, value, reusable): (bool, Value, bool)| {
                 compiled.reusable.set(reusable);
-                let next = compiled.finish_and_wait(lua, link, api, ok, value);
+                let next = compiled.finish_and_wait(lua, ok, value);
                 lua.set_memory_limit(MEMORY_BYTES_MAX)?;
                 next
             })?;
@@ -347,7 +334,8 @@ fn pushable(bytes: &[u8]) -> Either<&str, BString> {
 }
 
 /// The compiled scripts or functions.
-pub(super) struct CompiledScripts {
+pub(super) struct CompiledScripts<'a> {
+    api: &'a Api<'a>,
     /// The scripts, by their position in the cache, or the functions, by their number; counted from 1. They are in
     /// a Lua table because Rust can hold only about 8000 references to Lua values at a time.
     functions: Table,
@@ -362,9 +350,10 @@ pub(super) struct CompiledScripts {
     protocol: Cell<dovetail_resp::Protocol>,
 }
 
-impl CompiledScripts {
-    fn new(lua: &Lua) -> mlua::Result<Self> {
+impl<'a> CompiledScripts<'a> {
+    fn new(lua: &Lua, api: &'a Api<'a>) -> mlua::Result<Self> {
         Ok(Self {
+            api,
             functions: lua.create_table()?,
             loading: Cell::default(),
             tables: RefCell::default(),
@@ -382,11 +371,10 @@ impl CompiledScripts {
     /// Adds a function of the library that is being loaded.
     pub(super) fn register(
         &self,
-        link: &EngineLink<'_>,
         registration: Registration,
         callback: &Function,
     ) -> mlua::Result<()> {
-        let mut registered = link.buffers.registered.borrow_mut();
+        let mut registered = self.api.link.buffers.registered.borrow_mut();
         if registered.iter().any(|it| it.name == registration.name) {
             return Err(raise::reply("ERR Function already exists in the library"));
         }
@@ -397,32 +385,20 @@ impl CompiledScripts {
     }
 
     /// Stores the result of the last script and waits for the next one.
-    fn finish_and_wait(
-        &self,
-        lua: &Lua,
-        link: &EngineLink<'_>,
-        api: &Api<'_>,
-        ok: bool,
-        value: Value,
-    ) -> mlua::Result<NextScript> {
+    fn finish_and_wait(&self, lua: &Lua, ok: bool, value: Value) -> mlua::Result<NextScript> {
         lua.set_memory_limit(0)?;
-        let was_library = self.loading.take().is_some();
-        if link.killed.get() {
-            link.killed.set(false);
+        let link = self.api.link;
+        let (was_library, was_running) = (self.loading.take().is_some(), self.running.take());
+        if link.killed.take() {
             link.tick_every(lua, pace::INSTRUCTIONS_MAX)?;
-            *link.buffers.text.borrow_mut() =
-                format!("ERR {}", link.kill_reason.get().text()).into_bytes();
-            self.running.set(false);
-            return self.wait_for_run(
-                lua,
-                link,
-                Yield::Finished(ScriptOutcome::Failed { counted: false }),
-                api,
-            );
+            let line = format!("ERR {}", link.kill_reason.get().text());
+            *link.buffers.text.borrow_mut() = line.into_bytes();
+            let outcome = ScriptOutcome::Failed { counted: false };
+            return self.wait_for_run(lua, Yield::Finished(outcome));
         }
-        let step = match self.running.replace(false) {
+        let step = match was_running {
             true if ok && was_library => Yield::Finished(ScriptOutcome::Replied),
-            true => Yield::Finished(self.store_result(link, api, ok, &value)),
+            true => Yield::Finished(self.store_result(ok, &value)),
             false => Yield::Ready,
         };
         drop(value);
@@ -431,17 +407,12 @@ impl CompiledScripts {
             // limit.
             lua.gc_collect()?;
         }
-        self.wait_for_run(lua, link, step, api)
+        self.wait_for_run(lua, step)
     }
 
     /// Writes the result of a script to the shared buffers.
-    fn store_result(
-        &self,
-        link: &EngineLink<'_>,
-        api: &Api<'_>,
-        ok: bool,
-        value: &Value,
-    ) -> ScriptOutcome {
+    fn store_result(&self, ok: bool, value: &Value) -> ScriptOutcome {
+        let (api, link) = (self.api, self.api.link);
         if ok {
             let mut result = link.buffers.result.borrow_mut();
             let mut reply = Reply {
@@ -453,38 +424,30 @@ impl CompiledScripts {
             link.buffers.nested.replace(nested);
             return end;
         }
-        match api.failure.take() {
-            Some(counted) => ScriptOutcome::Failed { counted },
-            None => {
-                // Lua did not call the error handler: it ran out of memory, or the handler itself
-                // failed.
-                let text = match value {
-                    Value::String(text) => text.as_bytes().to_vec(),
-                    _ => b"not enough memory".to_vec(),
-                };
-                *link.buffers.text.borrow_mut() = [b"ERR ".as_slice(), &text].concat();
-                *link.buffers.place.borrow_mut() = None;
-                ScriptOutcome::Failed { counted: false }
-            }
-        }
+        let counted = api.failure.take().unwrap_or_else(|| {
+            // Lua did not call the error handler: it ran out of memory, or the handler itself failed.
+            let text = match value {
+                Value::String(text) => text.as_bytes().to_vec(),
+                _ => b"not enough memory".to_vec(),
+            };
+            *link.buffers.text.borrow_mut() = [b"ERR ".as_slice(), &text].concat();
+            *link.buffers.place.borrow_mut() = None;
+            false
+        });
+        ScriptOutcome::Failed { counted }
     }
 
     /// Yields `step`, then does the work that the executor asks for, until it asks to run a script or
     /// to end.
-    fn wait_for_run(
-        &self,
-        lua: &Lua,
-        link: &EngineLink<'_>,
-        mut step: Yield,
-        api: &Api<'_>,
-    ) -> mlua::Result<NextScript> {
+    fn wait_for_run(&self, lua: &Lua, mut step: Yield) -> mlua::Result<NextScript> {
+        let (api, link) = (self.api, self.api.link);
         debug_assert!(
             !self.running.get(),
             "the next script begins before the last one has ended"
         );
         loop {
             link.buffers.memory.set(lua.used_memory());
-            match link.wait_for_work(step) {
+            match link.yielder.suspend(step) {
                 Resume::Run {
                     id,
                     keys,
@@ -494,19 +457,19 @@ impl CompiledScripts {
                 } => {
                     self.running.set(true);
                     self.protocol.set(protocol);
-                    api.begin(link, restarts_random);
-                    return self.next_script(lua, link, id, keys, may_keep_arguments);
+                    api.begin(restarts_random);
+                    return self.next_script(lua, id, keys, may_keep_arguments);
                 }
                 Resume::Compile { id } => {
-                    let script = self.compile(lua, link, debugger::SCRIPT);
+                    let script = self.compile(lua, debugger::SCRIPT);
                     step = Yield::Compiled(script.is_some());
                     self.functions.raw_set(id + 1, script)?;
                 }
                 Resume::Load { first_id } => {
-                    if let Some(library) = self.compile(lua, link, "@user_function") {
+                    if let Some(library) = self.compile(lua, "@user_function") {
                         self.running.set(true);
                         self.loading.set(Some(first_id));
-                        api.begin(link, false);
+                        api.begin(false);
                         return Ok((Some(library), None, None, true));
                     }
                     step = Yield::Compiled(false);
@@ -525,7 +488,6 @@ impl CompiledScripts {
     fn next_script(
         &self,
         lua: &Lua,
-        link: &EngineLink<'_>,
         id: usize,
         keys: usize,
         may_keep_arguments: bool,
@@ -533,9 +495,9 @@ impl CompiledScripts {
         let Some(function) = self.functions.raw_get::<Option<Function>>(id + 1)? else {
             return Err(raise::reply("ERR the script is not in the cache any more"));
         };
-        let words = link.buffers.words.borrow();
+        let words = self.api.link.buffers.words.borrow();
         if words.bytes() >= pace::LONG_BYTES {
-            link.hurry(lua)?;
+            self.api.link.hurry(lua)?;
         }
         let args = words.args();
         let word = |index| pushable(args.get(index));
@@ -567,12 +529,12 @@ impl CompiledScripts {
     }
 
     /// Compiles the source in the buffer `text`, or writes the error there.
-    fn compile(&self, lua: &Lua, link: &EngineLink<'_>, chunk_name: &str) -> Option<Function> {
+    fn compile(&self, lua: &Lua, chunk_name: &str) -> Option<Function> {
         debug_assert!(
             !self.running.get(),
             "the script that runs could be replaced"
         );
-        let mut source = link.buffers.text.borrow_mut();
+        let mut source = self.api.link.buffers.text.borrow_mut();
         if source.first() == Some(&0x1b) {
             // A space in front makes Lua parse byte code as text, and so refuse it.
             source.insert(0, b' ');

@@ -34,8 +34,9 @@ pub(super) enum ScriptError {
 impl fmt::Display for ScriptError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text(text) => out.write_str(&String::from_utf8_lossy(text)),
-            Self::Reply { line, .. } => out.write_str(&String::from_utf8_lossy(line)),
+            Self::Text(line) | Self::Reply { line, .. } => {
+                out.write_str(&String::from_utf8_lossy(line))
+            }
             Self::Killed => out.write_str(KillReason::ByUser.text()),
         }
     }
@@ -55,18 +56,13 @@ pub(super) fn reply(line: &str) -> mlua::Error {
         line.starts_with("ERR "),
         "the error statistics need a code: {line}"
     );
-    ScriptError::Reply {
-        line: line.as_bytes().to_vec(),
-        counted: false,
-    }
-    .into()
+    let (line, counted) = (line.into(), false);
+    ScriptError::Reply { line, counted }.into()
 }
 
 /// Creates an error from `message`, prefixed with the caller's position, as Lua's C functions do.
 pub(super) fn text(lua: &Lua, message: &str) -> mlua::Error {
-    let mut line = place_of_caller(lua);
-    line.push_str(message);
-    ScriptError::Text(line.into_bytes()).into()
+    ScriptError::Text((place_of_caller(lua) + message).into_bytes()).into()
 }
 
 /// The error for a bad argument at `position` of `function`.
@@ -93,24 +89,6 @@ pub(super) fn bad_argument(
         }
     };
     text(lua, &message)
-}
-
-/// The error for an argument of a wrong type at `position`; `given` is `None` when the argument is
-/// missing.
-pub(super) fn wrong_type(
-    lua: &Lua,
-    position: usize,
-    function: &str,
-    expected: &str,
-    given: Option<&Value>,
-) -> mlua::Error {
-    let given = given.map_or("no value", type_name);
-    bad_argument(
-        lua,
-        position,
-        function,
-        &format!("{expected} expected, got {given}"),
-    )
 }
 
 /// The Lua name of a value's type.

@@ -1,7 +1,7 @@
 //! Random numbers for scripts: the same generator and the same start value as in Redis.
 
+use super::call::{Call, to_decimal};
 use super::raise;
-use mlua::{Lua, MultiValue, Value};
 use std::cell::Cell;
 
 /// POSIX's 48-bit linear congruential generator.
@@ -14,7 +14,6 @@ pub(super) struct Random {
 }
 
 impl Default for Random {
-    /// Creates the generator in its fixed initial state.
     fn default() -> Self {
         Self {
             state: Cell::new(0x1234_abcd_330e),
@@ -49,59 +48,37 @@ impl Random {
     }
 
     fn next(&self) -> u64 {
-        let state = self
-            .state
-            .get()
-            .wrapping_mul(0x5_deec_e66d)
-            .wrapping_add(0xb)
-            & MASK;
+        let product = self.state.get().wrapping_mul(0x5_deec_e66d);
+        let state = product.wrapping_add(0xb) & MASK;
         self.state.set(state);
         state >> 17
     }
 
     /// `math.random`: a fraction without arguments; an integer up to one bound, or between two bounds.
-    pub(super) fn draw(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<f64> {
-        #[expect(clippy::cast_precision_loss, reason = "31 bits")]
+    pub(super) fn draw(&self, call: &Call<'_>) -> mlua::Result<f64> {
         let fraction = (self.next() % RANGE) as f64 / RANGE as f64;
         debug_assert!(
             (0.0..1.0).contains(&fraction),
             "{fraction} would give a number above the upper bound"
         );
-        let bound = |index: usize| match args.get(index) {
-            #[expect(clippy::cast_precision_loss, reason = "Lua has no wider type")]
-            Some(Value::Integer(bound)) => Ok(*bound as f64),
-            Some(Value::Number(bound)) => Ok(bound.trunc()),
-            Some(Value::String(text)) => {
-                match text.to_str().ok().and_then(|t| t.trim().parse().ok()) {
-                    Some(bound) => Ok(f64::trunc(bound)),
-                    None => Err(raise::wrong_type(
-                        lua,
-                        index + 1,
-                        "random",
-                        "number",
-                        args.get(index),
-                    )),
-                }
-            }
-            other => Err(raise::wrong_type(lua, index + 1, "random", "number", other)),
+        let bound = |index: usize| {
+            let given = call.args.get(index);
+            let bound = given.and_then(to_decimal).map(f64::trunc);
+            bound.ok_or_else(|| call.wrong_type(index, "number", given))
         };
-        match args.len() {
-            0 => Ok(fraction),
-            1 => {
-                let high = bound(0)?;
-                if high < 1.0 {
-                    return Err(raise::bad_argument(lua, 1, "random", "interval is empty"));
-                }
-                Ok((fraction * high).floor() + 1.0)
-            }
-            2 => {
-                let (low, high) = (bound(0)?, bound(1)?);
-                if low > high {
-                    return Err(raise::bad_argument(lua, 2, "random", "interval is empty"));
-                }
-                Ok((fraction * (high - low + 1.0)).floor() + low)
-            }
-            _ => Err(raise::text(lua, "wrong number of arguments")),
+        let (low, high) = match call.args.len() {
+            0 => return Ok(fraction),
+            1 => (1.0, bound(0)?),
+            2 => (bound(0)?, bound(1)?),
+            _ => return Err(raise::text(call.lua, "wrong number of arguments")),
+        };
+        if low > high {
+            return Err(call.bad(call.args.len(), "interval is empty"));
         }
+        let count = match call.args.len() {
+            1 => high,
+            _ => high - low + 1.0,
+        };
+        Ok((fraction * count).floor() + low)
     }
 }

@@ -1,8 +1,9 @@
 //! `redis.register_function`, with which a library names its functions while it is loaded.
 
-use super::api::{self, Api, as_bytes};
+use super::api::{self, Api};
+use super::call::as_bytes;
 use super::exchange::Registration;
-use super::lua_vm::{CompiledScripts, EngineLink};
+use super::lua_vm::CompiledScripts;
 use super::raise;
 use super::shebang::{Declared, INVALID_NAME, is_valid_name};
 use mlua::{Function, Lua, MultiValue, Scope, Table, Value};
@@ -13,8 +14,7 @@ pub(super) fn redis_while_loading<'s, 'e>(
     lua: &Lua,
     scope: &'s Scope<'s, 'e>,
     api: &'s Api<'s>,
-    link: &'s EngineLink<'s>,
-    compiled: &'s CompiledScripts,
+    compiled: &'s CompiledScripts<'s>,
 ) -> mlua::Result<Table> {
     let table = api::log_and_version(lua, scope, api)?;
     let register = move |_: &Lua, args: MultiValue| {
@@ -23,7 +23,7 @@ pub(super) fn redis_while_loading<'s, 'e>(
             return Err(raise::reply(line));
         }
         let (registration, callback) = Description::read(&args)?.into_registration()?;
-        compiled.register(link, registration, &callback)
+        compiled.register(registration, &callback)
     };
     table.raw_set("register_function", scope.create_function(register)?)?;
     Ok(table)
@@ -77,13 +77,9 @@ impl Description {
         };
         for pair in named.pairs::<Value, Value>() {
             let (key, value) = pair?;
-            let Some(mut key) = as_bytes(&key) else {
-                return Err(raise::reply(
-                    "ERR named argument key given to redis.register_function is not a string",
-                ));
-            };
-            key.make_ascii_lowercase();
-            match (&key[..], value) {
+            let line = "ERR named argument key given to redis.register_function is not a string";
+            let key = as_bytes(&key).ok_or_else(|| raise::reply(line))?;
+            match (&key.to_ascii_lowercase()[..], value) {
                 (b"function_name", value) => {
                     let name = as_bytes(&value);
                     this.name = Some(name.ok_or_else(|| not_a("function_name", "string"))?);
@@ -111,14 +107,13 @@ impl Description {
     }
 
     fn into_registration(self) -> mlua::Result<(Registration, Function)> {
-        let Some(name) = self.name else {
-            let line = "ERR redis.register_function must get a function name argument";
-            return Err(raise::reply(line));
+        let lacks = |what| {
+            raise::reply(&format!(
+                "ERR redis.register_function must get a {what} argument"
+            ))
         };
-        let Some(callback) = self.callback else {
-            let line = "ERR redis.register_function must get a callback argument";
-            return Err(raise::reply(line));
-        };
+        let name = self.name.ok_or_else(|| lacks("function name"))?;
+        let callback = self.callback.ok_or_else(|| lacks("callback"))?;
         let mut flags = Declared {
             any: true,
             ..Declared::default()

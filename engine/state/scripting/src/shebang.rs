@@ -115,20 +115,14 @@ pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     let Some((line, words)) = line.zip(words) else {
         return error("ERR Invalid library metadata");
     };
-    let (engine, options) = words
-        .split_first()
-        .map_or((&b""[..], &[][..]), |(first, rest)| {
-            // The first word is `#!` followed by the name of the engine, which may be empty.
-            (first.strip_prefix(b"#!").unwrap_or_default(), rest)
-        });
-    let mut name = None;
-    for option in options {
-        let Some((key, value)) = option.split_at_checked(b"name=".len()) else {
+    // The first word is `#!` followed by the name of the engine, which may be empty.
+    let engine = words.first().and_then(|first| first.strip_prefix(b"#!"));
+    let (engine, mut name) = (engine.unwrap_or_default(), None);
+    for option in words.iter().skip(1) {
+        let parts = option.split_at_checked(b"name=".len());
+        let Some((_, value)) = parts.filter(|it| it.0.eq_ignore_ascii_case(b"name=")) else {
             return quoting("ERR Invalid metadata value given: ", option, "");
         };
-        if !key.eq_ignore_ascii_case(b"name=") {
-            return quoting("ERR Invalid metadata value given: ", option, "");
-        }
         if name.replace(value.to_vec()).is_some() {
             return error("ERR Invalid metadata value, name argument was given multiple times");
         }

@@ -365,3 +365,9 @@ fn any_number_of_scripts_can_be_loaded() {
     }
     assert_eq!(reply_of(&mut scripts, "return 8999"), ":8999\r\n");
 }
+
+#[test]
+fn struct_refuses_an_offset_that_is_no_integer_of_64_bits() {
+    let result = result_of("return struct.unpack('b', 'a', 1e300)");
+    assert!(result.contains("data string too short"), "{result}");
+}

@@ -27,7 +27,7 @@
 mod table;
 mod transfer;
 
-pub use table::{SlotEvent, SlotState, SlotTable};
+pub use table::{SlotEvent, SlotTable};
 pub use transfer::{ChangedKey, Place, Step, Transfer};
 
 use dovetail_base::{ConnId, Micros};
@@ -266,10 +266,12 @@ impl SlotMigrations {
 
     /// Ends all jobs that bring keys to this node.
     pub fn fail_imports(&mut self, why: &str, unix_ms: u64) {
-        let imports = self
-            .running()
-            .filter(|job| job.operation == Operation::Import);
-        for name in imports.map(|job| job.name).collect::<Vec<_>>() {
+        self.fail_where(|job| job.operation == Operation::Import, why, unix_ms);
+    }
+
+    fn fail_where(&mut self, fails: fn(&Job) -> bool, why: &str, unix_ms: u64) {
+        let failing = self.running().filter(|job| fails(job));
+        for name in failing.map(|job| job.name).collect::<Vec<_>>() {
             self.end(name, Stage::Failed, why, unix_ms);
         }
     }
@@ -277,10 +279,8 @@ impl SlotMigrations {
     /// Ends the imports that this replica has inherited from its former primary, because a full resync has replaced
     /// all keys.
     pub fn forget_inherited(&mut self, unix_ms: u64) {
-        let copied = self.running().filter(|job| job.is_inherited);
-        for name in copied.map(|job| job.name).collect::<Vec<_>>() {
-            self.end(name, Stage::Failed, "the keys were copied again", unix_ms);
-        }
+        let why = "the keys were copied again";
+        self.fail_where(|job| job.is_inherited, why, unix_ms);
         self.slots.forget_foreign();
         self.has_news = true;
     }

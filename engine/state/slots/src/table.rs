@@ -1,13 +1,13 @@
 //! The table of the hash slots whose keys are stored here although this node does not serve them.
 //!
 //! Clients cannot see these keys. A replica keeps the same table, but gets the deletions from its primary.
-//! Invariant: a slot has one state, and only [`SlotState::after`] changes it.
+//! Invariant: a slot has one state, and only `SlotState::after` changes it.
 
 use dovetail_cluster::SlotSet;
 
 /// The state of the keys that this node stores for a hash slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlotState {
+enum SlotState {
     /// The normal state: no keys are left over from a move.
     Settled,
     /// The keys belong to another node, and are being deleted.
@@ -38,8 +38,7 @@ pub enum SlotEvent {
 
 impl SlotState {
     /// The state that follows this one after `event`.
-    #[must_use]
-    pub const fn after(self, event: SlotEvent) -> Self {
+    const fn after(self, event: SlotEvent) -> Self {
         match (self, event) {
             (_, SlotEvent::Lost) | (Self::Orphaned, SlotEvent::Superseded) => Self::Emptying,
             (_, SlotEvent::Interrupted) => Self::Orphaned,
@@ -60,9 +59,7 @@ pub struct SlotTable {
 }
 
 impl SlotTable {
-    /// The state of a slot.
-    #[must_use]
-    pub fn state(&self, slot: u16) -> SlotState {
+    fn state(&self, slot: u16) -> SlotState {
         if self.emptying.has(slot) {
             SlotState::Emptying
         } else if self.orphaned.has(slot) {
@@ -80,19 +77,19 @@ impl SlotTable {
         matches!(self.state(slot), SlotState::Emptying | SlotState::Orphaned)
     }
 
-    /// The slots that are [`SlotState::Emptying`].
+    /// The slots whose keys belong to another node, and are being deleted.
     #[must_use]
     pub const fn emptying(&self) -> &SlotSet {
         &self.emptying
     }
 
-    /// The slots that are [`SlotState::Orphaned`].
+    /// The slots whose keys are left from an interrupted move, and stay until the owner shows that it has them.
     #[must_use]
     pub const fn orphaned(&self) -> &SlotSet {
         &self.orphaned
     }
 
-    /// The slots that are [`SlotState::Adopted`].
+    /// The slots that this node has taken over, although `nodes.conf` does not say so yet.
     #[must_use]
     pub const fn adopted(&self) -> &SlotSet {
         &self.adopted

@@ -37,19 +37,6 @@ pub struct ChangedKey<'a> {
     pub place: Place,
 }
 
-/// Whether the target node of a slot move has a certain key already, and if not, why.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Presence {
-    /// The key is not in a slot that moves.
-    Foreign,
-    /// The scan has not reached the key yet.
-    Unread,
-    /// The scan has passed the key, but it still has to be sent.
-    Missing,
-    /// The target has the key, and all its changes.
-    Sent,
-}
-
 /// What the source does next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
@@ -149,10 +136,7 @@ impl Transfer {
             let from = PartStart::BEGINNING;
             return Step::Send { key, from, is_old };
         }
-        match self.next_place() {
-            Some(place) => Step::Read(place),
-            None => Step::Nothing,
-        }
+        self.next_place().map_or(Step::Nothing, Step::Read)
     }
 
     fn next_place(&self) -> Option<Place> {
@@ -198,35 +182,25 @@ impl Transfer {
             // The partly sent key has changed, so send it again from the start.
             self.missing.insert(key, true);
         }
-        let presences: Vec<Presence> = keys.iter().map(|key| self.presence(key)).collect();
-        if presences.iter().all(|it| *it == Presence::Sent) {
-            return !presences.is_empty();
+        if keys.iter().all(|key| self.is_sent(key)) {
+            return !keys.is_empty();
         }
         // The target has only some of the command's keys, so it cannot replay the command. Send those keys again
         // instead.
-        for (key, presence) in keys.iter().zip(&presences) {
-            if *presence == Presence::Sent {
-                let name = (key.place.db, key.name.to_vec());
-                self.missing.insert(name, true);
+        for key in keys {
+            if self.is_sent(key) {
+                self.missing.insert((key.place.db, key.name.to_vec()), true);
             }
         }
         false
     }
 
-    fn presence(&self, key: &ChangedKey<'_>) -> Presence {
-        let is_missing = || {
-            let name = (key.place.db, key.name.to_vec());
-            self.missing.contains_key(&name)
-        };
-        if !self.slots.has(key.place.slot) {
-            Presence::Foreign
-        } else if self.next_place().is_some_and(|next| key.place >= next) {
-            Presence::Unread
-        } else if !self.missing.is_empty() && is_missing() {
-            Presence::Missing
-        } else {
-            Presence::Sent
-        }
+    /// Whether the target has the key and all its changes: its slot moves, the scan has passed it, and it is not queued.
+    fn is_sent(&self, key: &ChangedKey<'_>) -> bool {
+        let is_missing = || (self.missing).contains_key(&(key.place.db, key.name.to_vec()));
+        self.slots.has(key.place.slot)
+            && self.next_place().is_none_or(|next| key.place < next)
+            && (self.missing.is_empty() || !is_missing())
     }
 }
 

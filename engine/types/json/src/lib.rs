@@ -19,13 +19,13 @@ mod persist;
 mod text;
 
 pub use document::ValueRef;
-pub use persist::JSON;
 pub use text::print;
 
 use document::Document;
 use dovetail_context::Module;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module;
+use persist::JSON;
 
 /// The module, under the name that clients look for.
 pub static MODULE: Module = Module {

@@ -6,7 +6,7 @@
 use crate::chunk::Sample;
 use dovetail_config::AGGREGATORS;
 
-/// A function of the samples in a bucket. All but the last two skip samples whose value is NaN.
+/// A function of the samples in a bucket. All but `CountNan` and `CountAll` skip samples whose value is NaN.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Aggregator {
     Min,

@@ -18,7 +18,6 @@ const PLAIN_BITS: u32 = 128;
 /// The largest chunk in a file. Clients can choose 1 MiB, and Redis lets a chunk grow by a fifth before it splits it.
 const LOADED_BYTES_MAX: usize = 2 << 20;
 
-/// One value with its timestamp.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Sample {
     /// Milliseconds; usually unix time.
@@ -64,10 +63,8 @@ impl Tail {
             head >>= 1;
         } else {
             let ones = head.trailing_ones().min(PREFIX_MAX);
-            let (start, width) = (
-                self.bits + PREFIX_MAX.min(ones + 1),
-                CHANGE_BITS[ones as usize],
-            );
+            let start = self.bits + PREFIX_MAX.min(ones + 1);
+            let width = CHANGE_BITS[ones as usize];
             let change = (bits_at(words, start) << (64 - width)).cast_signed() >> (64 - width);
             self.interval = self.interval.wrapping_add_signed(change);
             self.bits = start + width;
@@ -104,7 +101,7 @@ fn lowest(number: u64, width: u32) -> u64 {
     number & u64::MAX.unbounded_shr(64 - width)
 }
 
-/// Some bits, and their number.
+/// A bit field to write: its value, and its width in bits.
 type Field = (u64, u32);
 
 /// The prefix and the rest of the code for a change of the interval between timestamps.
@@ -228,7 +225,7 @@ impl Chunk {
         self.size
     }
 
-    /// Bytes that the encoded samples have allocated.
+    /// The bytes of memory that the encoded samples use.
     pub(crate) const fn memory(&self) -> usize {
         heap_bytes(self.words.capacity() * 8)
     }
@@ -247,18 +244,12 @@ impl Chunk {
         let fields = if encoding == ChunkEncoding::Compressed {
             tail.interval = sample.time - tail.last.time;
             let [a, b] = time_code(tail.interval.wrapping_sub(self.tail.interval));
-            let [c, d] = value_code(
-                sample.value.to_bits() ^ tail.last.value.to_bits(),
-                &mut tail,
-            );
+            let difference = sample.value.to_bits() ^ tail.last.value.to_bits();
+            let [c, d] = value_code(difference, &mut tail);
             [a, b, c, d]
         } else {
-            [
-                (sample.time, 64),
-                (sample.value.to_bits(), 64),
-                (0, 0),
-                (0, 0),
-            ]
+            let value = sample.value.to_bits();
+            [(sample.time, 64), (value, 64), (0, 0), (0, 0)]
         };
         if tail.bits + fields.iter().map(|field| field.1).sum::<u32>() > self.size * 8 {
             return false;

@@ -32,12 +32,9 @@ impl Labels {
         self.ends.len()
     }
 
-    /// The label at `position`.
     pub(crate) fn get(&self, position: usize) -> Option<Label<'_>> {
         let (middle, end) = *self.ends.get(position)?;
-        let start = position
-            .checked_sub(1)
-            .map_or(0, |before| self.ends[before].1);
+        let start = self.ends[..position].last().map_or(0, |before| before.1);
         Some((&self.bytes[start..middle], &self.bytes[middle..end]))
     }
 
@@ -45,7 +42,6 @@ impl Labels {
         (0..).map_while(|position| self.get(position))
     }
 
-    /// Bytes of allocated memory.
     pub(crate) fn memory(&self) -> usize {
         heap_bytes(self.bytes.len()) + heap_bytes(size_of_val(&*self.ends))
     }

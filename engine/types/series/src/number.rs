@@ -37,7 +37,7 @@ pub(crate) fn parse_value(word: &[u8]) -> Option<f64> {
     value.is_finite().then_some(value)
 }
 
-/// The reply for one sample while it is put together.
+/// A buffer in which the reply for one sample is put together.
 struct Row {
     bytes: [u8; 64],
     len: usize,

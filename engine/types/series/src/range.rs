@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 
 /// The latest timestamp that a client can name.
 pub(crate) const TIME_MAX: u64 = i64::MAX.cast_unsigned();
-/// The most empty buckets in the reply of one command. Stored data limit all other rows of a reply, but not these.
+/// The most empty buckets in the reply of one command. Without this limit, a few samples could give billions of rows.
 pub(crate) const EMPTY_BUCKETS_MAX: u64 = 1_000_000;
 
 /// The options FILTER_BY_TS and FILTER_BY_VALUE.
@@ -176,7 +176,6 @@ impl Query {
             });
     }
 
-    /// The rows of the result.
     pub(crate) fn rows(
         &self,
         series: Visible<'_>,
@@ -254,20 +253,17 @@ impl Rows<'_> {
             return ControlFlow::Continue(());
         }
         let aggregation = bucketing.aggregation;
-        let (first, last) = (
-            aggregation.bucket_of(from),
-            aggregation.bucket_of(until - 1),
-        );
+        let first = aggregation.bucket_of(from);
+        let last = aggregation.bucket_of(until - 1);
         let all = (last.start - first.start).div_ceil(aggregation.duration) + 1;
         let wanted = all.min((self.count - self.rows.len()) as u64);
         let Some(left) = self.budget.empty_buckets.checked_sub(wanted) else {
             return self.fail(TooLarge::EmptyBuckets);
         };
         self.budget.empty_buckets = left;
-        let mut bucket = if order == Order::OldestFirst {
-            first
-        } else {
-            last
+        let mut bucket = match order {
+            Order::OldestFirst => first,
+            Order::NewestFirst => last,
         };
         for _ in 0..wanted {
             self.push_bucket(bucketing, bucket, value_of(bucket))?;
@@ -282,9 +278,7 @@ impl Rows<'_> {
     /// Adds the buckets of any aggregator but twa. As in Redis, the samples are accumulated in the order of the
     /// query: with the newest first, `first` is the newest sample of a bucket.
     fn add_buckets(&mut self, series: Visible<'_>, bucketing: Bucketing) {
-        let Query {
-            from, to, order, ..
-        } = *self.query;
+        let (from, to, order) = (self.query.from, self.query.to, self.query.order);
         let (aggregation, aggregator) = (bucketing.aggregation, bucketing.aggregation.aggregator);
         let mut open: Option<(Bucket, Accumulator)> = None;
         // The value of `last` stays in force through empty buckets.
@@ -308,15 +302,11 @@ impl Rows<'_> {
                     close(self, done, aggregation.bucket_of(first.time))?;
                 }
                 let (bucket, accumulator) = open.get_or_insert_with(|| {
-                    (
-                        aggregation.bucket_of(first.time),
-                        Accumulator::new(aggregator, 0, None),
-                    )
+                    let bucket = aggregation.bucket_of(first.time);
+                    (bucket, Accumulator::new(aggregator, 0, None))
                 });
-                let len = rest
-                    .iter()
-                    .take_while(|it| bucket.contains(it.time))
-                    .count();
+                let inside = rest.iter().take_while(|it| bucket.contains(it.time));
+                let len = inside.count();
                 accumulator.add(&rest[..len]);
                 rest = &rest[len..];
             }
@@ -330,14 +320,8 @@ impl Rows<'_> {
     /// Adds the buckets of twa. Areas are always added from the oldest sample on, so a query for the newest buckets
     /// first computes them in ascending order too, and then reverses them.
     fn add_lines(&mut self, series: Visible<'_>, bucketing: Bucketing) {
-        let Query {
-            mut from,
-            to,
-            order,
-            count,
-            ..
-        } = *self.query;
-        if order == Order::OldestFirst {
+        let (mut from, to, count) = (self.query.from, self.query.to, self.query.count);
+        if self.query.order == Order::OldestFirst {
             let _flow = self.add_line(series, bucketing, from);
             return;
         }
@@ -384,17 +368,14 @@ struct Line {
     bucketing: Bucketing,
     from: u64,
     to: u64,
-    /// The bucket of `last`, if that sample is within the range.
+    /// The bucket that contains the sample `last`; `None` while `last` is missing or lies before `from`.
     open: Option<(Bucket, Accumulator)>,
     last: Option<Sample>,
 }
 
 impl Line {
     fn add(&mut self, sample: Sample, rows: &mut Rows<'_>) -> ControlFlow<()> {
-        if self
-            .open
-            .is_none_or(|(bucket, _)| sample.time > bucket.last)
-        {
+        if self.open.is_none_or(|open| sample.time > open.0.last) {
             self.close(Some(sample), rows)?;
             let bucket = self.bucketing.aggregation.bucket_of(sample.time);
             let start = bucket.start.max(self.from);
@@ -424,11 +405,7 @@ impl Line {
         };
         let height = |time: u64| interpolate(last, next, time.clamp(self.from, self.to));
         let mean = |bucket: Bucket| (height(bucket.start) + height(bucket.end())) / 2.0;
-        rows.push_empty(
-            self.bucketing,
-            (gap_start, gap_end),
-            Order::OldestFirst,
-            &mean,
-        )
+        let gap = (gap_start, gap_end);
+        rows.push_empty(self.bucketing, gap, Order::OldestFirst, &mean)
     }
 }

@@ -17,14 +17,13 @@ pub(crate) enum Update {
     Closed(Sample),
     /// A closed bucket has a new value.
     Corrected(Sample),
-    /// The closed buckets that start from the first to the second time have no samples any more.
+    /// `Emptied(from, to)`: the closed buckets that start between `from` and `to`, both included, have lost all samples.
     Emptied(u64, u64),
 }
 
 /// A compaction rule, stored in its source.
 #[derive(Clone, Debug)]
 pub(crate) struct Rule {
-    /// The key of the destination.
     pub(crate) destination: Box<[u8]>,
     pub(crate) aggregation: Aggregation,
     /// The open bucket; `None` until the rule has seen a sample.
@@ -75,32 +74,25 @@ impl Rule {
 
     /// Computes the bucket of `time` anew, after a sample in it was inserted, replaced or removed.
     pub(crate) fn changed(&mut self, time: u64, source: Visible<'_>) -> Option<Update> {
-        let (aggregator, bucket) = (
-            self.aggregation.aggregator,
-            self.aggregation.bucket_of(time),
-        );
+        let aggregator = self.aggregation.aggregator;
+        let bucket = self.aggregation.bucket_of(time);
         let is_line = aggregator == Aggregator::Twa;
         let earlier = is_line.then(|| source.before(bucket.start)).flatten();
         let mut accumulator = Accumulator::new(aggregator, bucket.start, earlier);
-        source.scan(
-            bucket.start,
-            bucket.last,
-            Order::OldestFirst,
-            &mut |batch| {
-                accumulator.add(batch);
-                ControlFlow::Continue(())
-            },
-        );
+        let (from, to) = (bucket.start, bucket.last);
+        source.scan(from, to, Order::OldestFirst, &mut |batch| {
+            accumulator.add(batch);
+            ControlFlow::Continue(())
+        });
         if bucket.last >= self.open.map_or(source.newest_time(), |open| open.start) {
             (self.open, self.accumulator) = (Some(bucket), accumulator);
             return None;
         }
         let later = is_line.then(|| source.after(bucket.last)).flatten();
-        let time = bucket.start;
         Some(
             match accumulator.result(later.map(|it| (it, bucket.end()))) {
-                Some(value) => Update::Corrected(Sample { time, value }),
-                None => Update::Emptied(time, time),
+                Some(value) => Update::Corrected(Sample { time: from, value }),
+                None => Update::Emptied(from, from),
             },
         )
     }
@@ -114,10 +106,8 @@ impl Rule {
         source: Visible<'_>,
     ) -> Vec<Update> {
         let to = to.min(newest);
-        let (first, last) = (
-            self.aggregation.bucket_of(from),
-            self.aggregation.bucket_of(to),
-        );
+        let first = self.aggregation.bucket_of(from);
+        let last = self.aggregation.bucket_of(to);
         let mut updates = Vec::new();
         if first.end() < last.start {
             updates.push(Update::Emptied(first.end(), last.start - 1));

@@ -11,7 +11,6 @@ use dovetail_seam::value_type::Damaged;
 use std::collections::VecDeque;
 use std::ops::{ControlFlow, Range};
 
-/// The order in which samples are read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
     OldestFirst,
@@ -21,7 +20,7 @@ pub(crate) enum Order {
 /// Receives some samples of a scan, which it may change, and says whether the scan goes on.
 pub(crate) type Visit<'v> = &'v mut dyn FnMut(&mut Vec<Sample>) -> ControlFlow<()>;
 
-/// Samples with different timestamps.
+/// The samples of one series. No two of them have the same timestamp.
 #[derive(Clone, Debug)]
 pub(crate) struct Samples {
     chunks: VecDeque<Chunk>,
@@ -64,7 +63,6 @@ impl Samples {
         self.chunks.back().map(Chunk::last)
     }
 
-    /// Bytes of allocated memory.
     pub(crate) fn memory(&self) -> usize {
         heap_bytes(self.chunks.capacity() * size_of::<Chunk>()) + self.chunk_memory
     }
@@ -76,12 +74,9 @@ impl Samples {
         copy
     }
 
-    /// Appends a chunk from a file.
     pub(crate) fn push_chunk(&mut self, chunk: Chunk) -> Result<(), Damaged> {
-        if self
-            .newest()
-            .is_some_and(|it| it.time >= chunk.first().time)
-        {
+        let first = chunk.first();
+        if self.newest().is_some_and(|it| it.time >= first.time) {
             return Err(Damaged("the chunks are not in order"));
         }
         self.insert_chunk(self.chunks.len(), chunk);
@@ -112,16 +107,13 @@ impl Samples {
 
     /// The index of the first chunk that has a sample at `time` or later; the number of chunks if there is none.
     pub(crate) fn chunk_from(&self, time: u64) -> usize {
-        self.chunks
-            .partition_point(|chunk| chunk.last().time < time)
+        self.chunks.partition_point(|it| it.last().time < time)
     }
 
     /// The indexes of the chunks that may have samples from `from` to `to`.
     fn chunks_between(&self, from: u64, to: u64) -> Range<usize> {
         let start = self.chunk_from(from);
-        let end = self
-            .chunks
-            .partition_point(|chunk| chunk.first().time <= to);
+        let end = self.chunks.partition_point(|it| it.first().time <= to);
         start..end.max(start)
     }
 
@@ -141,13 +133,10 @@ impl Samples {
         true
     }
 
-    /// The value at `time`.
     pub(crate) fn get(&self, time: u64) -> Option<f64> {
         match self.newest()? {
             newest if newest.time == time => Some(newest.value),
-            _ => self
-                .first_of(time, time, Order::OldestFirst)
-                .map(|it| it.value),
+            _ => Some(self.first_of(time, time, Order::OldestFirst)?.value),
         }
     }
 
@@ -173,9 +162,7 @@ impl Samples {
     /// Removes the samples from `from` to `to`, and returns their number.
     pub(crate) fn remove(&mut self, from: u64, to: u64) -> usize {
         let before = self.len;
-        let start = self
-            .chunks
-            .partition_point(|chunk| chunk.first().time < from);
+        let start = self.chunks.partition_point(|it| it.first().time < from);
         let end = self.chunks.partition_point(|chunk| chunk.last().time <= to);
         self.remove_chunks(start..end.max(start));
         // At most two chunks are left that reach into the range.
@@ -223,10 +210,7 @@ impl Samples {
     fn encoded(&self, samples: &[Sample], first_size: u32) -> Vec<Chunk> {
         let mut chunks: Vec<Chunk> = Vec::new();
         for &sample in samples {
-            let size = match chunks
-                .last_mut()
-                .map(|last| last.push(sample, self.encoding))
-            {
+            let size = match chunks.last_mut().map(|it| it.push(sample, self.encoding)) {
                 Some(true) => continue,
                 Some(false) => self.chunk_size,
                 None => first_size,
@@ -265,7 +249,6 @@ impl Samples {
         found
     }
 
-    /// Asserts the invariants.
     pub(crate) fn check(&self) {
         let mut all = Vec::new();
         for (index, chunk) in self.chunks.iter().enumerate() {

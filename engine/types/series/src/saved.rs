@@ -14,7 +14,6 @@ use dovetail_seam::value_type::{
     Damaged, ItemReader, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, TypeName,
 };
 
-/// The type of all series.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: TypeName::new("TSDB-TYPE"),
     versions: 0..=9,
@@ -113,12 +112,8 @@ fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
     out.unsigned(newest.time);
     out.double(newest.value);
     out.unsigned(samples.len() as u64);
-    out.unsigned(
-        POLICIES
-            .iter()
-            .position(|it| *it == series.policy)
-            .unwrap_or(0) as u64,
-    );
+    let policy = POLICIES.iter().position(|it| *it == series.policy);
+    out.unsigned(policy.unwrap_or(0) as u64);
     out.unsigned(series.source.is_some().into());
     if let Some(source) = &series.source {
         out.text(source);
@@ -128,11 +123,7 @@ fn save_settings(series: &Series, out: &mut dyn ItemWriter) {
 }
 
 fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
-    let Accumulator {
-        aggregator,
-        count,
-        state,
-    } = rule.accumulator;
+    let (aggregator, count) = (rule.accumulator.aggregator, rule.accumulator.count);
     out.text(&rule.destination);
     out.unsigned(rule.aggregation.duration);
     out.unsigned(rule.aggregation.align);
@@ -141,7 +132,7 @@ fn save_rule(rule: &Rule, is_version_9: bool, out: &mut dyn ItemWriter) {
     if is_version_9 {
         out.unsigned((count > 0).into());
     }
-    match state {
+    match rule.accumulator.state {
         State::Extremes { max, min } => {
             out.double(max);
             out.double(min);
@@ -217,10 +208,7 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
     for _ in 0..items.unsigned()? {
         texts.push((items.text()?, items.text()?));
     }
-    let labels: Vec<_> = texts
-        .iter()
-        .map(|(name, value)| (&name[..], &value[..]))
-        .collect();
+    let labels: Vec<_> = texts.iter().map(|it| (&it.0[..], &it.1[..])).collect();
     series.labels = Labels::new(&labels);
     for _ in 0..items.unsigned()? {
         series.rules.push(load_rule(version, items)?);
@@ -238,7 +226,7 @@ fn load(version: u16, items: &mut ItemReader) -> Result<Box<dyn ModuleValue>, Da
         series.samples.push(Sample { time, value });
     }
     for rule in &mut series.rules {
-        // The state of some aggregators does not show that the open bucket is empty.
+        // If no sample lies in the open bucket, reset its state: the saved state of some aggregators has no count.
         if !reaches_open_bucket(&series.samples, rule) {
             let (aggregator, earlier) =
                 (rule.aggregation.aggregator, rule.accumulator.end_of_line());
@@ -257,21 +245,17 @@ fn load_settings(version: u16, items: &mut ItemReader) -> Result<Series, Damaged
         // These versions count samples of 16 bytes.
         chunk_size = chunk_size.saturating_mul(16);
     }
-    let options = if version >= 1 {
-        items.unsigned()?
-    } else {
-        UNCOMPRESSED
+    let options = match version {
+        0 => UNCOMPRESSED,
+        _ => items.unsigned()?,
     };
     let encoding = match options & UNCOMPRESSED {
         0 => ChunkEncoding::Compressed,
         _ => ChunkEncoding::Uncompressed,
     };
     // Old servers accepted any size.
-    let chunk_size = u32::try_from(chunk_size)
-        .unwrap_or(u32::MAX)
-        .clamp(48, 1 << 20)
-        / 8
-        * 8;
+    let chunk_size = u32::try_from(chunk_size).unwrap_or(u32::MAX);
+    let chunk_size = chunk_size.clamp(48, 1 << 20) / 8 * 8;
     let mut series = Series::new(Samples::new(chunk_size, encoding));
     series.retention = retention;
     if version >= 2 {
@@ -378,7 +362,7 @@ fn load_chunk(samples: &mut Samples, items: &mut ItemReader) -> Result<(), Damag
     let (len, first) = if samples.encoding() == ChunkEncoding::Compressed {
         let (_size, len, _bits) = (items.unsigned()?, items.number()?, items.unsigned()?);
         let (value, time) = (f64::from_bits(items.unsigned()?), items.unsigned()?);
-        // The state of the encoder follows from the bits.
+        // Skip the five numbers of the encoder's state: it is rebuilt from the compressed samples, which are read below.
         for _ in 0..5 {
             items.unsigned()?;
         }

@@ -26,9 +26,9 @@ pub(crate) struct Ignore {
 /// Why a sample was not added.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Refused {
-    /// It is older than the retention allows.
+    /// The sample is older than the retention allows.
     TooOld,
-    /// Its timestamp exists, and the duplicate policy is `block`.
+    /// The series has a sample with this timestamp, and the duplicate policy is `block`.
     Duplicate,
     /// The duplicate policy would have to combine NaN with a number.
     MixesNan,
@@ -37,7 +37,6 @@ pub(crate) enum Refused {
 /// The changes that the rules of a series make to their destinations, each with the key of the destination.
 pub(crate) type Updates = Vec<(Box<[u8]>, Update)>;
 
-/// A time series.
 #[derive(Debug)]
 pub(crate) struct Series {
     pub(crate) samples: Samples,
@@ -98,7 +97,8 @@ impl Series {
             }
             if let Some(old) = self.samples.get(sample.time) {
                 sample.value = combine(old, sample.value, policy)?;
-                // Even the same value makes a rule compute its bucket from samples that are older than the rule.
+                // With rules, even the same value is a change: each rule computes the bucket again, and may then
+                // include samples that were added before the rule existed.
                 if sample.value.to_bits() == old.to_bits() && self.rules.is_empty() {
                     return Ok(false);
                 }
@@ -171,11 +171,8 @@ fn combine(old: f64, new: f64, policy: DuplicatePolicy) -> Result<f64, Refused> 
 
 impl ValueType for Series {
     fn memory(&self) -> usize {
-        let names = self
-            .rules
-            .iter()
-            .map(|rule| &rule.destination)
-            .chain(&self.source);
+        let destinations = self.rules.iter().map(|rule| &rule.destination);
+        let names = destinations.chain(&self.source);
         heap_bytes(size_of::<Self>())
             + self.samples.memory()
             + self.labels.memory()
@@ -243,17 +240,14 @@ impl ModuleValue for Series {
             feed(&(text.len() as u64).to_le_bytes());
             feed(text);
         }
-        self.visible()
-            .scan(0, u64::MAX, Order::OldestFirst, &mut |batch| {
-                for sample in batch {
-                    feed(
-                        [sample.time, sample.value.to_bits()]
-                            .map(u64::to_le_bytes)
-                            .as_flattened(),
-                    );
-                }
-                ControlFlow::Continue(())
-            });
+        let visible = self.visible();
+        visible.scan(0, u64::MAX, Order::OldestFirst, &mut |batch| {
+            for sample in batch {
+                let words = [sample.time, sample.value.to_bits()];
+                feed(words.map(u64::to_le_bytes).as_flattened());
+            }
+            ControlFlow::Continue(())
+        });
     }
 
     fn label(&self, position: usize) -> Option<Label<'_>> {

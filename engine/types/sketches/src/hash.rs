@@ -1,8 +1,6 @@
 //! The hash functions of the sketches. Saved tables depend on every bit of them, so they can never change.
 
-/// The multiplier of [`murmur64`].
 pub(crate) const MULTIPLIER_64: u64 = 0xc6a4_a793_5bd1_e995;
-/// The multiplier of [`murmur32`].
 pub(crate) const MULTIPLIER_32: u32 = 0x5bd1_e995;
 
 /// Computes MurmurHash64A.

@@ -10,7 +10,11 @@ mod table;
 mod testing;
 
 use counters::{count_min, tdigest, top_k};
-use dovetail_context::{CmdError, Ctx, Module};
+use dovetail_context::collections::notify_write;
+use dovetail_context::{Ctx, Module};
+use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
+use dovetail_resp::Reply;
+use dovetail_seam::value_type::ModuleValue;
 use filters::{bloom, cuckoo};
 
 /// The module, under the name that clients look for.
@@ -35,7 +39,22 @@ pub static MODULE: Module = Module {
     state: None,
 };
 
-/// The error for a wrong number of arguments of the running command.
-fn wrong_arity(ctx: &Ctx<'_>) -> CmdError {
-    CmdError::Arity(ctx.command_name().into())
+/// Stores `value` at `key`, and adds the keyspace notification `event`.
+fn put(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    value: Box<dyn ModuleValue>,
+    deadline: Deadline,
+    event: &'static str,
+) {
+    let stored = ctx.keyspace.db(ctx.db).put_module(key, value, deadline);
+    notify_write(ctx, key, stored, EventClasses::MODULE, event);
+}
+
+/// Writes `fields` of an INFO command, without the header of the map. The names are simple strings.
+fn reply_fields(reply: &mut Reply<'_>, fields: &[(&str, u64)]) {
+    for (name, number) in fields {
+        reply.simple(name);
+        reply.integer(number.cast_signed());
+    }
 }

@@ -69,11 +69,7 @@ fn save_header(set: &VectorSet, out: &mut dyn ItemWriter) {
     out.unsigned(set.form().dimension as u64);
     out.unsigned(set.len() as u64);
     out.unsigned(settings(set));
-    let attributes = if set.with_attributes() > 0 {
-        ATTRIBUTES
-    } else {
-        0
-    };
+    let attributes = ATTRIBUTES * u64::from(set.with_attributes() > 0);
     out.unsigned(attributes | set.projection().map_or(0, |_| PROJECTION));
     if let Some(projection) = set.projection() {
         out.unsigned(projection.input() as u64);
@@ -182,9 +178,10 @@ fn load(items: &mut ItemReader) -> Result<VectorSet, Damaged> {
         .into_iter()
         .find(|it| code_of(*it) == u64::from(settings & 0xff))
         .ok_or(Damaged("the quantization is unknown"))?;
-    let m = Some(settings as usize >> 8)
-        .filter(|m| *m > 0)
-        .unwrap_or(M_DEFAULT);
+    let m = match settings as usize >> 8 {
+        0 => M_DEFAULT,
+        m => m,
+    };
     if !(1..=DIMENSION_MAX).contains(&dimension)
         || !M_RANGE.contains(&m)
         || !(1..=ELEMENTS_MAX).contains(&len)
@@ -216,12 +213,8 @@ fn read_record(
     has_attributes: bool,
 ) -> Result<Record, Damaged> {
     let name = items.text()?.into();
-    let attributes = if has_attributes {
-        items.text()?
-    } else {
-        Vec::new()
-    }
-    .into();
+    let attributes = has_attributes.then(|| items.text()).transpose()?;
+    let attributes = attributes.unwrap_or_default().into();
     let stored = items.text()?;
     if stored.len() != form.stored_bytes() {
         return Err(Damaged("a vector has the wrong size"));
@@ -237,11 +230,8 @@ fn read_record(
     let mut levels = Vec::new();
     for _ in 0..=top {
         let (links, _room) = (items.unsigned()?, items.unsigned()?);
-        levels.push(
-            (0..links)
-                .map(|_| items.unsigned())
-                .collect::<Result<_, _>>()?,
-        );
+        let ids = (0..links).map(|_| items.unsigned());
+        levels.push(ids.collect::<Result<_, _>>()?);
         if version > 0 {
             let _farthest = items.unsigned()?;
         }
@@ -276,10 +266,8 @@ fn fill(mut set: VectorSet, records: Vec<Record>) -> Result<VectorSet, Damaged> 
             .ok_or(Damaged("a link leads to no element"))
     };
     for record in records {
-        let levels = record
-            .levels
-            .iter()
-            .map(|ids| ids.iter().map(node_of).collect());
+        let levels = record.levels.iter();
+        let levels = levels.map(|ids| ids.iter().map(node_of).collect());
         let levels: Vec<Vec<Node>> = levels.collect::<Result<_, _>>()?;
         if !set.load(record.element, Vector(&record.vector), &levels) {
             return Err(Damaged("two elements have the same name"));

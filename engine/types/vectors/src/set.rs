@@ -37,7 +37,6 @@ impl Element {
     }
 }
 
-/// A vector set.
 #[derive(Clone, Debug)]
 pub(crate) struct VectorSet {
     graph: Graph<Form>,
@@ -66,7 +65,6 @@ impl VectorSet {
         }
     }
 
-    /// The vectors and their links.
     pub(crate) fn graph(&self) -> &Graph<Form> {
         &self.graph
     }
@@ -100,12 +98,10 @@ impl VectorSet {
         &self.elements.get(node as usize)[0]
     }
 
-    /// The name of the element with this node.
     pub(crate) fn name(&self, node: Node) -> &[u8] {
         &self.element(node).name
     }
 
-    /// The vector of the element with this node.
     pub(crate) fn vector(&self, node: Node) -> Vector<'_> {
         Vector(self.graph.vector(node))
     }
@@ -230,7 +226,6 @@ impl VectorSet {
 /// What [`VectorSet::put`] has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Put {
-    /// The element is new.
     Added,
     /// The element had another vector.
     Replaced,

@@ -150,13 +150,9 @@ impl Measure for Form {
 /// The squares are added in groups of four. That gives the last digits that Redis gives.
 fn length_of(components: &[f32]) -> f32 {
     let (groups, rest) = components.as_chunks::<4>();
-    let groups = groups
-        .iter()
-        .map(|group| group.iter().map(|it| it * it).sum());
-    groups
-        .chain(rest.iter().map(|it| it * it))
-        .sum::<f32>()
-        .sqrt()
+    let groups = (groups.iter()).map(|group| group.iter().map(|it| it * it).sum());
+    let squares: f32 = groups.chain(rest.iter().map(|it| it * it)).sum();
+    squares.sqrt()
 }
 
 fn product_of_floats(left: &[u8], right: &[u8]) -> f32 {
@@ -173,7 +169,8 @@ fn product_of_floats(left: &[u8], right: &[u8]) -> f32 {
     sums.iter().sum::<f32>() + rest
 }
 
-/// It cannot overflow: 65,536 times 128 times 128 is 2 to the power of 30. The compiler vectorizes this plain form best.
+/// The sum cannot overflow: 65,536 times 128 times 128 is 2 to the power of 30. The compiler vectorizes this plain form
+/// best.
 fn product_of_bytes(left: &[u8], right: &[u8]) -> i32 {
     let pairs = left.iter().zip(right);
     let products =

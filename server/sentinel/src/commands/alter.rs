@@ -1,13 +1,14 @@
 //! SENTINEL subcommands that change something.
 
-use super::{Call, error, named, text};
-use crate::address::Address;
-use crate::config::{OPTIONS, PrimaryConfig, Settings, begin, read_name};
+use super::{Call, error, named};
+use crate::address::{Address, BAD_HOST};
+use crate::config::{
+    OPTIONS, PrimaryConfig, Settings, names_script, number, read_name, span, text, value_words,
+};
 use crate::failover::Cause;
 use crate::watcher::Watcher;
-use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_config::{Choice as _, LogLevel as LogLevelChoice};
+use dovetail_config::Choice;
 use dovetail_context::{CmdError, Outcome};
 use dovetail_seam::log_event::{self, LogLevel};
 
@@ -21,11 +22,6 @@ const SCRIPTS_DENIED: &str = "Reconfiguration of scripts path is denied for secu
 /// `SentinelHost`.
 const LOGLEVEL: &str = "loglevel";
 
-fn parse_level(word: &[u8]) -> Option<LogLevelChoice> {
-    let mut levels = LogLevelChoice::VALUES.iter().copied();
-    levels.find(|level| level.word().as_bytes().eq_ignore_ascii_case(word))
-}
-
 /// Writes the configuration file, then replies OK: a confirmed change survives a crash.
 pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if !watcher.save_state() {
@@ -37,14 +33,11 @@ pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outco
 
 pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let word = |at| call.args.get(at);
-    let settings = match text(word(5)).parse::<i64>() {
-        Ok(_) => begin(word(5), &watcher.world.timers).map_err(error)?,
-        Err(_) => return Err(error("Invalid quorum")),
-    };
-    let address = Address::read(word(3), word(4));
-    let address = address.map_err(|why| error(why.text()))?;
+    number::<i64>(word(5)).ok_or_else(|| error("Invalid quorum"))?;
+    let settings = Settings::with_quorum(word(5), &watcher.world.timers).map_err(error)?;
+    let address = Address::read(word(3), word(4)).map_err(error)?;
     if !watcher.world.may_watch(&address) {
-        return Err(error("Invalid IP address or hostname specified"));
+        return Err(error(BAD_HOST));
     }
     let name = read_name(word(2)).map_err(error)?;
     if watcher.by_name(name.as_bytes()).is_some() {
@@ -61,16 +54,15 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn remove_primary(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    watcher.remove_watch(named(watcher, call)?.group().id());
+    watcher.remove_watch(named(watcher, call)?.group.id);
     confirm_saved(watcher, call)
 }
 
 pub(super) fn reset_matching(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let pattern = call.args.get(2);
     let matches = |name: &str| glob::matches(pattern, name.as_bytes(), CaseFold::Insensitive);
-    let groups = watcher.watches().map(|watch| watch.group());
-    let matching = groups.filter(|group| matches(group.name()));
-    let ids: Vec<_> = matching.map(|group| group.id()).collect();
+    let matching = watcher.watches().filter(|it| matches(&it.group.name));
+    let ids: Vec<_> = matching.map(|watch| watch.group.id).collect();
     for id in &ids {
         watcher.reset_watch(*id);
     }
@@ -85,8 +77,8 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         _ => return Err(error("Unknown failover option specified")),
     };
     let watch = named(watcher, call)?;
-    let (group, id) = (watch.group(), watch.group().id());
-    if watch.running_failover().is_some() {
+    let (group, id) = (&watch.group, watch.group.id);
+    if watch.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
     let takes_part = group.can_hand_over(&watcher.world) || group.uses_fencing();
@@ -102,11 +94,9 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
-    let line = format!("Executing user requested FAILOVER of '{}'", group.name());
-    watcher
-        .world
-        .host
-        .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
+    let line = format!("Executing user requested FAILOVER of '{}'", group.name);
+    let event = log_event::FAILOVER_REQUESTED.at(LogLevel::Warning);
+    watcher.world.host.log(event, &line);
     if !watcher.request_failover(id, cause) {
         return Err(error(
             "the new epoch cannot be written to the configuration file",
@@ -118,41 +108,34 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 
 /// SENTINEL SET: changes all given options, or none if one is refused.
 pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let group = named(watcher, call)?.group();
-    let (id, mut settings) = (group.id(), group.settings().clone());
-    let (mut at, mut told) = (3, Vec::new());
-    while let Some(option) = call.args.try_get(at) {
-        let row = Settings::row(option);
-        let words = |count| {
-            (at + 1..=at + count)
-                .map(|at| call.args.try_get(at))
-                .collect()
-        };
-        let words: Option<Vec<&[u8]>> = row.and_then(|row| words(row.words));
-        let (Some(row), Some(words)) = (row, words) else {
+    let group = &named(watcher, call)?.group;
+    let (id, mut settings) = (group.id, group.settings().clone());
+    let all: Vec<&[u8]> = call.args.iter_from(3).collect();
+    let (mut rest, mut told) = (all.as_slice(), Vec::new());
+    while let Some((option, after)) = rest.split_first() {
+        let option = text(option);
+        let name = option.to_ascii_lowercase();
+        let split = value_words(&name).and_then(|count| after.split_at_checked(count));
+        let Some((words, after)) = split else {
             return Err(error(format!(
-                "Unknown option or number of arguments for SENTINEL SET '{}'",
-                text(option)
+                "Unknown option or number of arguments for SENTINEL SET '{option}'"
             )));
         };
-        if row.is_script && !watcher.world.options.allow_scripts_reconfig {
+        if names_script(&name) && !watcher.world.options.allow_scripts_reconfig {
             return Err(error(SCRIPTS_DENIED));
         }
-        let names_script = row.is_script && !words[0].is_empty();
-        let is_bad = names_script && !watcher.world.host.is_script(&text(words[0]));
-        if is_bad || settings.set(row, &words).is_err() {
-            let (word, option) = (text(words[0]), text(option));
+        let word = text(words[0]);
+        let is_bad =
+            names_script(&name) && !word.is_empty() && !watcher.world.host.is_script(&word);
+        if is_bad || settings.set(&name, words).is_err() {
             let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
             return Err(error(line));
         }
-        let is_secret = row.name == "auth-pass";
-        let shown = if is_secret {
-            "******".to_owned()
-        } else {
-            text(&words.join(&b' '))
-        };
-        told.push(format!(" {} {shown}", text(option)));
-        at += 1 + row.words;
+        told.push(match name.as_str() {
+            "auth-pass" => format!(" {option} ******"),
+            _ => format!(" {option} {}", text(&words.join(&b' '))),
+        });
+        rest = after;
     }
     watcher.change_settings(id, settings, &told);
     confirm_saved(watcher, call)
@@ -161,30 +144,28 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 pub(super) fn config(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let what = call.args.get(2).to_ascii_lowercase();
     match (&what[..], call.args.len()) {
-        (b"get", 4..) => {
-            let patterns: Vec<&[u8]> = call.args.iter_from(3).collect();
-            let is_wanted = |name: &&str| {
-                let matches =
-                    |it: &&[u8]| glob::matches(it, name.as_bytes(), CaseFold::Insensitive);
-                patterns.iter().any(matches)
-            };
-            let names = OPTIONS.into_iter().chain([LOGLEVEL]);
-            let names: Vec<&str> = names.filter(is_wanted).collect();
-            call.reply.map(names.len());
-            for name in names {
-                call.reply.bulk(name.as_bytes());
-                match name {
-                    LOGLEVEL => call
-                        .reply
-                        .bulk(watcher.world.host.log_level().word().as_bytes()),
-                    _ => call.reply.bulk(&watcher.world.options.value_of(name)),
-                }
-            }
-            Ok(())
-        }
+        (b"get", 4..) => get_options(watcher, call),
         (b"set", len) if len >= 5 && len % 2 == 1 => set_options(watcher, call),
         _ => Err(error(CONFIG_USAGE)),
     }
+}
+
+fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
+    let is_wanted = |name: &&str| {
+        let mut patterns = call.args.iter_from(3);
+        patterns.any(|it| glob::matches(it, name.as_bytes(), CaseFold::Insensitive))
+    };
+    let names = OPTIONS.into_iter().chain([LOGLEVEL]);
+    let names: Vec<&str> = names.filter(is_wanted).collect();
+    call.reply.map(names.len());
+    for name in names {
+        let value = match name {
+            LOGLEVEL => watcher.world.host.log_level().word().into(),
+            _ => watcher.world.options.value_of(name),
+        };
+        call.reply.field(name).bulk(&value);
+    }
+    Ok(())
 }
 
 fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
@@ -204,7 +185,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     for pair in words.chunks(2) {
         let name = text(pair[0]).to_ascii_lowercase();
         let is_valid = match name.as_str() {
-            LOGLEVEL => parse_level(pair[1])
+            LOGLEVEL => Choice::from_word(pair[1])
                 .map(|level| log_level = level)
                 .is_some(),
             known if OPTIONS.contains(&known) => options.set(known, pair[1]).is_ok(),
@@ -228,31 +209,28 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         let rows = watcher.world.timers.rows();
         call.reply.map(rows.len());
         for (name, span) in rows {
-            call.reply.bulk(name.as_bytes());
-            call.reply.bulk(span.as_millis().to_string().as_bytes());
+            call.reply
+                .field(name)
+                .bulk(span.as_millis().to_string().as_bytes());
         }
         return Ok(());
     }
     let mut timers = watcher.world.timers;
     for pair in words.chunks(2) {
         let name = text(pair[0]);
-        let rows = timers.rows().into_iter();
-        let row = rows
-            .into_iter()
-            .find(|(known, _)| known.eq_ignore_ascii_case(&name));
-        let (Some((_, span)), Some(value)) = (row, pair.get(1)) else {
+        let mut rows = timers.rows().into_iter();
+        let row = rows.find(|(known, _)| known.eq_ignore_ascii_case(&name));
+        let (Some((_, timer)), Some(value)) = (row, pair.get(1)) else {
             return Err(error(format!(
                 "Unknown option or number of arguments for SENTINEL DEBUG '{name}'"
             )));
         };
-        let value = text(value);
-        match value.parse::<u32>() {
-            Ok(millis) if millis > 0 => *span = Micros::from_millis(u64::from(millis)),
-            _ => {
-                let line = format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'");
-                return Err(error(line));
-            }
-        }
+        let Some(span) = span(value).filter(|span| span.0 > 0) else {
+            let value = text(value);
+            let line = format!("Invalid argument '{value}' for SENTINEL DEBUG '{name}'");
+            return Err(error(line));
+        };
+        *timer = span;
     }
     watcher.world.timers = timers;
     call.reply.ok();
@@ -266,9 +244,8 @@ pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Ou
             b"crash-after-election" => simulated.crash_after_election = true,
             b"crash-after-promotion" => simulated.crash_after_promotion = true,
             b"help" => {
-                call.reply.array(2);
-                call.reply.bulk(b"crash-after-election");
-                call.reply.bulk(b"crash-after-promotion");
+                call.reply
+                    .bulks(["crash-after-election", "crash-after-promotion"]);
                 return Ok(());
             }
             _ => return Err(error("Unknown failure simulation specified")),

@@ -11,131 +11,136 @@ use crate::watch::Watch;
 use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_resp::Reply;
+use std::fmt::Display;
 
 /// The field names and values that describe one server or sentinel in a reply.
-pub(super) type Fields = Vec<(&'static str, String)>;
-
-/// Writes fields as a map.
-pub(super) fn write(reply: &mut Reply<'_>, fields: &Fields) {
-    reply.map(fields.len());
-    for (name, value) in fields {
-        reply.bulk(name.as_bytes());
-        reply.bulk(value.as_bytes());
-    }
+#[derive(Debug)]
+pub(super) struct Fields<'w> {
+    list: Vec<(&'static str, String)>,
+    world: &'w World,
 }
 
-fn millis(span: Micros) -> String {
-    span.as_millis().to_string()
+impl<'w> Fields<'w> {
+    /// Begins with the fields that primaries, replicas and sentinels have in common, from `name` to `link-refcount`.
+    fn new(
+        name: &str,
+        node: &Node,
+        run_id: &str,
+        flags: &str,
+        refcount: usize,
+        world: &'w World,
+    ) -> Self {
+        let list = Vec::new();
+        let mut fields = Self { list, world };
+        fields.add("name", name);
+        fields.add("ip", world.announced(&node.address).host);
+        fields.add("port", node.address.port);
+        fields.add("runid", run_id);
+        fields.add("flags", flags);
+        fields.add("link-pending-commands", node.pending_commands(world));
+        fields.add("link-refcount", refcount);
+        fields
+    }
+
+    fn add(&mut self, name: &'static str, value: impl Display) {
+        self.list.push((name, value.to_string()));
+    }
+
+    /// Adds the milliseconds that have passed since `at`; 0 if there is no such time.
+    fn add_age(&mut self, name: &'static str, at: Option<Micros>) {
+        let age = at.map_or(0, |at| self.world.since(at).as_millis());
+        self.add(name, age);
+    }
+
+    /// Adds the fields about the node's replies to PING, and for how long it has been down.
+    fn add_health(
+        &mut self,
+        node: &Node,
+        sdown_since: Option<Micros>,
+        odown_since: Option<Micros>,
+        watch: &Watch,
+    ) {
+        self.add_age("last-ping-sent", node.unanswered_since);
+        self.add_age("last-ok-ping-reply", Some(node.last_valid_reply_at));
+        self.add_age("last-ping-reply", Some(node.last_reply_at));
+        for (name, since) in [("s-down-time", sdown_since), ("o-down-time", odown_since)] {
+            if since.is_some() {
+                self.add_age(name, since);
+            }
+        }
+        let down_after = watch.group.settings().down_after;
+        self.add("down-after-milliseconds", down_after.as_millis());
+    }
+
+    /// Adds the fields about a server's replies to INFO.
+    fn add_role(&mut self, node: &Node) {
+        self.add_age("info-refresh", node.info_received_at);
+        self.add("role-reported", node.role.word());
+        self.add_age("role-reported-time", Some(node.role_since));
+    }
+
+    /// Writes the fields as a map.
+    pub(super) fn write(&self, reply: &mut Reply<'_>) {
+        reply.map(self.list.len());
+        for (name, value) in &self.list {
+            reply.field(name).bulk(value.as_bytes());
+        }
+    }
 }
 
 /// The `flags` field: the words whose condition is true, separated by commas.
 fn flags(words: &[(bool, &str)]) -> String {
-    let said = words
-        .iter()
-        .filter(|(is_so, _)| *is_so)
-        .map(|(_, word)| *word);
-    said.collect::<Vec<_>>().join(",")
-}
-
-/// The reply fields that primaries, replicas and sentinels have in common, such as `ip`, `port` and `flags`.
-fn common(node: &Node, run_id: &str, flags: String, refcount: usize, world: &World) -> Fields {
-    let since = |at: Micros| millis(world.since(at));
-    let pending = node.pending_commands(world);
-    vec![
-        ("ip", world.announced(&node.address).host),
-        ("port", node.address.port.to_string()),
-        ("runid", run_id.to_owned()),
-        ("flags", flags),
-        ("link-pending-commands", pending.to_string()),
-        ("link-refcount", refcount.to_string()),
-        (
-            "last-ping-sent",
-            node.unanswered_since.map_or("0".to_owned(), since),
-        ),
-        ("last-ok-ping-reply", since(node.last_valid_reply_at)),
-        ("last-ping-reply", since(node.last_reply_at)),
-    ]
-}
-
-fn info_fields(node: &Node, down_after: Micros, world: &World) -> Fields {
-    let since = |at: Micros| millis(world.since(at));
-    vec![
-        ("down-after-milliseconds", millis(down_after)),
-        (
-            "info-refresh",
-            node.info_received_at.map_or("0".to_owned(), since),
-        ),
-        ("role-reported", node.role.word().to_owned()),
-        ("role-reported-time", since(node.role_since)),
-    ]
-}
-
-fn down_times(down: Option<Micros>, agreed: Option<Micros>, world: &World) -> Fields {
-    let times = [("s-down-time", down), ("o-down-time", agreed)];
-    let known = times.into_iter().filter_map(|(name, at)| Some((name, at?)));
-    known
-        .map(|(name, at)| (name, millis(world.since(at))))
-        .collect()
+    let set = words.iter().filter(|(is_set, _)| *is_set);
+    set.map(|(_, word)| *word).collect::<Vec<_>>().join(",")
 }
 
 /// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some
 /// client libraries read the address and the down flags from this reply.
-pub(super) fn primary(watch: &Watch, world: &World) -> Fields {
-    let (group, election, failover) = (watch.group(), watch.election(), watch.running_failover());
-    let server = watch.current_primary();
+pub(super) fn primary<'w>(watch: &Watch, world: &'w World) -> Fields<'w> {
+    let (group, server) = (&watch.group, watch.current_primary());
     let (node, settings) = (group.node(server), group.settings());
-    let odown_since = election
-        .odown_since()
-        .filter(|_| server == ServerId::Primary);
-    let cause = failover.map(Attempt::cause);
-    let words = flags(&[
+    let odown_since = watch.election.odown_since;
+    let odown_since = odown_since.filter(|_| server == ServerId::Primary);
+    let has_cause = |cause| watch.attempt.as_ref().is_some_and(|it| it.cause == cause);
+    let flags = flags(&[
         (node.sdown_since.is_some(), "s_down"),
         (odown_since.is_some(), "o_down"),
         (true, "master"),
         (is_disconnected(node, world), "disconnected"),
-        (failover.is_some(), "failover_in_progress"),
-        (cause == Some(Cause::Request), "force_failover"),
-        (
-            cause == Some(Cause::CoordinatedRequest),
-            "coordinated_failover",
-        ),
+        (watch.attempt.is_some(), "failover_in_progress"),
+        (has_cause(Cause::Request), "force_failover"),
+        (has_cause(Cause::CoordinatedRequest), "coordinated_failover"),
         (node.is_script_kill_sent, "script_kill_sent"),
-        (group.is_rebooting(), "master_reboot"),
+        (group.rebooted_at.is_some(), "master_reboot"),
     ]);
-    let mut fields = vec![("name", group.name().to_owned())];
-    fields.extend(common(node, &node.server_info.run_id, words, 1, world));
-    if let Some(failover) = failover {
-        let at = fields.len() - 3;
-        fields.insert(at, ("failover-state", failover.stage_name().to_owned()));
+    let run_id = &node.server_info.run_id;
+    let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, world);
+    if let Some(attempt) = &watch.attempt {
+        fields.add("failover-state", attempt.stage_name());
     }
-    fields.extend(down_times(node.sdown_since, odown_since, world));
-    fields.extend(info_fields(node, settings.down_after, world));
-    fields.extend([
-        ("config-epoch", group.config_epoch().to_string()),
-        ("num-slaves", group.replicas().len().to_string()),
-        ("num-other-sentinels", election.views().len().to_string()),
-        ("quorum", settings.quorum.to_string()),
-        ("failover-timeout", millis(settings.failover_timeout)),
-        ("parallel-syncs", settings.parallel_syncs.to_string()),
-    ]);
-    let scripts = [
-        ("notification-script", &settings.notification_script),
-        ("client-reconfig-script", &settings.reconfig_script),
-    ];
-    fields.extend(
-        scripts
-            .into_iter()
-            .filter_map(|(name, path)| Some((name, path.clone()?))),
-    );
+    fields.add_health(node, node.sdown_since, odown_since, watch);
+    fields.add_role(node);
+    fields.add("config-epoch", group.config_epoch);
+    fields.add("num-slaves", group.replicas.len());
+    fields.add("num-other-sentinels", watch.election.views.len());
+    fields.add("quorum", settings.quorum);
+    fields.add("failover-timeout", settings.failover_timeout.as_millis());
+    fields.add("parallel-syncs", settings.parallel_syncs);
+    if let Some(path) = &settings.notification_script {
+        fields.add("notification-script", path);
+    }
+    if let Some(path) = &settings.reconfig_script {
+        fields.add("client-reconfig-script", path);
+    }
     fields
 }
 
-pub(super) fn replica(watch: &Watch, id: ReplicaId, world: &World) -> Fields {
-    let node = watch.group().node(ServerId::Replica(id));
-    let (server_info, failover) = (&node.server_info, watch.running_failover());
+pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, world: &'w World) -> Fields<'w> {
+    let node = watch.group.node(ServerId::Replica(id));
+    let (info, failover) = (&node.server_info, watch.attempt.as_ref());
     let is_chosen = failover.and_then(Attempt::chosen) == Some(id);
     let reconf = failover.and_then(|failover| failover.reconf(id));
-    let words = flags(&[
+    let flags = flags(&[
         (node.sdown_since.is_some(), "s_down"),
         (true, "slave"),
         (is_disconnected(node, world), "disconnected"),
@@ -145,39 +150,20 @@ pub(super) fn replica(watch: &Watch, id: ReplicaId, world: &World) -> Fields {
         (reconf == Some(Reconf::Done), "reconf_done"),
         (node.is_script_kill_sent, "script_kill_sent"),
     ]);
-    let mut fields = vec![("name", world.host_and_port(&node.address))];
-    fields.extend(common(node, &server_info.run_id, words, 1, world));
-    fields.extend(down_times(node.sdown_since, None, world));
-    fields.extend(info_fields(
-        node,
-        watch.group().settings().down_after,
-        world,
-    ));
-    let follows = server_info.primary_address.as_ref();
-    let is_replica = server_info.role == Some(Role::Replica);
-    let status = if is_replica && server_info.is_primary_link_up {
-        "ok"
-    } else {
-        "err"
-    };
-    fields.extend([
-        (
-            "master-link-down-time",
-            millis(server_info.primary_link_down_for.unwrap_or_default()),
-        ),
-        ("master-link-status", status.to_owned()),
-        (
-            "master-host",
-            follows.map_or("?".to_owned(), |it| it.host.clone()),
-        ),
-        ("master-port", follows.map_or(0, |it| it.port).to_string()),
-        ("slave-priority", server_info.priority.to_string()),
-        ("slave-repl-offset", server_info.offset.to_string()),
-        (
-            "replica-announced",
-            u8::from(server_info.is_announced).to_string(),
-        ),
-    ]);
+    let name = world.host_and_port(&node.address);
+    let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, world);
+    fields.add_health(node, node.sdown_since, None, watch);
+    fields.add_role(node);
+    let down_for = info.primary_link_down_for.unwrap_or_default();
+    let is_linked = info.role == Some(Role::Replica) && info.is_primary_link_up;
+    let follows = info.primary_address.as_ref();
+    fields.add("master-link-down-time", down_for.as_millis());
+    fields.add("master-link-status", if is_linked { "ok" } else { "err" });
+    fields.add("master-host", follows.map_or("?", |it| it.host.as_str()));
+    fields.add("master-port", follows.map_or(0, |it| it.port));
+    fields.add("slave-priority", info.priority);
+    fields.add("slave-repl-offset", info.offset);
+    fields.add("replica-announced", u8::from(info.is_announced));
     fields
 }
 
@@ -187,43 +173,25 @@ fn is_disconnected(node: &Node, world: &World) -> bool {
 }
 
 /// Describes another sentinel. `shared` is the number of primaries that both sentinels watch.
-pub(super) fn peer(
+pub(super) fn peer<'w>(
     watch: &Watch,
     peer: &Peer,
     view: &PeerView,
     shared: usize,
-    world: &World,
-) -> Fields {
+    world: &'w World,
+) -> Fields<'w> {
     let node = &peer.node;
-    let words = flags(&[
+    let flags = flags(&[
         (view.sdown_since.is_some(), "s_down"),
         (true, "sentinel"),
         (is_disconnected(node, world), "disconnected"),
         (view.agreed_at.is_some(), "master_down"),
     ]);
-    let mut fields = vec![("name", peer.run_id.clone())];
-    fields.extend(common(node, &peer.run_id, words, shared, world));
-    fields.extend(down_times(view.sdown_since, None, world));
-    let vote = view.vote.as_ref();
-    fields.extend([
-        (
-            "down-after-milliseconds",
-            millis(watch.group().settings().down_after),
-        ),
-        (
-            "last-hello-message",
-            millis(world.since(view.hello_received_at)),
-        ),
-        (
-            "voted-leader",
-            vote.and_then(|vote| vote.candidate.as_deref())
-                .unwrap_or("?")
-                .to_owned(),
-        ),
-        (
-            "voted-leader-epoch",
-            vote.map_or(0, |vote| vote.epoch).to_string(),
-        ),
-    ]);
+    let mut fields = Fields::new(&peer.run_id, node, &peer.run_id, &flags, shared, world);
+    fields.add_health(node, view.sdown_since, None, watch);
+    let vote = view.vote.clone().unwrap_or_default();
+    fields.add_age("last-hello-message", Some(view.hello_received_at));
+    fields.add("voted-leader", vote.candidate.as_deref().unwrap_or("?"));
+    fields.add("voted-leader-epoch", vote.epoch);
     fields
 }

@@ -1,4 +1,4 @@
-//! The commands that a sentinel serves. Most use the handlers of an ordinary server; this module has the others.
+//! The commands that a sentinel serves. This module has the handlers that differ from an ordinary server's.
 
 mod alter;
 mod describe;
@@ -50,11 +50,6 @@ fn serve(
 /// An error reply with the prefix `ERR`.
 fn error(text: impl AsRef<str>) -> CmdError {
     CmdError::text(format!("ERR {}", text.as_ref()))
-}
-
-/// An argument as text.
-fn text(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
 }
 
 /// Looks up the watched primary whose name is the first argument of a SENTINEL subcommand.

@@ -38,24 +38,21 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
         format!("sentinel_tilt:{}", u8::from(tilt.is_some())),
         format!("sentinel_tilt_since_seconds:{tilt_secs}"),
         format!("sentinel_running_scripts:{}", world.scripts.running()),
-        format!(
-            "sentinel_scripts_queue_length:{}",
-            world.scripts.jobs().len()
-        ),
+        format!("sentinel_scripts_queue_length:{}", world.scripts.jobs.len()),
         format!("sentinel_simulate_failure_flags:{flags}"),
     ];
     for (number, watch) in watcher.watches().enumerate() {
-        let (group, election) = (watch.group(), watch.election());
-        let status = match (election.odown_since(), group.primary().sdown_since) {
+        let (group, election) = (&watch.group, &watch.election);
+        let status = match (election.odown_since, group.primary.sdown_since) {
             (Some(_), _) => "odown",
             (None, Some(_)) => "sdown",
             (None, None) => "ok",
         };
         lines.push(format!(
             "master{number}:name={},status={status},address={},slaves={},sentinels={}",
-            group.name(),
-            world.host_and_port(&group.primary().address),
-            group.replicas().len(),
+            group.name,
+            world.host_and_port(&group.primary.address),
+            group.replicas.len(),
             election.voters(),
         ));
     }
@@ -64,17 +61,14 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
 
 pub(super) fn role(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.array(2);
-    call.reply.bulk(b"sentinel");
-    call.reply.array(watcher.watches().len());
-    for watch in watcher.watches() {
-        call.reply.bulk(watch.group().name().as_bytes());
-    }
+    let names = watcher.watches().map(|watch| &watch.group.name);
+    call.reply.field("sentinel").bulks(names);
     Ok(())
 }
 
 /// Handles PUBLISH, with which another sentinel sends its hello message to this one.
 pub(super) fn publish(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    if call.args.get(1) != HELLO_CHANNEL {
+    if call.args.get(1) != HELLO_CHANNEL.as_bytes() {
         return Err(error(
             "Only HELLO messages are accepted by Sentinel instances.",
         ));

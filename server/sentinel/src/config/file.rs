@@ -1,6 +1,7 @@
 //! Saves the configuration file, and tries again after a failure.
 
-use super::write::{State, edit};
+use super::Config;
+use super::write::edit;
 use crate::host::SentinelHost;
 use dovetail_base::Micros;
 use dovetail_config::rewrite_users;
@@ -46,7 +47,7 @@ impl ConfigFile {
     /// same reason is logged only once.
     pub(crate) fn store(
         &mut self,
-        state: &State,
+        state: &Config,
         host: &mut dyn SentinelHost,
         now: Micros,
     ) -> bool {

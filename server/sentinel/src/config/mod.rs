@@ -8,12 +8,21 @@ mod write;
 
 pub(crate) use file::ConfigFile;
 pub use read::LineError;
-pub(crate) use settings::{QUORUM, Settings, number};
-pub(crate) use write::{OPTIONS, State};
+pub(crate) use settings::{Settings, names_script, span, value_words};
 
 use crate::address::Address;
-use crate::config::settings::ErrorText;
-use crate::timers::Timers;
+use settings::ErrorText;
+use std::str::FromStr;
+
+/// The options of SENTINEL CONFIG GET and SET.
+pub(crate) const OPTIONS: [&str; 6] = [
+    "resolve-hostnames",
+    "announce-hostnames",
+    "announce-ip",
+    "announce-port",
+    "sentinel-user",
+    "sentinel-pass",
+];
 
 /// The number of digits in a sentinel's id.
 pub(crate) const ID_DIGITS: usize = 40;
@@ -82,23 +91,27 @@ pub(crate) fn is_id(word: &[u8]) -> bool {
 
 /// Checks the name of a primary. It must not contain characters that separate the fields of hello messages or of the
 /// configuration file.
-///
-/// # Errors
-/// When it contains a forbidden character.
 pub(crate) fn read_name(word: &[u8]) -> Result<String, ErrorText> {
     let fits = |byte: &u8| byte.is_ascii_graphic() && !b",\"'\\".contains(byte);
     match word.iter().all(fits) && !word.is_empty() {
-        true => Ok(String::from_utf8_lossy(word).into_owned()),
+        true => Ok(text(word)),
         false => Err("A master's name has neither spaces nor commas nor quotes."),
     }
 }
 
-/// Parses the quorum of a newly monitored primary, and returns the default settings with that quorum.
-///
-/// # Errors
-///
-/// When the quorum is not a positive number.
-pub(crate) fn begin(quorum: &[u8], timers: &Timers) -> Result<Settings, ErrorText> {
-    let quorum = number(&[quorum]).ok_or(QUORUM)?;
-    Ok(Settings::new(quorum, timers))
+/// Whether a directive concerns the sentinel itself. All other directives have the name of a primary as their first
+/// argument.
+fn is_option(directive: &str) -> bool {
+    let file_only = ["myid", "current-epoch", "deny-scripts-reconfig"];
+    file_only.contains(&directive) || OPTIONS.contains(&directive)
+}
+
+/// A word of a command or of the file as text.
+pub(crate) fn text(word: &[u8]) -> String {
+    String::from_utf8_lossy(word).into_owned()
+}
+
+/// A word of a command or of the file as a number.
+pub(crate) fn number<T: FromStr>(word: &[u8]) -> Option<T> {
+    str::from_utf8(word).ok()?.parse().ok()
 }

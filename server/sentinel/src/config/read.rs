@@ -1,10 +1,12 @@
 //! Reads the `sentinel` lines of the configuration file, in any order.
 
-use super::settings::ErrorText;
-use super::{Config, ID_DIGITS, Options, PrimaryConfig, Settings, begin, is_id, read_name};
-use crate::address::{Address, BadAddress, read_host};
+use super::settings::{ErrorText, UNKNOWN, names_script, value_words};
+use super::{
+    Config, ID_DIGITS, Options, PrimaryConfig, Settings, is_id, is_option, number, read_name, text,
+};
+use crate::address::{Address, read_host};
 use crate::timers::Timers;
-use dovetail_config::text;
+use dovetail_config::text::{lines, split};
 use std::fmt;
 
 /// A line of the configuration file that was refused.
@@ -29,8 +31,6 @@ impl fmt::Display for LineError {
 
 impl std::error::Error for LineError {}
 
-const UNKNOWN: ErrorText = "Unrecognized sentinel configuration statement.";
-
 /// The pass in which a line is read. Later passes depend on earlier ones: `monitor` needs
 /// `resolve-hostnames`, and all settings of a primary need its `monitor` line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,24 +38,6 @@ enum Pass {
     Options,
     Monitor,
     Rest,
-}
-
-impl Pass {
-    fn of(directive: &str) -> Self {
-        match directive {
-            "monitor" => Self::Monitor,
-            "myid"
-            | "current-epoch"
-            | "announce-ip"
-            | "announce-port"
-            | "resolve-hostnames"
-            | "announce-hostnames"
-            | "deny-scripts-reconfig"
-            | "sentinel-user"
-            | "sentinel-pass" => Self::Options,
-            _ => Self::Rest,
-        }
-    }
 }
 
 impl Config {
@@ -66,33 +48,17 @@ impl Config {
         word.is_some_and(|word| word.eq_ignore_ascii_case(b"sentinel"))
     }
 
-    /// Reads all `sentinel` lines of `text`. `is_script` returns whether a path is an executable file.
+    /// Reads all `sentinel` lines of `file`. `is_script` returns whether a path is an executable file.
     ///
     /// # Errors
     /// Returns the first line that is refused.
-    pub fn read(text: &[u8], is_script: &mut dyn FnMut(&str) -> bool) -> Result<Self, LineError> {
+    pub fn read(file: &[u8], is_script: &mut dyn FnMut(&str) -> bool) -> Result<Self, LineError> {
         let mut config = Self::default();
         for pass in [Pass::Options, Pass::Monitor, Pass::Rest] {
-            for (number, line) in text::lines(text).filter(|(_, line)| Self::is_ours(line)) {
-                let refuse = |why| LineError {
-                    number,
-                    line: String::from_utf8_lossy(line).into_owned(),
-                    why,
-                };
-                let unbalanced = "Unbalanced quotes in configuration line";
-                let words = text::split(line).map_err(|_| refuse(unbalanced))?;
-                let words: Vec<&[u8]> = words.iter().skip(1).map(Vec::as_slice).collect();
-                let Some((directive, words)) = words.split_first() else {
-                    return Err(refuse(UNKNOWN));
-                };
-                let directive = String::from_utf8_lossy(directive).to_ascii_lowercase();
-                if Pass::of(&directive) == pass {
-                    let done = match pass {
-                        Pass::Options => config.read_option(&directive, words),
-                        Pass::Monitor => config.read_monitor(words),
-                        Pass::Rest => config.read_of_primary(&directive, words, is_script),
-                    };
-                    done.map_err(refuse)?;
+            for (number, line) in lines(file).filter(|(_, line)| Self::is_ours(line)) {
+                if let Err(why) = config.read_line(line, pass, is_script) {
+                    let line = text(line);
+                    return Err(LineError { number, line, why });
                 }
             }
         }
@@ -100,9 +66,28 @@ impl Config {
         Ok(config)
     }
 
+    /// Reads a line if its directive belongs to `pass`.
+    fn read_line(
+        &mut self,
+        line: &[u8],
+        pass: Pass,
+        is_script: &mut dyn FnMut(&str) -> bool,
+    ) -> Result<(), ErrorText> {
+        let words = split(line).map_err(|_| "Unbalanced quotes in configuration line")?;
+        let words: Vec<&[u8]> = words.iter().skip(1).map(Vec::as_slice).collect();
+        let (directive, words) = words.split_first().ok_or(UNKNOWN)?;
+        let directive = text(directive).to_ascii_lowercase();
+        match (pass, is_option(&directive), directive == "monitor") {
+            (Pass::Options, true, _) => self.read_option(&directive, words),
+            (Pass::Monitor, _, true) => self.read_monitor(words),
+            (Pass::Rest, false, false) => self.read_of_primary(&directive, words, is_script),
+            _ => Ok(()),
+        }
+    }
+
     /// Raises the current epoch to the highest `leader-epoch` or `config-epoch`, because an edited file may lack
-    /// `current-epoch`. With an older epoch, this sentinel could not vote for itself, and the others would ignore
-    /// its failovers.
+    /// `current-epoch`. With an older epoch, this sentinel could not vote for itself, and other sentinels would
+    /// ignore its failovers.
     fn raise_epoch(&mut self) {
         let primaries = self.watched.iter();
         let epochs = primaries.flat_map(|primary| [primary.config_epoch, primary.leader_epoch]);
@@ -112,9 +97,7 @@ impl Config {
     fn read_option(&mut self, directive: &str, words: &[&[u8]]) -> Result<(), ErrorText> {
         let [word] = words else { return Err(UNKNOWN) };
         match directive {
-            "myid" if word.len() == ID_DIGITS && is_id(word) => {
-                self.id = Some(String::from_utf8_lossy(word).into_owned());
-            }
+            "myid" if word.len() == ID_DIGITS && is_id(word) => self.id = Some(text(word)),
             "myid" => return Err("Malformed Sentinel id in myid option."),
             "current-epoch" => self.epoch = read_epoch(word)?,
             _ => self.options.set(directive, word)?,
@@ -127,8 +110,11 @@ impl Config {
             return Err(UNKNOWN);
         };
         let name = read_name(name)?;
-        let settings = begin(quorum, &Timers::default())?;
-        let address = self.options.read_address(host, port)?;
+        let settings = Settings::with_quorum(quorum, &Timers::default())?;
+        let address = Address::read(host, port)?;
+        if address.is_name() && !self.options.resolve_hostnames {
+            return Err("Can't resolve instance hostname: resolve-hostnames is off.");
+        }
         if self.watched.iter().any(|known| known.name == name) {
             return Err("Duplicate master name.");
         }
@@ -143,51 +129,36 @@ impl Config {
         words: &[&[u8]],
         is_script: &mut dyn FnMut(&str) -> bool,
     ) -> Result<(), ErrorText> {
-        let row = Settings::row(directive.as_bytes()).filter(|row| row.name != "quorum");
         let expected = match directive {
             "config-epoch" | "leader-epoch" => 1,
             "known-replica" | "known-slave" => 2,
             "known-sentinel" => 3,
-            _ => row.ok_or(UNKNOWN)?.words,
+            // The `monitor` line has the quorum.
+            "quorum" => return Err(UNKNOWN),
+            _ => value_words(directive).ok_or(UNKNOWN)?,
         };
         let Some((name, values)) = words.split_first().filter(|(_, v)| v.len() == expected) else {
             return Err(UNKNOWN);
         };
-        let primary = self
-            .watched
-            .iter_mut()
-            .find(|it| it.name.as_bytes() == *name);
+        let mut primaries = self.watched.iter_mut();
+        let primary = primaries.find(|it| it.name.as_bytes() == *name);
         let primary = primary.ok_or("No such master with specified name.")?;
-        if let Some(row) = row {
-            if row.is_script && !std::str::from_utf8(values[0]).is_ok_and(&mut *is_script) {
-                return Err(match row.name {
-                    "notification-script" => {
-                        "Notification script seems non existing or non executable."
-                    }
-                    _ => "Client reconfiguration script seems non existing or non executable.",
-                });
-            }
-            return primary.settings.set(row, values);
+        if names_script(directive) && !str::from_utf8(values[0]).is_ok_and(is_script) {
+            return Err(match directive {
+                "notification-script" => {
+                    "Notification script seems non existing or non executable."
+                }
+                _ => "Client reconfiguration script seems non existing or non executable.",
+            });
         }
-        primary.recall(directive, values)
-    }
-}
-
-impl PrimaryConfig {
-    /// Reads a line in which this sentinel saved its state, as opposed to a setting of the user.
-    fn recall(&mut self, directive: &str, values: &[&[u8]]) -> Result<(), ErrorText> {
-        let address = |host, port| Address::read(host, port).map_err(BadAddress::text);
-        match (directive, values) {
-            ("config-epoch", [epoch]) => self.config_epoch = read_epoch(epoch)?,
-            ("leader-epoch", [epoch]) => self.leader_epoch = read_epoch(epoch)?,
-            ("known-sentinel", [host, port, id]) if is_id(id) => {
-                let id = String::from_utf8_lossy(id).into_owned();
-                self.peers.push((id, address(host, port)?));
-            }
-            ("known-replica" | "known-slave", [host, port]) => {
-                self.replicas.push(address(host, port)?);
-            }
-            _ => return Err(UNKNOWN),
+        let address = || Address::read(values[0], values[1]);
+        match directive {
+            "config-epoch" => primary.config_epoch = read_epoch(values[0])?,
+            "leader-epoch" => primary.leader_epoch = read_epoch(values[0])?,
+            "known-replica" | "known-slave" => primary.replicas.push(address()?),
+            "known-sentinel" if !is_id(values[2]) => return Err(UNKNOWN),
+            "known-sentinel" => primary.peers.push((text(values[2]), address()?)),
+            _ => primary.settings.set(directive, values)?,
         }
         Ok(())
     }
@@ -203,8 +174,7 @@ impl Options {
                 self.announce_ip = Some(host);
             }
             "announce-port" => {
-                let port = std::str::from_utf8(word).unwrap_or("").parse::<u16>();
-                let port = port.map_err(|_| "Invalid port in announce-port option.")?;
+                let port: u16 = number(word).ok_or("Invalid port in announce-port option.")?;
                 self.announce_port = Some(port).filter(|port| *port > 0);
             }
             "resolve-hostnames" => self.resolve_hostnames = yes_or_no(word, RESOLVE)?,
@@ -215,15 +185,6 @@ impl Options {
             _ => return Err(UNKNOWN),
         }
         Ok(())
-    }
-
-    /// Parses the address of a server. Hostnames are refused unless `resolve-hostnames` is on.
-    pub(crate) fn read_address(&self, host: &[u8], port: &[u8]) -> Result<Address, ErrorText> {
-        let address = Address::read(host, port).map_err(BadAddress::text)?;
-        match address.is_name() && !self.resolve_hostnames {
-            true => Err("Can't resolve instance hostname: resolve-hostnames is off."),
-            false => Ok(address),
-        }
     }
 }
 
@@ -241,13 +202,13 @@ fn yes_or_no(word: &[u8], why: ErrorText) -> Result<bool, ErrorText> {
 
 /// Parses an epoch. A malformed one is an error: if it were read as 0, this sentinel could vote twice.
 fn read_epoch(word: &[u8]) -> Result<u64, ErrorText> {
-    let epoch = std::str::from_utf8(word).unwrap_or("").parse();
-    epoch.map_err(|_| "An epoch must be a number.")
+    number(word).ok_or("An epoch must be a number.")
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::settings::QUORUM;
 
     fn read(text: &str) -> Result<Config, LineError> {
         Config::read(text.as_bytes(), &mut |path| path == "/bin/true")
@@ -275,41 +236,25 @@ mod tests {
     #[test]
     fn an_error_names_the_line_number_and_the_reason() {
         let monitor = "sentinel monitor a 127.0.0.1 1 1\n";
-        for (text, number, why) in [
-            ("sentinel foo".to_owned(), 1, UNKNOWN),
-            ("sentinel".to_owned(), 1, UNKNOWN),
-            ("\nsentinel monitor a b".to_owned(), 2, UNKNOWN),
-            (
-                "sentinel monitor a 127.0.0.1 1 0".to_owned(),
-                1,
-                super::super::QUORUM,
-            ),
-            (
-                "sentinel monitor a 127.0.0.1 99999 1".to_owned(),
-                1,
-                "Invalid port number.",
-            ),
-            (
-                "sentinel myid abc".to_owned(),
-                1,
-                "Malformed Sentinel id in myid option.",
-            ),
-            ("sentinel quorum a 1".to_owned(), 1, UNKNOWN),
-            (format!("{monitor}{monitor}"), 2, "Duplicate master name."),
-            (
-                format!("{monitor}sentinel notification-script a /none"),
-                2,
-                "Notification script seems non existing or non executable.",
-            ),
-            (
-                "sentinel failover-timeout x 1".to_owned(),
-                1,
-                "No such master with specified name.",
-            ),
-        ] {
-            let error = read(&text).unwrap_err();
+        let refuses = |text: &str, number: usize, why: &str| {
+            let error = read(text).unwrap_err();
             assert_eq!((error.number, error.why), (number, why), "{text}");
-        }
+        };
+        refuses("sentinel foo", 1, UNKNOWN);
+        refuses("sentinel", 1, UNKNOWN);
+        refuses("\nsentinel monitor a b", 2, UNKNOWN);
+        refuses("sentinel monitor a 127.0.0.1 1 0", 1, QUORUM);
+        let why = "Invalid port number.";
+        refuses("sentinel monitor a 127.0.0.1 99999 1", 1, why);
+        let why = "Malformed Sentinel id in myid option.";
+        refuses("sentinel myid abc", 1, why);
+        refuses("sentinel quorum a 1", 1, UNKNOWN);
+        refuses(&monitor.repeat(2), 2, "Duplicate master name.");
+        let text = format!("{monitor}sentinel notification-script a /none");
+        let why = "Notification script seems non existing or non executable.";
+        refuses(&text, 2, why);
+        let why = "No such master with specified name.";
+        refuses("sentinel failover-timeout x 1", 1, why);
     }
 
     #[test]

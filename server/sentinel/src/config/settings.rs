@@ -1,6 +1,6 @@
-//! The settings of each primary. A table has one row per option; both the configuration file and SENTINEL
-//! SET use it.
+//! The settings of each primary, which both the configuration file and SENTINEL SET change.
 
+use super::{number, text};
 use crate::timers::Timers;
 use dovetail_base::Micros;
 use dovetail_config::text::quote_if_needed;
@@ -30,143 +30,32 @@ pub(crate) struct Settings {
 /// The error text for a refused value.
 pub(crate) type ErrorText = &'static str;
 
-/// Describes one option of a watched primary: its name, and how to parse and write its value.
-#[derive(Debug)]
-pub(crate) struct Row {
-    pub(crate) name: &'static str,
-    /// The number of words in the value of the option.
-    pub(crate) words: usize,
-    /// Whether the value of the option is the path of a script.
-    pub(crate) is_script: bool,
-    set: fn(&mut Settings, &[&[u8]]) -> Result<(), ErrorText>,
-    /// Returns the option's values to write to the configuration file, one per line; none if it has its default.
-    lines: fn(&Settings) -> Vec<Vec<u8>>,
-}
-
-const fn row(
-    name: &'static str,
-    set: fn(&mut Settings, &[&[u8]]) -> Result<(), ErrorText>,
-    lines: fn(&Settings) -> Vec<Vec<u8>>,
-) -> Row {
-    Row {
-        name,
-        words: 1,
-        is_script: false,
-        set,
-        lines,
+/// The number of words in the value of the option `name`, which is in lower case; `None` if there is no such option.
+pub(crate) fn value_words(name: &str) -> Option<usize> {
+    match name {
+        "rename-command" => Some(2),
+        "down-after-milliseconds"
+        | "failover-timeout"
+        | "parallel-syncs"
+        | "quorum"
+        | "auth-user"
+        | "auth-pass"
+        | "master-reboot-down-after-period"
+        | "primary-reboot-down-after-period" => Some(1),
+        _ => names_script(name).then_some(1),
     }
 }
 
-impl Row {
-    const fn script(mut self) -> Self {
-        self.is_script = true;
-        self
-    }
-
-    const fn words(mut self, words: usize) -> Self {
-        self.words = words;
-        self
-    }
+/// Whether the value of the option `name` is the path of a script.
+pub(crate) fn names_script(name: &str) -> bool {
+    matches!(name, "notification-script" | "client-reconfig-script")
 }
 
-/// All options. The quorum has no line of its own, because the `monitor` line contains it.
-const ROWS: &[Row] = &[
-    row(
-        "down-after-milliseconds",
-        |settings, words| {
-            settings.down_after = span(words)?;
-            Ok(())
-        },
-        |settings| span_line(settings.down_after, Timers::default().down_after),
-    ),
-    row(
-        "failover-timeout",
-        |settings, words| {
-            settings.failover_timeout = span(words)?;
-            Ok(())
-        },
-        |settings| {
-            span_line(
-                settings.failover_timeout,
-                Timers::default().failover_timeout,
-            )
-        },
-    ),
-    row(
-        "parallel-syncs",
-        |settings, words| {
-            settings.parallel_syncs = number(words).ok_or(SYNCS)?;
-            Ok(())
-        },
-        |settings| match settings.parallel_syncs {
-            1 => Vec::new(),
-            many => vec![many.to_string().into_bytes()],
-        },
-    ),
-    row(
-        "quorum",
-        |settings, words| {
-            settings.quorum = number(words).ok_or(QUORUM)?;
-            Ok(())
-        },
-        |_| Vec::new(),
-    ),
-    row(
-        "notification-script",
-        |settings, words| {
-            settings.notification_script = path(words)?;
-            Ok(())
-        },
-        |settings| text_line(settings.notification_script.as_ref()),
-    )
-    .script(),
-    row(
-        "client-reconfig-script",
-        |settings, words| {
-            settings.reconfig_script = path(words)?;
-            Ok(())
-        },
-        |settings| text_line(settings.reconfig_script.as_ref()),
-    )
-    .script(),
-    row(
-        "auth-user",
-        |settings, words| {
-            settings.user = words[0].to_vec();
-            Ok(())
-        },
-        |settings| secret_line(&settings.user),
-    ),
-    row(
-        "auth-pass",
-        |settings, words| {
-            settings.password = words[0].to_vec();
-            Ok(())
-        },
-        |settings| secret_line(&settings.password),
-    ),
-    row(
-        "master-reboot-down-after-period",
-        |settings, words| {
-            settings.reboot_down_after = span_or_zero(words)?;
-            Ok(())
-        },
-        |settings| span_line(settings.reboot_down_after, Micros(0)),
-    ),
-    row(
-        "rename-command",
-        |settings, words| settings.rename(words),
-        |settings| {
-            let line = |(from, to): (&String, &String)| format!("{from} {to}").into_bytes();
-            settings.renamed.iter().map(line).collect()
-        },
-    )
-    .words(2),
-];
-
+/// The error for a line of the file with an unknown option, or with a wrong number of words.
+pub(super) const UNKNOWN: ErrorText = "Unrecognized sentinel configuration statement.";
 const SYNCS: ErrorText = "parallel-syncs must be a number of 1 or greater.";
-/// The error for a bad quorum.
-pub(crate) const QUORUM: ErrorText = "Quorum must be 1 or greater.";
+pub(super) const QUORUM: ErrorText = "Quorum must be 1 or greater.";
+const SPAN: ErrorText = "negative or zero time parameter.";
 
 impl Settings {
     /// Creates the default settings of a primary, with the given quorum.
@@ -185,101 +74,105 @@ impl Settings {
         }
     }
 
-    /// Looks up an option by its name in the table of options, ignoring case.
-    pub(crate) fn row(name: &[u8]) -> Option<&'static Row> {
-        let name: &[u8] = match name {
-            _ if name.eq_ignore_ascii_case(b"primary-reboot-down-after-period") => {
-                b"master-reboot-down-after-period"
+    /// Parses the quorum of a newly monitored primary, and returns the default settings with that quorum.
+    pub(crate) fn with_quorum(word: &[u8], timers: &Timers) -> Result<Self, ErrorText> {
+        Ok(Self::new(count(word).ok_or(QUORUM)?, timers))
+    }
+
+    /// Sets the option `name`, which is in lower case. [`value_words`] says how many `words` it takes.
+    pub(crate) fn set(&mut self, name: &str, words: &[&[u8]]) -> Result<(), ErrorText> {
+        debug_assert_eq!(
+            Some(words.len()),
+            value_words(name),
+            "the caller checks the number"
+        );
+        let word = words[0];
+        let positive_span = || span(word).filter(|span| span.0 > 0).ok_or(SPAN);
+        match name {
+            "down-after-milliseconds" => self.down_after = positive_span()?,
+            "failover-timeout" => self.failover_timeout = positive_span()?,
+            "parallel-syncs" => self.parallel_syncs = count(word).ok_or(SYNCS)?,
+            "quorum" => self.quorum = count(word).ok_or(QUORUM)?,
+            "notification-script" => self.notification_script = path(word)?,
+            "client-reconfig-script" => self.reconfig_script = path(word)?,
+            "auth-user" => self.user = word.to_vec(),
+            "auth-pass" => self.password = word.to_vec(),
+            "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
+                self.reboot_down_after = span(word).ok_or(SPAN)?;
             }
-            _ => name,
-        };
-        let mut rows = ROWS.iter();
-        rows.find(|row| row.name.as_bytes().eq_ignore_ascii_case(name))
+            "rename-command" => self.rename(word, words[1])?,
+            _ => return Err(UNKNOWN),
+        }
+        Ok(())
     }
 
-    /// Sets the option of `row` to `words`, which must have the length `row.words`.
-    pub(crate) fn set(&mut self, row: &Row, words: &[&[u8]]) -> Result<(), ErrorText> {
-        debug_assert_eq!(words.len(), row.words, "the caller checks the number");
-        (row.set)(self, words)
+    /// The options that differ from their defaults, with their values as the file shows them. The quorum is left out,
+    /// because the `monitor` line contains it.
+    pub(crate) fn lines(&self) -> Vec<(&'static str, Vec<u8>)> {
+        let defaults = Self::new(self.quorum, &Timers::default()).values();
+        let mut lines = self.values();
+        lines.retain(|line| !defaults.contains(line));
+        lines
     }
 
-    /// The options that differ from their defaults, with their values as the file shows them.
-    pub(crate) fn lines(&self) -> impl Iterator<Item = (&'static str, Vec<u8>)> + '_ {
-        let of_row = |row: &'static Row| (row.lines)(self).into_iter().map(|line| (row.name, line));
-        ROWS.iter().flat_map(of_row)
+    /// Each option but the quorum, with its value as the file shows it.
+    fn values(&self) -> Vec<(&'static str, Vec<u8>)> {
+        let millis = |span: Micros| span.as_millis().to_string().into_bytes();
+        let script =
+            |path: &Option<String>| quote_if_needed(path.as_deref().unwrap_or("").as_bytes());
+        let mut values = vec![
+            ("down-after-milliseconds", millis(self.down_after)),
+            ("failover-timeout", millis(self.failover_timeout)),
+            ("parallel-syncs", self.parallel_syncs.to_string().into()),
+            ("notification-script", script(&self.notification_script)),
+            ("client-reconfig-script", script(&self.reconfig_script)),
+            ("auth-user", quote_if_needed(&self.user)),
+            ("auth-pass", quote_if_needed(&self.password)),
+            (
+                "master-reboot-down-after-period",
+                millis(self.reboot_down_after),
+            ),
+        ];
+        for (from, to) in &self.renamed {
+            values.push(("rename-command", format!("{from} {to}").into()));
+        }
+        values
     }
 
     /// The name under which this primary and its replicas know `command`, after `sentinel rename-command`.
     pub(crate) fn name_of<'a>(&'a self, command: &'a str) -> &'a str {
-        let renamed = || self.renamed.get(&command.to_ascii_lowercase());
-        match self.renamed.is_empty() {
-            true => command,
-            false => renamed().map_or(command, String::as_str),
-        }
+        let renamed = self.renamed.get(&command.to_ascii_lowercase());
+        renamed.map_or(command, String::as_str)
     }
 
-    fn rename(&mut self, words: &[&[u8]]) -> Result<(), ErrorText> {
-        let is_plain = |word: &&[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_graphic);
-        if !words.iter().all(is_plain) {
+    fn rename(&mut self, from: &[u8], to: &[u8]) -> Result<(), ErrorText> {
+        let is_plain = |word: &[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_graphic);
+        if !is_plain(from) || !is_plain(to) {
             return Err("A command's name has no spaces.");
         }
-        let text = |word: &[u8]| String::from_utf8_lossy(word).into_owned();
-        let from = text(words[0]).to_ascii_lowercase();
-        match words[0].eq_ignore_ascii_case(words[1]) {
-            true => self.renamed.remove(&from),
-            false => self.renamed.insert(from, text(words[1])),
+        let name = text(from).to_ascii_lowercase();
+        match from.eq_ignore_ascii_case(to) {
+            true => self.renamed.remove(&name),
+            false => self.renamed.insert(name, text(to)),
         };
         Ok(())
     }
 }
 
-/// Parses the value of an option as a number of 1 or more.
-pub(crate) fn number(words: &[&[u8]]) -> Option<u32> {
-    let number = std::str::from_utf8(words[0]).ok()?.parse().ok()?;
-    (1..=i32::MAX.unsigned_abs())
-        .contains(&number)
-        .then_some(number)
+/// Parses a number from 1 to 2^31-1.
+fn count(word: &[u8]) -> Option<u32> {
+    number(word).filter(|count| (1..=i32::MAX.unsigned_abs()).contains(count))
 }
 
-fn span_or_zero(words: &[&[u8]]) -> Result<Micros, ErrorText> {
-    let text = std::str::from_utf8(words[0]).unwrap_or("");
-    // Like Redis, accept only values that fit into 32 bits.
-    let millis = text.parse::<u32>().ok();
-    let millis = millis.ok_or("negative or zero time parameter.")?;
-    Ok(Micros::from_millis(u64::from(millis)))
-}
-
-fn span(words: &[&[u8]]) -> Result<Micros, ErrorText> {
-    match span_or_zero(words)? {
-        Micros(0) => Err("negative or zero time parameter."),
-        span => Ok(span),
-    }
+/// Parses a number of milliseconds. Like Redis, accepts only values that fit into 32 bits.
+pub(crate) fn span(word: &[u8]) -> Option<Micros> {
+    number::<u32>(word).map(|millis| Micros::from_millis(millis.into()))
 }
 
 /// Parses the path of a script. An empty word gives `None`, which removes the script.
-fn path(words: &[&[u8]]) -> Result<Option<String>, ErrorText> {
-    let path = String::from_utf8(words[0].to_vec());
-    let path = path.map_err(|_| "A script's name must be readable text.")?;
-    Ok(Some(path).filter(|path| !path.is_empty()))
-}
-
-fn span_line(value: Micros, default: Micros) -> Vec<Vec<u8>> {
-    match value == default {
-        true => Vec::new(),
-        false => vec![value.as_millis().to_string().into_bytes()],
-    }
-}
-
-fn text_line(value: Option<&String>) -> Vec<Vec<u8>> {
-    let line = |text: &String| quote_if_needed(text.as_bytes());
-    value.map(line).into_iter().collect()
-}
-
-fn secret_line(value: &[u8]) -> Vec<Vec<u8>> {
-    match value {
-        [] => Vec::new(),
-        value => vec![quote_if_needed(value)],
-    }
+fn path(word: &[u8]) -> Result<Option<String>, ErrorText> {
+    let path = str::from_utf8(word).map_err(|_| "A script's name must be readable text.")?;
+    Ok((!path.is_empty()).then(|| path.to_owned()))
 }
 
 #[cfg(test)]
@@ -291,14 +184,13 @@ mod tests {
     }
 
     fn set(settings: &mut Settings, name: &str, words: &[&str]) -> Result<(), ErrorText> {
-        let row = Settings::row(name.as_bytes()).expect("the option exists");
         let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        settings.set(row, &words)
+        settings.set(&name.to_ascii_lowercase(), &words)
     }
 
     #[test]
     fn defaults_have_no_lines() {
-        assert_eq!(settings().lines().count(), 0);
+        assert_eq!(settings().lines().len(), 0);
     }
 
     #[test]
@@ -312,9 +204,7 @@ mod tests {
         for (name, line) in some.lines() {
             let words = dovetail_config::text::split(&line).unwrap();
             let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-            again
-                .set(Settings::row(name.as_bytes()).unwrap(), &words)
-                .unwrap();
+            again.set(name, &words).unwrap();
         }
         assert_eq!(again, some);
         assert_eq!(again.name_of("CONFIG"), "x1");

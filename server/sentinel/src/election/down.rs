@@ -7,28 +7,22 @@ use crate::ids::{PeerId, ServerId};
 use crate::node::note_sdown;
 use crate::peers::Peers;
 use crate::world::World;
-use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
 
 /// Another sentinel's report that the primary is down expires after this many times `ASK-PERIOD`.
 const DOWN_REPORT_PERIODS: u64 = 5;
 
-/// Selects the sentinels that get IS-MASTER-DOWN-BY-ADDR now: all of them, or only those not asked recently.
+/// Selects the sentinels that get IS-MASTER-DOWN-BY-ADDR or a hello now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Urgency {
-    /// Only the sentinels that were not asked within the last `ASK-PERIOD`.
+    /// Only the sentinels that have not got such a command within its period (`ASK-PERIOD`, `PUBLISH-PERIOD`).
     Due,
-    /// All sentinels, however recently they were asked.
+    /// All sentinels, however recently they got the last one.
     Now,
 }
 
 impl Election {
-    /// The time at which the primary became objectively down (`+odown`); `None` if it is not.
-    pub(crate) const fn odown_since(&self) -> Option<Micros> {
-        self.odown_since
-    }
-
     /// Forgets the down reports of the other sentinels, after the primary was replaced.
     pub(crate) fn forget_reports(&mut self) {
         self.odown_since = None;
@@ -51,15 +45,11 @@ impl Election {
     /// Marks the primary as objectively down (`+odown`) while a quorum of sentinels, including this one, sees it as
     /// down.
     pub(crate) fn check_objectively_down(&mut self, group: &Group, world: &mut World) {
-        let age_max = world
-            .timers
-            .ask_period
-            .0
-            .saturating_mul(DOWN_REPORT_PERIODS);
+        let age_max = world.timers.ask_period.times(DOWN_REPORT_PERIODS);
         let reports = self.views.values().filter_map(|view| view.agreed_at);
-        let agreeing = 1 + reports.filter(|at| world.since(*at).0 <= age_max).count();
+        let agreeing = 1 + reports.filter(|at| world.since(*at) <= age_max).count();
         let quorum = group.settings().quorum;
-        let is_down = !group.primary().is_up() && agreeing >= quorum as usize;
+        let is_down = !group.primary.is_up() && agreeing >= quorum as usize;
         if is_down == self.odown_since.is_some() {
             return;
         }
@@ -82,24 +72,22 @@ impl Election {
         peers: &Peers,
         world: &mut World,
     ) {
-        if group.primary().is_up() && urgency == Urgency::Due {
+        if group.primary.is_up() && urgency == Urgency::Due {
             return;
         }
         let candidate = if is_candidate { &world.id } else { "*" }.to_owned();
-        let address = world.announced(&group.primary().address);
+        let address = world.announced(&group.primary.address);
         let (port, epoch) = (address.port.to_string(), world.epoch().to_string());
         let name = "IS-MASTER-DOWN-BY-ADDR";
-        let words = [name, &address.host, &port, &epoch, &candidate].map(str::as_bytes);
+        let words = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
         let (request, period) = (
-            PendingRequest::DownReport(group.id()),
+            PendingRequest::DownReport(group.id),
             world.timers.ask_period,
         );
         for (id, view) in &mut self.views {
             let is_due = view.asked_at.is_none_or(|at| world.since(at) >= period);
             let node = &peers.by_id()[id].node;
-            if (is_due || urgency == Urgency::Now)
-                && node.send_command(request, "SENTINEL", &words, None, world)
-            {
+            if (is_due || urgency == Urgency::Now) && node.send(request, &words, world) {
                 view.asked_at = Some(world.time());
             }
         }

@@ -52,10 +52,12 @@ pub(crate) enum ElectionState {
 /// The sentinels that watch one primary, with their reports and votes.
 #[derive(Debug)]
 pub(crate) struct Election {
-    views: BTreeMap<PeerId, PeerView>,
-    own_vote: Vote,
+    /// The state of each other sentinel that watches this primary.
+    pub(crate) views: BTreeMap<PeerId, PeerView>,
+    /// The last vote of this sentinel.
+    pub(crate) own_vote: Vote,
     /// Since when the primary is objectively down (`+odown`): enough sentinels see it as down.
-    odown_since: Option<Micros>,
+    pub(crate) odown_since: Option<Micros>,
 }
 
 impl Election {
@@ -71,18 +73,9 @@ impl Election {
         }
     }
 
-    /// The state of each other sentinel that watches this primary.
-    pub(crate) const fn views(&self) -> &BTreeMap<PeerId, PeerView> {
-        &self.views
-    }
-
     /// Notes that another sentinel watches the primary, as its hello or the configuration file says.
     pub(crate) fn note_voter(&mut self, peer: PeerId, now: Micros) {
         self.views.entry(peer).or_default().hello_received_at = now;
-    }
-
-    pub(crate) fn remove_voter(&mut self, peer: PeerId) {
-        self.views.remove(&peer);
     }
 
     /// Forgets the other sentinels, and which candidate this sentinel voted for.
@@ -111,15 +104,10 @@ impl Election {
             let is_recent = |at: &Micros| urgency == Urgency::Due && world.since(*at) <= period;
             view.hello_sent_at = view.hello_sent_at.filter(is_recent);
             let node = &peers.by_id()[id].node;
-            if view.hello_sent_at.is_none() && node.publish_hello(about, None, world) {
+            if view.hello_sent_at.is_none() && node.publish_hello(about, world) {
                 view.hello_sent_at = Some(world.time());
             }
         }
-    }
-
-    /// The last vote of this sentinel.
-    pub(crate) const fn own_vote(&self) -> &Vote {
-        &self.own_vote
     }
 
     /// Votes for `candidate` in `epoch`, and returns the previous vote. `None` if this sentinel has voted in that
@@ -128,12 +116,6 @@ impl Election {
         let candidate = Some(candidate.to_owned());
         let may_vote = self.own_vote.epoch < epoch && world.epoch() <= epoch;
         may_vote.then(|| std::mem::replace(&mut self.own_vote, Vote { candidate, epoch }))
-    }
-
-    /// Undoes a vote that no other sentinel has seen yet. `before` is the previous vote, as [`Self::cast`] returned
-    /// it.
-    pub(crate) fn withdraw(&mut self, before: Vote) {
-        self.own_vote = before;
     }
 
     /// Counts the votes of `epoch`, and returns whether the election is won, undecided or split.
@@ -150,8 +132,8 @@ impl Election {
         let views = self.views.iter();
         let to_come =
             views.filter(|(id, view)| view.vote.is_none() && peers.can_reach(**id, world));
-        let cast = votes.filter_map(|vote| vote.candidate.as_deref());
-        count_votes(cast, to_come.count(), self.votes_needed(group))
+        let cast: Vec<&str> = votes.filter_map(|vote| vote.candidate.as_deref()).collect();
+        count_votes(&cast, to_come.count(), self.votes_needed(group))
     }
 
     /// The number of sentinels that watch the primary, including this one.
@@ -183,20 +165,16 @@ impl Election {
     }
 }
 
-/// Decides the state of an election. `cast` are the votes so far, and `to_come` is the number of votes still
-/// expected.
-fn count_votes<'a>(
-    cast: impl Iterator<Item = &'a str>,
-    to_come: usize,
-    needed: usize,
-) -> ElectionState {
-    let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
-    for candidate in cast {
-        *votes.entry(candidate).or_default() += 1;
-    }
-    match votes.iter().max_by_key(|(_, votes)| **votes) {
-        Some((leader, votes)) if *votes >= needed => ElectionState::Won((*leader).to_owned()),
-        best if best.map_or(0, |(_, votes)| *votes) + to_come >= needed => ElectionState::Undecided,
+/// Decides the state of an election. `cast` has the candidate of each vote so far, and `to_come` is the number of
+/// votes still expected.
+fn count_votes(cast: &[&str], to_come: usize, needed: usize) -> ElectionState {
+    let mut sorted = cast.to_vec();
+    sorted.sort_unstable();
+    let candidates = sorted.chunk_by(|a, b| a == b);
+    let best = candidates.map(|votes| (votes.len(), votes[0])).max();
+    match best.unwrap_or_default() {
+        (votes, leader) if votes >= needed => ElectionState::Won(leader.to_owned()),
+        (votes, _) if votes + to_come >= needed => ElectionState::Undecided,
         _ => ElectionState::Split,
     }
 }
@@ -205,19 +183,15 @@ fn count_votes<'a>(
 mod tests {
     use super::*;
 
-    fn election_state(votes: &[&str], to_come: usize, needed: usize) -> ElectionState {
-        count_votes(votes.iter().copied(), to_come, needed)
-    }
-
     #[test]
     fn only_a_majority_wins_the_election() {
         assert_eq!(
-            election_state(&["a", "b", "a"], 0, 2),
+            count_votes(&["a", "b", "a"], 0, 2),
             ElectionState::Won("a".to_owned())
         );
-        assert_eq!(election_state(&["a", "b"], 1, 2), ElectionState::Undecided);
-        assert_eq!(election_state(&["a", "b", "c"], 0, 2), ElectionState::Split);
-        assert_eq!(election_state(&["a"], 0, 2), ElectionState::Split);
-        assert_eq!(election_state(&[], 2, 2), ElectionState::Undecided);
+        assert_eq!(count_votes(&["a", "b"], 1, 2), ElectionState::Undecided);
+        assert_eq!(count_votes(&["a", "b", "c"], 0, 2), ElectionState::Split);
+        assert_eq!(count_votes(&["a"], 0, 2), ElectionState::Split);
+        assert_eq!(count_votes(&[], 2, 2), ElectionState::Undecided);
     }
 }

@@ -6,6 +6,7 @@
 use super::fence::Fencing;
 use super::handover::{Handover, Setback};
 use super::reconfigure::{Reconf, Reconfiguration};
+use crate::connections::PendingRequest;
 use crate::election::{Election, ElectionState};
 use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
@@ -54,24 +55,24 @@ pub(crate) enum Cause {
     CoordinatedRequest,
 }
 
-/// The result of running one stage of a failover: wait, continue at once, or done.
+/// The result of running one stage of a failover.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Step {
+pub(crate) enum Step {
     /// The attempt must wait.
     Wait,
     /// The attempt can take the next step at once.
     Next,
-    /// The failover is complete, and this server is the primary.
-    Done(ServerId),
+    /// The failover is complete.
+    Done,
 }
 
 /// Ends a failed attempt: the event to emit, and when the next attempt may begin.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Abort(pub(super) LogEvent, pub(super) Retry);
+pub(crate) struct Abort(pub(crate) LogEvent, pub(crate) Retry);
 
 /// When an automatic failover may follow an attempt that has failed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Retry {
+pub(crate) enum Retry {
     /// After twice `failover-timeout`.
     Late,
     /// After a short random delay: the votes were split, so no other sentinel leads.
@@ -80,32 +81,32 @@ pub(super) enum Retry {
     AtOnce,
 }
 
-/// A replica has become the primary. The sentinel must save this in its configuration file before it announces it.
+/// The work that the watcher must do after a server's reply.
 #[derive(Clone, Copy, Debug)]
-#[must_use]
-pub(crate) struct Promotion {
-    /// Whether the old primary passed on its role itself, with FAILOVER TO.
-    is_handover: bool,
+pub(crate) enum FollowUp {
+    Nothing,
+    /// At the end of the turn, check again whether the primary is down and whether a failover can advance.
+    Review,
+    /// A replica has become the primary. Save the configuration file, call `Watch::announce_promotion`, and then do
+    /// as for `Review`.
+    SavePromotion,
 }
 
 /// The state of a failover attempt.
 #[derive(Debug)]
 pub(crate) struct Attempt {
     epoch: u64,
-    cause: Cause,
+    pub(crate) cause: Cause,
     started_at: Micros,
     stage: Stage,
     stage_since: Micros,
     /// When the primary last refused FAILOVER TO for a reason that may be temporary.
     refused_at: Option<Micros>,
+    /// Whether the old primary has passed on its role itself, with FAILOVER TO.
+    is_handed_over: bool,
 }
 
-/// Read-only access for other modules.
 impl Attempt {
-    pub(crate) const fn cause(&self) -> Cause {
-        self.cause
-    }
-
     /// The replica that was selected for promotion, if there is one yet.
     pub(crate) const fn chosen(&self) -> Option<ReplicaId> {
         match self.stage {
@@ -147,7 +148,7 @@ impl Attempt {
 
 /// The stages, in their order.
 impl Attempt {
-    pub(super) const fn new(epoch: u64, cause: Cause, now: Micros) -> Self {
+    pub(crate) const fn new(epoch: u64, cause: Cause, now: Micros) -> Self {
         Self {
             epoch,
             cause,
@@ -155,6 +156,7 @@ impl Attempt {
             stage: Stage::Election,
             stage_since: now,
             refused_at: None,
+            is_handed_over: false,
         }
     }
 
@@ -167,8 +169,8 @@ impl Attempt {
         self.cause != Cause::PrimaryDown
     }
 
-    /// Runs the current stage once. Returns whether to wait, to continue at once, or that the failover is done.
-    pub(super) fn step(
+    /// Runs the current stage once.
+    pub(crate) fn step(
         &mut self,
         group: &mut Group,
         election: &Election,
@@ -208,9 +210,9 @@ impl Attempt {
                 self.check_timeout(group, world).map(|()| Step::Wait)
             }
             Stage::AwaitPromotion(_) => self.check_timeout(group, world).map(|()| Step::Wait),
-            Stage::ReconfigureReplicas(id, reconfiguration) => {
+            Stage::ReconfigureReplicas(_, reconfiguration) => {
                 Ok(match reconfiguration.proceed(has_timed_out, group, world) {
-                    true => Step::Done(ServerId::Replica(*id)),
+                    true => Step::Done,
                     false => Step::Wait,
                 })
             }
@@ -288,7 +290,7 @@ impl Attempt {
     /// that command would lose the latest writes, and the primary may only be slow or newly connected.
     fn awaits_primary(&self, group: &Group, world: &World) -> bool {
         let may_recover = self.is_requested()
-            && group.primary().is_up()
+            && group.primary.is_up()
             && !group.uses_fencing()
             && self.has_patience(world);
         let pauses = |refused_at| world.since(refused_at) < REFUSAL_PAUSE;
@@ -352,12 +354,7 @@ impl Attempt {
 
     /// Announces the promotion to the servers and the scripts. Call it once the configuration file names the
     /// promoted replica.
-    pub(super) fn confirm_promotion(
-        &mut self,
-        promotion: Promotion,
-        group: &mut Group,
-        world: &mut World,
-    ) {
+    pub(crate) fn confirm_promotion(&mut self, group: &mut Group, world: &mut World) {
         let Stage::ReconfigureReplicas(id, reconfiguration) = &mut self.stage else {
             return;
         };
@@ -366,12 +363,9 @@ impl Attempt {
         if world.simulated.crash_after_promotion {
             world.host.crash();
         }
-        group.emit(
-            log_event::PLUS_STATE_RECONF_SLAVES,
-            ServerId::Primary,
-            world,
-        );
-        if promotion.is_handover {
+        let event = log_event::PLUS_STATE_RECONF_SLAVES;
+        group.emit(event, ServerId::Primary, world);
+        if self.is_handed_over {
             // FAILOVER TO has promoted the replica, but it must still rewrite its configuration file and close its
             // clients.
             group.send_replicaof(server, None, self.epoch, world);
@@ -383,14 +377,13 @@ impl Attempt {
 
 /// Handlers for the replies of the servers.
 impl Attempt {
-    /// Advances the attempt after a server's reply to INFO. Returns a `Promotion` if the selected replica is now
-    /// primary.
-    pub(super) fn follow_info(
+    /// Advances the attempt after a server's reply to INFO.
+    pub(crate) fn follow_info(
         &mut self,
         server: ServerId,
         group: &mut Group,
         world: &mut World,
-    ) -> Result<Option<Promotion>, Abort> {
+    ) -> Result<FollowUp, Abort> {
         match (&mut self.stage, server) {
             (Stage::Handover(_, handover), ServerId::Primary) if handover.is_given_up(group) => {
                 self.on_setback(Setback::Refused, group, world)?;
@@ -399,41 +392,45 @@ impl Attempt {
                 if *chosen == id && group.node(server).role == Role::Primary =>
             {
                 self.check_timeout(group, world)?;
-                group.set_config_epoch(self.epoch);
-                let is_handover = matches!(self.stage, Stage::Handover(..));
+                group.config_epoch = self.epoch;
+                self.is_handed_over = matches!(self.stage, Stage::Handover(..));
                 let reconfiguration = Reconfiguration::new(server, self.epoch);
                 self.enter(Stage::ReconfigureReplicas(id, reconfiguration), world);
-                return Ok(Some(Promotion { is_handover }));
+                return Ok(FollowUp::SavePromotion);
             }
             (Stage::ReconfigureReplicas(_, reconfiguration), ServerId::Replica(id)) => {
                 reconfiguration.note_progress(id, group, world);
             }
             _ => {}
         }
-        Ok(None)
+        Ok(FollowUp::Review)
     }
 
-    /// Handles a replica's reply to FAILOVER FENCE. Returns whether this stage waits for such replies.
-    pub(super) fn follow_fence_reply(&mut self, replica: ReplicaId, value: &Value) -> bool {
-        let Stage::Fence(fencing) = &mut self.stage else {
-            return false;
-        };
-        fencing.note_answer(replica, value);
-        true
-    }
-
-    /// Handles the primary's reply to FAILOVER TO.
-    pub(super) fn follow_handover_reply(
+    /// Handles a reply to FAILOVER FENCE or FAILOVER TO, if the current stage of this attempt waits for it.
+    pub(crate) fn follow_reply(
         &mut self,
+        server: ServerId,
+        request: PendingRequest,
         value: &Value,
         group: &mut Group,
         world: &mut World,
-    ) -> Result<(), Abort> {
-        if let Stage::Handover(_, handover) = &mut self.stage
-            && let Some(setback) = handover.note_reply(value)
-        {
-            self.on_setback(setback, group, world)?;
+    ) -> Result<FollowUp, Abort> {
+        match (&mut self.stage, server) {
+            (Stage::Fence(fencing), ServerId::Replica(id))
+                if request == PendingRequest::Fence(self.epoch) =>
+            {
+                fencing.note_answer(id, value);
+                return Ok(FollowUp::Review);
+            }
+            (Stage::Handover(_, handover), _)
+                if request == PendingRequest::Handover(self.epoch) =>
+            {
+                if let Some(setback) = handover.note_reply(value) {
+                    self.on_setback(setback, group, world)?;
+                }
+            }
+            _ => {}
         }
-        Ok(())
+        Ok(FollowUp::Nothing)
     }
 }

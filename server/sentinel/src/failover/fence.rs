@@ -71,10 +71,10 @@ impl Fencing {
         self.asked_at = world.time();
         let words = ["FAILOVER", "FENCE", &self.epoch.to_string()];
         for server in group.servers() {
-            let fenced_epoch = group.node(server).server_info.fenced_epoch;
-            if server != ServerId::Primary && fenced_epoch != Some(self.epoch) {
-                group.send_to(server, PendingRequest::Fence(self.epoch), &words, world);
-                group.request_info(server, world);
+            let node = group.node_mut(server);
+            if server != ServerId::Primary && node.server_info.fenced_epoch != Some(self.epoch) {
+                node.send(PendingRequest::Fence(self.epoch), &words, world);
+                node.send_info(world);
             }
         }
     }
@@ -89,7 +89,7 @@ impl Fencing {
     }
 
     /// Repeats FAILOVER FENCE where needed. Returns the replica to promote once enough have accepted the command,
-    /// and the others have answered or timed out.
+    /// and each remaining replica has answered, is down, or has used up `PROMISE_WAIT`.
     pub(super) fn collect_promises(
         &mut self,
         waited: Micros,
@@ -99,7 +99,7 @@ impl Fencing {
         if world.since(self.asked_at) > PROMISE_WAIT {
             self.request_promises(group, world);
         }
-        let mut up = group.replicas().iter().filter(|(_, it)| it.node.is_up());
+        let mut up = group.replicas.iter().filter(|(_, it)| it.node.is_up());
         let has_all = up.all(|(id, _)| self.answers.contains_key(id));
         let promises = self.promises(group, world);
         let is_complete = promises.len() >= self.needed && (has_all || waited > PROMISE_WAIT);
@@ -111,27 +111,26 @@ impl Fencing {
     /// writes.
     fn promises(&self, group: &Group, world: &World) -> Vec<Promise> {
         let stands = |(id, offset): (&ReplicaId, &Option<i64>)| {
-            let replica = group.replicas().get(id)?;
+            let replica = group.replicas.get(id)?;
             let is_kept = replica.node.server_info.fenced_epoch == Some(self.epoch);
             Some((*id, replica, (*offset).filter(|_| is_kept)?))
         };
         let mut valid: Vec<_> = self.answers.iter().filter_map(stands).collect();
         // A replica of the primary accepts FAILOVER FENCE only if it has been in sync. So every server with the same
         // replication id has been in sync too, even if that was before this sentinel started.
-        let followers = valid
-            .iter()
-            .filter(|(_, replica, _)| group.is_with_primary(replica, world));
-        let known: Vec<String> = followers
-            .map(|(_, replica, _)| replica.node.server_info.replication_ids[0].clone())
-            .collect();
+        let mut synced_ids = Vec::new();
+        for (_, replica, _) in &valid {
+            if group.is_with_primary(replica, world) {
+                synced_ids.push(replica.node.server_info.replication_ids[0].clone());
+            }
+        }
         valid.retain(|(_, replica, _)| {
-            let replication_ids = &replica.node.server_info.replication_ids;
-            replica.has_been_in_sync() || known.iter().any(|id| replication_ids.contains(id))
+            let ids = &replica.node.server_info.replication_ids;
+            replica.has_been_in_sync() || synced_ids.iter().any(|id| ids.contains(id))
         });
-        let sides = valid
-            .iter()
-            .map(|(_, replica, _)| side(group, replica, world));
-        let sides: Vec<Option<String>> = sides.chain([None]).collect();
+        // The watched primary counts for its own side, which is `None`.
+        let mut sides = vec![None];
+        sides.extend(valid.iter().map(|(_, it, _)| side(group, it, world)));
         let promise = |(id, replica, offset): (ReplicaId, &Replica, i64)| {
             let own = side(group, replica, world);
             Promise {
@@ -149,7 +148,7 @@ impl Fencing {
     /// as it is, because the next leader needs its data.
     pub(super) fn release_replicas(&self, group: &mut Group, world: &mut World) {
         for (id, offset) in &self.answers {
-            if offset.is_some() && group.is_with_primary(&group.replicas()[id], world) {
+            if offset.is_some() && group.is_with_primary(&group.replicas[id], world) {
                 let primary = Some(ServerId::Primary);
                 group.send_replicaof(ServerId::Replica(*id), primary, self.epoch, world);
             }

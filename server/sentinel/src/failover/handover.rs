@@ -52,14 +52,11 @@ impl Handover {
         // While writes are paused, Redis postpones a sentinel's PUBLISH of a hello, and every PING behind it. So the
         // pause must end before the sentinels see the primary as down.
         let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
-        let (port, millis) = (
-            address.port.to_string(),
-            pause.as_millis().max(1).to_string(),
-        );
+        let port = address.port.to_string();
+        let millis = pause.as_millis().max(1).to_string();
         let words = ["FAILOVER", "TO", &address.host, &port, "TIMEOUT", &millis];
         let request = PendingRequest::Handover(epoch);
-        let is_sent =
-            group.can_hand_over(world) && group.send_to(ServerId::Primary, request, &words, world);
+        let is_sent = group.can_hand_over(world) && group.primary.send(request, &words, world);
         is_sent.then_some(Self { is_accepted: false })
     }
 
@@ -78,7 +75,7 @@ impl Handover {
     /// Whether the primary accepted the handover, but then aborted it and serves clients again. That happens if the
     /// replica does not confirm all writes during the pause: replicas of Redis confirm only once a second.
     pub(super) fn is_given_up(&self, group: &Group) -> bool {
-        let info = &group.primary().server_info;
+        let info = &group.primary.server_info;
         self.is_accepted && info.role == Some(Role::Primary) && !info.is_handing_over
     }
 
@@ -99,7 +96,7 @@ impl Handover {
         }
         for server in [ServerId::Replica(to), ServerId::Primary] {
             if group.node(server).needs_info(ROLE_PERIOD, world) {
-                group.request_info(server, world);
+                group.node_mut(server).send_info(world);
             }
         }
         None

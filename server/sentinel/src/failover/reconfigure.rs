@@ -59,13 +59,13 @@ impl Reconfiguration {
         world: &mut World,
     ) -> bool {
         self.skip_stuck_replicas(group, world);
-        let mut others: Vec<ReplicaId> = group.replicas().keys().copied().collect();
+        let mut others: Vec<ReplicaId> = group.replicas.keys().copied().collect();
         others.retain(|id| ServerId::Replica(*id) != self.promoted);
         let is_left = |id: &ReplicaId| {
             self.progress_of(*id) != Some(Reconf::Done)
                 && group.node(ServerId::Replica(*id)).is_up()
         };
-        let is_primary_left = group.primary().is_up() && !self.is_primary_told;
+        let is_primary_left = group.primary.is_up() && !self.is_primary_told;
         // End the failover if the new primary is down too, so that this sentinel can vote for the next one.
         let is_lost = !group.node(self.promoted).is_up();
         let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));

@@ -6,7 +6,7 @@ mod selection;
 
 use crate::address::Address;
 use crate::config::{PrimaryConfig, Settings};
-use crate::connections::{ConnectionKind, PendingRequest};
+use crate::connections::PendingRequest;
 use crate::hello::Announcement;
 use crate::ids::{NodeId, PrimaryId, ReplicaId, ServerId};
 use crate::node::{Node, Periods, note_sdown};
@@ -17,6 +17,7 @@ use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// The largest number of replicas per primary.
 const REPLICAS_MAX: usize = 1024;
@@ -40,69 +41,45 @@ impl Replica {
 /// A primary and its replicas.
 #[derive(Debug)]
 pub(crate) struct Group {
-    id: PrimaryId,
-    name: String,
-    settings: Settings,
-    primary: Node,
-    replicas: BTreeMap<ReplicaId, Replica>,
+    pub(crate) id: PrimaryId,
+    pub(crate) name: String,
+    /// Each node of the group shares these settings.
+    settings: Rc<Settings>,
+    pub(crate) primary: Node,
+    pub(crate) replicas: BTreeMap<ReplicaId, Replica>,
     /// The epoch of the failover that gave the primary its address. If sentinels disagree on the address, the newer
     /// epoch wins.
-    config_epoch: u64,
+    pub(crate) config_epoch: u64,
     /// When a restart of the primary was noticed; cleared by its next PONG. Used for
     /// `master-reboot-down-after-period`.
-    rebooted_at: Option<Micros>,
+    pub(crate) rebooted_at: Option<Micros>,
 }
 
 impl Group {
     /// A group without replicas, as the configuration file or SENTINEL MONITOR describes it.
     pub(crate) fn new(id: PrimaryId, config: &PrimaryConfig, now: Micros) -> Self {
         let node_id = NodeId::Server(id, ServerId::Primary);
+        let settings = Rc::new(config.settings.clone());
         Self {
             id,
             name: config.name.clone(),
-            settings: config.settings.clone(),
-            primary: Node::new(node_id, config.address.clone(), Role::Primary, now),
+            primary: Node::new(node_id, config.address.clone(), Some(settings.clone()), now),
+            settings,
             replicas: BTreeMap::new(),
             config_epoch: config.config_epoch,
             rebooted_at: None,
         }
     }
 
-    pub(crate) const fn id(&self) -> PrimaryId {
-        self.id
-    }
-
-    pub(crate) fn name(&self) -> &str {
-        &self.name
-    }
-
-    pub(crate) const fn settings(&self) -> &Settings {
+    pub(crate) fn settings(&self) -> &Settings {
         &self.settings
     }
 
     pub(crate) fn set_settings(&mut self, settings: Settings) {
-        self.settings = settings;
-    }
-
-    pub(crate) const fn config_epoch(&self) -> u64 {
-        self.config_epoch
-    }
-
-    pub(crate) const fn set_config_epoch(&mut self, epoch: u64) {
-        self.config_epoch = epoch;
-    }
-
-    /// Whether the primary has restarted and not answered a PING since.
-    pub(crate) const fn is_rebooting(&self) -> bool {
-        self.rebooted_at.is_some()
-    }
-
-    pub(crate) const fn primary(&self) -> &Node {
-        &self.primary
-    }
-
-    pub(crate) const fn replicas(&self) -> &BTreeMap<ReplicaId, Replica> {
-        &self.replicas
+        self.settings = Rc::new(settings);
+        for server in self.servers() {
+            self.node_mut(server).settings = Some(self.settings.clone());
+        }
     }
 
     /// The primary, then the replicas.
@@ -120,8 +97,8 @@ impl Group {
     /// The state of a server.
     ///
     /// # Panics
-    /// When `server` is an id from before the last [`Self::restart_at`]. That cannot normally happen: only
-    /// connections and the failover hold such ids, and that call ends both.
+    /// When `server` is an id from before the last [`Self::restart_at`]. Only connections and failovers store ids of
+    /// replicas, and both end when the group restarts.
     pub(crate) fn node(&self, server: ServerId) -> &Node {
         match server {
             ServerId::Primary => &self.primary,
@@ -129,22 +106,25 @@ impl Group {
         }
     }
 
-    fn node_mut(&mut self, server: ServerId) -> (&mut Node, Option<&Settings>) {
-        let node = match server {
+    pub(crate) fn node_mut(&mut self, server: ServerId) -> &mut Node {
+        match server {
             ServerId::Primary => &mut self.primary,
             ServerId::Replica(id) => {
                 let replica = self.replicas.get_mut(&id);
                 &mut replica.expect("replicas only go with `restart_at`").node
             }
-        };
-        (node, Some(&self.settings))
+        }
+    }
+
+    fn new_node(&self, server: ServerId, address: Address, now: Micros) -> Node {
+        let id = NodeId::Server(self.id, server);
+        Node::new(id, address, Some(self.settings.clone()), now)
     }
 
     /// Adds a replica that this sentinel does not know yet.
     pub(crate) fn add_replica(&mut self, id: ReplicaId, address: Address, now: Micros) {
-        let node_id = NodeId::Server(self.id, ServerId::Replica(id));
         let replica = Replica {
-            node: Node::new(node_id, address, Role::Replica, now),
+            node: self.new_node(ServerId::Replica(id), address, now),
             synced_run_id: None,
         };
         self.replicas.insert(id, replica);
@@ -169,8 +149,7 @@ impl Group {
     /// Forgets all servers, and watches the primary at `address`.
     pub(crate) fn restart_at(&mut self, address: Address, world: &mut World) {
         self.disconnect_all(world);
-        let node_id = NodeId::Server(self.id, ServerId::Primary);
-        self.primary = Node::new(node_id, address, Role::Primary, world.time());
+        self.primary = self.new_node(ServerId::Primary, address, world.time());
         self.replicas.clear();
         self.rebooted_at = None;
         world.file.note_change();
@@ -230,7 +209,6 @@ impl Group {
         self.emit_text(event, text, world);
     }
 
-    /// Emits an event with this text.
     pub(crate) fn emit_text(&self, event: LogEvent, text: String, world: &mut World) {
         world.announce_for(&self.name, &self.settings, event, text);
     }
@@ -258,7 +236,7 @@ impl Group {
 impl Group {
     /// The timing for monitoring a server. A replica is asked for INFO every second while `is_urgent`, or while it
     /// is disconnected from its primary.
-    fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
+    pub(crate) fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
         let usual = world.timers.info_period;
         let is_cut_off = self.node(server).server_info.primary_link_down_for;
         let info = match server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
@@ -275,23 +253,9 @@ impl Group {
     /// failover runs.
     pub(crate) fn maintain(&mut self, server: ServerId, is_urgent: bool, world: &mut World) {
         let periods = self.periods(server, is_urgent, world);
-        let (node, settings) = self.node_mut(server);
-        for event in node.keep_contact(periods, settings, world) {
+        for event in self.node_mut(server).keep_contact(periods, world) {
             self.emit(event, server, world);
         }
-    }
-
-    /// Sets up a connection to a server that has just opened, and sends the first commands.
-    pub(crate) fn greet_server(
-        &mut self,
-        server: ServerId,
-        kind: ConnectionKind,
-        is_urgent: bool,
-        world: &mut World,
-    ) {
-        let periods = self.periods(server, is_urgent, world);
-        let (node, settings) = self.node_mut(server);
-        node.greet(kind, periods, settings, world);
     }
 
     /// Builds the part of a hello message that describes this group, with the address of `primary` as its primary.
@@ -308,8 +272,8 @@ impl Group {
         let (node, period) = (self.node(to), world.timers.publish_period);
         if node.hello_sent_at.is_none_or(|at| world.since(at) > period) {
             let about = self.announcement(primary, world);
-            if node.publish_hello(&about, Some(&self.settings), world) {
-                self.node_mut(to).0.hello_sent_at = Some(world.time());
+            if node.publish_hello(&about, world) {
+                self.node_mut(to).hello_sent_at = Some(world.time());
             }
         }
     }
@@ -317,34 +281,15 @@ impl Group {
     /// Publishes a hello on all servers without waiting for the next period.
     pub(crate) fn send_hellos_now(&mut self, primary: ServerId, world: &mut World) {
         for server in self.servers() {
-            self.node_mut(server).0.hello_sent_at = None;
+            self.node_mut(server).hello_sent_at = None;
             self.send_hello(server, primary, world);
         }
     }
 
-    pub(crate) fn request_info(&mut self, server: ServerId, world: &mut World) {
-        let (node, settings) = self.node_mut(server);
-        node.send_info(settings, world);
-    }
-
     pub(crate) fn request_all_infos(&mut self, world: &mut World) {
         for server in self.servers() {
-            self.request_info(server, world);
+            self.node_mut(server).send_info(world);
         }
-    }
-
-    /// Sends a command, whose name is the first word; `false` if the server is not connected or too many replies are
-    /// pending.
-    pub(crate) fn send_to(
-        &self,
-        server: ServerId,
-        request: PendingRequest,
-        words: &[&str],
-        world: &mut World,
-    ) -> bool {
-        let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
-        let node = self.node(server);
-        node.send_command(request, words[0], &rest, Some(&self.settings), world)
     }
 
     /// Makes a server a replica of `target`, or a primary if `target` is `None`. The server also rewrites its
@@ -364,7 +309,7 @@ impl Group {
             }
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
-        let mut send = |request, words: &[&str]| self.send_to(server, request, words, world);
+        let mut send = |request, words: &[&str]| self.node(server).send(request, words, world);
         if self.uses_fencing() {
             // FAILOVER FENCE fails the transaction if the server is fenced for a newer epoch, so late commands of an
             // outdated leader have no effect.
@@ -378,7 +323,7 @@ impl Group {
             && send(ignored, &["CLIENT", "KILL", "TYPE", "normal"])
             && send(ignored, &["CLIENT", "KILL", "TYPE", "pubsub"])
             && send(PendingRequest::RoleChange, &["EXEC"]);
-        self.request_info(server, world);
+        self.node_mut(server).send_info(world);
         is_sent
     }
 }
@@ -387,8 +332,7 @@ impl Group {
 impl Group {
     /// Handles a server's reply to PING.
     pub(crate) fn apply_pong(&mut self, server: ServerId, value: &Value, world: &mut World) {
-        let (node, settings) = self.node_mut(server);
-        if node.on_pong(value, settings, world) && server == ServerId::Primary {
+        if self.node_mut(server).on_pong(value, world) && server == ServerId::Primary {
             self.rebooted_at = None;
         }
     }
@@ -396,7 +340,7 @@ impl Group {
     /// Applies a server's reply to INFO: notes restarts, changed roles and new replicas. Returns `false` if the
     /// reply is an error.
     pub(crate) fn apply_info(&mut self, server: ServerId, value: Value, world: &mut World) -> bool {
-        let (node, _) = self.node_mut(server);
+        let node = self.node_mut(server);
         let Some(changes) = node.store_info(value, world.time()) else {
             return false;
         };
@@ -446,13 +390,13 @@ impl Group {
     pub(crate) fn check_servers_down(&mut self, world: &mut World) {
         let (settings, primary) = (&self.settings, &self.primary);
         let down_after = settings.down_after;
-        let infos = Micros(world.timers.info_period.0.saturating_mul(2));
+        let infos = world.timers.info_period.times(2);
         let is_demoted = primary.role == Role::Replica
             && world.since(primary.role_since) > down_after.plus(infos);
         let is_late = |at| world.since(at) > settings.reboot_down_after;
         let is_primary_unfit = is_demoted || self.rebooted_at.is_some_and(is_late);
         for server in self.servers() {
-            let (node, _) = self.node_mut(server);
+            let node = self.node_mut(server);
             let is_down = node.unanswered_for(world) > down_after
                 || (server == ServerId::Primary && is_primary_unfit);
             if let Some(event) = note_sdown(&mut node.sdown_since, is_down, world.time()) {

@@ -14,15 +14,15 @@ impl Group {
     /// Whether the primary is up and can pass on its role with FAILOVER TO. Always false if the group uses FAILOVER
     /// FENCE.
     pub(crate) fn can_hand_over(&self, world: &World) -> bool {
-        let silence_max = world.timers.ping_period.0.saturating_mul(SILENT_PINGS);
+        let silence_max = world.timers.ping_period.times(SILENT_PINGS);
         self.primary.is_up()
-            && world.since(self.primary.last_valid_reply_at).0 <= silence_max
+            && world.since(self.primary.last_valid_reply_at) <= silence_max
             && self.primary.is_connected(world)
             && !self.uses_fencing()
     }
 
     /// The best replica to promote now. If a client has requested the failover and the primary still works, only
-    /// replicas connected to the primary qualify, because the others lack its latest writes.
+    /// replicas connected to the primary qualify, because a disconnected replica lacks the latest writes.
     pub(crate) fn best_replica(&self, is_requested: bool, world: &World) -> Option<ReplicaId> {
         let selector = ReplicaSelector {
             now: world.time(),
@@ -88,30 +88,25 @@ impl ReplicaSelector<'_> {
     /// Whether a replica may be promoted: it answers PING, its INFO is recent, its priority is not 0, and it
     /// was connected to the primary until that went down.
     fn is_eligible(self, group: &Group, replica: &Replica) -> bool {
-        let node = &replica.node;
-        let times = |span: Micros, by: u64| Micros(span.0.saturating_mul(by));
+        let (node, info) = (&replica.node, &replica.node.server_info);
         let down_for = self.down_for(group);
+        let silence_max = self.timers.ping_period.times(SILENT_PINGS);
         let info_age_max = match down_for {
             Some(_) => Micros::from_secs(5),
-            None => times(self.timers.info_period, 3),
+            None => self.timers.info_period.times(3),
         };
-        let apart_max = down_for
-            .unwrap_or_default()
-            .plus(times(group.settings.down_after, 10));
-        let is_well = node.sdown_since.is_none()
-            && self.now.minus(node.last_valid_reply_at)
-                <= times(self.timers.ping_period, SILENT_PINGS);
-        let is_known = node
-            .info_received_at
-            .is_some_and(|at| self.now.minus(at) <= info_age_max);
-        let was_near = match self.is_primary_serving {
-            true => node.server_info.is_primary_link_up,
-            false => node
-                .server_info
-                .primary_link_down_for
-                .is_none_or(|apart| apart <= apart_max),
+        let is_recent = |at| self.now.minus(at) <= info_age_max;
+        let tolerance = group.settings.down_after.times(10);
+        let apart_max = down_for.unwrap_or_default().plus(tolerance);
+        let was_connected = match self.is_primary_serving {
+            true => info.is_primary_link_up,
+            false => info.primary_link_down_for.unwrap_or_default() <= apart_max,
         };
-        is_well && is_known && was_near && node.server_info.priority > 0
+        node.is_up()
+            && self.now.minus(node.last_valid_reply_at) <= silence_max
+            && node.info_received_at.is_some_and(is_recent)
+            && was_connected
+            && info.priority > 0
     }
 
     /// The best eligible replica among those that are `usable`: lowest priority number, then highest offset, then
@@ -121,14 +116,9 @@ impl ReplicaSelector<'_> {
         let eligible =
             all.filter(|(_, replica)| is_usable(replica) && self.is_eligible(group, replica));
         let best = eligible.min_by_key(|(_, replica)| {
-            let server_info = &replica.node.server_info;
-            let name = server_info.run_id.to_ascii_lowercase();
-            (
-                server_info.priority,
-                Reverse(server_info.offset),
-                name.is_empty(),
-                name,
-            )
+            let info = &replica.node.server_info;
+            let name = info.run_id.to_ascii_lowercase();
+            (info.priority, Reverse(info.offset), name.is_empty(), name)
         });
         best.map(|(id, _)| *id)
     }
@@ -158,7 +148,7 @@ mod tests {
         for (number, server_info) in (2..).zip(reports) {
             let id = ReplicaId(u64::from(number));
             group.add_replica(id, address(number), NOW);
-            let (node, _) = group.node_mut(ServerId::Replica(id));
+            let node = group.node_mut(ServerId::Replica(id));
             node.server_info = server_info.clone();
             node.info_received_at = Some(NOW);
         }

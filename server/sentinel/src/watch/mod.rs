@@ -1,38 +1,33 @@
 //! Monitors one primary. It combines three parts, and decides in which order they act: the `Group` of the servers,
-//! the `Election` among the sentinels, and the `Failover`.
+//! the `Election` among the sentinels, and the `Attempt` of a failover.
 
+mod attempts;
 mod repair;
 
 use crate::address::Address;
-use crate::config::{PrimaryConfig, Settings};
+use crate::config::PrimaryConfig;
 use crate::connections::{ConnectionKind, PendingRequest};
 use crate::election::{Election, Urgency};
-use crate::failover::{Attempt, Cause, Failover, Promotion};
+use crate::failover::{Attempt, FollowUp};
 use crate::group::Group;
 use crate::hello::Announcement;
 use crate::ids::{PeerId, PrimaryId, ReplicaId, ServerId};
 use crate::peers::{Peer, Peers};
 use crate::world::World;
-use dovetail_base::Micros;
+use attempts::NextAttempt;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
-
-/// The work that the watcher must do after a server's reply.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum FollowUp {
-    Nothing,
-    /// At the end of the turn, check again whether the primary is down and whether a failover can advance.
-    Review,
-    /// Save the configuration file, call [`Watch::announce_promotion`], then check the primary's state again.
-    Save(Promotion),
-}
 
 /// Everything that a sentinel knows about one primary.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    group: Group,
-    election: Election,
-    failover: Failover,
+    pub(crate) group: Group,
+    pub(crate) election: Election,
+    /// The failover that this sentinel is running for the primary, if there is one.
+    pub(crate) attempt: Option<Attempt>,
+    /// The epoch of this sentinel's latest attempt.
+    attempt_epoch: u64,
+    next_attempt: NextAttempt,
 }
 
 impl Watch {
@@ -52,31 +47,15 @@ impl Watch {
         Self {
             group,
             election,
-            failover: Failover::default(),
+            attempt: None,
+            attempt_epoch: 0,
+            next_attempt: NextAttempt::NOW,
         }
-    }
-
-    pub(crate) const fn group(&self) -> &Group {
-        &self.group
-    }
-
-    pub(crate) const fn election(&self) -> &Election {
-        &self.election
-    }
-
-    /// Gives mutable access to the election, to record other sentinels' down reports and this sentinel's vote.
-    pub(crate) const fn election_mut(&mut self) -> &mut Election {
-        &mut self.election
-    }
-
-    /// The failover attempt that this sentinel is running for the primary, if there is one.
-    pub(crate) const fn running_failover(&self) -> Option<&Attempt> {
-        self.failover.attempt()
     }
 
     /// The server to which clients are sent: the promoted replica, once there is one.
     pub(crate) fn current_primary(&self) -> ServerId {
-        let promoted = self.failover.attempt().and_then(Attempt::promoted);
+        let promoted = self.attempt.as_ref().and_then(Attempt::promoted);
         promoted.map_or(ServerId::Primary, ServerId::Replica)
     }
 
@@ -89,26 +68,22 @@ impl Watch {
     pub(crate) fn to_config(&self, peers: &Peers) -> PrimaryConfig {
         let (group, address) = (&self.group, self.current_address());
         let others = group.nodes().map(|node| &node.address);
-        let voters = self.election.views().keys().map(|id| &peers.by_id()[id]);
+        let voters = self.election.views.keys().map(|id| &peers.by_id()[id]);
         let entry = |peer: &Peer| (peer.run_id.clone(), peer.node.address.clone());
         PrimaryConfig {
-            name: group.name().to_owned(),
+            name: group.name.clone(),
             address: address.clone(),
             settings: group.settings().clone(),
-            config_epoch: group.config_epoch(),
-            leader_epoch: self.election.own_vote().epoch,
+            config_epoch: group.config_epoch,
+            leader_epoch: self.election.own_vote.epoch,
             replicas: others.filter(|it| *it != address).cloned().collect(),
             peers: voters.map(entry).collect(),
         }
     }
 
-    pub(crate) fn configure(&mut self, settings: Settings) {
-        self.group.set_settings(settings);
-    }
-
     /// Whether the primary is objectively down or a failover runs, so that a replica may have to be selected soon.
     fn is_urgent(&self) -> bool {
-        self.election.odown_since().is_some() || self.failover.attempt().is_some()
+        self.election.odown_since.is_some() || self.attempt.is_some()
     }
 
     /// Keeps contact with the servers, and sends the hellos that are due.
@@ -130,10 +105,10 @@ impl Watch {
         kind: ConnectionKind,
         world: &mut World,
     ) {
-        let (is_urgent, primary) = (self.is_urgent(), self.current_primary());
-        self.group.greet_server(server, kind, is_urgent, world);
+        let periods = self.group.periods(server, self.is_urgent(), world);
+        self.group.node_mut(server).greet(kind, periods, world);
         if kind == ConnectionKind::Commands {
-            self.group.send_hello(server, primary, world);
+            self.group.send_hello(server, self.current_primary(), world);
         }
     }
 
@@ -149,93 +124,41 @@ impl Watch {
         if request.logs_errors() {
             group.node(server).log_refusal(&value, world);
         }
-        match (request, server) {
-            (PendingRequest::Ping, _) => group.apply_pong(server, &value, world),
+        let result = match (request, &mut self.attempt) {
+            (PendingRequest::Ping, _) => {
+                group.apply_pong(server, &value, world);
+                Ok(FollowUp::Nothing)
+            }
             (PendingRequest::Info, _) => return self.on_info_reply(server, value, world),
-            (PendingRequest::Fence(epoch), ServerId::Replica(id))
-                if self.failover.on_fence_reply(id, epoch, &value) =>
-            {
-                return FollowUp::Review;
-            }
-            (PendingRequest::Handover(epoch), _) => {
-                self.failover.on_handover_reply(epoch, &value, group, world);
-            }
-            _ => {}
-        }
-        FollowUp::Nothing
+            (_, Some(attempt)) => attempt.follow_reply(server, request, &value, group, world),
+            (_, None) => Ok(FollowUp::Nothing),
+        };
+        result.unwrap_or_else(|abort| {
+            self.end_attempt(abort, world);
+            FollowUp::Nothing
+        })
     }
 
     fn on_info_reply(&mut self, server: ServerId, value: Value, world: &mut World) -> FollowUp {
         if !self.group.apply_info(server, value, world) {
             return FollowUp::Nothing;
         }
-        if world.tilt.is_on() {
-            return FollowUp::Review;
+        match &mut self.attempt {
+            _ if world.tilt.is_on() => {}
+            None => self.repair(server, world),
+            Some(attempt) => match attempt.follow_info(server, &mut self.group, world) {
+                Ok(follow_up) => return follow_up,
+                Err(abort) => self.end_attempt(abort, world),
+            },
         }
-        if self.failover.attempt().is_none() {
-            self.repair(server, world);
-        }
-        let promotion = self.failover.on_info(server, &mut self.group, world);
-        promotion.map_or(FollowUp::Review, FollowUp::Save)
-    }
-
-    /// Tells servers, scripts and other sentinels of a promotion that is in the configuration file.
-    pub(crate) fn announce_promotion(
-        &mut self,
-        promotion: Promotion,
-        peers: &Peers,
-        world: &mut World,
-    ) {
-        let (primary, group) = (self.current_primary(), &mut self.group);
-        self.failover.on_promotion_saved(promotion, group, world);
-        group.send_hellos_now(primary, world);
-        let about = group.announcement(primary, world);
-        self.election
-            .send_hellos(&about, Urgency::Now, peers, world);
-    }
-
-    /// Updates which servers and sentinels are down. Returns whether a failover must begin.
-    pub(crate) fn detect_failure(&mut self, peers: &Peers, world: &mut World) -> bool {
-        self.group.check_servers_down(world);
-        self.election.check_voters_down(&self.group, peers, world);
-        self.election.check_objectively_down(&self.group, world);
-        self.election.odown_since().is_some() && self.failover.may_begin(&self.group, world)
-    }
-
-    /// Begins a failover in a new epoch. This sentinel must then vote for itself, or call [`Self::cancel_failover`].
-    pub(crate) fn run_for_leader(&mut self, cause: Cause, world: &mut World) {
-        self.election.forget_votes();
-        self.failover.begin(cause, &mut self.group, world);
-    }
-
-    pub(crate) fn cancel_failover(&mut self, world: &mut World) {
-        self.failover.cancel(&self.group, world);
-    }
-
-    /// Announces a vote that is saved in the configuration file. A vote for another sentinel delays this sentinel's
-    /// next attempt, counted from `attempt_at`.
-    pub(crate) fn announce_vote(&mut self, candidate: &str, attempt_at: Micros, world: &mut World) {
-        let text = format!("{candidate} {}", self.election.own_vote().epoch);
-        let event = log_event::PLUS_VOTE_FOR_LEADER;
-        self.group.emit_text(event, text, world);
-        if candidate != world.id {
-            self.failover.give_way(attempt_at);
-        }
+        FollowUp::Review
     }
 
     /// Asks the other sentinels whether the primary is down, and during a failover for their votes.
     pub(crate) fn ask_peers(&mut self, urgency: Urgency, peers: &Peers, world: &mut World) {
-        let (is_candidate, group) = (self.failover.attempt().is_some(), &self.group);
+        let (is_candidate, group) = (self.attempt.is_some(), &self.group);
         self.election
             .ask_voters(is_candidate, urgency, group, peers, world);
-    }
-
-    /// Advances a failover as far as possible now.
-    pub(crate) fn advance_failover(&mut self, peers: &Peers, world: &mut World) {
-        let (group, election) = (&mut self.group, &self.election);
-        if let Some(address) = self.failover.advance(group, election, peers, world) {
-            self.switch_primary(&address, world);
-        }
     }
 
     /// Switches to the primary named in another sentinel's hello, if the hello has a newer configuration epoch, or
@@ -249,8 +172,8 @@ impl Watch {
     ) {
         self.election.note_voter(from, world.time());
         let to = &about.address;
-        if about.config_epoch > self.group.config_epoch() {
-            self.group.set_config_epoch(about.config_epoch);
+        if about.config_epoch > self.group.config_epoch {
+            self.group.config_epoch = about.config_epoch;
             world.file.note_change();
             if !world.is_same(self.current_address(), to) {
                 let event = log_event::PLUS_CONFIG_UPDATE_FROM;
@@ -265,28 +188,22 @@ impl Watch {
     }
 
     /// Whether the configured primary is in fact a replica of `address`, which another sentinel takes for the
-    /// primary. Without this check, the two would never agree. Always false once a failover has chosen the address.
+    /// primary. Without this check, the two sentinels would never agree. Always false once a failover has chosen the
+    /// address.
     fn watches_replica_of(&self, address: &Address, world: &World) -> bool {
-        let node = self.group.primary();
-        self.group.config_epoch() == 0
-            && self.failover.attempt().is_none()
+        let node = &self.group.primary;
+        self.group.config_epoch == 0
+            && self.attempt.is_none()
             && !node.was_primary
             && node.server_info.is_primary_link_up
             && node.follows(address, world)
             && world.may_watch(address)
     }
 
-    fn switch_primary(&mut self, to: &Address, world: &mut World) {
-        self.failover.start_over();
-        self.election.forget_reports();
-        self.group.switch_to(to, world);
-    }
-
     /// Forgets the replicas and the sentinels, to discover them again.
     pub(crate) fn rediscover(&mut self, world: &mut World) {
         self.group.restart_at(self.current_address().clone(), world);
-        self.failover.start_over();
-        self.election.forget_reports();
+        self.start_over();
         self.election.forget_voters();
         let event = log_event::PLUS_RESET_MASTER;
         self.group.emit(event, ServerId::Primary, world);
@@ -294,8 +211,8 @@ impl Watch {
 
     /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.
     pub(crate) fn check_epochs(&self, epoch: u64) {
-        let (name, config_epoch) = (self.group.name(), self.group.config_epoch());
-        let (voted, attempted) = (self.election.own_vote().epoch, self.failover.last_epoch());
+        let (name, config_epoch) = (&self.group.name, self.group.config_epoch);
+        let (voted, attempted) = (self.election.own_vote.epoch, self.attempt_epoch);
         assert!(
             voted <= epoch,
             "this sentinel has voted about {name} in epoch {voted}, but its own epoch is {epoch}: its next \

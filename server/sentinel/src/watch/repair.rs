@@ -27,9 +27,9 @@ impl Watch {
             }
             return;
         };
-        let wait = world.timers.publish_period.0.saturating_mul(REPAIR_HELLOS);
-        let has_settled_role = node.is_up() && world.since(node.role_since).0 > wait;
-        let replica = &group.replicas()[&id];
+        let wait = world.timers.publish_period.times(REPAIR_HELLOS);
+        let has_settled_role = node.is_up() && world.since(node.role_since) > wait;
+        let replica = &group.replicas[&id];
         let may_redirect = group.may_redirect(replica, world);
         let needs_fix = match group.is_with_primary(replica, world) {
             true => is_fenced,
@@ -49,19 +49,19 @@ impl Watch {
     /// Whether it is safe to point replicas at the primary: it is up, a recent INFO confirms its role, and no other
     /// sentinel is likely to be running a failover.
     fn is_primary_stable(&self, world: &World) -> bool {
-        let node = self.group.primary();
-        let is_recent = |at| world.since(at).0 < world.timers.info_period.0.saturating_mul(2);
+        let node = &self.group.primary;
+        let is_recent = |at| world.since(at) < world.timers.info_period.times(2);
         node.is_up()
-            && self.election.odown_since().is_none()
+            && self.election.odown_since.is_none()
             && node.info_received_at.is_some_and(is_recent)
             && node.role == Role::Primary
-            && !self.failover.may_run_elsewhere(&self.group, world)
+            && !self.may_run_elsewhere(world)
     }
 
     /// Whether this sentinel may reconfigure a server. It may if the server is fenced for this sentinel's last
     /// failover, or if its replication state has not changed for longer than `failover-timeout`.
     fn may_repair(&self, node: &Node, world: &World) -> bool {
-        node.server_info.fenced_epoch == Some(self.failover.last_epoch())
+        node.server_info.fenced_epoch == Some(self.attempt_epoch)
             || world.since(node.unchanged_since) > self.group.settings().failover_timeout
     }
 }

@@ -22,7 +22,7 @@ impl Watcher {
         let Some(watch) = self.by_name(hello.primary.name.as_bytes()) else {
             return;
         };
-        let id = watch.group().id();
+        let id = watch.group.id;
         let Some(peer) = self.register_peer(id, &hello) else {
             return;
         };
@@ -42,7 +42,7 @@ impl Watcher {
             // A new run id at a known address: that sentinel has lost its configuration file. Forget its old id.
             self.remove_peer(other);
         }
-        let views = self.watches[&id].election().views();
+        let views = &self.watches[&id].election.views;
         if known.is_some_and(|peer| views.contains_key(&peer)) {
             return known;
         }
@@ -52,8 +52,8 @@ impl Watcher {
         let world = &mut self.world;
         let peer = self.peers.find_or_add(hello.run_id, &hello.address, world);
         let (watch, peers, world) = self.parts(id);
-        watch.election_mut().note_voter(peer, world.time());
-        let group = watch.group();
+        watch.election.note_voter(peer, world.time());
+        let group = &watch.group;
         group.emit_about_peer(log_event::PLUS_SENTINEL, &peers.by_id()[&peer], world);
         world.file.note_change();
         self.maintain_peer(peer);
@@ -73,7 +73,7 @@ impl Watcher {
         for watch in self.watches.values().filter(|it| is_shared(it, peer)) {
             let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;
             watch
-                .group()
+                .group
                 .emit_with(event, ServerId::Primary, &more, world);
         }
         world.file.note_change();
@@ -83,14 +83,14 @@ impl Watcher {
     fn remove_peer(&mut self, peer: PeerId) {
         self.emit_for_peer(log_event::PLUS_SENTINEL_INVALID_ADDR, peer);
         for watch in self.watches.values_mut() {
-            watch.election_mut().remove_voter(peer);
+            watch.election.views.remove(&peer);
         }
         self.remove_idle_peers();
     }
 
     /// All other sentinels that watch at least one of this sentinel's primaries.
     pub(super) fn all_voters(&self) -> BTreeSet<PeerId> {
-        let views = self.watches.values().map(|it| it.election().views());
+        let views = self.watches.values().map(|it| &it.election.views);
         views.flat_map(|views| views.keys().copied()).collect()
     }
 
@@ -109,7 +109,7 @@ impl Watcher {
     /// watch.
     pub(super) fn periods_of(&self, peer: PeerId) -> Periods {
         let shared = self.shared_with(peer);
-        let shortest = shared.map(|it| it.group().settings().down_after).min();
+        let shortest = shared.map(|it| it.group.settings().down_after).min();
         Periods {
             down_after: shortest.unwrap_or(self.world.timers.down_after),
             info: None,
@@ -120,7 +120,7 @@ impl Watcher {
     pub(super) fn maintain_peer(&mut self, peer: PeerId) {
         let periods = self.periods_of(peer);
         if let Some(node) = self.peers.node_of(peer) {
-            for event in node.keep_contact(periods, None, &mut self.world) {
+            for event in node.keep_contact(periods, &mut self.world) {
                 self.emit_for_peer(event, peer);
             }
         }
@@ -130,11 +130,11 @@ impl Watcher {
     fn emit_for_peer(&mut self, event: LogEvent, id: PeerId) {
         let peer = &self.peers.by_id()[&id];
         for watch in self.watches.values().filter(|it| is_shared(it, id)) {
-            watch.group().emit_about_peer(event, peer, &mut self.world);
+            watch.group.emit_about_peer(event, peer, &mut self.world);
         }
     }
 }
 
 fn is_shared(watch: &Watch, peer: PeerId) -> bool {
-    watch.election().views().contains_key(&peer)
+    watch.election.views.contains_key(&peer)
 }

@@ -10,9 +10,9 @@ mod discovery;
 mod replies;
 
 use crate::address::Address;
-use crate::config::{Config, Options, PrimaryConfig, Settings, State};
+use crate::config::{Config, Options, PrimaryConfig, Settings};
 use crate::election::{Urgency, Vote};
-use crate::failover::{Cause, soon};
+use crate::failover::{Abort, Cause, Retry};
 use crate::ids::{PrimaryId, ServerId};
 use crate::peers::Peers;
 use crate::watch::Watch;
@@ -30,11 +30,12 @@ const TICKS_PER_SECOND_MIN: u64 = 10;
 pub(crate) struct Watcher {
     pub(crate) world: World,
     watches: BTreeMap<PrimaryId, Watch>,
-    peers: Peers,
+    pub(crate) peers: Peers,
     /// The primaries whose state has changed. The end of the turn checks whether they are down or need a failover.
     to_review: BTreeSet<PrimaryId>,
-    next_tick_at: Micros,
-    has_stopped: bool,
+    /// The time of the next periodic tick. The event loop must wake up by then.
+    pub(crate) next_tick_at: Micros,
+    pub(crate) has_stopped: bool,
 }
 
 /// Startup, the work of each turn, and shutdown.
@@ -51,7 +52,7 @@ impl Watcher {
         };
         for primary in &config.watched {
             let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.world);
-            watcher.watches.insert(watch.group().id(), watch);
+            watcher.watches.insert(watch.group.id, watch);
         }
         watcher
     }
@@ -66,15 +67,11 @@ impl Watcher {
         }
     }
 
-    /// The time of the next periodic tick. The event loop must wake up by then.
-    pub(crate) const fn next_tick_at(&self) -> Micros {
-        self.next_tick_at
-    }
-
     /// Ends a turn: runs the periodic tick if due, reviews the primaries whose state has changed, and saves the
     /// state.
     pub(crate) fn finish_turn(&mut self) {
-        self.world.connections.forget_failed();
+        // Remove the connections that the poller could not start. Their nodes try again later.
+        while self.world.connections.outbound.next_failed().is_some() {}
         if self.world.time() >= self.next_tick_at {
             self.tick();
         }
@@ -90,7 +87,7 @@ impl Watcher {
 
     /// Runs 10 to 19 times a second: handles signals and scripts, and sends the PING, INFO and hellos that are due.
     fn tick(&mut self) {
-        let rate = TICKS_PER_SECOND_MIN + self.world.random_below(TICKS_PER_SECOND_MIN);
+        let rate = TICKS_PER_SECOND_MIN + self.world.rng.below(TICKS_PER_SECOND_MIN);
         self.next_tick_at = self.world.time().plus(Micros(1_000_000 / rate));
         if !self.world.host.notices().is_empty() {
             self.shut_down();
@@ -126,13 +123,14 @@ impl Watcher {
     /// Begins a failover, and votes for this sentinel. Returns `false` if the vote cannot be written to disk.
     fn elect(&mut self, id: PrimaryId, cause: Cause) -> bool {
         let (watch, _, world) = self.parts(id);
-        watch.run_for_leader(cause, world);
+        watch.begin_attempt(cause, world);
         let (own_id, epoch) = (world.id.clone(), world.epoch());
         let vote = self.vote(id, &own_id, epoch);
         let has_voted = vote.epoch == epoch && vote.candidate == Some(own_id);
         if !has_voted {
             let (watch, _, world) = self.parts(id);
-            watch.cancel_failover(world);
+            let abort = Abort(log_event::MINUS_ABORT_NOT_ELECTED, Retry::Late);
+            watch.end_attempt(abort, world);
         }
         has_voted
     }
@@ -142,24 +140,24 @@ impl Watcher {
     pub(crate) fn vote(&mut self, id: PrimaryId, candidate: &str, epoch: u64) -> Vote {
         let (watch, _, world) = self.parts(id);
         world.adopt_epoch(epoch);
-        let attempt_at = soon(world);
-        if let Some(before) = watch.election_mut().cast(candidate, epoch, world) {
+        let attempt_at = world.soon();
+        if let Some(before) = watch.election.cast(candidate, epoch, world) {
             let is_saved = self.save_state();
             let (watch, _, world) = self.parts(id);
             match is_saved {
                 true => watch.announce_vote(candidate, attempt_at, world),
                 // The vote is not on disk, so withdraw it: after a restart this sentinel could vote again in this
                 // epoch.
-                false => watch.election_mut().withdraw(before),
+                false => watch.election.own_vote = before,
             }
         }
-        self.watches[&id].election().own_vote().clone()
+        self.watches[&id].election.own_vote.clone()
     }
 
     /// Writes the configuration file; returns whether that succeeded. After a failure, later turns try again.
     pub(crate) fn save_state(&mut self) -> bool {
         let (watches, world) = (self.watches.values(), &mut self.world);
-        let state = State {
+        let state = Config {
             options: world.options.clone(),
             id: Some(world.id.clone()),
             epoch: world.epoch(),
@@ -183,14 +181,10 @@ impl Watcher {
         self.world.host.log(log_event::STOPPED, line);
     }
 
-    pub(crate) const fn has_stopped(&self) -> bool {
-        self.has_stopped
-    }
-
     /// Asserts the invariants that hold between two turns. That an epoch has only one leader involves several
     /// sentinels, so the simulation checks that instead.
     pub(crate) fn check_invariants(&self) {
-        self.world.connections.check();
+        self.world.connections.outbound.check();
         for watch in self.watches.values() {
             watch.check_epochs(self.world.epoch());
         }
@@ -207,14 +201,10 @@ impl Watcher {
         self.watches.values()
     }
 
-    pub(crate) const fn peers(&self) -> &Peers {
-        &self.peers
-    }
-
     /// The watch of the primary called `name`.
     pub(crate) fn by_name(&self, name: &[u8]) -> Option<&Watch> {
         let mut all = self.watches.values();
-        all.find(|watch| watch.group().name().as_bytes() == name)
+        all.find(|watch| watch.group.name.as_bytes() == name)
     }
 
     /// The watch of the primary at `address`. Returns `None` while a new hostname is still being resolved.
@@ -223,20 +213,20 @@ impl Watcher {
             let _known_later = self.world.resolve_host(address);
         }
         let mut all = self.watches.values();
-        all.find(|it| self.world.is_same(&it.group().primary().address, address))
+        all.find(|it| self.world.is_same(&it.group.primary.address, address))
     }
 
     /// Starts watching a primary.
     pub(crate) fn add_watch(&mut self, config: &PrimaryConfig) {
         let watch = Watch::new(config, &mut self.peers, &mut self.world);
         announce_monitored(&watch, &mut self.world);
-        self.watches.insert(watch.group().id(), watch);
+        self.watches.insert(watch.group.id, watch);
     }
 
     /// Stops watching a primary: closes its connections and forgets its state.
     pub(crate) fn remove_watch(&mut self, id: PrimaryId) {
         let (watch, _, world) = self.parts(id);
-        let group = watch.group();
+        let group = &watch.group;
         group.emit(log_event::MINUS_MONITOR, ServerId::Primary, world);
         group.disconnect_all(world);
         self.watches.remove(&id);
@@ -258,8 +248,8 @@ impl Watcher {
         changes: &[String],
     ) {
         let (watch, _, world) = self.parts(id);
-        watch.configure(settings);
-        let group = watch.group();
+        let group = &mut watch.group;
+        group.set_settings(settings);
         for change in changes {
             group.emit_with(log_event::PLUS_SET, ServerId::Primary, change, world);
         }
@@ -286,7 +276,7 @@ impl Watcher {
 
 /// Emits `+monitor` for a primary that this sentinel has started to watch.
 fn announce_monitored(watch: &Watch, world: &mut World) {
-    let group = watch.group();
+    let group = &watch.group;
     let more = format!(" quorum {}", group.settings().quorum);
     group.emit_with(log_event::PLUS_MONITOR, ServerId::Primary, &more, world);
 }

@@ -1,9 +1,9 @@
 //! Dispatches the events on the connections to servers and other sentinels.
 
 use super::Watcher;
-use crate::connections::{ConnectionEvent, PendingRequest};
+use crate::connections::{Arrival, PendingRequest};
+use crate::failover::FollowUp;
 use crate::ids::{NodeId, PeerId};
-use crate::watch::FollowUp;
 use dovetail_base::ConnId;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
@@ -20,18 +20,18 @@ impl Watcher {
             | Event::EndOfInput { conn }
             | Event::Closed { conn, .. }
             | Event::Stalled { conn, .. }
-            | Event::Drained { conn } => connections.ticket_of(*conn),
+            | Event::Drained { conn } => connections.outbound.ticket_of(*conn),
             _ => None,
         };
         match (event, ticket) {
             (Event::Connected { conn, result }, _) => match result {
                 Ok(()) => self.on_connected(conn),
-                Err(_) => connections.on_closed(conn),
+                Err(_) => drop(connections.outbound.on_closed(conn)),
             },
             (event, None) => return Some(event),
             (Event::Received { bytes, .. }, Some(ticket)) => self.on_received(ticket, bytes),
             (Event::EndOfInput { .. }, ticket) => connections.close_now(ticket),
-            (Event::Closed { conn, .. }, _) => connections.on_closed(conn),
+            (Event::Closed { conn, .. }, _) => drop(connections.outbound.on_closed(conn)),
             // Events about unsent output need no handling: the limit on pending commands keeps that output small.
             _ => {}
         }
@@ -48,7 +48,7 @@ impl Watcher {
             Some((NodeId::Peer(peer), kind)) => {
                 let periods = self.periods_of(peer);
                 if let Some(node) = self.peers.node_of(peer) {
-                    node.greet(kind, periods, None, &mut self.world);
+                    node.greet(kind, periods, &mut self.world);
                 }
             }
             None => {}
@@ -60,11 +60,8 @@ impl Watcher {
         let now = self.world.time();
         self.world.connections.on_bytes(ticket, bytes, now);
         loop {
-            match self.world.connections.next_event(ticket) {
-                Ok(Some((from, ConnectionEvent::Reply(request, value)))) => {
-                    self.on_reply(from, request, value);
-                }
-                Ok(Some((_, ConnectionEvent::Message(value)))) => self.on_message(&value),
+            match self.world.connections.next_arrival(ticket) {
+                Ok(Some(arrival)) => self.on_arrival(arrival),
                 Ok(None) => return,
                 Err(why) => {
                     let line = format!("Closing a connection to an instance: {why}");
@@ -75,19 +72,22 @@ impl Watcher {
         }
     }
 
-    fn on_reply(&mut self, from: NodeId, request: PendingRequest, value: Value) {
-        let (id, server) = match from {
+    fn on_arrival(&mut self, arrival: Arrival) {
+        let Some(request) = arrival.request else {
+            return self.on_message(&arrival.value);
+        };
+        let (id, server) = match arrival.from {
             NodeId::Server(id, server) => (id, server),
-            NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &value),
+            NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &arrival.value),
         };
         let (watch, _, world) = self.parts(id);
-        match watch.on_server_reply(server, request, value, world) {
+        match watch.on_server_reply(server, request, arrival.value, world) {
             FollowUp::Nothing => return,
             FollowUp::Review => {}
-            FollowUp::Save(promotion) => {
+            FollowUp::SavePromotion => {
                 self.save_state();
                 let (watch, peers, world) = self.parts(id);
-                watch.announce_promotion(promotion, peers, world);
+                watch.announce_promotion(peers, world);
             }
         }
         self.to_review.insert(id);
@@ -96,11 +96,11 @@ impl Watcher {
     fn on_peer_reply(&mut self, peer: PeerId, request: PendingRequest, value: &Value) {
         let world = &mut self.world;
         match (request, self.peers.node_of(peer)) {
-            (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, None, world),
+            (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, world),
             (PendingRequest::Auth, Some(node)) => node.log_refusal(value, world),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
-                let election = self.watches.get_mut(&id).map(|watch| watch.election_mut());
+                let election = self.watches.get_mut(&id).map(|watch| &mut watch.election);
                 if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, world)) {
                     self.to_review.insert(id);
                 }
@@ -109,7 +109,7 @@ impl Watcher {
         }
     }
 
-    /// Handles a pub/sub message from a watched server.
+    /// Handles a pub/sub message from a watched server. Ignores other values, such as the reply to SUBSCRIBE.
     fn on_message(&mut self, value: &Value) {
         if let Value::Array(words) | Value::Push(words) = value
             && let [Value::Bulk(kind), Value::Bulk(_), Value::Bulk(text)] = &words[..]

@@ -11,23 +11,19 @@ mod report;
 mod snapshot;
 
 use super::check::{FileType, detect_type, manifest_at};
+use super::repair::io_error;
 use super::report::{Status, Unreadable};
 use super::source::SourceFile;
 use dovetail_dataset::rdb::{Format, RdbError, RdbErrorKind};
 use output::Output;
-use report::Contents;
-use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 /// The input, output and options of a conversion.
 #[derive(Debug)]
 pub(crate) struct Request<'r> {
-    /// The snapshot, log, manifest or folder to read.
     pub(crate) input: &'r Path,
-    /// The file or folder to write.
     pub(crate) output: &'r Path,
-    /// The format of the output.
     pub(crate) format: Format,
     /// Whether data that the format cannot store may be left out.
     pub(crate) allows_loss: bool,
@@ -39,94 +35,71 @@ pub(crate) struct Request<'r> {
 
 /// Why a conversion produced no output.
 #[derive(Debug)]
-pub(crate) enum ConvertError {
-    /// A file or folder already exists at the output path.
-    Exists(PathBuf),
-    /// The input cannot be read.
-    Input(PathBuf, Unreadable),
-    /// The snapshot is damaged, or has something that this version does not support.
-    Snapshot(PathBuf, RdbError),
-    /// Replaying the commands of the log failed, for this reason.
-    Log(String),
-    /// A system call for the output failed. The text names the action.
-    Output(&'static str, PathBuf, io::Error),
-    /// The format cannot store a part of the data, and the user has not agreed to leave it out.
-    Loss(Contents),
-}
-
-impl fmt::Display for ConvertError {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Exists(path) => write!(
-                out,
-                "{} exists already, and is not replaced: name another output",
-                path.display()
-            ),
-            Self::Input(path, why) => write!(out, "{}: {why}", path.display()),
-            Self::Snapshot(path, error) => write!(out, "{}: {error}", path.display()),
-            Self::Log(why) => out.write_str(why),
-            Self::Output(doing, path, error) => {
-                write!(out, "cannot {doing} {}: {error}", path.display())
-            }
-            Self::Loss(contents) => write!(
-                out,
-                "this format cannot store some of the data. With --allow-loss, these parts are left out:\n{}",
-                contents.losses().trim_end()
-            ),
-        }
-    }
-}
-
-impl std::error::Error for ConvertError {}
-
-impl ConvertError {
+pub(crate) struct ConvertError {
     /// The status that decides the exit code. `None` for data loss without the user's consent, which has its own
     /// exit code.
-    pub(crate) fn status(&self) -> Option<Status> {
-        match self {
-            Self::Loss(_) => None,
-            Self::Log(_) => Some(Status::Damaged),
-            Self::Snapshot(_, error) => Some(match error.reason {
-                RdbErrorKind::Unsupported(_)
-                | RdbErrorKind::OldModuleValue(_)
-                | RdbErrorKind::Version(_)
-                | RdbErrorKind::UnknownOpcode(_) => Status::Unreadable,
-                _ => Status::Damaged,
-            }),
-            Self::Exists(_) | Self::Input(..) | Self::Output(..) => Some(Status::Unreadable),
+    pub(crate) status: Option<Status>,
+    pub(crate) why: String,
+}
+
+impl ConvertError {
+    fn new(status: Status, why: impl ToString) -> Self {
+        Self {
+            status: Some(status),
+            why: why.to_string(),
         }
+    }
+
+    fn input(path: &Path, why: &Unreadable) -> Self {
+        Self::new(Status::Unreadable, format!("{}: {why}", path.display()))
+    }
+
+    /// The snapshot at `path` is damaged, or has something that this version does not support.
+    fn snapshot(path: &Path, error: &RdbError) -> Self {
+        let status = match error.reason {
+            RdbErrorKind::Unsupported(_)
+            | RdbErrorKind::OldModuleValue(_)
+            | RdbErrorKind::Version(_)
+            | RdbErrorKind::UnknownOpcode(_) => Status::Unreadable,
+            _ => Status::Damaged,
+        };
+        Self::new(status, format!("{}: {error}", path.display()))
+    }
+
+    fn log(why: impl ToString) -> Self {
+        Self::new(Status::Damaged, why)
+    }
+
+    /// Returns the function that makes the error for a failed system call on the output. `doing` names the action.
+    fn output(doing: &str, path: &Path) -> impl Fn(io::Error) -> Self {
+        move |error| Self::new(Status::Unreadable, io_error(doing, path, &error))
     }
 }
 
 /// Converts a snapshot or a log. Returns what to tell the user about the output.
 pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
     output::ensure_free(request.output)?;
-    let unreadable = |why| ConvertError::Input(request.input.to_owned(), why);
+    let unreadable = |why| ConvertError::input(request.input, &why);
     let contents = if let Some(manifest) = manifest_at(request.input).map_err(unreadable)? {
         let output = match request.format {
             // Redis 6 has no multi-part log, so write a single file.
-            Format::Redis6 => Output::file(request.output)?,
+            Format::Redis6 => Output::file(request.output),
             _ => Output::folder(request.output, &manifest)?,
         };
         replay::convert_log(request, &manifest, output)?
     } else {
         let source = SourceFile::open(request.input).map_err(unreadable)?;
-        let is_log = match detect_type(source.head(), request.input) {
-            Some(FileType::Snapshot | FileType::EmptySnapshot) => false,
-            Some(FileType::Log) => true,
-            _ => return Err(unreadable(Unreadable::Unknown)),
-        };
-        let converted = match is_log {
-            true => None,
-            false => {
-                let output = Output::file(request.output)?;
-                snapshot::convert_file(request, source, output)?
+        let converted = match detect_type(source.head(), request.input) {
+            Some(FileType::Snapshot | FileType::EmptySnapshot) => {
+                snapshot::convert_file(request, source)?
             }
+            Some(FileType::Log) => None,
+            _ => return Err(unreadable(Unreadable::UNKNOWN_TYPE)),
         };
         match converted {
             Some(contents) => contents,
-            // Commands follow the snapshot in the same file, as in logs of Redis 4 to 6.
-            None => replay::convert_log(request, request.input, Output::file(request.output)?)?,
+            // The file has commands, either alone or after a snapshot, as in logs of Redis 4 to 6.
+            None => replay::convert_log(request, request.input, Output::file(request.output))?,
         }
     };
     Ok(contents.text(request))

@@ -2,6 +2,7 @@
 
 use super::ConvertError;
 use crate::folder::folder_of;
+use crate::report::Status;
 use dovetail_aof::names::{self, BaseFormat};
 use dovetail_aof::{Manifest, ManifestEntry};
 use dovetail_dataset::rdb::Sink;
@@ -24,9 +25,13 @@ pub(super) struct Output {
 /// Fails if there is something at `path`.
 pub(super) fn ensure_free(path: &Path) -> Result<(), ConvertError> {
     match fs::symlink_metadata(path) {
-        Ok(_) => Err(ConvertError::Exists(path.to_owned())),
+        Ok(_) => {
+            let path = path.display();
+            let why = format!("{path} exists already, and is not replaced: name another output");
+            Err(ConvertError::new(Status::Unreadable, why))
+        }
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        Err(error) => Err(ConvertError::Output("look at", path.to_owned(), error)),
+        Err(error) => Err(ConvertError::output("look at", path)(error)),
     }
 }
 
@@ -41,15 +46,14 @@ pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
 const NAME_BYTES: usize = 128;
 
 impl Output {
-    /// Starts an output that is a single file at `target`.
-    pub(super) fn file(target: &Path) -> Result<Self, ConvertError> {
+    pub(super) fn file(target: &Path) -> Self {
         let temporary = beside(target, "converted");
-        Ok(Self {
+        Self {
             target: target.to_owned(),
             file: temporary.clone(),
             temporary,
             log: None,
-        })
+        }
     }
 
     /// Starts an output that is a folder with a multi-part log. Its files are named like those of `manifest`.
@@ -57,8 +61,7 @@ impl Output {
         let name = manifest.file_name().unwrap_or_default().to_string_lossy();
         let prefix = name.strip_suffix(".manifest").unwrap_or(&name).to_owned();
         let temporary = beside(target, "converted");
-        let failed = |error| ConvertError::Output("create", temporary.clone(), error);
-        fs::create_dir(&temporary).map_err(failed)?;
+        fs::create_dir(&temporary).map_err(ConvertError::output("create", &temporary))?;
         Ok(Self {
             target: target.to_owned(),
             file: temporary.join(names::base(&prefix, 1, BaseFormat::Rdb)),
@@ -72,28 +75,21 @@ impl Output {
         self.log.is_some()
     }
 
-    /// Opens the file to which the snapshot is written.
     pub(super) fn open(&self) -> Result<FileSink, ConvertError> {
-        let file = File::create_new(&self.file);
-        let file =
-            file.map_err(|error| ConvertError::Output("create", self.file.clone(), error))?;
+        let failed = ConvertError::output("create", &self.file);
         Ok(FileSink {
-            file,
+            file: File::create_new(&self.file).map_err(failed)?,
             is_discarding: false,
         })
     }
 
-    /// The error for a failed write.
     pub(super) fn write_error(&self, error: io::Error) -> ConvertError {
-        ConvertError::Output("write", self.file.clone(), error)
+        ConvertError::output("write", &self.file)(error)
     }
 
     /// Makes the output durable, and renames it to its final path.
     pub(super) fn finish(self, sink: FileSink) -> Result<(), ConvertError> {
-        let failed = |doing: &'static str, path: &Path| {
-            let path = path.to_owned();
-            move |error| ConvertError::Output(doing, path, error)
-        };
+        let failed = ConvertError::output;
         sink.file.sync_all().map_err(failed("sync", &self.file))?;
         if let Some(prefix) = &self.log {
             let manifest = self.temporary.join(names::manifest(prefix));
@@ -132,7 +128,6 @@ fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// The file that a snapshot is written to.
 #[derive(Debug)]
 pub(super) struct FileSink {
     file: File,

@@ -46,8 +46,8 @@ pub(super) fn convert_log(
     log: &Path,
     output: Output,
 ) -> Result<Contents, ConvertError> {
-    let unreadable = |why| ConvertError::Input(log.to_owned(), why);
-    let files = files_of(log).map_err(|error| ConvertError::Log(error.to_string()))?;
+    let unreadable = |why| ConvertError::input(log, &why);
+    let files = files_of(log).map_err(ConvertError::log)?;
     let snapshot = Temporary(beside(request.output, "dataset"));
     let has_skipped_libraries = run_commands(request, log, &snapshot.0)?;
     let libraries = match files.first().filter(|_| has_skipped_libraries) {
@@ -80,7 +80,7 @@ fn libraries_in(base: &Path) -> Result<Vec<Vec<u8>>, Unreadable> {
         match reader.next() {
             Ok(Event::Function(source)) => libraries.push(source.to_vec()),
             Ok(Event::Aux { .. } | Event::ModuleBlock(_)) => {}
-            Err(ReadError::Source(error)) => return Err(Unreadable::Io("read", error)),
+            Err(ReadError::Source(error)) => return Err(Unreadable::reading(error)),
             // Libraries come before the keys, so stop here. The engine reports any damage when it loads the file.
             Ok(_) | Err(ReadError::Rdb(_)) => return Ok(libraries),
         }
@@ -93,7 +93,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
     let text = |path: &Path| {
         let text = path.to_str().map(Text::from);
         let why = || format!("the path {} is not valid UTF-8", path.display());
-        text.ok_or_else(|| ConvertError::Log(why()))
+        text.ok_or_else(|| ConvertError::log(why()))
     };
     let mut config = Config::default();
     config.persistence.appendfilename = text(log)?;
@@ -104,8 +104,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
     config.persistence.rdb_format = RdbFormat::Redis8;
     config.limits.databases = DATABASES;
     config.limits.proto_max_bulk_len = request.word_bytes;
-    let failed = |why: String| ConvertError::Log(why);
-    let seed = entropy::seed().map_err(|error| failed(error.to_string()))?;
+    let seed = entropy::seed().map_err(ConvertError::log)?;
     let has_skipped_libraries = Rc::new(Cell::new(false));
     let parts = Parts {
         config,
@@ -115,12 +114,11 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
         persistence: &[READ_ONLY],
         ..dovetail_engine::parts(seed)
     };
-    let engine = Embedded::new(parts, clock::now());
-    let mut engine = engine.map_err(|why| failed(why.to_owned()))?;
+    let mut engine = Embedded::new(parts, clock::now()).map_err(ConvertError::log)?;
     loop {
         let reply = engine.call(clock::now(), &[b"SAVE"]);
         if let Some(why) = engine.failure() {
-            return Err(failed(why.to_owned()));
+            return Err(ConvertError::log(why));
         }
         // Each attempt loads a further part of the log, so retry until loading is done.
         if reply.starts_with(b"-LOADING") {
@@ -128,7 +126,7 @@ fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bo
         }
         return match &*reply {
             b"+OK\r\n" => Ok(has_skipped_libraries.get()),
-            _ => Err(failed(String::from_utf8_lossy(&reply).trim().to_owned())),
+            _ => Err(ConvertError::log(String::from_utf8_lossy(&reply).trim())),
         };
     }
 }
@@ -202,11 +200,8 @@ fn files_of(log: &Path) -> PersistResult<Vec<StoredFile>> {
     };
     let Some(manifest) = manifest_at(log).map_err(|why| invalid(&why))? else {
         let name = log.file_name().unwrap_or_default().to_string_lossy();
-        return Ok(vec![stored(
-            log.to_owned(),
-            name.into_owned(),
-            FileRole::Base,
-        )?]);
+        let file = stored(log.to_owned(), name.into_owned(), FileRole::Base)?;
+        return Ok(vec![file]);
     };
     let text = read_manifest(&manifest).map_err(|why| invalid(&why))?;
     let listed = Manifest::parse(&text).map_err(|why| invalid(&why))?;

@@ -3,7 +3,7 @@
 use super::Request;
 use crate::modules::ModuleCounts;
 use crate::snapshot::Excerpt;
-use crate::text_report::{grouped, plural, shown};
+use crate::text_report::{grouped, plural, put, shown};
 use dovetail_dataset::rdb::{Format, Omission};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -79,7 +79,7 @@ impl Contents {
             let libraries = plural(self.libraries, "library");
             let _infallible = write!(out, ", {libraries} of functions");
         }
-        let _infallible = writeln!(out, "\n  written to {}", request.output.display());
+        put!(out, "\n  written to {}", request.output.display());
         for (what, row) in &self.left_out {
             out.push_str(&line_for(*what, row));
         }
@@ -89,29 +89,22 @@ impl Contents {
             let mut dropped = self.dropped_modules.0.keys();
             if !dropped.any(|data| data.of.name.as_str() == name) {
                 let why = "the input has no type with exactly this name";
-                let _infallible = writeln!(out, "  --drop-type {name} had no effect: {why}");
+                put!(out, "  --drop-type {name} had no effect: {why}");
             }
         }
-        let expired = plural(self.expired, "key");
-        let empty = plural(self.empty, "key");
-        for (is_there, line) in [
-            (
-                self.expired > 0,
-                format!("{expired} whose elements have all expired"),
-            ),
-            (
-                self.empty > 0,
-                format!("{empty} with an empty collection, which no server loads"),
-            ),
-            (
-                self.has_position,
-                "the position in the replication stream: replicas copy the whole dataset again"
-                    .to_owned(),
-            ),
-        ] {
-            if is_there {
-                let _infallible = writeln!(out, "  left out: {line}");
-            }
+        if self.expired > 0 {
+            let keys = plural(self.expired, "key");
+            put!(out, "  left out: {keys} whose elements have all expired");
+        }
+        if self.empty > 0 {
+            let keys = plural(self.empty, "key");
+            put!(
+                out,
+                "  left out: {keys} with an empty collection, which no server loads"
+            );
+        }
+        if self.has_position {
+            out.push_str("  left out: the position in the replication stream: replicas copy the whole dataset again\n");
         }
         out
     }
@@ -124,7 +117,7 @@ fn module_lines(title: &str, counts: &ModuleCounts) -> String {
         let what = plural(count.number, data.place.map_or("key", |_| "block"));
         let module = data.module().map(|name| format!(" (module '{name}')"));
         let (name, module) = (data.of.name, module.unwrap_or_default());
-        let _infallible = writeln!(out, "  {title}: {what} of the type {name}{module}");
+        put!(out, "  {title}: {what} of the type {name}{module}");
     }
     out
 }

@@ -11,8 +11,8 @@ use crate::source::SourceFile;
 use dovetail_backends::sys::clock;
 use dovetail_config::REDIS_VERSION;
 use dovetail_dataset::rdb::{
-    Batch, Compression, Event, Format, LoadedKey, Omission, ReadError, Reader, Source as _,
-    WriteChecksum, WriteOptions, Writer,
+    Batch, Compression, Event, LoadedKey, Omission, ReadError, Reader, WriteChecksum, WriteOptions,
+    Writer,
 };
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::expiring::is_hollow;
@@ -33,8 +33,8 @@ const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
 pub(super) fn convert_file(
     request: &Request<'_>,
     source: SourceFile,
-    output: Output,
 ) -> Result<Option<Contents>, ConvertError> {
+    let output = Output::file(request.output);
     let converted = convert_with(request, source, &output, &[])?;
     if converted.has_commands {
         return Ok(None);
@@ -58,7 +58,11 @@ impl Converted {
         output: Output,
     ) -> Result<Contents, ConvertError> {
         if self.contents.has_losses() && !request.allows_loss {
-            return Err(ConvertError::Loss(self.contents));
+            let why = format!(
+                "this format cannot store some of the data. With --allow-loss, these parts are left out:\n{}",
+                self.contents.losses().trim_end()
+            );
+            return Err(ConvertError { status: None, why });
         }
         let written = self.writer.finish();
         let (sink, _) = written.map_err(|error| output.write_error(error))?;
@@ -74,10 +78,7 @@ pub(super) fn convert_with(
     output: &Output,
     libraries: &[Vec<u8>],
 ) -> Result<Converted, ConvertError> {
-    let unreadable = |error| {
-        let why = Unreadable::Io("read", error);
-        ConvertError::Input(request.input.to_owned(), why)
-    };
+    let unreadable = |error| ConvertError::input(request.input, &Unreadable::reading(error));
     let mut reader = Reader::new(source, read_options(KEYS_PER_BATCH));
     let failed = |error| output.write_error(error);
     let mut converter = Converter::new(request, output.open()?);
@@ -90,42 +91,38 @@ pub(super) fn convert_with(
             Ok(event) => converter.take(event).map_err(failed)?,
             Err(ReadError::Source(error)) => return Err(unreadable(error)),
             Err(ReadError::Rdb(error)) => {
-                return Err(ConvertError::Snapshot(request.input.to_owned(), error));
+                return Err(ConvertError::snapshot(request.input, &error));
             }
         }
     }
     converter.contents.empty = reader.empty_keys_skipped().count;
-    let (mut source, mut next) = reader.into_rest();
-    if next.is_empty() {
-        next.resize(1, 0);
-        let got = source.fill(&mut next).map_err(unreadable)?;
-        next.truncate(got);
-    }
+    let (mut source, rest) = reader.into_rest();
+    let next = match rest.first() {
+        Some(byte) => Some(*byte),
+        None => source.peek().map_err(unreadable)?,
+    };
     Ok(Converted {
         contents: converter.contents,
         writer: converter.writer,
         // A command starts with `*`, an annotation with `#`. Servers ignore any other bytes after a snapshot.
-        has_commands: matches!(next.first(), Some(b'*' | b'#')),
+        has_commands: matches!(next, Some(b'*' | b'#')),
     })
 }
 
 /// Writes the contents of a snapshot in another format.
-struct Converter {
+struct Converter<'r> {
+    request: &'r Request<'r>,
     writer: Writer<FileSink>,
-    format: Format,
-    allows_loss: bool,
     contents: Contents,
     /// Holds the key that is being converted, because the writer needs values in their in-memory form.
     store: Store<Value>,
     /// The database that the input has just selected; `None` once its header has been written to the output.
     next_db: Option<u64>,
     types: ModuleTypes,
-    /// See [`Request::dropped_types`].
-    dropped_types: Vec<String>,
 }
 
-impl Converter {
-    fn new(request: &Request<'_>, sink: FileSink) -> Self {
+impl<'r> Converter<'r> {
+    fn new(request: &'r Request<'r>, sink: FileSink) -> Self {
         let options = WriteOptions {
             compression: Compression::On,
             checksum: WriteChecksum::On,
@@ -136,18 +133,16 @@ impl Converter {
         store.set_context(types.as_context());
         Self {
             writer: Writer::new(sink, options),
-            format: request.format,
-            allows_loss: request.allows_loss,
+            request,
             contents: Contents::default(),
             store,
             next_db: Some(0),
             types,
-            dropped_types: request.dropped_types.to_vec(),
         }
     }
 
     fn begin(&mut self, is_base: bool, libraries: &[Vec<u8>]) -> io::Result<()> {
-        self.writer.begin_format(self.format)?;
+        self.writer.begin_format(self.request.format)?;
         // Leave out expired fields: in a format without their deadlines they would reappear.
         self.writer.leave_out_expired_elements();
         self.writer.aux(b"redis-ver", REDIS_VERSION.as_bytes())?;
@@ -160,7 +155,7 @@ impl Converter {
     }
 
     fn library(&mut self, source: &[u8]) -> io::Result<()> {
-        if self.format.has_functions() {
+        if self.request.format.has_functions() {
             self.contents.libraries += 1;
             return self.writer.function(source);
         }
@@ -172,7 +167,7 @@ impl Converter {
     /// discarded.
     fn leave_out(&mut self, omission: (Omission, u64), name: &[u8]) {
         let is_loss = self.contents.leave_out(omission, name);
-        if is_loss && !self.allows_loss {
+        if is_loss && !self.request.allows_loss {
             self.writer.sink().discard();
         }
     }
@@ -205,7 +200,7 @@ impl Converter {
 
     /// Counts a value or block of a module. Returns false if the user has asked to leave out its type.
     fn keeps(&mut self, data: ModuleData, bytes: u64) -> bool {
-        let mut names = self.dropped_types.iter();
+        let mut names = self.request.dropped_types.iter();
         let is_dropped = names.any(|name| name == "all" || name == data.of.name.as_str());
         match is_dropped {
             true => self.contents.dropped_modules.add(data, bytes),
@@ -245,7 +240,7 @@ impl Converter {
         if is_hollow(entry) {
             self.contents.expired += 1;
         } else {
-            omission = self.format.omission(entry);
+            omission = self.request.format.omission(entry);
             self.contents.keys += 1;
             self.writer.key(entry, loaded.usage)?;
         }

@@ -8,11 +8,12 @@ use super::{CrashAtSave, CrashKind, Program, StartInfo};
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_cluster::{
-    BusEvent, ClusterBus, ClusterHost, ClusterRecord, ClusterView, Journal, NodeAddress, NodeId,
-    Parts, ReplicationStatus, Settings, Version,
+    ClusterBus, ClusterHost, ClusterRecord, ClusterView, Journal, NodeAddress, NodeId, Parts,
+    ReplicationStatus, Settings, Version,
 };
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::HostError;
+use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::log_event::LogLevel;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
@@ -504,8 +505,8 @@ impl Machine for WatchedBus {
 struct SimClusterHost(Rc<RefCell<Process>>);
 
 impl ClusterHost for SimClusterHost {
-    fn log(&mut self, event: BusEvent, line: &str) {
-        if event.log_event().level >= LogLevel::Notice {
+    fn log(&mut self, event: LogEvent, line: &str) {
+        if event.level >= LogLevel::Notice {
             self.0.borrow_mut().lines.push(line.to_owned());
         }
     }

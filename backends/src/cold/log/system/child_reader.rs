@@ -2,9 +2,8 @@
 
 use super::super::buffer::{Buffer, Pool};
 use super::super::io::{BlockIo, Completion, FileId, IoResult, Operation, Request};
-use super::OpenFiles;
-use super::folder::NOT_OPEN;
 use super::workers::Job;
+use super::{OpenFiles, read_now};
 use crate::sys::file_ring::FileRing;
 use dovetail_seam::cold::ColdResult;
 use dovetail_seam::poller::SystemError;
@@ -97,10 +96,7 @@ impl BlockIo for ChildReader {
     }
 
     fn read_now(&mut self, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
-        self.files
-            .get(&file)
-            .ok_or(NOT_OPEN)?
-            .read_all_at(offset, into)
+        read_now(&self.files, file, offset, into)
     }
 }
 

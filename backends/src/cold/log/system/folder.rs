@@ -3,13 +3,13 @@
 use super::super::buffer::Pool;
 use super::super::device::is_out_of_space;
 use super::super::io::{BLOCK_BYTES, FileId, IoResult, Operation, Request};
-use crate::sys::Fd;
+
 use crate::sys::direct::{self, DirectFile};
 use crate::sys::file::{self, Purpose};
 use dovetail_seam::cold::{ColdError, ColdResult};
 use dovetail_seam::poller::SystemError;
 use std::fmt::Display;
-use std::os::fd::AsFd;
+use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -45,7 +45,7 @@ pub(super) struct Folder {
     /// It is absolute, because the server may change its working directory.
     path: PathBuf,
     /// The open folder, which holds the lock. A forked child closes its copy at once, so it holds no lock.
-    fd: Fd,
+    fd: File,
     /// Whether this process has created the folder.
     is_new: bool,
 }
@@ -57,7 +57,7 @@ impl Folder {
         std::fs::create_dir_all(path).map_err(|error| error_at(path, error))?;
         let path = path.canonicalize().map_err(|error| error_at(path, error))?;
         let fd = file::open(&path, Purpose::Folder).map_err(|fault| error_at(&path, fault))?;
-        if !file::try_lock(fd.as_fd()) {
+        if !file::try_lock(&fd) {
             let why =
                 "another process keeps its cold values here; give each server its own tiered-dir";
             return Err(error_at(&path, why));
@@ -77,7 +77,7 @@ impl Folder {
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 let failed = |fault| error_at(&entry.path(), fault);
                 let file = DirectFile::open(&entry.path()).map_err(failed)?;
-                let len = file::length(file.as_fd()).map_err(failed)?;
+                let len = file::length(file.file()).map_err(failed)?;
                 files.push((id, file, len));
             }
         }
@@ -94,10 +94,10 @@ impl Folder {
             let sector = &mut block[..SECTOR_BYTES];
             Ok(file.read_all_at(SECTOR_BYTES as u64, sector).is_ok())
         });
-        let removed = remove(&path);
+        let removed = file::unlink_if_present(&path);
         match reads_sectors.and_then(|answer| removed.map(|()| answer)) {
             Ok(true) => Ok(SECTOR_BYTES),
-            // The files of a killed server may fill the disk. They are removed next.
+            // A full disk is no error here: the files of a killed server may fill it, and the store removes them next.
             Err(fault) if !is_out_of_space(fault) => Err(error_at(&path, fault)),
             _ => Ok(BLOCK_BYTES),
         }
@@ -113,8 +113,8 @@ impl Folder {
         match &mut request.operation {
             Operation::Read(offset, buffer) => open?.read_all_at(*offset, buffer),
             Operation::Write(offset, buffer) => open?.write_all_at(*offset, buffer),
-            Operation::Sync => file::sync_data(open?.as_fd()),
-            Operation::SyncFolder => file::sync_all(self.fd.as_fd()),
+            Operation::Sync => file::sync_data(open?.file()),
+            Operation::SyncFolder => file::sync_all(&self.fd),
             Operation::Create => {
                 *file = Some(Arc::new(DirectFile::create(&self.path_of(request.file))?));
                 Ok(())
@@ -122,12 +122,12 @@ impl Folder {
             Operation::Allocate(bytes) => {
                 let path = self.path_of(request.file);
                 let allocated = direct::allocate(&path, *bytes);
-                allocated.or_else(|fault| remove(&path).and(Err(fault)))
+                allocated.or_else(|fault| file::unlink_if_present(&path).and(Err(fault)))
             }
             Operation::Remove => {
                 // Freeing the blocks takes long. It happens here, when the name and the descriptor are both gone.
                 *file = None;
-                remove(&self.path_of(request.file))
+                file::unlink_if_present(&self.path_of(request.file))
             }
         }
     }
@@ -139,13 +139,6 @@ impl Drop for Folder {
             // This fails if files are left, and then the folder must stay.
             let _ignored = std::fs::remove_dir(&self.path);
         }
-    }
-}
-
-fn remove(path: &Path) -> IoResult {
-    match file::unlink(path) {
-        Err(fault) if fault.errno == libc::ENOENT => Ok(()),
-        other => other,
     }
 }
 

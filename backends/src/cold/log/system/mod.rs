@@ -10,6 +10,7 @@ mod workers;
 
 use super::buffer::Buffer;
 use super::io::{BLOCK_BYTES, BlockIo, Completion, FileId, IoResult, Operation, Request};
+use crate::sys::cpus::spawn_background;
 use crate::sys::direct::{self, DirectFile};
 use crate::sys::epoll::Interest;
 use crate::sys::eventfd::Waker;
@@ -26,9 +27,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, channel};
 use workers::{Job, Workers, Workplace};
 
-/// The number of transfers in the ring. The log has fewer in flight.
+/// The capacity of the ring. The log never has this many transfers in flight.
 const RING_ENTRIES: u32 = 512;
-/// The number of threads for all operations but reads. One of them may be busy with a removal for long.
+/// The number of threads for all operations but reads. A removal may keep one thread busy for a long time.
 const FILE_THREADS: usize = 3;
 /// The number of threads that read, if there is no ring.
 const READ_THREADS: usize = 16;
@@ -51,7 +52,7 @@ pub struct SystemIo {
     settings: ColdSettings,
     ring: Option<FileRing<Job>>,
     _relay: Option<Relay>,
-    /// The threads wake this, too, for [`BlockIo::wait`].
+    /// After each result, the threads wake this waker as well as the event loop. [`BlockIo::wait`] sleeps on it.
     waker: Arc<Waker>,
     files: OpenFiles,
     read_alignment: usize,
@@ -195,10 +196,7 @@ impl BlockIo for SystemIo {
     }
 
     fn read_now(&mut self, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
-        self.files
-            .get(&file)
-            .ok_or(NOT_OPEN)?
-            .read_all_at(offset, into)
+        read_now(&self.files, file, offset, into)
     }
 
     fn read_alignment(&self) -> usize {
@@ -217,6 +215,10 @@ impl BlockIo for SystemIo {
         };
         path.display().to_string()
     }
+}
+
+fn read_now(files: &OpenFiles, file: FileId, offset: u64, into: &mut Buffer) -> IoResult {
+    files.get(&file).ok_or(NOT_OPEN)?.read_all_at(offset, into)
 }
 
 fn no_thread(error: std::io::Error) -> ColdError {
@@ -241,7 +243,7 @@ impl Relay {
                 wake.wake();
             }
         };
-        workers::spawn("cold-relay", relay).map_err(no_thread)?;
+        spawn_background("cold-relay", Box::new(relay)).map_err(no_thread)?;
         Ok(Self { waker, must_end })
     }
 }

@@ -2,15 +2,15 @@
 
 use super::super::io::{IoResult, Operation, Request};
 use super::folder::Folder;
-use crate::sys::alloc::Account;
-use crate::sys::cpus::{self, Part};
+use crate::lock;
+use crate::sys::cpus::spawn_background;
 use crate::sys::direct::DirectFile;
 use crate::sys::file_ring::{Transfer, Transferable};
 use dovetail_seam::poller::Wake;
 use std::collections::VecDeque;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 
 /// A request with its open file, if it has one.
@@ -27,16 +27,16 @@ impl Transferable for Job {
             Operation::Write(offset, buffer) => (*offset, Transfer::Write(buffer)),
             _ => return None,
         };
-        Some((self.file.as_ref()?.as_fd(), offset, transfer))
+        Some((self.file.as_ref()?.file().as_fd(), offset, transfer))
     }
 }
 
-/// What the threads work with.
+/// The folder in which the threads run the requests, and the way back for the results.
 #[derive(Clone)]
 pub(super) struct Workplace {
     pub(super) folder: Arc<Folder>,
     pub(super) results: Sender<(Job, IoResult)>,
-    /// These are woken after each result.
+    /// A thread wakes both of these after each result.
     pub(super) wakes: [Arc<dyn Wake>; 2],
 }
 
@@ -49,14 +49,10 @@ struct Queue {
 }
 
 impl Queue {
-    fn lock(&self) -> MutexGuard<'_, (VecDeque<Job>, bool)> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits for a job. Returns `None` when the thread must end.
     fn next(&self) -> Option<Job> {
-        let state =
-            (self.changed).wait_while(self.lock(), |(jobs, ends)| jobs.is_empty() && !*ends);
+        let state = lock(&self.state);
+        let state = (self.changed).wait_while(state, |(jobs, ends)| jobs.is_empty() && !*ends);
         state.unwrap_or_else(PoisonError::into_inner).0.pop_front()
     }
 }
@@ -76,42 +72,26 @@ impl Workers {
         };
         for _ in 0..count {
             let (queue, workplace) = (Arc::clone(&workers.queue), workplace.clone());
-            workers
-                .threads
-                .push(spawn(name, move || work(&queue, &workplace))?);
+            let thread = spawn_background(name, Box::new(move || work(&queue, &workplace)))?;
+            workers.threads.push(thread);
         }
         Ok(workers)
     }
 
     pub(super) fn give(&self, job: Job) {
-        self.queue.lock().0.push_back(job);
+        lock(&self.queue.state).0.push_back(job);
         self.queue.changed.notify_one();
     }
 }
 
 impl Drop for Workers {
     fn drop(&mut self) {
-        self.queue.lock().1 = true;
+        lock(&self.queue.state).1 = true;
         self.queue.changed.notify_all();
         for thread in self.threads.drain(..) {
             let _ignored = thread.join();
         }
     }
-}
-
-/// Starts a background thread whose memory counts like that of the caller.
-pub(super) fn spawn(
-    name: &str,
-    run: impl FnOnce() + Send + 'static,
-) -> std::io::Result<JoinHandle<()>> {
-    let account = Account::current();
-    std::thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(move || {
-            let _entered = account.enter();
-            cpus::enter(Part::Background);
-            run();
-        })
 }
 
 fn work(queue: &Queue, workplace: &Workplace) {

@@ -40,31 +40,23 @@ impl Area {
         let (west, east) = (bounds.west, bounds.east);
         let (min, max, turn) = (-LONGITUDE_MAX, LONGITUDE_MAX, 2.0 * LONGITUDE_MAX);
         let whole = area(min, max);
+        let across_date_line = |west, east| match (area(west, max), area(min, east)) {
+            // The parts on both sides of the date line overlap, so use one rectangle around the whole globe.
+            (left, right) if left.west <= right.east => [Some(whole), None],
+            (left, right) => [Some(left), Some(right)],
+        };
         let areas = if east - west >= turn {
             [Some(whole), None]
         } else if west <= min {
-            [
-                Some(area((west + turn).min(max), max)),
-                Some(area(min, east.max(min))),
-            ]
+            across_date_line((west + turn).min(max), east.max(min))
         } else if east >= max {
-            [
-                Some(area(west.min(max), max)),
-                Some(area(min, (east - turn).max(min))),
-            ]
+            across_date_line(west.min(max), (east - turn).max(min))
         } else {
             [Some(area(west, east)), None]
         };
-        match areas {
-            // The parts on both sides of the date line overlap, so use one rectangle around the whole globe.
-            [Some(left), Some(right)] if left.west <= right.east => [Some(whole), None],
-            areas => areas,
-        }
-        .into_iter()
-        .flatten()
+        areas.into_iter().flatten()
     }
 
-    /// The number of cells in the area.
     pub(super) fn cells(self) -> u64 {
         u64::from(self.east - self.west + 1) * u64::from(self.north - self.south + 1)
     }

@@ -121,7 +121,6 @@ fn interleave(column: u32, row: u32) -> u64 {
     spread(row) | spread(column) << 1
 }
 
-/// The column and the row of a cell.
 #[inline]
 fn columns_and_rows(bits: u64) -> (u32, u32) {
     (gather(bits >> 1), gather(bits))
@@ -212,10 +211,8 @@ impl Center {
         }
         let (north, east) = (small_sine(north), small_sine(east));
         // Get the cosine of the point's latitude from cos(a + b), with a the center's latitude and b the difference.
-        let (sine, cosine) = (
-            2.0 * north * (1.0 - north * north).sqrt(),
-            1.0 - 2.0 * north * north,
-        );
+        let sine = 2.0 * north * (1.0 - north * north).sqrt();
+        let cosine = 1.0 - 2.0 * north * north;
         Some(Sines {
             north,
             east,
@@ -227,12 +224,7 @@ impl Center {
     /// sine of half the angle. It grows with the distance.
     #[inline]
     fn haversine(&self, sines: Sines) -> f64 {
-        let Sines {
-            north,
-            east,
-            cos_latitude,
-        } = sines;
-        north * north + self.cos_latitude * cos_latitude * east * east
+        sines.north * sines.north + self.cos_latitude * sines.cos_latitude * sines.east * sines.east
     }
 
     /// Whether the point `other` is within `limit`, as measured by the function `haversine`. Tries a fast

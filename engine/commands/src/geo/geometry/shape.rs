@@ -40,27 +40,19 @@ pub(super) struct Bounds {
 }
 
 impl Shape {
-    /// Creates a circle with `radius` meters around `center`.
-    pub(in crate::geo) fn circle(center: Point, radius: f64) -> Self {
-        Self {
-            center: Center::new(center),
-            outline: Outline::Circle {
-                haversine: haversine_of(radius),
-                meters: radius,
-            },
-        }
+    /// Creates a circle with a radius of `meters` around `center`.
+    pub(in crate::geo) fn circle(center: Point, meters: f64) -> Self {
+        let (center, haversine) = (Center::new(center), haversine_of(meters));
+        let outline = Outline::Circle { haversine, meters };
+        Self { center, outline }
     }
 
     /// Creates a rectangle of `width` and `height` meters around `center`. The width is measured at the latitude of
     /// each point that is tested.
     pub(in crate::geo) fn rectangle(center: Point, width: f64, height: f64) -> Self {
-        Self {
-            center: Center::new(center),
-            outline: Outline::Rectangle {
-                north: height / 2.0,
-                east: haversine_of(width / 2.0),
-            },
-        }
+        let (north, east) = (height / 2.0, haversine_of(width / 2.0));
+        let (center, outline) = (Center::new(center), Outline::Rectangle { north, east });
+        Self { center, outline }
     }
 
     /// A polygon. Its edges are straight lines on the map, and take the shorter way around the globe.
@@ -88,13 +80,9 @@ impl Shape {
                 corner(start, pole),
             ]);
         }
-        Self {
-            center,
-            outline: Outline::Polygon {
-                bounds: bounds_of(&corners),
-                corners,
-            },
-        }
+        let bounds = bounds_of(&corners);
+        let outline = Outline::Polygon { corners, bounds };
+        Self { center, outline }
     }
 
     /// Whether `point` lies in the area.
@@ -127,10 +115,7 @@ impl Shape {
 
     /// A bounding box of the area. It may be larger than necessary.
     pub(super) fn bounds(&self) -> Bounds {
-        let Point {
-            longitude,
-            latitude,
-        } = self.center.point;
+        let (longitude, latitude) = (self.center.point.longitude, self.center.point.latitude);
         let (up, across) = match &self.outline {
             Outline::Polygon { bounds, .. } => return *bounds,
             Outline::Circle { meters, .. } => {
@@ -194,19 +179,14 @@ fn middle_of(corners: &[Point]) -> Point {
 }
 
 fn bounds_of(corners: &[Point]) -> Bounds {
-    let mut bounds = Bounds {
-        west: f64::INFINITY,
-        east: f64::NEG_INFINITY,
-        south: f64::INFINITY,
-        north: f64::NEG_INFINITY,
-    };
-    for corner in corners {
-        bounds.west = bounds.west.min(corner.longitude);
-        bounds.east = bounds.east.max(corner.longitude);
-        bounds.south = bounds.south.min(corner.latitude);
-        bounds.north = bounds.north.max(corner.latitude);
+    let longitudes = || corners.iter().map(|corner| corner.longitude);
+    let latitudes = || corners.iter().map(|corner| corner.latitude);
+    Bounds {
+        west: longitudes().fold(f64::INFINITY, f64::min),
+        east: longitudes().fold(f64::NEG_INFINITY, f64::max),
+        south: latitudes().fold(f64::INFINITY, f64::min),
+        north: latitudes().fold(f64::NEG_INFINITY, f64::max),
     }
-    bounds
 }
 
 /// Whether a polygon contains `point`. The longitudes of the corners may be shifted by multiples of 360 degrees.

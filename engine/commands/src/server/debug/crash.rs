@@ -2,22 +2,18 @@
 
 use super::super::config;
 use dovetail_base::Micros;
-use dovetail_base::number::parse_i64;
 use dovetail_config::Config;
 use dovetail_context::ctx::{HostError, RESTART_FAILED};
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::options::integer;
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
 use dovetail_resp::Args;
 use dovetail_seam::log_event;
-
-pub(super) fn assert(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    crash(ctx, "assert")
-}
 
 pub(super) fn crash_and_recover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let HostError(why) = ctx.host.restart(pause(args)?);
     let line = format!("Can't restart: {why}");
     ctx.host.log(log_event::RESTART_FAILED, &line);
-    Err(CmdError::fixed(RESTART_FAILED))
+    refuse(RESTART_FAILED)
 }
 
 pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -33,10 +29,7 @@ pub(super) fn restart(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Parses the optional delay of DEBUG RESTART or CRASH-AND-RECOVER, in milliseconds.
 fn pause(args: &Args<'_>) -> Result<Micros, CmdError> {
-    let Some(word) = args.try_get(2) else {
-        return Ok(Micros(0));
-    };
-    let millis = parse_i64(word).ok_or(CmdError::NotInteger)?;
+    let millis = args.try_get(2).map_or(Ok(0), integer)?;
     Ok(Micros::from_millis(u64::try_from(millis).unwrap_or(0)))
 }
 
@@ -46,21 +39,11 @@ pub(super) fn leak(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-pub(super) fn oom(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    crash(ctx, "oom")
-}
-
-pub(super) fn panic(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    crash(ctx, "panic")
-}
-
-pub(super) fn segfault(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
-    crash(ctx, "segfault")
-}
-
-/// Crashes the process. If the host has no process to crash, the reply is OK.
-fn crash(ctx: &mut Ctx<'_>, how: &str) -> Outcome {
-    ctx.host.crash(how);
+/// Runs DEBUG ASSERT, OOM, PANIC or SEGFAULT, which crash the process in the way that their name says. If the host has
+/// no process to crash, the reply is OK.
+pub(super) fn crash(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let how = String::from_utf8_lossy(args.get(1)).to_ascii_lowercase();
+    ctx.host.crash(&how);
     ctx.reply.ok();
     Ok(())
 }

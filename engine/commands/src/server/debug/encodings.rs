@@ -6,7 +6,7 @@ use super::is_on;
 use crate::server::memory::string_capacity;
 use dovetail_base::lzf;
 use dovetail_context::cold::make_hot;
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::{Ctx, Outcome, refuse};
 use dovetail_dataset::value::list::{ListRef, StoredNode};
 use dovetail_dataset::value::string::StringRef;
 use dovetail_dataset::value::{Item, encoding_of};
@@ -21,7 +21,7 @@ pub(super) fn listpack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let entry = stored_entry(ctx, args.get(2))?;
     let pack = match entry.body() {
         Body::Bytes(bytes) if encoding_of(entry) == "listpack" => Listpack::new(bytes),
-        _ => return Err(CmdError::fixed("ERR Not a listpack encoded object.")),
+        _ => return refuse("ERR Not a listpack encoded object."),
     };
     let mut text = format!("bytes:{} elements:{}\n", pack.file_bytes(), pack.len());
     describe_elements(pack, &mut text);
@@ -34,7 +34,7 @@ pub(super) fn quicklist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_detailed = args.try_get(3).is_some_and(is_on);
     make_hot(ctx, args.get(2))?;
     let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {
-        return Err(CmdError::fixed("ERR Not a quicklist encoded object."));
+        return refuse("ERR Not a quicklist encoded object.");
     };
     let mut text = format!("nodes:{} elements:{}\n", list.nodes(), list.len());
     let mut seen = 0;
@@ -94,7 +94,7 @@ pub(super) fn sdslen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Body::Int(_) => None,
         Body::Bytes(_) | Body::Object(_) => StringRef::of(entry),
     };
-    let text = text.ok_or(CmdError::fixed("ERR Not an sds encoded string."))?;
+    let text = text.ok_or("ERR Not an sds encoded string.")?;
     let (key_len, len) = (entry.key().len(), text.as_bytes().len());
     let record = entry.record_bytes();
     let capacity = string_capacity(ctx, args.get(2));

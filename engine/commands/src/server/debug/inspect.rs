@@ -1,9 +1,8 @@
 //! DEBUG OBJECT, HTSTATS and HTSTATS-KEY: how values and hash tables are stored.
 
 use crate::common::compression;
-use dovetail_base::DbIndex;
 use dovetail_context::cold::make_hot;
-use dovetail_context::options::{integer, is};
+use dovetail_context::options::{existing_db, integer, is};
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::dump::serialized_length;
@@ -58,7 +57,6 @@ pub(super) fn stored_entry<'c>(ctx: &'c Ctx<'_>, key: &[u8]) -> Result<Entry<'c>
 }
 
 /// Formats the `ql_*` fields that DEBUG OBJECT shows for a quicklist.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn describe_nodes(ctx: &Ctx<'_>, list: &List) -> String {
     let is_compressed = |node| matches!(node, StoredNode::Compressed { .. });
     let bytes = list.stored_nodes(0).map(|node| match node {
@@ -77,10 +75,7 @@ fn describe_nodes(ctx: &Ctx<'_>, list: &List) -> String {
 }
 
 pub(super) fn htstats(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let index = integer(args.get(2))?;
-    let index = u32::try_from(index).ok().map(DbIndex);
-    let index = index.filter(|index| index.index() < ctx.keyspace.count());
-    let index = index.ok_or(CmdError::fixed("ERR Out of range database"))?;
+    let index = existing_db(ctx, integer(args.get(2))?).ok_or("ERR Out of range database")?;
     let db = ctx.keyspace.peek_db(index);
     let stats = db.store().stats();
     let text = format!(
@@ -105,9 +100,9 @@ pub(super) fn htstats_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(2));
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
     let buckets = bucket_fill_of(entry.ok_or(CmdError::NoSuchKey)?);
-    let buckets = buckets.ok_or(CmdError::fixed(
+    let buckets = buckets.ok_or(
         "ERR The value stored at the specified key is not represented using an hash table",
-    ))?;
+    )?;
     ctx.reply
         .verbatim("txt", describe_table(&buckets).as_bytes());
     Ok(())
@@ -115,7 +110,6 @@ pub(super) fn htstats_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Describes a hash table in the format of Redis. `fill[n]` is the number of buckets with `n` elements, which is
 /// shown as chain length `n`.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn describe_table(fill: &[usize]) -> String {
     let chains = || fill.iter().enumerate().filter(|(_, buckets)| **buckets > 0);
     let size: usize = fill.iter().sum();

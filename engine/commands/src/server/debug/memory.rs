@@ -4,7 +4,7 @@ use dovetail_config::MemoryOrPercent;
 use dovetail_connections::Conn;
 use dovetail_context::ctx::{AllocatorRequest, AllocatorValue, HostError};
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
 use dovetail_dataset::keyspace::Db;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::List;
@@ -25,7 +25,7 @@ pub(super) fn client_eviction(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     // Treat `maxmemory-clients auto` as disabled, because that mode measures the memory of clients differently.
     let limit = ctx.config.limits.maxmemory_clients;
     if matches!(limit, MemoryOrPercent::Auto(_) | MemoryOrPercent::Bytes(0)) {
-        return Err(CmdError::fixed("ERR maxmemory-clients is disabled."));
+        return refuse("ERR maxmemory-clients is disabled.");
     }
     let text = describe_classes(ctx.clients.evictable_memory());
     ctx.reply.verbatim("txt", text.as_bytes());
@@ -71,7 +71,7 @@ pub(super) fn mallctl(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn mallctl_str(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let request = match args.try_get(3) {
         Some(word) if is(word, "void") => AllocatorRequest::Run,
-        Some(_) => return Err(CmdError::fixed("ERR Texts of the allocator cannot be set")),
+        Some(_) => return refuse("ERR Texts of the allocator cannot be set"),
         None => AllocatorRequest::Text,
     };
     ask_allocator(ctx, args, request)

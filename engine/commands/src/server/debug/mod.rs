@@ -11,14 +11,17 @@ mod switches;
 
 use super::digest;
 use crate::rows::ADMIN;
+use crate::server::row;
 use dovetail_base::Micros;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_config::Config;
 use dovetail_context::cold::{spill_if_full, with_value};
+use dovetail_context::collections::non_negative;
 use dovetail_context::ctx::Reload;
 use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
+use dovetail_context::spec::Handler;
+use dovetail_context::{CmdError, Ctx, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Deadline;
 use dovetail_dataset::value::string::{TAG_STRING, body_of};
 use dovetail_replication::{History, ReplicationId};
@@ -26,36 +29,36 @@ use dovetail_resp::Args;
 use dovetail_seam::log_event;
 use std::ops::RangeInclusive;
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("debug", -2, debug)
-    .of(Group::Server, "1.0.0", "Depends on the subcommand")
-    .flags(ADMIN)
+pub(crate) const SPECS: &[Spec] = &[row("debug", -2, "1.0.0", ADMIN, debug)
+    .cost("Depends on the subcommand")
     .doc("subcommand [argument [argument ...]]", "Tools for tests.")];
 
-/// A subcommand of DEBUG.
 struct Sub {
     name: &'static str,
     syntax: &'static str,
     summary: &'static str,
     /// How many words the request may have.
     words: RangeInclusive<usize>,
-    run: fn(&mut Ctx<'_>, &Args<'_>) -> Outcome,
+    run: Handler,
 }
 
-const fn sub(
-    name: &'static str,
-    words: RangeInclusive<usize>,
-    run: fn(&mut Ctx<'_>, &Args<'_>) -> Outcome,
-    syntax: &'static str,
-    summary: &'static str,
-) -> Sub {
+impl Sub {
+    /// Sets what DEBUG HELP shows.
+    const fn doc(mut self, syntax: &'static str, summary: &'static str) -> Self {
+        (self.syntax, self.summary) = (syntax, summary);
+        self
+    }
+}
+
+const fn sub(name: &'static str, words: RangeInclusive<usize>, run: Handler) -> Sub {
     assert!(
         *words.start() >= 2 && *words.start() <= *words.end(),
         "a request has at least DEBUG and the subcommand"
     );
     Sub {
         name,
-        syntax,
-        summary,
+        syntax: "",
+        summary: "",
         words,
         run,
     }
@@ -64,167 +67,56 @@ const fn sub(
 const ANY: usize = usize::MAX;
 
 const SUBS: &[Sub] = &[
-    sub(
-        "AOF-FLUSH-SLEEP",
-        3..=3,
-        switches::aof_flush_sleep,
+    sub("AOF-FLUSH-SLEEP", 3..=3, switches::aof_flush_sleep).doc(
         "<microseconds>",
         "Sleep before each write of the append-only file.",
     ),
-    sub(
-        "ASSERT",
-        2..=2,
-        crash::assert,
-        "",
-        "Crash by a failed assertion.",
-    ),
-    sub(
-        "CHANGE-REPL-ID",
-        2..=2,
-        change_repl_id,
-        "",
-        "Change the replication id.",
-    ),
-    sub(
-        "CLIENT-EVICTION",
-        2..=2,
-        memory::client_eviction,
+    sub("ASSERT", 2..=2, crash::crash).doc("", "Crash by a failed assertion."),
+    sub("CHANGE-REPL-ID", 2..=2, change_repl_id).doc("", "Change the replication id."),
+    sub("CLIENT-EVICTION", 2..=2, memory::client_eviction).doc(
         "",
         "Count the clients that maxmemory-clients may close, by memory.",
     ),
-    sub(
-        "CONFIG-REWRITE-FORCE-ALL",
-        2..=2,
-        config_rewrite_force_all,
+    sub("CONFIG-REWRITE-FORCE-ALL", 2..=2, config_rewrite_force_all).doc(
         "",
         "Write all directives to the configuration file, including default values.",
     ),
-    sub(
-        "CRASH-AND-RECOVER",
-        2..=ANY,
-        crash::crash_and_recover,
+    sub("CRASH-AND-RECOVER", 2..=ANY, crash::crash_and_recover).doc(
         "[<milliseconds>]",
         "End without saving anything, and start again after a pause.",
     ),
-    sub(
-        "DICT-RESIZING",
-        3..=3,
-        switches::dict_resizing,
+    sub("DICT-RESIZING", 3..=3, switches::dict_resizing).doc(
         "<0|1>",
         "Accepted for tests of Redis; tables always grow in small steps.",
     ),
-    sub(
-        "DIGEST",
-        2..=2,
-        digest_all,
-        "",
-        "Return a digest of all data.",
-    ),
-    sub(
-        "DIGEST-VALUE",
-        2..=ANY,
-        digest_value,
-        "[key ...]",
-        "Return a digest for each value.",
-    ),
-    sub("ERROR", 3..=3, error, "<text>", "Reply with this error."),
-    sub("HELP", 2..=2, help, "", "Explain the subcommands."),
-    sub(
-        "HTSTATS",
-        3..=4,
-        inspect::htstats,
-        "<db> [full]",
-        "Describe the hash table of a database.",
-    ),
-    sub(
-        "HTSTATS-KEY",
-        3..=4,
-        inspect::htstats_key,
-        "<key> [full]",
-        "Describe the hash table of a value.",
-    ),
-    sub(
-        "LEAK",
-        3..=3,
-        crash::leak,
-        "<text>",
-        "Lose the memory of this text.",
-    ),
-    sub(
-        "LISTPACK",
-        3..=3,
-        encodings::listpack,
-        "<key>",
-        "Describe the elements of a small collection.",
-    ),
-    sub(
-        "LOADAOF",
-        2..=2,
-        loadaof,
-        "",
-        "Replace the dataset by that of the append-only file.",
-    ),
-    sub("LOG", 3..=3, log, "<text>", "Write a line to the log."),
-    sub(
-        "MALLCTL",
-        3..=4,
-        memory::mallctl,
+    sub("DIGEST", 2..=2, digest_all).doc("", "Return a digest of all data."),
+    sub("DIGEST-VALUE", 2..=ANY, digest_value).doc("[key ...]", "Return a digest for each value."),
+    sub("ERROR", 3..=3, error).doc("<text>", "Reply with this error."),
+    sub("HELP", 2..=2, help).doc("", "Explain the subcommands."),
+    sub("HTSTATS", 3..=4, inspect::htstats)
+        .doc("<db> [full]", "Describe the hash table of a database."),
+    sub("HTSTATS-KEY", 3..=4, inspect::htstats_key)
+        .doc("<key> [full]", "Describe the hash table of a value."),
+    sub("LEAK", 3..=3, crash::leak).doc("<text>", "Lose the memory of this text."),
+    sub("LISTPACK", 3..=3, encodings::listpack)
+        .doc("<key>", "Describe the elements of a small collection."),
+    sub("LOADAOF", 2..=2, loadaof).doc("", "Replace the dataset by that of the append-only file."),
+    sub("LOG", 3..=3, log).doc("<text>", "Write a line to the log."),
+    sub("MALLCTL", 3..=4, memory::mallctl).doc(
         "<name> [<number>]",
         "Read or set a number of the allocator.",
     ),
-    sub(
-        "MALLCTL-STR",
-        3..=4,
-        memory::mallctl_str,
+    sub("MALLCTL-STR", 3..=4, memory::mallctl_str).doc(
         "<name> [VOID]",
         "Read a text of the allocator, or run one of its actions.",
     ),
-    sub(
-        "OBJECT",
-        3..=4,
-        inspect::object,
-        "<key> [fast]",
-        "Describe a key and its value.",
-    ),
-    sub(
-        "OOM",
-        2..=2,
-        crash::oom,
-        "",
-        "Crash as if memory had run out.",
-    ),
-    sub(
-        "PANIC",
-        2..=2,
-        crash::panic,
-        "",
-        "Crash the process with a panic.",
-    ),
-    sub(
-        "PAUSE-CRON",
-        3..=3,
-        pause_cron,
-        "<0|1>",
-        "Stop or continue the periodic tasks.",
-    ),
-    sub(
-        "POPULATE",
-        3..=5,
-        populate,
-        "<count> [prefix] [size]",
-        "Create many small strings.",
-    ),
-    sub(
-        "PROTOCOL",
-        3..=3,
-        protocol::protocol,
-        "<type>",
-        "Reply with a value of this type.",
-    ),
-    sub(
-        "QUICKLIST",
-        3..=4,
-        encodings::quicklist,
+    sub("OBJECT", 3..=4, inspect::object).doc("<key> [fast]", "Describe a key and its value."),
+    sub("OOM", 2..=2, crash::crash).doc("", "Crash as if memory had run out."),
+    sub("PANIC", 2..=2, crash::crash).doc("", "Crash the process with a panic."),
+    sub("PAUSE-CRON", 3..=3, pause_cron).doc("<0|1>", "Stop or continue the periodic tasks."),
+    sub("POPULATE", 3..=5, populate).doc("<count> [prefix] [size]", "Create many small strings."),
+    sub("PROTOCOL", 3..=3, protocol::protocol).doc("<type>", "Reply with a value of this type."),
+    sub("QUICKLIST", 3..=4, encodings::quicklist).doc(
         "<key> [<0|1>]",
         "Describe the nodes of a long list; with 1 also their elements.",
     ),
@@ -232,93 +124,51 @@ const SUBS: &[Sub] = &[
         "QUICKLIST-PACKED-THRESHOLD",
         3..=3,
         switches::quicklist_packed_threshold,
+    )
+    .doc(
         "<size>",
         "Accepted for tests of Redis; lists store long elements like all others.",
     ),
-    sub(
-        "RELOAD",
-        2..=3,
-        reload,
-        "[NOSAVE]",
-        "Save the dataset and load it again.",
-    ),
-    sub(
-        "REPLICATE",
-        3..=ANY,
-        replicate,
+    sub("RELOAD", 2..=3, reload).doc("[NOSAVE]", "Save the dataset and load it again."),
+    sub("REPLICATE", 3..=ANY, replicate).doc(
         "<command> [argument ...]",
         "Send a command to the replicas without running it here.",
     ),
-    sub(
-        "REPLYBUFFER",
-        4..=4,
-        switches::reply_buffer,
+    sub("REPLYBUFFER", 4..=4, switches::reply_buffer).doc(
         "PEAK-RESET-TIME <ms|NEVER|RESET> | RESIZING <0|1>",
         "Accepted for tests of Redis; no timer resizes reply buffers.",
     ),
-    sub(
-        "RESTART",
-        2..=ANY,
-        crash::restart,
+    sub("RESTART", 2..=ANY, crash::restart).doc(
         "[<milliseconds>]",
         "Save the configuration and the dataset, and start again after a pause.",
     ),
-    sub(
-        "SDSLEN",
-        3..=3,
-        encodings::sdslen,
+    sub("SDSLEN", 3..=3, encodings::sdslen).doc(
         "<key>",
         "Show the lengths and the free space of a key and its string.",
     ),
-    sub(
-        "SEGFAULT",
-        2..=2,
-        crash::segfault,
-        "",
-        "Crash the process with a segmentation fault.",
-    ),
-    sub(
-        "SET-ACTIVE-EXPIRE",
-        3..=3,
-        switches::set_active_expire,
-        "<0|1>",
-        "Switch the active expiry of keys on or off.",
-    ),
+    sub("SEGFAULT", 2..=2, crash::crash).doc("", "Crash the process with a segmentation fault."),
+    sub("SET-ACTIVE-EXPIRE", 3..=3, switches::set_active_expire)
+        .doc("<0|1>", "Switch the active expiry of keys on or off."),
     sub(
         "SET-DISABLE-DENY-SCRIPTS",
         3..=3,
         switches::set_disable_deny_scripts,
-        "<0|1>",
-        "Let scripts call DEBUG, or forbid it again.",
-    ),
+    )
+    .doc("<0|1>", "Let scripts call DEBUG, or forbid it again."),
     sub(
         "SET-SKIP-CHECKSUM-VALIDATION",
         3..=3,
         switches::set_skip_checksum_validation,
+    )
+    .doc(
         "<0|1>",
         "Switch the check of checksums in RESTORE and in snapshots off or on.",
     ),
-    sub(
-        "SLEEP",
-        3..=3,
-        sleep,
-        "<seconds>",
-        "Block the whole server.",
-    ),
-    sub(
-        "STRINGMATCH-TEST",
-        2..=2,
-        stringmatch_test,
-        "",
-        "Match many random texts against random patterns.",
-    ),
-    sub(
-        "STRUCTSIZE",
-        2..=2,
-        memory::structsize,
-        "",
-        "Show the sizes of the main types of this server.",
-    ),
+    sub("SLEEP", 3..=3, sleep).doc("<seconds>", "Block the whole server."),
+    sub("STRINGMATCH-TEST", 2..=2, stringmatch_test)
+        .doc("", "Match many random texts against random patterns."),
+    sub("STRUCTSIZE", 2..=2, memory::structsize)
+        .doc("", "Show the sizes of the main types of this server."),
 ];
 
 fn loadaof(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
@@ -330,13 +180,11 @@ fn loadaof(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 fn reload(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let saves = match args.try_get(2) {
-        None => true,
-        Some(word) if is(word, "nosave") => false,
-        Some(_) => return Err(CmdError::Syntax),
-    };
+    let mut options = Options::from(args, 2);
+    let save_first = !options.take("nosave");
+    options.end()?;
     ctx.effects().reload = Some(Reload {
-        save_first: saves,
+        save_first,
         from_log: false,
     });
     Ok(())
@@ -344,7 +192,13 @@ fn reload(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let permission = ctx.config.security.enable_debug_command;
-    super::check_permission(ctx, permission, "DEBUG", "enable-debug-command")?;
+    if !permission.allows(super::locality(ctx)) {
+        return refuse(
+            "ERR DEBUG command not allowed. If the enable-debug-command option is set to \"local\", you can \
+             run it from a local connection, otherwise you need to set this option in the \
+             configuration file, and then restart the server.",
+        );
+    }
     let found = SUBS.iter().find(|sub| is(args.get(1), sub.name));
     match found.filter(|sub| sub.words.contains(&args.len())) {
         Some(sub) => (sub.run)(ctx, args),
@@ -417,13 +271,9 @@ fn pause_cron(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// DEBUG POPULATE: creates numbered string keys, and skips those that exist. If a size is given, values are cut to
 /// it or padded with zero bytes.
 fn populate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let positive = |word| {
-        let number = parse_i64(word).and_then(|number| usize::try_from(number).ok());
-        number.ok_or(CmdError::NotPositive)
-    };
-    let count = positive(args.get(2))?;
+    let count = non_negative(args.get(2))?;
     let prefix = args.try_get(3).unwrap_or(b"key");
-    let size = args.try_get(4).map(positive).transpose()?;
+    let size = args.try_get(4).map(non_negative).transpose()?;
     if size.is_some_and(|size| size as u64 > ctx.config.limits.proto_max_bulk_len) {
         return Err(CmdError::StringTooLong);
     }
@@ -502,11 +352,8 @@ fn stringmatch_test(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The number of random patterns that DEBUG STRINGMATCH-TEST tries.
 const RANDOM_MATCHES: u32 = 10_000;
-/// The length of the random patterns of DEBUG STRINGMATCH-TEST.
 const PATTERN_BYTES: usize = 32;
-/// The characters from which DEBUG STRINGMATCH-TEST builds its random patterns.
 const PATTERN_LETTERS: &[u8] = b"**?[]^-\\ab";
 
 /// Parses the argument of a DEBUG switch: any integer except 0 means on.

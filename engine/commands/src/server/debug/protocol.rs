@@ -1,13 +1,12 @@
 //! DEBUG PROTOCOL: replies with a value of a given RESP type, to test clients.
 
 use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::{CmdError, Ctx, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
 
 #[expect(clippy::approx_constant, reason = "Redis replies with this number")]
 const DOUBLE: f64 = 3.141;
 
-/// Writes a value of one type.
 type Writer = fn(&mut Reply<'_>);
 
 /// The type names, each with a function that writes an example value.
@@ -53,9 +52,7 @@ pub(super) fn protocol(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         )));
     };
     if *name == "push" && !ctx.reply.is_resp3() {
-        return Err(CmdError::fixed(
-            "ERR RESP2 is not supported by this command",
-        ));
+        return refuse("ERR RESP2 is not supported by this command");
     }
     write(&mut ctx.reply);
     Ok(())

@@ -3,7 +3,7 @@
 use super::is_on;
 use dovetail_config::parse_memory;
 use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_context::{Ctx, Outcome};
 use dovetail_dataset::rdb::VerifyChecksum;
 use dovetail_resp::Args;
 
@@ -26,9 +26,7 @@ pub(super) fn dict_resizing(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Has no effect: all elements of lists are stored in the same way, whatever their size.
 pub(super) fn quicklist_packed_threshold(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let size = parse_memory(args.get(2)).filter(|size| *size < PACKED_THRESHOLD_END);
-    size.ok_or(CmdError::fixed(
-        "ERR argument must be a memory value bigger than 1 and smaller than 4gb",
-    ))?;
+    size.ok_or("ERR argument must be a memory value bigger than 1 and smaller than 4gb")?;
     ctx.reply.ok();
     Ok(())
 }

@@ -4,7 +4,6 @@ use super::{InfoFields, View};
 use dovetail_cluster::ClusterBus;
 use dovetail_connections::PauseScope;
 
-/// Writes the `clients` section of INFO.
 pub(super) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
     counts(view, out);
     let all = view.ctx.clients.all();
@@ -26,11 +25,7 @@ pub(super) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("maxclients", ctx.config.limits.maxclients);
     out.put("client_recent_max_input_buffer", stats.recent_max_input);
     out.put("client_recent_max_output_buffer", stats.recent_max_output);
-    // The client that runs a slow script has the blocked flag, but must not count in `blocked_clients`.
-    let busy = usize::from(ctx.scripts.busy.is_some());
-    // Clients that wait for cold values do not count either: their commands are only slow.
-    let blocked = ctx.clients.blocked - busy - ctx.clients.awaiting_store;
-    out.put("blocked_clients", blocked);
+    out.put("blocked_clients", view.blocked_clients());
     out.put("tracking_clients", ctx.tracking.clients());
     out.put("pubsub_clients", ctx.pubsub.subscribers);
     out.put("clients_in_timeout_table", ctx.clients.with_timeout);
@@ -49,11 +44,8 @@ fn pause(view: &View<'_, '_>, out: &mut InfoFields) {
     let (reason, actions, left) = match running {
         None => ("none", "none", 0),
         Some(pause) => {
-            let actions = if pause.scope == PauseScope::All {
-                "all"
-            } else {
-                "write"
-            };
+            let is_all = pause.scope == PauseScope::All;
+            let actions = if is_all { "all" } else { "write" };
             ("client_pause", actions, pause.until.minus(now).as_millis())
         }
     };

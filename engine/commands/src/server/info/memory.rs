@@ -15,21 +15,16 @@ pub(super) fn memory(view: &View<'_, '_>, out: &mut InfoFields) {
 fn used(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let facts = &view.facts;
     let percent = |part: u64, whole: u64| format!("{:.2}%", 100.0 * ratio(part, whole));
-    let beyond_start = facts.used_memory.saturating_sub(usage.startup);
     out.put_size("used_memory", facts.used_memory);
     out.put_size("used_memory_rss", facts.rss);
     out.put_size("used_memory_peak", usage.peak);
-    out.put(
-        "used_memory_peak_perc",
-        percent(facts.used_memory, usage.peak),
-    );
+    let of_peak = percent(facts.used_memory, usage.peak);
+    out.put("used_memory_peak_perc", of_peak);
     out.put("used_memory_overhead", usage.overhead());
     out.put("used_memory_startup", usage.startup);
     out.put("used_memory_dataset", usage.dataset());
-    out.put(
-        "used_memory_dataset_perc",
-        percent(usage.dataset(), beyond_start),
-    );
+    let of_dataset = percent(usage.dataset(), usage.since_startup());
+    out.put("used_memory_dataset_perc", of_dataset);
     out.put_size("total_system_memory", facts.total_system_memory);
 }
 
@@ -77,7 +72,7 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
 }
 
 fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
-    let keyspace = &view.ctx.keyspace;
+    let (keyspace, stats) = (&view.ctx.keyspace, &view.ctx.observed.stats);
     out.put("mem_not_counted_for_evict", usage.transient);
     out.put("mem_replication_backlog", usage.backlog);
     let changes = usage.backlog + usage.replicas;
@@ -92,10 +87,7 @@ fn buffers(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     }
     out.put("mem_allocator", &view.ctx.identity.allocator);
     out.put("mem_overhead_db_hashtable_rehashing", 0);
-    out.put(
-        "active_defrag_running",
-        view.ctx.observed.stats.defrag_running,
-    );
+    out.put("active_defrag_running", stats.defrag_running);
     out.put("mem_tracked_keys", usage.tracked_keys);
     // Memory that the databases have reserved for future values. It counts as resident memory, but not in
     // `used_memory`.

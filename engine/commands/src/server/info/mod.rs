@@ -14,15 +14,15 @@ pub(super) mod tiered;
 
 use crate::common::db_indexes;
 use crate::rows::{ANY_STATE, PER_SHARD};
+use crate::server::row;
 use dovetail_context::ctx::{ProcessStats, TlsCertificates};
-use dovetail_context::{Ctx, Group, Outcome, Spec};
+use dovetail_context::{Ctx, Outcome, Spec};
+use dovetail_monitoring::stats::CommandStats;
 use dovetail_resp::Args;
 use dovetail_seam::value_type::ModuleValue as _;
 use std::fmt::{Display, Write};
 
-pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
-    .of(Group::Server, "1.0.0", "O(1)")
-    .flags(ANY_STATE)
+pub(crate) const SPECS: &[Spec] = &[row("info", -1, "1.0.0", ANY_STATE, info)
     .categories(dovetail_context::Categories::DANGEROUS)
     .tips(PER_SHARD)
     .history(&[("7.0.0", "Several sections in one call.")])
@@ -33,16 +33,13 @@ pub(crate) const SPECS: &[Spec] = &[Spec::new("info", -1, info)
 
 /// The data from which the sections of INFO are written.
 pub(super) struct View<'a, 'c> {
-    /// The context of the command.
     pub(super) ctx: &'a Ctx<'c>,
-    /// The current statistics of the process.
     pub(super) facts: ProcessStats,
     /// The certificates for encrypted connections.
     pub(super) certificates: TlsCertificates,
 }
 
 impl<'a, 'c> View<'a, 'c> {
-    /// Collects the current data for INFO.
     pub(super) fn of(ctx: &'a mut Ctx<'c>) -> Self {
         collect_lookup_counts(ctx);
         let facts = ctx.facts();
@@ -55,9 +52,23 @@ impl<'a, 'c> View<'a, 'c> {
             certificates,
         }
     }
+
+    /// How many clients wait in a blocking command. Two kinds of clients are marked as blocked but do not
+    /// count: the one that runs a slow script, and those that wait for cold values.
+    pub(super) fn blocked_clients(&self) -> usize {
+        let busy = usize::from(self.ctx.scripts.busy.is_some());
+        self.ctx.clients.blocked - busy - self.ctx.clients.awaiting_store
+    }
+
+    /// The name and the statistics of each command that was called or rejected.
+    pub(super) fn used_commands(&self) -> impl Iterator<Item = (&str, &CommandStats)> {
+        let rows = self.ctx.commands.rows().map(|(_, row)| &*row.full_name);
+        let all = rows.zip(&self.ctx.observed.commands[..]);
+        all.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0)
+    }
 }
 
-/// The lines of one section.
+/// The text of INFO while it is being written.
 #[derive(Debug, Default)]
 struct InfoFields(String);
 
@@ -88,43 +99,31 @@ enum Shown {
     WithTiering,
 }
 
-struct Section {
-    /// The title of the section in the reply. It is also the argument that selects the section, in upper or lower
-    /// case.
-    title: &'static str,
-    shown: Shown,
-    put: fn(&View<'_, '_>, &mut InfoFields),
-}
-
-const fn section(
-    title: &'static str,
-    shown: Shown,
-    put: fn(&View<'_, '_>, &mut InfoFields),
-) -> Section {
-    Section { title, shown, put }
-}
+/// The title of a section, when it is shown, and the function that writes its fields. The title is also the argument
+/// that selects the section, in upper or lower case.
+type Section = (&'static str, Shown, fn(&View<'_, '_>, &mut InfoFields));
 
 /// All sections, in the order of the reply.
 const SECTIONS: &[Section] = &[
-    section("Server", Shown::ByDefault, server::server),
-    section("Clients", Shown::ByDefault, clients::clients),
-    section("Memory", Shown::ByDefault, memory::memory),
-    section("Persistence", Shown::ByDefault, persistence::persistence),
-    section("Tiered", Shown::WithTiering, tiered::tiered),
-    section("Threads", Shown::ByDefault, server::threads),
-    section("Stats", Shown::ByDefault, stats::stats),
-    section("Replication", Shown::ByDefault, replication::replication),
-    section("CPU", Shown::ByDefault, server::cpu),
-    section("Modules", Shown::ByDefault, modules),
-    section("Commandstats", Shown::WithAll, stats::commandstats),
-    section("Errorstats", Shown::ByDefault, stats::errorstats),
-    section("Latencystats", Shown::WithAll, stats::latencystats),
-    section("Cluster", Shown::ByDefault, cluster),
-    section("Keyspace", Shown::ByDefault, stats::keyspace),
-    section("Hotkeys", Shown::ByDefault, stats::hotkeys),
-    section("TLS", Shown::WithAll, server::tls),
-    section("Conditions", Shown::WithAll, conditions),
-    section("Debug", Shown::ByName, stats::debug),
+    ("Server", Shown::ByDefault, server::server),
+    ("Clients", Shown::ByDefault, clients::clients),
+    ("Memory", Shown::ByDefault, memory::memory),
+    ("Persistence", Shown::ByDefault, persistence::persistence),
+    ("Tiered", Shown::WithTiering, tiered::tiered),
+    ("Threads", Shown::ByDefault, server::threads),
+    ("Stats", Shown::ByDefault, stats::stats),
+    ("Replication", Shown::ByDefault, replication::replication),
+    ("CPU", Shown::ByDefault, server::cpu),
+    ("Modules", Shown::ByDefault, modules),
+    ("Commandstats", Shown::WithAll, stats::commandstats),
+    ("Errorstats", Shown::ByDefault, stats::errorstats),
+    ("Latencystats", Shown::WithAll, stats::latencystats),
+    ("Cluster", Shown::ByDefault, cluster),
+    ("Keyspace", Shown::ByDefault, stats::keyspace),
+    ("Hotkeys", Shown::ByDefault, stats::hotkeys),
+    ("TLS", Shown::WithAll, server::tls),
+    ("Conditions", Shown::WithAll, conditions),
+    ("Debug", Shown::ByName, stats::debug),
 ];
 
 /// Replies: verbatim text; empty when none of the given sections exists.
@@ -137,21 +136,16 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
 pub fn sections(ctx: &mut Ctx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
     let has_tier = ctx.keyspace.tier().is_some();
-    let wanted: Vec<&Section> = SECTIONS
-        .iter()
-        .filter(|section| is_offered(section.title) && is_wanted(section, args, has_tier))
-        .collect();
     let view = View::of(ctx);
-    let mut text = String::new();
-    for section in wanted {
-        let mut fields = InfoFields::default();
-        (section.put)(&view, &mut fields);
-        if !text.is_empty() {
-            text.push_str("\r\n");
+    let mut out = InfoFields::default();
+    for &(title, shown, put) in SECTIONS {
+        if is_offered(title) && is_wanted(title, shown, args, has_tier) {
+            let gap = if out.0.is_empty() { "" } else { "\r\n" };
+            out.0.extend([gap, "# ", title, "\r\n"]);
+            put(&view, &mut out);
         }
-        let _ = write!(text, "# {}\r\n{}", section.title, fields.0);
     }
-    text
+    out.0
 }
 
 /// The `name:value` lines of all INFO fields that are available without iterating over clients or keys.
@@ -208,17 +202,16 @@ fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-fn is_wanted(section: &Section, args: &Args<'_>, has_tier: bool) -> bool {
-    let by_default =
-        section.shown == Shown::ByDefault || (section.shown == Shown::WithTiering && has_tier);
+fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, has_tier: bool) -> bool {
+    let by_default = shown == Shown::ByDefault || (shown == Shown::WithTiering && has_tier);
     if args.len() == 1 {
         return by_default;
     }
     args.iter_from(1)
         .any(|word| match word.to_ascii_lowercase().as_slice() {
             b"default" => by_default,
-            b"all" | b"everything" => by_default || section.shown == Shown::WithAll,
-            name => name.eq_ignore_ascii_case(section.title.as_bytes()),
+            b"all" | b"everything" => by_default || shown == Shown::WithAll,
+            name => name.eq_ignore_ascii_case(title.as_bytes()),
         })
 }
 
@@ -247,19 +240,12 @@ pub(super) fn human(bytes: u64) -> String {
 }
 
 /// `part` divided by `whole`; 0 if `whole` is 0.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 pub(super) fn ratio(part: u64, whole: u64) -> f64 {
     if whole == 0 {
         0.0
     } else {
         part as f64 / whole as f64
     }
-}
-
-/// The signed difference of two sizes.
-pub(super) fn difference(one: u64, other: u64) -> i64 {
-    let signed = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
-    signed(one) - signed(other)
 }
 
 #[cfg(test)]

@@ -32,26 +32,23 @@ pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     }
     let is_kept = replication.is_streaming;
     out.put("repl_backlog_active", u8::from(is_kept));
-    out.put(
-        "repl_backlog_size",
-        replication.backlog_bytes(view.ctx.config),
-    );
+    let size = replication.backlog_bytes(view.ctx.config);
+    out.put("repl_backlog_size", size);
     let first = if is_kept { backlog.begin() + 1 } else { 0 };
     out.put("repl_backlog_first_byte_offset", first);
     out.put("repl_backlog_histlen", backlog.len());
-    for link in &replication.added_links {
-        if let Some(status) = link.status() {
-            let rows = replication.replicas.iter();
-            let row = rows.filter(|row| row.conn.is_link()).last();
-            out.put("replication_log_state", status.state);
-            out.put("replication_log_sequence", status.sequence);
-            if let Some(row) = row {
-                let behind = backlog.end().saturating_sub(row.acked_offset);
-                out.put("replication_log_behind_bytes", behind);
-            }
-            if !status.problem.is_empty() {
-                out.put("replication_log_problem", status.problem);
-            }
+    let links = replication.added_links.iter();
+    for status in links.filter_map(|link| link.status()) {
+        let rows = replication.replicas.iter();
+        let row = rows.filter(|row| row.conn.is_link()).last();
+        out.put("replication_log_state", status.state);
+        out.put("replication_log_sequence", status.sequence);
+        if let Some(row) = row {
+            let behind = backlog.end().saturating_sub(row.acked_offset);
+            out.put("replication_log_behind_bytes", behind);
+        }
+        if !status.problem.is_empty() {
+            out.put("replication_log_problem", status.problem);
         }
     }
     let reason = &replication.resyncs.last_reason;
@@ -73,10 +70,8 @@ fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("connected_slaves", replication.replicas.count());
     let lag = config.min_replicas_max_lag_secs;
     if config.min_replicas_to_write > 0 && lag > 0 {
-        out.put(
-            "min_slaves_good_slaves",
-            replication.good_replicas(now, lag),
-        );
+        let good = replication.good_replicas(now, lag);
+        out.put("min_slaves_good_slaves", good);
     }
     for (index, replica) in replication.replicas.servers().enumerate() {
         let address = replica_address(replica, view.ctx.clients).unwrap_or_default();
@@ -101,12 +96,9 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     out.put("master_host", primary.host.to_text());
     out.put("master_port", primary.port);
     out.put("master_link_status", if is_up { "up" } else { "down" });
-    if is_up {
-        let silence = now.minus(primary.last_heard).as_secs();
-        out.put("master_last_io_seconds_ago", silence);
-    } else {
-        out.put("master_last_io_seconds_ago", -1);
-    }
+    let silence = now.minus(primary.last_heard).as_secs().cast_signed();
+    let silence = if is_up { silence } else { -1 };
+    out.put("master_last_io_seconds_ago", silence);
     out.put("master_sync_in_progress", u8::from(primary.is_syncing()));
     out.put("slave_read_repl_offset", offset);
     out.put("slave_repl_offset", offset);

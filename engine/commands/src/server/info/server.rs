@@ -1,7 +1,6 @@
-//! The `server` and `cpu` sections of INFO.
+//! The `server`, `threads`, `tls` and `cpu` sections of INFO.
 
 use super::{InfoFields, View};
-use dovetail_context::ctx::TlsCertificates;
 
 /// Writes the `server` section of INFO: version, process, uptime and listeners.
 pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -56,11 +55,8 @@ pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
 fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
     let (network, tls) = (&view.ctx.config.network, &view.ctx.config.tls);
     let mut lines = Vec::new();
-    let addresses: Vec<String> = network.bind.0.iter().map(|bind| bind.to_text()).collect();
-    let binds: String = addresses
-        .iter()
-        .map(|address| format!(",bind={address}"))
-        .collect();
+    let binds = network.bind.0.iter();
+    let binds: String = binds.map(|it| format!(",bind={}", it.to_text())).collect();
     if network.port != 0 {
         lines.push(format!("name=tcp{binds},port={}", network.port));
     }
@@ -81,10 +77,8 @@ pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
     if stats.thread_loads.is_empty() {
         let clients = view.ctx.clients.len();
         let (reads, writes) = (stats.reads, stats.writes);
-        out.put(
-            "io_thread_0",
-            format_args!("clients={clients},reads={reads},writes={writes}"),
-        );
+        let line = format!("clients={clients},reads={reads},writes={writes}");
+        out.put("io_thread_0", line);
     }
     for (index, load) in stats.thread_loads.iter().enumerate() {
         out.put(
@@ -100,12 +94,12 @@ pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
 /// Writes the INFO fields with the serial number and the remaining lifetime of each TLS certificate.
 pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
     let now = view.ctx.now.unix_secs();
-    let TlsCertificates {
-        server,
-        client,
-        authority,
-    } = &view.certificates;
-    for (name, certificate) in [("server", server), ("client", client), ("ca", authority)] {
+    let all = &view.certificates;
+    for (name, certificate) in [
+        ("server", &all.server),
+        ("client", &all.client),
+        ("ca", &all.authority),
+    ] {
         let (serial, expires) = match certificate {
             Some(it) => (it.serial.as_str(), it.expires_unix_secs.saturating_sub(now)),
             None => ("none", 0),
@@ -118,17 +112,12 @@ pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
 /// Writes the `cpu` section of INFO: processor time, in seconds.
 pub(super) fn cpu(view: &View<'_, '_>, out: &mut InfoFields) {
     let facts = &view.facts;
-    let seconds = |time: f64| format!("{time:.6}");
-    out.put("used_cpu_sys", seconds(facts.cpu[0]));
-    out.put("used_cpu_user", seconds(facts.cpu[1]));
-    out.put("used_cpu_sys_children", seconds(facts.cpu_children[0]));
-    out.put("used_cpu_user_children", seconds(facts.cpu_children[1]));
-    out.put(
-        "used_cpu_sys_main_thread",
-        seconds(facts.cpu_main_thread[0]),
-    );
-    out.put(
-        "used_cpu_user_main_thread",
-        seconds(facts.cpu_main_thread[1]),
-    );
+    for (suffix, [system, user]) in [
+        ("", facts.cpu),
+        ("_children", facts.cpu_children),
+        ("_main_thread", facts.cpu_main_thread),
+    ] {
+        out.put(format!("used_cpu_sys{suffix}"), format!("{system:.6}"));
+        out.put(format!("used_cpu_user{suffix}"), format!("{user:.6}"));
+    }
 }

@@ -16,7 +16,6 @@ pub(super) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
     limits(view, out);
 }
 
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -48,27 +47,18 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("expired_subkeys", keyspace.expired_elements);
     out.put("expired_keys", keyspace.expired);
     let backlog = ctx.keyspace.overdue();
-    out.put(
-        "expired_stale_perc",
-        format_args!("{:.2}", stale_percent(view, backlog)),
-    );
-    out.put(
-        "expired_time_cap_reached_count",
-        ctx.observed.stats.expire_cut_short,
-    );
-    out.put(
-        "expire_cycle_cpu_milliseconds",
-        ctx.observed.stats.jobs.nanos(Job::Expiry) / 1_000_000,
-    );
+    let (stats, stale) = (&ctx.observed.stats, stale_percent(view, backlog));
+    let millis = |job| stats.jobs.nanos(job) / 1_000_000;
+    out.put("expired_stale_perc", format_args!("{stale:.2}"));
+    out.put("expired_time_cap_reached_count", stats.expire_cut_short);
+    out.put("expire_cycle_cpu_milliseconds", millis(Job::Expiry));
     out.put("expire_backlog", backlog.keys);
     out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
     out.put("evicted_keys", keyspace.evicted);
-    out.put("evicted_clients", ctx.observed.stats.evicted_clients);
+    out.put("evicted_clients", stats.evicted_clients);
     out.put("evicted_scripts", view.ctx.scripts.evicted);
-    let stats = &ctx.observed.stats;
-    let current = stats
-        .over_limit_since
-        .map_or(0, |since| ctx.now.monotonic.minus(since).0);
+    let since = stats.over_limit_since;
+    let current = since.map_or(0, |since| ctx.now.monotonic.minus(since).0);
     let total = stats.over_limit_us + current;
     out.put("total_eviction_exceeded_time", total / 1000);
     out.put("current_eviction_exceeded_time", current / 1000);
@@ -85,10 +75,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("active_defrag_misses", 0);
     out.put("active_defrag_key_hits", stats.defrag_moved);
     out.put("active_defrag_key_misses", 0);
-    out.put(
-        "total_active_defrag_time",
-        stats.jobs.nanos(Job::Defrag) / 1_000_000,
-    );
+    out.put("total_active_defrag_time", millis(Job::Defrag));
     out.put("current_active_defrag_time", 0);
     out.put("tracking_total_keys", ctx.tracking.read_keys.len());
     out.put("tracking_total_items", ctx.tracking.read_keys.pairs());
@@ -108,7 +95,6 @@ fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 /// Writes the counters of the event loop and the poller. They mean the same for every kind of poller.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
     let counters = &stats.counters;
@@ -116,14 +102,9 @@ fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
     out.put("eventloop_cycles", stats.turns);
     out.put("eventloop_duration_sum", stats.turn_us);
     out.put("eventloop_duration_cmd_sum", stats.command_nanos / 1000);
-    out.put(
-        "instantaneous_eventloop_cycles_per_sec",
-        stats.turn_rate.mean(),
-    );
-    out.put(
-        "instantaneous_eventloop_duration_usec",
-        stats.turn_time_rate.mean(),
-    );
+    let (cycles, micros) = (stats.turn_rate.mean(), stats.turn_time_rate.mean());
+    out.put("instantaneous_eventloop_cycles_per_sec", cycles);
+    out.put("instantaneous_eventloop_duration_usec", micros);
     out.put("poller_waits", counters.waits);
     out.put("poller_events", counters.events);
     out.put("poller_events_per_wait", format_args!("{per_wait:.2}"));
@@ -146,14 +127,9 @@ pub(super) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
 
 fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
-    out.put(
-        "client_query_buffer_limit_disconnections",
-        stats.query_limit_closes,
-    );
-    out.put(
-        "client_output_buffer_limit_disconnections",
-        stats.output_limit_closes,
-    );
+    let (query, output) = (stats.query_limit_closes, stats.output_limit_closes);
+    out.put("client_query_buffer_limit_disconnections", query);
+    out.put("client_output_buffer_limit_disconnections", output);
     out.put("reply_buffer_shrinks", 0);
     out.put("reply_buffer_expands", 0);
     out.put("acl_access_denied_auth", stats.auth_failures);
@@ -168,22 +144,16 @@ fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
 }
 
 /// Writes the `commandstats` section of INFO: a line for each command that was called or rejected.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 pub(super) fn commandstats(view: &View<'_, '_>, out: &mut InfoFields) {
-    for (id, row) in view.ctx.commands.rows() {
-        let stats = &view.ctx.observed.commands[usize::from(id)];
-        if stats.calls == 0 && stats.rejected == 0 && stats.failed == 0 {
-            continue;
-        }
+    for (name, stats) in view.used_commands() {
         debug_assert!(
             stats.calls > 0 || stats.nanos == 0,
-            "{} has taken time but was never called",
-            row.full_name
+            "{name} has taken time but was never called"
         );
         let micros = stats.nanos / 1000;
         let each = stats.nanos as f64 / 1000.0 / stats.calls.max(1) as f64;
         out.put(
-            format_args!("cmdstat_{}", row.full_name),
+            format_args!("cmdstat_{name}"),
             format_args!(
                 "calls={},usec={micros},usec_per_call={each:.2},rejected_calls={},failed_calls={}",
                 stats.calls, stats.rejected, stats.failed
@@ -209,15 +179,11 @@ pub(super) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
     for (prefix, count) in errors {
         // Errors such as "CMS: key does not exist" have no code. In INFO, `:` ends a name and `#` begins a comment.
         let prefix = prefix.replace([':', '#'], "_");
-        out.put(
-            format_args!("errorstat_{prefix}"),
-            format_args!("count={count}"),
-        );
+        out.put(format!("errorstat_{prefix}"), format!("count={count}"));
     }
 }
 
 /// Writes the `latencystats` section of INFO: percentiles of each command's duration, in microseconds.
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 pub(super) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
     let percentiles = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
     for (id, row) in view.ctx.commands.rows() {
@@ -235,13 +201,8 @@ pub(super) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// Writes the `keyspace` section of INFO: a line for each database that has keys.
 pub(super) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
-    for (index, db) in view
-        .ctx
-        .keyspace
-        .iter()
-        .enumerate()
-        .filter(|(_, db)| !db.is_empty())
-    {
+    let all = view.ctx.keyspace.iter().enumerate();
+    for (index, db) in all.filter(|(_, db)| !db.is_empty()) {
         debug_assert!(
             db.with_deadline() <= db.len(),
             "more keys of database {index} expire than there are"
@@ -261,7 +222,6 @@ pub(super) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
 
 /// The percentage of keys with an expire time that have expired but are not removed yet. It is an estimate if active
 /// expiry samples keys, and exact if it visits them in order of expire time.
-#[expect(clippy::cast_precision_loss, reason = "a share of two counts")]
 fn stale_percent(view: &View<'_, '_>, backlog: Overdue) -> f64 {
     let ctx = view.ctx;
     if ctx.config.memory.expiry_cycle == ExpiryCycle::Sampled {

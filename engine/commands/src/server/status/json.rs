@@ -36,7 +36,6 @@ impl JsonText {
         self
     }
 
-    /// Writes a JSON string.
     pub(super) fn text(&mut self, text: &str) -> &mut Self {
         self.value(Quoted(text))
     }
@@ -49,7 +48,6 @@ impl JsonText {
         self
     }
 
-    /// The whole text.
     pub(super) fn finish(self) -> String {
         self.0
     }

@@ -4,16 +4,13 @@
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
 //! Source: prometheus.io/docs/instrumenting/exposition_formats
 
-use super::names::{self, MetricKind};
-use super::readiness;
-use super::tiered::figures;
+use super::{names, readiness, tiered};
 use crate::server::info::tiered::{STATES, state};
 use crate::server::info::{View, counters};
 use crate::server::memory::Usage;
 use dovetail_base::Micros;
-use dovetail_context::Ctx;
-use dovetail_context::conditions;
 use dovetail_context::roles::replica_address;
+use dovetail_context::{Ctx, conditions};
 use dovetail_monitoring::histogram::Histogram;
 use dovetail_monitoring::stats::CommandStats;
 use dovetail_replication::Replica;
@@ -27,7 +24,6 @@ struct MetricText {
     name: String,
 }
 
-/// The name and the value of a label.
 type Label<'a> = (&'a str, &'a str);
 
 impl MetricText {
@@ -62,8 +58,7 @@ impl MetricText {
 
     fn escaped(&mut self, text: &str) {
         if !text.contains(['\n', '"', '\\']) {
-            self.text.push_str(text);
-            return;
+            return self.text.push_str(text);
         }
         for letter in text.chars() {
             match letter {
@@ -90,10 +85,8 @@ impl MetricText {
 /// The initial capacity of the document: enough for a server whose clients use thirty different commands.
 const USUAL_BYTES: usize = 48 << 10;
 
-/// The names and values of the fields of INFO.
 type Fields<'i> = [(&'i str, &'i str)];
 
-/// Returns the whole text of `/metrics`.
 pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     let view = View::of(ctx);
     let mut out = MetricText::default();
@@ -123,7 +116,7 @@ fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
         };
         let name = format!("redis_{}", row.metric);
         let help = format!("The field {field} of INFO.");
-        out.metric(&name, row.kind.word(), &help);
+        out.metric(&name, row.kind, &help);
         let value = match value {
             "ok" => "1",
             "err" | "fail" => "0",
@@ -157,39 +150,25 @@ fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
         "tcp_port",
     ];
     let labels = labels.map(|name| (name, field(info, name)));
-    out.metric(
-        "redis_instance_info",
-        "gauge",
-        "The version, the role and the process of this server.",
-    );
+    let help = "The version, the role and the process of this server.";
+    out.metric("redis_instance_info", "gauge", help);
     out.sample(&labels, 1);
     let started = ctx.observed.stats.started_unix_secs;
-    out.gauge(
-        "redis_start_time_seconds",
-        "When the server started, in unix time.",
-        started,
-    );
+    let help = "When the server started, in unix time.";
+    out.gauge("redis_start_time_seconds", help, started);
     let config = &ctx.config;
-    let settings = [
-        (
-            "redis_config_maxclients",
-            u64::from(config.limits.maxclients),
-        ),
-        ("redis_config_maxmemory", config.memory.maxmemory.bytes),
-        (
-            "redis_config_io_threads",
-            u64::from(ctx.host.socket_options(config).io_threads),
-        ),
-    ];
-    for (name, value) in settings {
-        out.gauge(name, "The value of the directive with this name.", value);
-    }
-    let fork = seconds(ctx.persist.last_fork_us);
+    let help = "The value of the directive with this name.";
+    let threads = ctx.host.socket_options(config).io_threads;
+    out.gauge("redis_config_maxclients", help, config.limits.maxclients);
     out.gauge(
-        "redis_latest_fork_seconds",
-        "How long the last fork has taken.",
-        fork,
+        "redis_config_maxmemory",
+        help,
+        config.memory.maxmemory.bytes,
     );
+    out.gauge("redis_config_io_threads", help, threads);
+    let fork = seconds(ctx.persist.last_fork_us);
+    let help = "How long the last fork has taken.";
+    out.gauge("redis_latest_fork_seconds", help, fork);
 }
 
 /// Microseconds as seconds, without rounding.
@@ -197,7 +176,7 @@ fn seconds(micros: u64) -> String {
     format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
 }
 
-/// `/metrics` always shows the first this many databases, and the others only if they have keys.
+/// `/metrics` always shows the databases with a number below this. It shows a later database only if that has keys.
 const ALWAYS_SHOWN_DATABASES: usize = 16;
 
 fn databases(view: &View<'_, '_>, out: &mut MetricText) {
@@ -223,48 +202,29 @@ fn databases(view: &View<'_, '_>, out: &mut MetricText) {
     }
 }
 
-/// Describes a Prometheus metric that has one sample for each command.
-struct PerCommand {
-    name: &'static str,
-    help: &'static str,
-    value: fn(&CommandStats) -> String,
-}
-
-const PER_COMMAND: &[PerCommand] = &[
-    PerCommand {
-        name: "redis_commands_total",
-        help: "Number of calls.",
-        value: |stats| stats.calls.to_string(),
-    },
-    PerCommand {
-        name: "redis_commands_duration_seconds_total",
-        help: "The time that the calls have taken.",
-        value: |stats| seconds(stats.nanos / 1000),
-    },
-    PerCommand {
-        name: "redis_commands_rejected_calls_total",
-        help: "Number of calls that were refused before they ran.",
-        value: |stats| stats.rejected.to_string(),
-    },
-    PerCommand {
-        name: "redis_commands_failed_calls_total",
-        help: "Number of calls that ran and failed.",
-        value: |stats| stats.failed.to_string(),
-    },
-];
-
 fn commands(view: &View<'_, '_>, out: &mut MetricText) {
-    let observed = &view.ctx.observed;
-    let rows = view.ctx.commands.rows();
-    let rows = rows.map(|(id, row)| (&*row.full_name, &observed.commands[usize::from(id)]));
-    let is_used = |stats: &CommandStats| stats.calls + stats.rejected + stats.failed > 0;
-    let used: Vec<_> = rows.filter(|(_, stats)| is_used(stats)).collect();
-    for metric in PER_COMMAND {
-        out.metric(metric.name, "counter", metric.help);
+    let used: Vec<_> = view.used_commands().collect();
+    let mut counter = |name, help, figure: fn(&CommandStats) -> String| {
+        out.metric(name, "counter", help);
         for (command, stats) in &used {
-            out.sample(&[("cmd", command)], (metric.value)(stats));
+            out.sample(&[("cmd", command)], figure(stats));
         }
-    }
+    };
+    counter("redis_commands_total", "Number of calls.", |it| {
+        it.calls.to_string()
+    });
+    let help = "The time that the calls have taken.";
+    counter("redis_commands_duration_seconds_total", help, |it| {
+        seconds(it.nanos / 1000)
+    });
+    let help = "Number of calls that were refused before they ran.";
+    counter("redis_commands_rejected_calls_total", help, |it| {
+        it.rejected.to_string()
+    });
+    let help = "Number of calls that ran and failed.";
+    counter("redis_commands_failed_calls_total", help, |it| {
+        it.failed.to_string()
+    });
     let timed = used.iter();
     let timed = timed.filter_map(|(name, stats)| Some((*name, *stats, stats.times.as_deref()?)));
     let timed: Vec<_> = timed.collect();
@@ -275,7 +235,6 @@ fn commands(view: &View<'_, '_>, out: &mut MetricText) {
 /// A command's name, its statistics, and the histogram of its durations.
 type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
 
-#[expect(clippy::cast_precision_loss, reason = "numbers for display")]
 fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
     let wanted = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
     let wanted: Vec<_> = wanted.iter().map(|it| (*it, it.to_string())).collect();
@@ -293,8 +252,8 @@ fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
     }
 }
 
-/// The bucket limits of the histograms, as exponents n of 4^n units of 1024 ns. As in LATENCY HISTOGRAM, such a unit
-/// is reported as one microsecond.
+/// The upper limits of the histogram buckets are 4^n microseconds, for each n in this range. As in LATENCY HISTOGRAM,
+/// 1024 ns count as one microsecond.
 const LIMITS: std::ops::RangeInclusive<u32> = 0..=10;
 
 fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
@@ -373,19 +332,18 @@ fn errors(view: &View<'_, '_>, out: &mut MetricText) {
 fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
     let observed = &view.ctx.observed;
     let newest = observed.slowlog.iter().next();
-    out.gauge(
-        "redis_slowlog_length",
-        "Number of entries in the slow log.",
-        observed.slowlog.len(),
-    );
+    let help = "Number of entries in the slow log.";
+    out.gauge("redis_slowlog_length", help, observed.slowlog.len());
+    let help = "The number of its newest entry.";
     out.gauge(
         "redis_slowlog_last_id",
-        "The number of its newest entry.",
+        help,
         newest.map_or(0, |entry| entry.id),
     );
+    let help = "The duration of its newest entry.";
     out.gauge(
         "redis_last_slow_execution_duration_seconds",
-        "The duration of its newest entry.",
+        help,
         seconds(newest.map_or(0, |entry| entry.amount)),
     );
     let events = observed.latency.events().iter();
@@ -406,20 +364,7 @@ fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
 
 fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
     let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
-    type Figure = fn(&Replica, Micros) -> u64;
-    let metrics: [(&str, &str, Figure); 2] = [
-        (
-            "redis_connected_slave_lag_seconds",
-            "Time since the last acknowledgement of a replica.",
-            Replica::lag_secs,
-        ),
-        (
-            "redis_connected_slave_offset_bytes",
-            "The offset that a replica has acknowledged.",
-            |replica, _| replica.acked_offset,
-        ),
-    ];
-    for (name, help, figure) in metrics {
+    let mut gauge = |name, help, figure: fn(&Replica, Micros) -> u64| {
         out.metric(name, "gauge", help);
         for replica in ctx.replication.replicas.servers() {
             let ip = replica_address(replica, ctx.clients).unwrap_or_default();
@@ -432,7 +377,13 @@ fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
             ];
             out.sample(&labels, figure(replica, now));
         }
-    }
+    };
+    let help = "Time since the last acknowledgement of a replica.";
+    gauge("redis_connected_slave_lag_seconds", help, Replica::lag_secs);
+    let help = "The offset that a replica has acknowledged.";
+    gauge("redis_connected_slave_offset_bytes", help, |it, _| {
+        it.acked_offset
+    });
 }
 
 /// On a replica, writes the metrics about the connection to its primary.
@@ -441,33 +392,24 @@ fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
         return;
     }
     let labels = ["master_host", "master_port"].map(|name| (name, field(info, name)));
-    let is_up = u8::from(field(info, "master_link_status") == "up");
-    let samples = [
-        (
-            "redis_master_link_up",
-            "Whether the primary sends its changes.",
-            &*is_up.to_string(),
-        ),
-        (
-            "redis_master_last_io_seconds_ago",
-            "Time since the primary last sent something; -1 without a connection.",
-            field(info, "master_last_io_seconds_ago"),
-        ),
-        (
-            "redis_master_sync_in_progress",
-            "Whether a full resync is in progress.",
-            field(info, "master_sync_in_progress"),
-        ),
-        (
-            "redis_slave_repl_offset",
-            "The offset of this replica.",
-            field(info, "slave_repl_offset"),
-        ),
-    ];
-    for (name, help, value) in samples {
+    let mut gauge = |name, help, value: &str| {
         out.metric(name, "gauge", help);
         out.sample(&labels, value);
-    }
+    };
+    let is_up = field(info, "master_link_status") == "up";
+    let help = "Whether the primary sends its changes.";
+    gauge("redis_master_link_up", help, if is_up { "1" } else { "0" });
+    let help = "Time since the primary last sent something; -1 without a connection.";
+    let silence = field(info, "master_last_io_seconds_ago");
+    gauge("redis_master_last_io_seconds_ago", help, silence);
+    let help = "Whether a full resync is in progress.";
+    let is_syncing = field(info, "master_sync_in_progress");
+    gauge("redis_master_sync_in_progress", help, is_syncing);
+    let (help, offset) = (
+        "The offset of this replica.",
+        field(info, "slave_repl_offset"),
+    );
+    gauge("redis_slave_repl_offset", help, offset);
     let [host, port] = labels;
     let read_only = ("read_only", field(info, "slave_read_only"));
     out.metric("redis_slave_info", "gauge", "The primary of this replica.");
@@ -481,18 +423,12 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         ("version", env!("CARGO_PKG_VERSION")),
         ("poller", stats.poller),
     ];
-    out.metric(
-        "dovetail_info",
-        "gauge",
-        "The version, and how the server waits for sockets.",
-    );
+    let help = "The version, and how the server waits for sockets.";
+    out.metric("dovetail_info", "gauge", help);
     out.sample(&labels, 1);
     let is_ready = readiness::obstacle(ctx).is_none();
-    out.gauge(
-        "dovetail_ready",
-        "Whether the server is ready for clients, as /readyz reports it.",
-        u8::from(is_ready),
-    );
+    let help = "Whether the server is ready for clients, as /readyz reports it.";
+    out.gauge("dovetail_ready", help, u8::from(is_ready));
     let help = "1 for each condition at which an operator should look.";
     out.metric("dovetail_condition", "gauge", help);
     let present = ctx.observed.conditions.present();
@@ -500,20 +436,14 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
         let holds = present.iter().any(|it| it.name == name);
         out.sample(&[("name", name)], u8::from(holds));
     }
-    out.metric(
-        "dovetail_memory_bytes",
-        "gauge",
-        "Used memory by its purpose.",
-    );
+    let help = "Used memory by its purpose.";
+    out.metric("dovetail_memory_bytes", "gauge", help);
     for (purpose, bytes) in Usage::of(ctx, &view.facts).purposes() {
         out.sample(&[("purpose", purpose)], bytes);
     }
     let help = "Keys that have expired and still take memory.";
-    out.gauge(
-        "dovetail_expired_keys_waiting",
-        help,
-        ctx.keyspace.overdue().keys,
-    );
+    let value = ctx.keyspace.overdue().keys;
+    out.gauge("dovetail_expired_keys_waiting", help, value);
     let percent = ctx.observed.hot_keys.hottest_percent();
     let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
     let ratio = format!("{}.{:02}", percent / 100, percent % 100);
@@ -524,17 +454,11 @@ fn own(view: &View<'_, '_>, out: &mut MetricText) {
     let help = "Events that the event loop has handled.";
     out.counter("dovetail_poller_events_total", help, counters.events);
     let help = "System calls that the event loop has made for sockets.";
-    out.counter(
-        "dovetail_poller_syscalls_total",
-        help,
-        counters.calls.syscalls,
-    );
+    let value = counters.calls.syscalls;
+    out.counter("dovetail_poller_syscalls_total", help, value);
     let help = "Time that the event loop has worked, without waiting.";
-    out.counter(
-        "dovetail_loop_busy_seconds_total",
-        help,
-        seconds(stats.turn_us),
-    );
+    let value = seconds(stats.turn_us);
+    out.counter("dovetail_loop_busy_seconds_total", help, value);
     certificates(view, out);
 }
 
@@ -553,18 +477,17 @@ fn tiering(ctx: &Ctx<'_>, out: &mut MetricText) {
     for name in STATES {
         out.sample(&[("state", name)], u8::from(name == state(tier)));
     }
-    for figure in figures(ctx, tier) {
-        let (name, unit, value) = match figure.name.strip_suffix("_us") {
-            Some(name) => (name, "_seconds", seconds(figure.value)),
-            None => (figure.name, "", figure.value.to_string()),
-        };
-        let total = match figure.kind {
-            MetricKind::Counter => "_total",
-            MetricKind::Gauge => "",
-        };
-        let name = format!("dovetail_tiered_{name}{unit}{total}");
-        out.metric(&name, figure.kind.word(), figure.help);
-        out.sample(&[], value);
+    let in_base_unit = |name: &str, value: u64| match name.strip_suffix("_us") {
+        Some(name) => (format!("dovetail_tiered_{name}_seconds"), seconds(value)),
+        None => (format!("dovetail_tiered_{name}"), value.to_string()),
+    };
+    for (name, value, help) in tiered::gauges(ctx, tier) {
+        let (name, value) = in_base_unit(name, value);
+        out.gauge(&name, help, value);
+    }
+    for (name, value, help) in tiered::counters(ctx, tier) {
+        let (name, value) = in_base_unit(name, value);
+        out.counter(&(name + "_total"), help, value);
     }
 }
 
@@ -575,10 +498,11 @@ fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
         ("client", &all.client),
         ("ca", &all.authority),
     ];
+    let help = "When a TLS certificate expires, in unix time.";
     out.metric(
         "dovetail_certificate_expires_timestamp_seconds",
         "gauge",
-        "When a TLS certificate expires, in unix time.",
+        help,
     );
     for (name, certificate) in all {
         if let Some(certificate) = certificate {

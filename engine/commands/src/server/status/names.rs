@@ -3,25 +3,6 @@
 //! Source: observed at redis_exporter 1.45, which most dashboards are made for. Its metrics have the prefix
 //! `redis_`.
 
-/// The type of a Prometheus metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum MetricKind {
-    /// The figure only grows, until the server restarts or CONFIG RESETSTAT resets it.
-    Counter,
-    /// The figure grows and falls.
-    Gauge,
-}
-
-impl MetricKind {
-    /// The name of the type in the text format.
-    pub(super) const fn word(self) -> &'static str {
-        match self {
-            Self::Counter => "counter",
-            Self::Gauge => "gauge",
-        }
-    }
-}
-
 /// Maps a field of INFO to a Prometheus metric. The field's value is a number, `ok` or `err`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NamedField {
@@ -29,7 +10,8 @@ pub(super) struct NamedField {
     pub(super) field: &'static str,
     /// The name of the metric, without the prefix.
     pub(super) metric: &'static str,
-    pub(super) kind: MetricKind,
+    /// The type of the metric: a `counter` only grows until a restart or CONFIG RESETSTAT, and a `gauge` may also fall.
+    pub(super) kind: &'static str,
 }
 
 impl NamedField {
@@ -41,9 +23,8 @@ impl NamedField {
 
 const fn counter(field: &'static str) -> NamedField {
     NamedField {
-        field,
-        metric: field,
-        kind: MetricKind::Counter,
+        kind: "counter",
+        ..gauge(field)
     }
 }
 
@@ -51,11 +32,10 @@ const fn gauge(field: &'static str) -> NamedField {
     NamedField {
         field,
         metric: field,
-        kind: MetricKind::Gauge,
+        kind: "gauge",
     }
 }
 
-/// Looks up the Prometheus metric for the INFO field `field`.
 pub(super) fn find(field: &str) -> Option<&'static NamedField> {
     let at = FIELDS.binary_search_by(|row| row.field.cmp(field)).ok()?;
     FIELDS.get(at)

@@ -3,14 +3,13 @@
 
 use super::json::JsonText;
 use super::readiness;
-use super::tiered::figures;
+use super::tiered::{counters, gauges};
 use crate::server::info::View;
 use crate::server::info::tiered::state;
 use crate::server::memory::Usage;
 use dovetail_context::Ctx;
 use dovetail_context::roles::replica_address;
 use dovetail_monitoring::slowlog::SlowEntry;
-use dovetail_monitoring::stats::CommandStats;
 use dovetail_resp::OwnedArgs;
 
 /// The page shows this many of the newest entries of the slow log.
@@ -18,7 +17,6 @@ const SLOW_ENTRIES: usize = 20;
 /// The overview shows this many of the databases that have keys.
 const DATABASES: usize = 16;
 
-/// Returns the whole text of `/overview.json`.
 pub(super) fn write(ctx: &mut Ctx<'_>) -> String {
     let view = View::of(ctx);
     let mut json = JsonText::default();
@@ -51,8 +49,7 @@ fn server(view: &View<'_, '_>, json: &mut JsonText) {
         ("unix_us", ctx.now.unix_us),
         ("uptime_us", ctx.now.monotonic.minus(stats.started).0),
     ]);
-    let certificate = &view.certificates.server;
-    if let Some(certificate) = certificate {
+    if let Some(certificate) = &view.certificates.server {
         let expires = certificate.expires_unix_secs;
         json.name("certificate_expires").value(expires);
     }
@@ -85,9 +82,8 @@ fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
 
 fn totals(view: &View<'_, '_>, json: &mut JsonText) {
     let (stats, keys) = (&view.ctx.observed.stats, &view.ctx.keyspace.stats);
-    let refused: u64 = (view.ctx.observed.commands.iter())
-        .map(|it| it.rejected)
-        .sum();
+    let commands = view.ctx.observed.commands.iter();
+    let refused: u64 = commands.map(|it| it.rejected).sum();
     json.name("totals").open('{').numbers(&[
         ("requests", stats.commands + refused),
         ("errors", stats.errors),
@@ -106,15 +102,11 @@ fn totals(view: &View<'_, '_>, json: &mut JsonText) {
 
 fn clients(view: &View<'_, '_>, json: &mut JsonText) {
     let ctx = view.ctx;
-    let busy = usize::from(ctx.scripts.busy.is_some());
     let connected = ctx.clients.len() - ctx.replication.replicas.count();
     json.name("clients").open('{').numbers(&[
         ("connected", connected as u64),
         ("max", u64::from(ctx.config.limits.maxclients)),
-        (
-            "blocked",
-            (ctx.clients.blocked - busy - ctx.clients.awaiting_store) as u64,
-        ),
+        ("blocked", view.blocked_clients() as u64),
         ("subscribed", ctx.pubsub.subscribers as u64),
         ("tracking", ctx.tracking.clients() as u64),
     ]);
@@ -143,8 +135,8 @@ fn tiering(ctx: &Ctx<'_>, json: &mut JsonText) {
     json.name("store")
         .text(&ctx.config.tiered.store.to_string());
     json.name("state").text(state(tier));
-    for figure in figures(ctx, tier) {
-        json.name(figure.name).value(figure.value);
+    for (name, value, _) in gauges(ctx, tier).into_iter().chain(counters(ctx, tier)) {
+        json.name(name).value(value);
     }
     json.close('}');
 }
@@ -168,14 +160,9 @@ fn databases(view: &View<'_, '_>, json: &mut JsonText) {
 
 /// Writes each command with a histogram of its durations: pairs of an upper limit in nanoseconds and a count.
 fn commands(view: &View<'_, '_>, json: &mut JsonText) {
-    let is_used = |stats: &CommandStats| stats.calls + stats.rejected + stats.failed > 0;
     json.name("commands").open('[');
-    for (id, row) in view.ctx.commands.rows() {
-        let stats = &view.ctx.observed.commands[usize::from(id)];
-        if !is_used(stats) {
-            continue;
-        }
-        json.open('{').name("name").text(&row.full_name);
+    for (name, stats) in view.used_commands() {
+        json.open('{').name("name").text(name);
         json.numbers(&[
             ("calls", stats.calls),
             ("ns", stats.nanos),

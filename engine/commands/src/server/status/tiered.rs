@@ -1,42 +1,15 @@
 //! The figures of tiering that `/metrics` and the status page show.
 
-use super::names::MetricKind::{self, Counter, Gauge};
 use dovetail_context::Ctx;
 use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_monitoring::jobs::Job;
 
-/// One number about tiering.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Figure {
-    /// The name in `/overview.json`. A name that ends with `_us` is that of a time in microseconds.
-    pub(super) name: &'static str,
-    pub(super) kind: MetricKind,
-    pub(super) value: u64,
-    /// The description in `/metrics`.
-    pub(super) help: &'static str,
-}
-
-/// All figures, the gauges first.
-pub(super) fn figures(ctx: &Ctx<'_>, tier: &Tier) -> impl Iterator<Item = Figure> {
-    let of = |kind| {
-        move |(name, value, help)| Figure {
-            name,
-            kind,
-            value,
-            help,
-        }
-    };
-    let gauges = gauges(ctx, tier).map(of(Gauge));
-    gauges
-        .into_iter()
-        .chain(counters(ctx, tier).map(of(Counter)))
-}
-
-/// The name, the value and the description of a [`Figure`].
+/// The name of a figure in `/overview.json`, its value, and its description in `/metrics`. If the name ends with `_us`,
+/// the value is a time in microseconds.
 type Row = (&'static str, u64, &'static str);
 
 #[rustfmt::skip]
-fn gauges(ctx: &Ctx<'_>, tier: &Tier) -> [Row; 9] {
+pub(super) fn gauges(ctx: &Ctx<'_>, tier: &Tier) -> [Row; 9] {
     let (counts, sizes, requests) = (ctx.keyspace.cold_counts(), tier.sizes(), &ctx.observed.tiered);
     [
         ("cold_values", counts.cold as u64, "Values that are only on disk."),
@@ -52,7 +25,7 @@ fn gauges(ctx: &Ctx<'_>, tier: &Tier) -> [Row; 9] {
 }
 
 #[rustfmt::skip]
-fn counters(ctx: &Ctx<'_>, tier: &Tier) -> [Row; 16] {
+pub(super) fn counters(ctx: &Ctx<'_>, tier: &Tier) -> [Row; 16] {
     let (stats, (written, copied)) = (tier.stats(), tier.disk_traffic());
     let (requests, now) = (&ctx.observed.tiered, ctx.now.monotonic);
     let blocked = ctx.observed.stats.jobs.nanos(Job::BlockingRead) / 1000;

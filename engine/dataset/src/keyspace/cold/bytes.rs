@@ -10,6 +10,7 @@ use crate::rdb::VerifyChecksum;
 use crate::rdb::dump::{FooterCheck, Restored, dump_exactly, restore};
 use crate::value::Value;
 use crate::value::restore::Limits;
+use crate::value::string::body_of_shared;
 use bytes::Bytes;
 use dovetail_memory::{Body, NewBody};
 use dovetail_seam::cold::{ColdError, ColdResult, VALUE_BYTES_MAX};
@@ -89,7 +90,7 @@ pub(super) fn decode<'b>(stored: &'b [u8], limits: &Limits) -> ColdResult<Decode
     let body = match form {
         INT => NewBody::Int(i64::from_le_bytes(*value.first_chunk().ok_or_else(cut)?)),
         IN_RECORD => NewBody::Bytes(value),
-        LONG_STRING => NewBody::Object(Box::new(Value::String(Bytes::copy_from_slice(value)))),
+        LONG_STRING => body_of_shared(Bytes::copy_from_slice(value)),
         _ => {
             let check = FooterCheck {
                 checksum: VerifyChecksum::No,

@@ -10,7 +10,7 @@ use dovetail_seam::cold::{ColdError, ColdResult, Handle};
 use std::collections::hash_map::Entry as MapEntry;
 
 /// A read that the store has not finished.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Read {
     /// The database in which the key was when the read began.
     db: DbIndex,
@@ -31,9 +31,7 @@ impl Tier {
         };
         place.insert(Read {
             db,
-            first: None,
-            others: Vec::new(),
-            is_dropped: false,
+            ..Read::default()
         });
         self.store().start_read(handle);
         true

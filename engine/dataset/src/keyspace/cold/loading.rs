@@ -118,9 +118,8 @@ impl Tiering<'_> {
     /// Spills the value of the key with `hash` that [`crate::keyspace::Keyspace::load`] has stored in `db`.
     pub fn spill_loaded(&mut self, db: DbIndex, hash: u64) -> Spilled {
         let locator = Store::<Value>::locator(hash);
-        spill_at(&self.tier, self.keyspace.load_target(db), locator, &|_| {
-            false
-        })
+        let db = self.keyspace.load_target(db);
+        spill_at(&self.tier, db, locator, &|_| false)
     }
 
     /// The handles of all values in the store, including those that wait for their removal. Frees flushed databases
@@ -182,8 +181,8 @@ impl Tiering<'_> {
                     let mut modules = keyspace.common.modules.borrow_mut();
                     modules.note_value(key.tag, &number);
                 }
+                let access_bits = keyspace.common.access.initial_bits_for(usage);
                 let db = keyspace.load_target(db);
-                let access_bits = db.initial_bits_for(usage);
                 let Lookup::Vacant(place) = db.store_mut().entry(hash, key.name) else {
                     return Err("a key occurs twice in the same database");
                 };

@@ -77,11 +77,13 @@ pub struct Tier {
     is_debug_child: Cell<bool>,
     /// Set if the last attempt to spill has failed, so that fetched values are noted in `borrowed`.
     is_stuck: Cell<bool>,
-    /// The values that were fetched while no other value could be spilled. They need no write, so they go first.
+    /// The values that were fetched while no other value could be spilled. They still have their copy in the store, so
+    /// they can be spilled again even if the store refuses writes.
     borrowed: RefCell<VecDeque<(DbIndex, Locator)>>,
-    /// The steps in which the policy has found no value that could be spilled, less some for each one that it has found.
+    /// How many steps the policy has searched without finding a value that can be spilled. Each value that it finds
+    /// lowers the number by the steps of one search.
     vain_steps: Cell<usize>,
-    /// Set while `vain_steps` is at its limit.
+    /// Set while `vain_steps` is at its limit. The policy then gets fewer steps, and a scan of the table finds values.
     has_given_up: Cell<bool>,
     /// The hashes of keys whose values must not be spilled; see [`Self::pin`].
     pins: RefCell<Vec<u64>>,

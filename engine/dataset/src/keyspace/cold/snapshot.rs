@@ -25,13 +25,9 @@ struct Sparse<T> {
 
 impl<T: Copy + Default + PartialEq> Sparse<T> {
     fn get(&self, index: usize) -> T {
-        let block = self
-            .blocks
-            .get(index / BLOCK_ITEMS)
-            .and_then(Option::as_ref);
-        block
-            .map(|block| block[index % BLOCK_ITEMS])
-            .unwrap_or_default()
+        let block = self.blocks.get(index / BLOCK_ITEMS);
+        let item = block.and_then(|block| Some(block.as_ref()?[index % BLOCK_ITEMS]));
+        item.unwrap_or_default()
     }
 
     fn set(&mut self, index: usize, item: T) {
@@ -65,8 +61,8 @@ struct Noted {
 impl Noted {
     fn add(&mut self, handle: Handle, db: DbIndex, deadline: Option<u64>) {
         let index = handle.0 as usize;
-        self.bits
-            .set(index / 64, self.bits.get(index / 64) | 1 << (index % 64));
+        let word = self.bits.get(index / 64) | 1 << (index % 64);
+        self.bits.set(index / 64, word);
         self.count += 1;
         self.dbs.set(index, db.0);
         self.deadlines.set(index, deadline.map_or(0, |at| at + 1));
@@ -80,10 +76,8 @@ impl Noted {
         }
         self.bits.set(index / 64, word & !bit);
         self.count -= 1;
-        Some((
-            DbIndex(self.dbs.get(index)),
-            self.deadlines.get(index).checked_sub(1),
-        ))
+        let deadline = self.deadlines.get(index).checked_sub(1);
+        Some((DbIndex(self.dbs.get(index)), deadline))
     }
 }
 
@@ -161,15 +155,12 @@ impl ColdSnapshot {
         entry: Entry<'_>,
         write: &mut dyn FnMut(Entry<'_>),
     ) -> ColdResult<()> {
-        match (&self.noted, entry.stub()) {
-            (Some(noted), Some(stub)) => {
-                noted
-                    .borrow_mut()
-                    .add(Handle(stub.handle), db, entry.deadline());
-                Ok(())
-            }
-            _ => self.tier.with_value(entry, write),
-        }
+        let (Some(noted), Some(stub)) = (&self.noted, entry.stub()) else {
+            return self.tier.with_value(entry, write);
+        };
+        let handle = Handle(stub.handle);
+        noted.borrow_mut().add(handle, db, entry.deadline());
+        Ok(())
     }
 
     /// Does a step of the second pass: calls `write` with some of the records that [`Self::take`] has noted, now with
@@ -202,10 +193,8 @@ impl ColdSnapshot {
             _ => scanned?,
         };
         if scanned == Scanned::End && noted.count > 0 {
-            return Err(ColdError(format!(
-                "{} values are missing in the store",
-                noted.count
-            )));
+            let text = format!("{} values are missing in the store", noted.count);
+            return Err(ColdError(text));
         }
         failure.map_or(Ok(scanned), Err)
     }

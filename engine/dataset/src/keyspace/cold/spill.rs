@@ -35,7 +35,8 @@ pub enum Spilled {
 }
 
 /// Whether the value of `entry` may leave memory. Values stay if the engine must reach them without a command that
-/// names their key: for the deadlines of their elements, or for their labels and links. So do carried module values.
+/// names their key: for the deadlines of their elements, or for their labels and links. Values of module types that
+/// this server cannot read stay too.
 pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
     if is_expiring_tag(entry.tag()) {
         return false;
@@ -90,20 +91,16 @@ impl Tiering<'_> {
     /// Spills the value that the policy chooses. Returns [`Spilled::Nothing`] if the policy gives up.
     fn spill_chosen(&mut self, steps: &mut u32, is_used: &dyn Fn(DbIndex, u64) -> bool) -> Spilled {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
-        let movable = |dbs: &[Db]| {
-            dbs.iter()
-                .map(|db| db.store().cold_counts().movable)
-                .sum::<usize>()
-        };
+        let movable =
+            |dbs: &[Db]| -> usize { dbs.iter().map(|db| db.store.cold_counts().movable).sum() };
         let dbs = match movable(&keyspace.async_load) > movable(&keyspace.dbs) {
             true => &mut keyspace.async_load,
             false => &mut keyspace.dbs,
         };
-        let given = (*steps).min(if tier.has_given_up.get() {
-            STEPS_AFTER_GIVING_UP
-        } else {
-            STEPS_PER_SEARCH
-        });
+        let given = match tier.has_given_up.get() {
+            true => STEPS_AFTER_GIVING_UP.min(*steps),
+            false => STEPS_PER_SEARCH.min(*steps),
+        };
         let mut left = given;
         let chosen = keyspace.eviction.choose(dbs, &mut left);
         let used = (given - left).max(1);
@@ -130,13 +127,13 @@ impl Tiering<'_> {
         };
         let vain_steps = tier.vain_steps.get();
         if spilled == Spilled::Value {
-            // One lucky find must not allow another long search.
+            // Lower the count only a little. If one success reset it, another long and fruitless search could follow.
             let fewer = vain_steps.saturating_sub(STEPS_PER_SEARCH as usize);
             tier.vain_steps.set(fewer);
             tier.has_given_up.set(false);
             return spilled;
         }
-        let pass = match keyspace.eviction.policy() {
+        let pass = match keyspace.eviction.policy {
             Some(policy) if !policy.entry.enters => {
                 let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
                 segments * policy.settings.samples as usize
@@ -177,7 +174,8 @@ impl Tiering<'_> {
     }
 }
 
-/// Spills a value of `db` that has changed since it was last looked at. Without one, scans the next records.
+/// Spills a value of `db` that has changed since this function last checked it. If there is none, it continues the
+/// scan of the table to find more values.
 fn spill_unchecked_in(
     tier: &Tier,
     db: &mut Db,
@@ -212,7 +210,7 @@ fn spill_unchecked_in(
             let next = db.store().scan(from, &mut |entry| {
                 used += 1;
                 if !entry.is_cold() && may_spill(entry) {
-                    records.push_back(Store::<Value>::locator(db.hasher().hash(entry.key())));
+                    records.push_back(Store::<Value>::locator(db.hasher.hash(entry.key())));
                 }
             });
             cursor = (next != 0).then_some(next);
@@ -238,7 +236,7 @@ pub(super) fn spill_at(
     let Some(entry) = db.store().find_at(locator, Among::Movable) else {
         return Spilled::Nothing;
     };
-    let hash = db.hasher().hash(entry.key());
+    let hash = db.hasher.hash(entry.key());
     if !may_spill(entry) || is_used(hash) || tier.is_pinned(hash) {
         return Spilled::Nothing;
     }
@@ -253,8 +251,8 @@ pub(super) fn spill_at(
         },
     };
     let note = module::number_of(entry).unwrap_or(0);
-    let (store, _, common) = db.eviction_parts();
-    common.discard(store.make_cold(locator, Stub { handle, note }));
+    db.common
+        .discard(db.store.make_cold(locator, Stub { handle, note }));
     Spilled::Value
 }
 

@@ -1,35 +1,27 @@
 //! Reads streams: their nodes, counters and consumer groups.
 
 use crate::rdb::error::StepResult;
-use crate::rdb::input::{Input, Source};
+use crate::rdb::input::Input;
 use crate::rdb::value_types;
 use crate::value::restore::{BuiltValue, InvalidValue, stream_value};
 use crate::value::stream::{
-    Counters, Group, LoadedDelivery, Producers, Retention, StreamId, StreamLoader,
+    Counters, Group, LoadedDelivery, Producers, Retention, Stream, StreamId,
 };
-use dovetail_memory::listpack::foreign;
 use std::ops::RangeInclusive;
 
 /// How many consumers and pending entries a step of [`GroupsReader`] reads.
 const STEP_ENTRIES: usize = 1024;
 
 /// Reads one node of a stream (its first id and its listpack) and adds it to `stream`.
-pub(super) fn add_node<S: Source>(
-    stream: &mut StreamLoader,
-    input: &mut Input<S>,
-) -> StepResult<(), S::Error> {
-    let key = input.string()?;
-    let first = <[u8; 16]>::try_from(input.bytes(&key)).map_err(|_| InvalidValue::StreamNode)?;
-    let text = input.string()?;
-    let pack = foreign::strip(input.bytes(&text)).map_err(InvalidValue::from)?;
-    stream.add_node(StreamId::from_bytes(first), pack)?;
-    Ok(())
+pub(super) fn add_node(stream: &mut Stream, input: &mut Input<'_>) -> StepResult<()> {
+    let first = <[u8; 16]>::try_from(input.string()?).map_err(|_| InvalidValue::StreamNode)?;
+    Ok(stream.load_node(StreamId::from_bytes(first), input.listpack()?)?)
 }
 
 /// Reads the consumer groups of a stream in steps, and the data after them. The stream's nodes are already read.
 #[derive(Debug)]
 pub(super) struct GroupsReader {
-    stream: StreamLoader,
+    stream: Stream,
     kind: u8,
     /// The number of groups that are still to come.
     left: u64,
@@ -38,11 +30,7 @@ pub(super) struct GroupsReader {
 
 impl GroupsReader {
     /// Reads the data between the nodes and the groups of a stream of type `kind`.
-    pub(super) fn begin<S: Source>(
-        mut stream: StreamLoader,
-        kind: u8,
-        input: &mut Input<S>,
-    ) -> StepResult<Self, S::Error> {
+    pub(super) fn begin(mut stream: Stream, kind: u8, input: &mut Input<'_>) -> StepResult<Self> {
         let (len, last_id) = (input.length()?, id(input)?);
         let mut counters = Counters {
             len,
@@ -55,7 +43,7 @@ impl GroupsReader {
             counters.max_deleted_id = id(input)?;
             counters.entries_added = Some(input.length()?);
         }
-        stream.set_counters(counters)?;
+        stream.load_counters(counters)?;
         Ok(Self {
             stream,
             kind,
@@ -65,40 +53,36 @@ impl GroupsReader {
     }
 
     /// Reads more entries. Returns the stream when it is complete.
-    pub(super) fn read_more<S: Source>(
-        &mut self,
-        input: &mut Input<S>,
-    ) -> StepResult<Option<BuiltValue>, S::Error> {
+    pub(super) fn read_more(&mut self, input: &mut Input<'_>) -> StepResult<Option<BuiltValue>> {
         let mut steps = STEP_ENTRIES;
         while steps > 0 {
-            if let Some(group) = &mut self.group {
-                if !group.read_more(self.kind, input, &mut steps)? {
-                    return Ok(None);
+            let mut reader = match self.group.take() {
+                Some(reader) => reader,
+                None if self.left == 0 => return self.finish(input).map(Some),
+                None => {
+                    (self.left, steps) = (self.left - 1, steps - 1);
+                    GroupReader::begin(self.kind, input)?
                 }
-                if let Some(GroupReader {
-                    name, mut group, ..
-                }) = self.group.take()
-                {
-                    if !has_counters(self.kind) {
-                        // Redis 5 and 6 do not store how many entries a group has read. Derive it, or the lag would
-                        // stay unknown.
-                        group.entries_read = self.stream.entries_until(group.last_delivered);
-                    }
-                    self.stream.add_group(&name, group)?;
-                }
-            } else if self.left > 0 {
-                self.left -= 1;
-                steps -= 1;
-                self.group = Some(GroupReader::begin(self.kind, input)?);
-            } else {
-                return self.finish(input).map(Some);
+            };
+            if !reader.read_more(self.kind, input, &mut steps)? {
+                self.group = Some(reader);
+                break;
+            }
+            let mut group = reader.group;
+            if !has_counters(self.kind) {
+                // Redis 5 and 6 do not store how many entries a group has read. Derive it, or the lag would stay
+                // unknown.
+                group.entries_read = self.stream.entries_until(group.last_delivered);
+            }
+            if !self.stream.groups_mut().insert(&reader.name, group) {
+                return Err(InvalidValue::Duplicate.into());
             }
         }
         Ok(None)
     }
 
-    fn finish<S: Source>(&mut self, input: &mut Input<S>) -> StepResult<BuiltValue, S::Error> {
-        let mut stream = std::mem::take(&mut self.stream).finish();
+    fn finish(&mut self, input: &mut Input<'_>) -> StepResult<BuiltValue> {
+        let mut stream = std::mem::take(&mut self.stream);
         if self.kind >= value_types::STREAM_4
             && let Some(producers) = producers(input)?
         {
@@ -115,20 +99,16 @@ const fn has_counters(kind: u8) -> bool {
 
 /// Reads the ids with which a stream detects repeated XADDs. `None` if there are none, and all related settings and
 /// counters have their defaults.
-pub(in crate::rdb) fn producers<S: Source>(
-    input: &mut Input<S>,
-) -> StepResult<Option<Producers>, S::Error> {
+pub(in crate::rdb) fn producers(input: &mut Input<'_>) -> StepResult<Option<Producers>> {
     let retention = Retention {
         secs: within(input.length()?, Retention::SECS),
         ids: within(input.length()?, Retention::IDS),
     };
     let mut producers = Producers::new(retention);
     for _ in 0..input.length()? {
-        let name = input.string()?;
-        let name = input.bytes(&name).to_vec();
+        let name = input.string()?.to_vec();
         for _ in 0..input.length()? {
-            let text = input.string()?;
-            let text = input.bytes(&text).to_vec();
+            let text = input.string()?.to_vec();
             let entry = id(input)?;
             let is_known = producers.find(&name, &text, 0).is_some();
             if is_known || name.is_empty() || text.is_empty() {
@@ -148,7 +128,7 @@ fn within(value: u64, range: RangeInclusive<u32>) -> u32 {
     value.clamp(*range.start(), *range.end())
 }
 
-fn id<S: Source>(input: &mut Input<S>) -> StepResult<StreamId, S::Error> {
+fn id(input: &mut Input<'_>) -> StepResult<StreamId> {
     Ok(StreamId {
         ms: input.length()?,
         seq: input.length()?,
@@ -156,7 +136,7 @@ fn id<S: Source>(input: &mut Input<S>) -> StepResult<StreamId, S::Error> {
 }
 
 /// Reads a time in unix milliseconds; -1 stands for never.
-fn time<S: Source>(input: &mut Input<S>) -> StepResult<Option<u64>, S::Error> {
+fn time(input: &mut Input<'_>) -> StepResult<Option<u64>> {
     Ok(u64::try_from(i64::from_le_bytes(input.array()?)).ok())
 }
 
@@ -180,9 +160,8 @@ struct GroupReader {
 }
 
 impl GroupReader {
-    fn begin<S: Source>(kind: u8, input: &mut Input<S>) -> StepResult<Self, S::Error> {
-        let name = input.string()?;
-        let name = input.bytes(&name).to_vec();
+    fn begin(kind: u8, input: &mut Input<'_>) -> StepResult<Self> {
+        let name = input.string()?.to_vec();
         let last_delivered = id(input)?;
         let read = match has_counters(kind) {
             true => Some(input.length()?).filter(|read| i64::try_from(*read).is_ok()),
@@ -201,12 +180,12 @@ impl GroupReader {
     }
 
     /// Reads up to `steps` entries and consumers, and subtracts their number. Returns whether the group is complete.
-    fn read_more<S: Source>(
+    fn read_more(
         &mut self,
         kind: u8,
-        input: &mut Input<S>,
+        input: &mut Input<'_>,
         steps: &mut usize,
-    ) -> StepResult<bool, S::Error> {
+    ) -> StepResult<bool> {
         while *steps > 0 {
             *steps -= 1;
             if self.deliveries_left > 0 {
@@ -230,17 +209,16 @@ impl GroupReader {
             } else if kind == value_types::STREAM_5 && !self.has_begun_released {
                 self.has_begun_released = true;
                 (self.consumer, self.ids_left) = (None, input.length()?);
-            } else {
-                if self.group.pending().len() != self.deliveries.len() {
-                    return Err(InvalidValue::StreamGroup.into());
-                }
+            } else if self.group.pending().len() == self.deliveries.len() {
                 return Ok(true);
+            } else {
+                return Err(InvalidValue::StreamGroup.into());
             }
         }
         Ok(false)
     }
 
-    fn read_delivery<S: Source>(&mut self, input: &mut Input<S>) -> StepResult<(), S::Error> {
+    fn read_delivery(&mut self, input: &mut Input<'_>) -> StepResult<()> {
         let id = StreamId::from_bytes(input.array()?);
         let last = self.deliveries.last();
         if last.map_or(StreamId::MIN, |last| last.id) >= id {
@@ -254,13 +232,8 @@ impl GroupReader {
         Ok(())
     }
 
-    fn read_consumer<S: Source>(
-        &mut self,
-        kind: u8,
-        input: &mut Input<S>,
-    ) -> StepResult<(), S::Error> {
-        let name = input.string()?;
-        let name = input.bytes(&name).to_vec();
+    fn read_consumer(&mut self, kind: u8, input: &mut Input<'_>) -> StepResult<()> {
+        let name = input.string()?.to_vec();
         let seen_ms = time(input)?;
         let active_ms = match kind {
             value_types::STREAM | value_types::STREAM_2 => seen_ms,
@@ -268,32 +241,16 @@ impl GroupReader {
         };
         // A consumer with an empty name and no seen time is not real: it holds the entries that XNACK has released.
         // See `is_release`.
-        let is_real = !name.is_empty() || seen_ms.is_some();
-        self.consumer = match is_real {
-            true => Some(add_consumer(
-                &mut self.group,
-                &name,
-                seen_ms.unwrap_or(0),
-                active_ms,
-            )?),
-            false => None,
-        };
+        self.consumer = None;
+        if !name.is_empty() || seen_ms.is_some() {
+            let (number, is_new) = self.group.add_consumer(&name, seen_ms.unwrap_or(0));
+            if !is_new {
+                return Err(InvalidValue::Duplicate.into());
+            }
+            self.group.consumer_mut(number).active_ms = active_ms;
+            self.consumer = Some(number);
+        }
         self.ids_left = input.length()?;
         Ok(())
     }
-}
-
-/// Adds a consumer and returns its number.
-fn add_consumer(
-    group: &mut Group,
-    name: &[u8],
-    seen_ms: u64,
-    active_ms: Option<u64>,
-) -> Result<u32, InvalidValue> {
-    let (number, is_new) = group.add_consumer(name, seen_ms);
-    if !is_new {
-        return Err(InvalidValue::Duplicate);
-    }
-    group.consumer_mut(number).active_ms = active_ms;
-    Ok(number)
 }

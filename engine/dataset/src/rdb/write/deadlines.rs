@@ -1,21 +1,21 @@
 //! Writes hashes and sets whose elements have deadlines, in the forms of Redis and of Valkey.
 
+use super::Encoder;
 use super::parts::PART_BYTES;
-use super::{Sink, WriteResult, Writer, push_length};
 use crate::rdb::{Format, value_types};
-use crate::value::expiring::{Summary, buckets_of, each_in_bucket, summary_without};
+use crate::value::expiring::{buckets_of, each_in_bucket, len_and_earliest};
 use crate::value::{Item, Kind, Value, kind_of};
 use dovetail_memory::listpack::{EMPTY, Encoded, push};
 use dovetail_memory::{Body, EntryRef};
 
-impl<S: Sink> Writer<S> {
+impl Encoder<'_> {
     /// The RDB type byte for a hash or set with deadlines. Call it before writing any part of the value.
     pub(super) fn elements_type(&mut self, entry: EntryRef<'_, Value>) -> u8 {
         // Fix the cutoff time now, so that all parts of the value omit the same elements even if more expire
         // meanwhile.
         self.hidden_until = self.expired.hidden_until(entry);
         let is_small = matches!(entry.body(), Body::Bytes(_));
-        let has_deadlines = self.summary(entry).earliest.is_some();
+        let has_deadlines = self.summary(entry).1.is_some();
         match (kind_of(entry), has_deadlines, is_small) {
             (Kind::Hash, false, _) => value_types::HASH,
             (Kind::Hash, true, _) if self.format == Format::Valkey9 => {
@@ -29,11 +29,11 @@ impl<S: Sink> Writer<S> {
         }
     }
 
-    fn summary(&self, entry: EntryRef<'_, Value>) -> Summary {
-        let whole = summary_without(entry, self.hidden_until);
+    /// The number of elements to write, and their earliest deadline. `None` if no deadlines are written.
+    fn summary(&self, entry: EntryRef<'_, Value>) -> (usize, Option<u64>) {
+        let (len, earliest) = len_and_earliest(entry, self.hidden_until);
         let has_deadlines = self.format.has_deadlines(kind_of(entry));
-        let earliest = whole.earliest.filter(|_| has_deadlines);
-        Summary { earliest, ..whole }
+        (len, earliest.filter(|_| has_deadlines))
     }
 
     /// Writes about [`PART_BYTES`] of a collection with deadlines, starting at bucket `from`. Returns the next
@@ -42,35 +42,31 @@ impl<S: Sink> Writer<S> {
         &mut self,
         entry: EntryRef<'_, Value>,
         from: usize,
-    ) -> Result<Option<usize>, S::Error> {
-        let Summary { len, earliest } = self.summary(entry);
+    ) -> Option<usize> {
+        let (len, earliest) = self.summary(entry);
         debug_assert!(len > 0, "a reader skips an empty collection");
         if from == 0 {
             if let Some(earliest) = earliest
                 && self.format != Format::Valkey9
             {
-                self.raw(&earliest.to_le_bytes())?;
+                self.raw(&earliest.to_le_bytes());
                 if matches!(entry.body(), Body::Bytes(_)) {
-                    return self.small(entry).map(|()| None);
+                    self.small(entry);
+                    return None;
                 }
             }
-            push_length(&mut self.buffer, len as u64);
+            self.length(len as u64);
         }
         let is_hash = kind_of(entry) == Kind::Hash;
         let (until, buckets) = (self.written() + PART_BYTES, buckets_of(entry));
         let mut next = from;
         while next < buckets && self.written() < until {
-            let mut written = Ok(());
             each_in_bucket(entry, next, self.hidden_until, |element, value, at| {
-                if written.is_ok() {
-                    let value = is_hash.then_some(value);
-                    written = self.element(earliest, (element, value, at));
-                }
+                self.element(earliest, element, is_hash.then_some(value), at);
             });
-            written?;
             next += 1;
         }
-        Ok((next < buckets).then_some(next))
+        (next < buckets).then_some(next)
     }
 
     /// Writes a field and its value, or a member, with its deadline (0 for none). `earliest`: the earliest deadline
@@ -78,36 +74,29 @@ impl<S: Sink> Writer<S> {
     fn element(
         &mut self,
         earliest: Option<u64>,
-        (element, value, at): (Item<'_>, Option<Item<'_>>, u64),
-    ) -> WriteResult<S> {
+        element: Item<'_>,
+        value: Option<Item<'_>>,
+        at: u64,
+    ) {
         let is_valkey = self.format == Format::Valkey9;
         if let Some(earliest) = earliest
             && !is_valkey
         {
             // Store the distance from the earliest deadline plus 1, because 0 means no deadline.
-            let distance = match at {
-                0 => 0,
-                at => at - earliest + 1,
-            };
-            push_length(&mut self.buffer, distance);
+            self.length(if at == 0 { 0 } else { at - earliest + 1 });
         }
-        self.write_item(element)?;
+        self.write_item(element);
         if let Some(value) = value {
-            self.write_item(value)?;
+            self.write_item(value);
         }
         if earliest.is_some() && is_valkey {
-            let at = match at {
-                0 => -1,
-                at => i64::try_from(at).unwrap_or(i64::MAX),
-            };
-            self.raw(&at.to_le_bytes())?;
+            self.time((at > 0).then_some(at));
         }
-        Ok(())
     }
 
     /// Writes a listpack in which each element is followed by its deadline. Elements with the earliest deadlines
     /// come first.
-    fn small(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
+    fn small(&mut self, entry: EntryRef<'_, Value>) {
         let is_hash = kind_of(entry) == Kind::Hash;
         let mut elements = Vec::new();
         each_in_bucket(entry, 0, self.hidden_until, |element, value, at| {
@@ -123,6 +112,6 @@ impl<S: Sink> Writer<S> {
             let at = i64::try_from(at).unwrap_or(i64::MAX);
             push(&mut pack, &Encoded::new(Item::Int(at)));
         }
-        self.pack(&pack)
+        self.pack(&pack);
     }
 }

@@ -1,126 +1,91 @@
 //! Writes module values: the id of the type, the items that the value gives, and an end mark.
 
-use super::parts::{Next, PART_BYTES};
-use super::{Sink, WriteResult, Writer, push_length};
+use super::Encoder;
+use super::parts::PART_BYTES;
 use crate::rdb::module::{ModuleBlock, item_kinds};
 use crate::rdb::opcodes;
 use dovetail_seam::value_type::{ItemWriter, ModuleItem, ModuleValue, Position};
 
 /// Encodes the items of one part of a value.
-struct Items<'w, S: Sink> {
-    writer: &'w mut Writer<S>,
+struct Items<'w, 's> {
+    out: &'w mut Encoder<'s>,
     key: &'w [u8],
-    /// The part is full when the writer has written this many bytes.
+    /// The part is full when `out` has written this many bytes.
     until: u64,
-    /// The first error of the sink. Nothing is written after it.
-    result: WriteResult<S>,
 }
 
-impl<S: Sink> Items<'_, S> {
-    fn write(&mut self, write: impl FnOnce(&mut Writer<S>) -> WriteResult<S>) {
-        if self.result.is_ok() {
-            self.result = write(self.writer);
-        }
-    }
-
-    fn write_item(&mut self, kind: u64, data: impl FnOnce(&mut Writer<S>) -> WriteResult<S>) {
-        self.write(|writer| {
-            push_length(&mut writer.buffer, kind);
-            data(writer)
-        });
-    }
-
-    fn write_integer(&mut self, kind: u64, number: u64) {
-        self.write_item(kind, |writer| {
-            push_length(&mut writer.buffer, number);
-            writer.flush_if_full()
-        });
+impl<'s> Items<'_, 's> {
+    /// Writes the `kind` of an item. The caller writes its data to the returned encoder.
+    fn begin(&mut self, kind: u64) -> &mut Encoder<'s> {
+        self.out.length(kind);
+        self.out
     }
 }
 
-impl<S: Sink> ItemWriter for Items<'_, S> {
+impl ItemWriter for Items<'_, '_> {
     fn key(&self) -> &[u8] {
         self.key
     }
 
     fn any_item(&mut self, item: &ModuleItem) {
         match item {
-            ModuleItem::Signed(number) => self.write_integer(item_kinds::SIGNED, *number),
-            ModuleItem::Unsigned(number) => self.write_integer(item_kinds::UNSIGNED, *number),
-            ModuleItem::Float(number) => {
-                self.write_item(item_kinds::FLOAT, |out| out.raw(&number.to_le_bytes()));
-            }
-            ModuleItem::Double(number) => {
-                self.write_item(item_kinds::DOUBLE, |out| out.raw(&number.to_le_bytes()));
-            }
+            ModuleItem::Signed(number) => self.begin(item_kinds::SIGNED).length(*number),
+            ModuleItem::Unsigned(number) => self.begin(item_kinds::UNSIGNED).length(*number),
+            ModuleItem::Float(number) => self.begin(item_kinds::FLOAT).raw(&number.to_le_bytes()),
+            ModuleItem::Double(number) => self.begin(item_kinds::DOUBLE).raw(&number.to_le_bytes()),
             ModuleItem::Text(text) => self.text(text),
         }
+        self.out.flush_if_full();
     }
 
     fn text(&mut self, text: &[u8]) {
-        self.write_item(item_kinds::TEXT, |writer| writer.text(text));
+        self.begin(item_kinds::TEXT).text(text);
     }
 
     fn begin_text(&mut self, len: usize) {
-        self.write_item(item_kinds::TEXT, |writer| writer.begin_long_text(len));
+        self.begin(item_kinds::TEXT).begin_long_text(len);
     }
 
     fn text_part(&mut self, part: &[u8]) {
-        self.write(|writer| writer.raw_long(part));
+        self.out.raw_long(part);
     }
 
     fn is_sliced(&self) -> bool {
-        self.writer.serves_clients
+        self.out.serves_clients
     }
 
     fn is_full(&self) -> bool {
-        self.result.is_err() || self.writer.written() >= self.until
+        self.out.output.has_failed() || self.out.written() >= self.until
     }
-}
-
-/// Writes the part of the module value of `key` that begins at `from`.
-pub(super) fn write_part<S: Sink>(
-    writer: &mut Writer<S>,
-    key: &[u8],
-    value: &dyn ModuleValue,
-    from: Position,
-) -> Next<S, Position> {
-    if from == Position::START {
-        push_length(&mut writer.buffer, value.id().0);
-    }
-    write_items(writer, key, value, from)
 }
 
 /// Writes a block of a module's data beside the keys.
-pub(super) fn write_block<S: Sink>(writer: &mut Writer<S>, block: &ModuleBlock) -> WriteResult<S> {
-    writer.buffer.push(opcodes::MODULE_AUX);
+pub(super) fn write_block(out: &mut Encoder<'_>, block: &ModuleBlock) {
+    out.buffer.push(opcodes::MODULE_AUX);
     for number in [block.data.id().0, item_kinds::UNSIGNED, block.place as u64] {
-        push_length(&mut writer.buffer, number);
+        out.length(number);
     }
     let mut from = Position::START;
-    while let Some(next) = write_items(writer, &[], &block.data, from)? {
+    while let Some(next) = write_items(out, &[], &block.data, from)
+        && !out.output.has_failed()
+    {
         from = next;
     }
-    Ok(())
 }
 
-/// Writes the items of one part of `value`, and the end mark after its last part.
-fn write_items<S: Sink>(
-    writer: &mut Writer<S>,
+/// Writes the items of one part of `value`, and the end mark after its last part. Returns where the next part begins.
+pub(super) fn write_items(
+    out: &mut Encoder<'_>,
     key: &[u8],
     value: &dyn ModuleValue,
     from: Position,
-) -> Next<S, Position> {
-    let mut items = Items {
-        until: writer.written() + PART_BYTES,
-        writer,
-        key,
-        result: Ok(()),
-    };
+) -> Option<Position> {
+    let until = out.written() + PART_BYTES;
+    let mut items = Items { out, key, until };
     let next = value.save(from, &mut items);
     debug_assert_ne!(next, Some(from), "saving the value would never end");
     if next.is_none() {
-        items.write_item(item_kinds::END, Writer::flush_if_full);
+        items.begin(item_kinds::END).flush_if_full();
     }
-    items.result.map(|()| next)
+    next
 }

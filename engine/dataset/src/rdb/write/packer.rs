@@ -5,9 +5,8 @@
 //! uncompressed and records their positions. The packer copies the writer's output, compresses these strings, and
 //! adds the end mark and the checksum. The result has the same bytes as the output of a normal writer.
 
-use super::{
-    CHUNK_BYTES, Compression, LongTexts, Sink, WriteOptions, WriteResult, Writer, push_length,
-};
+use super::encoder::push_length;
+use super::{CHUNK_BYTES, Compression, LongTexts, Sink, WriteOptions, Writer};
 use dovetail_seam::save_file::{LongText, Packer, Pieces, RawData};
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -40,7 +39,7 @@ impl Writer<Pieces> {
     pub fn in_two_steps(options: WriteOptions) -> (Self, FilePacker) {
         let mut writer = Self::new(Pieces::default(), WriteOptions::PLAIN);
         if options.compression == Compression::On {
-            writer.long_texts = LongTexts::Noted(Vec::new());
+            writer.0.long_texts = LongTexts::Noted(Vec::new());
         }
         let packer = FilePacker {
             writer: Writer::new(Vec::new(), options),
@@ -52,18 +51,18 @@ impl Writer<Pieces> {
 
     /// Takes the output that the writer has flushed so far, with the positions of its long strings.
     pub fn take_raw(&mut self) -> RawData {
-        let long_texts = match &mut self.long_texts {
+        let long_texts = match &mut self.0.long_texts {
             LongTexts::Noted(notes) => std::mem::take(notes),
             LongTexts::Plain | LongTexts::Compressed(_) => Vec::new(),
         };
-        let pieces = std::mem::take(&mut self.sink);
+        let pieces = std::mem::take(self.sink());
         RawData { pieces, long_texts }
     }
 
     /// Consumes the writer and returns its remaining output. A [`FilePacker`] adds the end mark and the checksum.
     #[must_use]
     pub fn into_raw(mut self) -> RawData {
-        let Ok(()) = self.flush();
+        self.encoder().flush();
         self.take_raw()
     }
 }
@@ -79,13 +78,14 @@ pub struct FilePacker {
 }
 
 impl FilePacker {
-    fn add(&mut self, piece: &[u8]) -> WriteResult<Vec<u8>> {
+    fn add(&mut self, piece: &[u8]) {
+        let out = self.writer.encoder();
         let (begin, end) = (self.at, self.at + piece.len() as u64);
         // Converts a position in the writer's whole output to an offset in `piece`.
         let offset = |at: u64| usize::try_from(at - begin).unwrap_or(usize::MAX);
         let mut length = Vec::new();
         while let Some(text) = self.long_texts.pop_front_if(|text| text.at < end) {
-            self.writer.raw(&piece[offset(self.at)..offset(text.at)])?;
+            out.raw(&piece[offset(self.at)..offset(text.at)]);
             length.clear();
             push_length(&mut length, text.len as u64);
             debug_assert!(
@@ -93,17 +93,16 @@ impl FilePacker {
                 "a noted string is not where the note says"
             );
             let start = offset(text.at) + length.len();
-            self.writer.long_text(&piece[start..start + text.len])?;
+            out.long_text(&piece[start..start + text.len]);
             self.at = text.at + (length.len() + text.len) as u64;
         }
-        self.writer.raw(&piece[offset(self.at)..])?;
+        out.raw(&piece[offset(self.at)..]);
         self.at = end;
-        Ok(())
     }
 
     fn clear(&mut self) {
-        self.writer.sink.clear();
-        self.writer.sink.shrink_to(KEPT_BYTES_MAX);
+        self.writer.sink().clear();
+        self.writer.sink().shrink_to(KEPT_BYTES_MAX);
     }
 }
 
@@ -115,29 +114,29 @@ impl Packer for FilePacker {
     fn pack(&mut self, piece: &[u8]) -> &[u8] {
         self.clear();
         // The writer's buffer has less than a chunk from the last piece, and compression makes nothing longer.
-        self.writer.sink.reserve_exact(piece.len() + CHUNK_BYTES);
-        let Ok(()) = self.add(piece);
-        &self.writer.sink
+        self.writer.sink().reserve_exact(piece.len() + CHUNK_BYTES);
+        self.add(piece);
+        self.writer.sink()
     }
 
     fn end(&mut self) -> &[u8] {
         self.clear();
-        let Ok(()) = self.writer.end();
-        &self.writer.sink
+        self.writer.encoder().end();
+        self.writer.sink()
     }
 
     fn memory_for(&self, raw: &RawData) -> usize {
         // A buffer that grows to some length may get twice as much room.
         let growth = |capacity: usize, len: usize| (2 * len).saturating_sub(capacity);
-        let (writer, notes) = (&self.writer, &self.long_texts);
+        let (state, notes) = (&self.writer.0, &self.long_texts);
         let (piece, texts) = (raw.pieces.longest(), notes.iter().chain(&raw.long_texts));
         let text = texts.map(|it| it.len).max().unwrap_or(0);
         let note_count =
             notes.capacity() + growth(notes.capacity(), notes.len() + raw.long_texts.len());
-        writer.memory()
-            + writer.sink.capacity().max(piece + CHUNK_BYTES)
-            + growth(writer.buffer.capacity(), piece.min(2 * CHUNK_BYTES))
-            + growth(writer.packed.capacity(), text)
+        self.writer.memory()
+            + state.output.sink.capacity().max(piece + CHUNK_BYTES)
+            + growth(state.buffer.capacity(), piece.min(2 * CHUNK_BYTES))
+            + growth(state.packed.capacity(), text)
             + note_count * size_of::<LongText>()
     }
 }

@@ -1,154 +1,130 @@
 //! Writes streams: their nodes, counters and consumer groups.
 
 use super::parts::PART_BYTES;
-use super::{Sink, WriteOptions, WriteResult, Writer, push_length};
+use super::{Encoder, WriteOptions, Writer};
 use crate::rdb::PRODUCERS_FIELD;
 use crate::value::Value;
 use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::stream::{Consumer, Group, Producers, Stream, StreamId};
 use dovetail_memory::{Body, EntryRef};
 
-/// Returns the stream in `entry` with its state for idempotent XADD. `None` if there is no such state to save.
-pub(in crate::rdb) fn with_producers<'a>(
-    entry: EntryRef<'a, Value>,
-) -> Option<(&'a Stream, &'a Producers)> {
+/// The idempotent ids of the stream in `entry`; `None` if it is no stream, or has no such ids that must be saved.
+pub(in crate::rdb) fn producers_to_save(entry: EntryRef<'_, Value>) -> Option<&Producers> {
     let Body::Object(Value::Stream(stream)) = entry.body() else {
         return None;
     };
-    let stream: &Stream = stream;
-    let producers = stream.producers()?;
-    let matter = producers.matter(entry.now_ms());
-    matter.then_some((stream, producers))
+    stream.producers().filter(|it| it.matter(entry.now_ms()))
 }
 
-impl<S: Sink> Writer<S> {
+impl Encoder<'_> {
     /// Writes the ids of a stream's idempotent XADDs as an auxiliary field before its key. A server that does not
     /// know the field skips it, and loads the stream without these ids.
-    pub(super) fn producers_field(&mut self, entry: EntryRef<'_, Value>) -> WriteResult<S> {
-        let Some((_, producers)) = with_producers(entry) else {
-            return Ok(());
-        };
-        let mut field = Writer::new(Vec::new(), WriteOptions::PLAIN);
-        let Ok(()) = field.producers(producers, entry.now_ms());
-        let Ok(()) = field.flush();
-        self.aux(PRODUCERS_FIELD, &field.sink)
+    pub(super) fn producers_field(&mut self, entry: EntryRef<'_, Value>) {
+        if let Some(producers) = producers_to_save(entry) {
+            let mut field = Writer::new(Vec::new(), WriteOptions::PLAIN);
+            field.encoder().producers(producers, entry.now_ms());
+            field.encoder().flush();
+            self.aux(PRODUCERS_FIELD, field.sink());
+        }
     }
 
     /// Writes the ids with which a stream detects repeated XADDs, for each producer.
-    fn producers(&mut self, producers: &Producers, now_ms: u64) -> WriteResult<S> {
+    fn producers(&mut self, producers: &Producers, now_ms: u64) {
         let retention = producers.retention();
-        push_length(&mut self.buffer, retention.secs.into());
-        push_length(&mut self.buffer, retention.ids.into());
+        self.length(retention.secs.into());
+        self.length(retention.ids.into());
         let remembered = producers.remembered(now_ms);
-        push_length(&mut self.buffer, remembered.len() as u64);
+        self.length(remembered.len() as u64);
         for (name, ids) in remembered {
-            self.text(name)?;
-            push_length(&mut self.buffer, ids.len() as u64);
+            self.text(name);
+            self.length(ids.len() as u64);
             for (id, entry) in ids {
-                self.text(id)?;
+                self.text(id);
                 self.id(entry);
             }
         }
-        push_length(&mut self.buffer, producers.added);
-        push_length(&mut self.buffer, producers.duplicates);
-        Ok(())
+        self.length(producers.added);
+        self.length(producers.duplicates);
     }
 
-    /// Writes about [`PART_BYTES`] of a stream. Returns where the next part begins; `None` at the end. Older formats lack some
-    /// of the counters and times.
+    /// Writes about [`PART_BYTES`] of a stream. Returns where the next part begins; `None` at the end. Older formats
+    /// lack some of the counters and times.
     pub(super) fn stream_part(
         &mut self,
         stream: &Stream,
         from: StreamPart,
         now_ms: u64,
-    ) -> Result<Option<StreamPart>, S::Error> {
+    ) -> Option<StreamPart> {
         let until = self.written() + PART_BYTES;
-        let mut group = (0, GroupPart::Pending(StreamId::MIN));
-        match from {
+        let (first, mut place) = match from {
             StreamPart::Entries(id) => {
-                if let Some(next) = self.nodes(stream, id, until)? {
-                    return Ok(Some(StreamPart::Entries(next)));
+                if let Some(next) = self.nodes(stream, id, until) {
+                    return Some(StreamPart::Entries(next));
                 }
                 self.counters(stream, stream.len());
+                (0, GROUP_BEGINNING)
             }
-            StreamPart::Group(number, place) => group = (number, place),
-            StreamPart::Rest(_) => group.0 = stream.groups().len(),
-        }
-        let (first, mut place) = group;
+            StreamPart::Group(number, place) => (number, place),
+            StreamPart::Rest(_) => (stream.groups().len(), GROUP_BEGINNING),
+        };
         for (number, (name, group)) in stream.groups().iter().enumerate().skip(first) {
             if self.written() >= until {
-                return Ok(Some(StreamPart::Group(number, place)));
+                return Some(StreamPart::Group(number, place));
             }
-            if let Some(next) = self.group_part(name, group, place, until)? {
-                return Ok(Some(StreamPart::Group(number, next)));
+            if let Some(next) = self.group_part(name, group, place, until) {
+                return Some(StreamPart::Group(number, next));
             }
-            place = GroupPart::Pending(StreamId::MIN);
+            place = GROUP_BEGINNING;
         }
-        match stream.producers() {
-            Some(producers) if self.format.has_idempotent_ids() => {
-                self.producers(producers, now_ms)?;
-            }
-            _ => {}
+        if let Some(producers) = stream
+            .producers()
+            .filter(|_| self.format.has_idempotent_ids())
+        {
+            self.producers(producers, now_ms);
         }
-        Ok(None)
+        None
     }
 
     /// Writes the stream's nodes from the entry id `from` on, until the total output reaches `until` bytes. Returns
     /// the id at which to continue.
-    fn nodes(
-        &mut self,
-        stream: &Stream,
-        from: StreamId,
-        until: u64,
-    ) -> Result<Option<StreamId>, S::Error> {
+    fn nodes(&mut self, stream: &Stream, from: StreamId, until: u64) -> Option<StreamId> {
         if from == StreamId::MIN {
-            push_length(&mut self.buffer, stream.nodes() as u64);
+            self.length(stream.nodes() as u64);
         }
         stream.visit_nodes(from, |first, pack| {
-            push_length(&mut self.buffer, size_of::<StreamId>() as u64);
-            self.raw(&first.to_bytes())?;
-            self.pack(pack)?;
-            Ok(self.written() < until)
+            self.length(size_of::<StreamId>() as u64);
+            self.raw(&first.to_bytes());
+            self.pack(pack);
+            self.written() < until
         })
     }
 
     /// Writes a stream as if all its entries were trimmed.
-    pub(super) fn stream_without_entries(
-        &mut self,
-        stream: &Stream,
-        now_ms: u64,
-    ) -> WriteResult<S> {
-        push_length(&mut self.buffer, 0);
+    pub(super) fn stream_without_entries(&mut self, stream: &Stream, now_ms: u64) {
+        self.length(0);
         self.counters(stream, 0);
-        let mut next = Some(StreamPart::Group(0, GroupPart::Pending(StreamId::MIN)));
+        let mut next = Some(StreamPart::Group(0, GROUP_BEGINNING));
         while let Some(from) = next {
-            next = self.stream_part(stream, from, now_ms)?;
+            next = self.stream_part(stream, from, now_ms);
         }
-        Ok(())
     }
 
     /// Writes the stream's counters, which come between the nodes and the groups. `len` entries were written.
     fn counters(&mut self, stream: &Stream, len: u64) {
-        push_length(&mut self.buffer, len);
+        self.length(len);
         self.id(stream.last_id());
         if self.format.has_stream_counters() {
             self.id(stream.first_id());
             self.id(stream.max_deleted_id());
-            push_length(&mut self.buffer, stream.entries_added());
+            self.length(stream.entries_added());
         }
-        push_length(&mut self.buffer, stream.groups().len() as u64);
+        self.length(stream.groups().len() as u64);
     }
 
     /// Writes a stream id as two numbers in the RDB length encoding.
     fn id(&mut self, id: StreamId) {
-        push_length(&mut self.buffer, id.ms);
-        push_length(&mut self.buffer, id.seq);
-    }
-
-    /// Writes a time in unix milliseconds; `None` means never.
-    fn time(&mut self, ms: Option<u64>) -> WriteResult<S> {
-        let ms = ms.map_or(NEVER, |ms| i64::try_from(ms).unwrap_or(i64::MAX));
-        self.raw(&ms.to_le_bytes())
+        self.length(id.ms);
+        self.length(id.seq);
     }
 
     /// Writes a consumer group from `from` on, until the total output reaches `until` bytes. Returns where to
@@ -159,50 +135,44 @@ impl<S: Sink> Writer<S> {
         group: &Group,
         from: GroupPart,
         until: u64,
-    ) -> Result<Option<GroupPart>, S::Error> {
+    ) -> Option<GroupPart> {
         let first = match from {
             GroupPart::Consumers(first) => first,
             GroupPart::Pending(id) => {
                 if id == StreamId::MIN {
-                    self.group_head(name, group)?;
+                    self.group_head(name, group);
                 }
-                if let Some(next) = self.pending(group, id, until)? {
-                    return Ok(Some(GroupPart::Pending(next)));
+                if let Some(next) = self.pending(group, id, until) {
+                    return Some(GroupPart::Pending(next));
                 }
                 0
             }
         };
-        let next = self.consumers(group, first, until)?;
-        Ok(next.map(GroupPart::Consumers))
+        self.consumers(group, first, until)
+            .map(GroupPart::Consumers)
     }
 
-    fn group_head(&mut self, name: &[u8], group: &Group) -> WriteResult<S> {
-        self.text(name)?;
+    fn group_head(&mut self, name: &[u8], group: &Group) {
+        self.text(name);
         self.id(group.last_delivered);
         if self.format.has_stream_counters() {
-            push_length(&mut self.buffer, group.entries_read.unwrap_or(UNKNOWN));
+            self.length(group.entries_read.unwrap_or(UNKNOWN));
         }
-        push_length(&mut self.buffer, group.pending().len() as u64);
+        self.length(group.pending().len() as u64);
         self.pending_ids = Vec::new();
-        Ok(())
     }
 
     /// Writes the pending entries from the id `from` on, and notes which consumer owns each. Returns the id at which
     /// to continue.
-    fn pending(
-        &mut self,
-        group: &Group,
-        from: StreamId,
-        until: u64,
-    ) -> Result<Option<StreamId>, S::Error> {
+    fn pending(&mut self, group: &Group, from: StreamId, until: u64) -> Option<StreamId> {
         for pending in group.pending().range(from..=StreamId::MAX) {
             if self.written() >= until && pending.id > from {
-                return Ok(Some(pending.id));
+                return Some(pending.id);
             }
             let delivery = pending.delivery;
-            self.raw(&pending.id.to_bytes())?;
-            self.time(Some(delivery.time_ms))?;
-            push_length(&mut self.buffer, delivery.count);
+            self.raw(&pending.id.to_bytes());
+            self.time(Some(delivery.time_ms));
+            self.length(delivery.count);
             let Some(consumer) = delivery.consumer else {
                 continue;
             };
@@ -212,29 +182,24 @@ impl<S: Sink> Writer<S> {
             }
             ids_of[consumer].push(pending.id);
         }
-        Ok(None)
+        None
     }
 
     /// Writes the consumers from number `first` on, with the ids that [`Self::pending`] has noted. Returns the
     /// number of the next consumer.
-    fn consumers(
-        &mut self,
-        group: &Group,
-        first: usize,
-        until: u64,
-    ) -> Result<Option<usize>, S::Error> {
+    fn consumers(&mut self, group: &Group, first: usize, until: u64) -> Option<usize> {
         let released: Vec<StreamId> = group.pending().released().iter().map(|it| it.id).collect();
         if first == 0 {
             let lacks_owner = !released.is_empty() && group.find_consumer(b"").is_none();
             let consumers = group.consumers().len() + usize::from(lacks_owner);
-            push_length(&mut self.buffer, consumers as u64);
+            self.length(consumers as u64);
             if lacks_owner {
-                self.consumer(None, [&released, &[]])?;
+                self.consumer(None, [&released, &[]]);
             }
         }
         for (position, (number, consumer)) in group.consumers().enumerate().skip(first) {
             if self.written() >= until && position > first {
-                return Ok(Some(position));
+                return Some(position);
             }
             let ids = self.pending_ids.get_mut(number as usize);
             let ids = ids.map_or_else(Vec::new, std::mem::take);
@@ -242,29 +207,28 @@ impl<S: Sink> Writer<S> {
                 true => &released[..],
                 false => &[],
             };
-            self.consumer(Some(consumer), [&ids, released])?;
+            self.consumer(Some(consumer), [&ids, released]);
         }
-        Ok(None)
+        None
     }
 
     /// Writes a consumer with the ids of its pending entries. Entries released by XNACK are written under the empty
     /// name, in the order of their release: see [`is_release`](crate::value::stream::is_release). `consumer` is
     /// `None` for the empty name, unless a real consumer has that name.
-    fn consumer(&mut self, consumer: Option<&Consumer>, ids: [&[StreamId]; 2]) -> WriteResult<S> {
-        self.text(consumer.map_or(&[], |consumer| &consumer.name))?;
-        self.time(consumer.map(|consumer| consumer.seen_ms))?;
+    fn consumer(&mut self, consumer: Option<&Consumer>, ids: [&[StreamId]; 2]) {
+        self.text(consumer.map_or(&[], |consumer| &consumer.name));
+        self.time(consumer.map(|consumer| consumer.seen_ms));
         if self.format.has_consumer_activity() {
-            self.time(consumer.and_then(|consumer| consumer.active_ms))?;
+            self.time(consumer.and_then(|consumer| consumer.active_ms));
         }
-        push_length(&mut self.buffer, (ids[0].len() + ids[1].len()) as u64);
+        self.length((ids[0].len() + ids[1].len()) as u64);
         for id in ids.into_iter().flatten() {
-            self.raw(&id.to_bytes())?;
+            self.raw(&id.to_bytes());
         }
-        Ok(())
     }
 }
 
 /// Written instead of the number of entries that a group has read, if that number is unknown.
 const UNKNOWN: u64 = u64::MAX;
-/// Written as the active time of a consumer that never got an entry.
-const NEVER: i64 = -1;
+/// A group in a snapshot begins with its pending entries.
+const GROUP_BEGINNING: GroupPart = GroupPart::Pending(StreamId::MIN);

@@ -8,7 +8,7 @@ use crate::value::hash::Limits;
 use crate::value::table::Table;
 use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_text};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
-use dovetail_memory::{Body, EntryMut, NewBody, Shape};
+use dovetail_memory::{Body, EntryMut, NewBody};
 
 /// Says what happens to the deadline of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub enum KeptDeadline {
 /// A small collection that was copied out of its record for editing.
 #[derive(Debug)]
 pub(super) struct Small {
-    pub(super) pack: Vec<u8>,
+    pack: Vec<u8>,
     /// Index and deadline of each element that has one, in the order of the elements.
     pub(super) deadlines: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
@@ -36,19 +36,16 @@ impl Small {
     }
 
     fn read(tag: u8, bytes: &[u8]) -> Self {
-        let width = width_of(tag).into();
-        if !is_expiring_tag(tag) {
-            return Self {
-                pack: bytes.to_vec(),
-                deadlines: Vec::new(),
-                width,
-            };
-        }
-        let packed = Packed::new(bytes);
+        let (pack, deadlines) = if is_expiring_tag(tag) {
+            let packed = Packed::new(bytes);
+            (packed.pack.as_bytes(), packed.deadlines().collect())
+        } else {
+            (bytes, Vec::new())
+        };
         Self {
-            pack: packed.pack.as_bytes().to_vec(),
-            deadlines: packed.deadlines().collect(),
-            width,
+            pack: pack.to_vec(),
+            deadlines,
+            width: width_of(tag).into(),
         }
     }
 
@@ -69,6 +66,10 @@ impl Small {
     /// which to insert it.
     fn place(&self, index: usize) -> Result<usize, usize> {
         self.deadlines.binary_search_by_key(&index, |(own, _)| *own)
+    }
+
+    fn deadline(&self, index: usize) -> Option<u64> {
+        Some(self.deadlines[self.place(index).ok()?].1)
     }
 
     pub(super) fn set_deadline(&mut self, index: usize, deadline: Option<u64>) {
@@ -126,41 +127,25 @@ impl Small {
         true
     }
 
-    pub(super) fn into_table(self, limits: &Limits) -> Table {
-        let shape = match self.width {
-            2 => Shape::Pairs,
-            _ => Shape::Members,
-        };
-        let mut table = Table::new(shape, &limits.hasher);
-        let mut items = self.pack().iter();
-        let mut deadlines = self.deadlines.iter().peekable();
-        for index in 0..self.len() {
-            let element = items.next().unwrap_or(Item::Bytes(&[]));
-            let value = match self.width {
-                2 => items.next().unwrap_or(Item::Bytes(&[])),
-                _ => Item::Bytes(&[]),
-            };
-            let deadline = deadlines.next_if(|(own, _)| *own == index);
-            with_text(element, |element| {
-                with_text(value, |value| table.insert(element, value));
-                if let Some((_, at)) = deadline {
-                    table.set_deadline(element, Some(*at));
-                }
-            });
-        }
+    /// Copies the elements and their deadlines to a hash table.
+    pub(super) fn to_table(&self, kind: Kind, limits: &Limits) -> Box<Table> {
+        let mut table = Table::from_listpack(kind, self.pack(), &limits.hasher);
         debug_assert_eq!(table.len(), self.len(), "the listpack has an element twice");
+        for (index, element) in self.pack().iter().step_by(self.width).enumerate() {
+            if let Some(at) = self.deadline(index) {
+                with_text(element, |element| table.set_deadline(element, Some(at)));
+            }
+        }
         table
     }
-}
 
-/// The form in which the editor holds the collection: a copy outside the record, or the stored table itself.
-#[derive(Debug)]
-enum Form {
-    Small(Small),
-    /// The collection has become too large for a listpack.
-    New(Box<Table>),
-    /// The collection is a hash table, which is changed in place.
-    InPlace,
+    /// The body of a record: the listpack, followed by the deadlines if there are any.
+    pub(super) fn into_bytes(mut self) -> Vec<u8> {
+        if !self.deadlines.is_empty() {
+            push_deadlines(&mut self.pack, &self.deadlines);
+        }
+        self.pack
+    }
 }
 
 /// Changes one collection; see [`edit`]. Expired elements count as missing.
@@ -168,7 +153,10 @@ enum Form {
 pub struct Editor<'e, 's> {
     entry: &'e mut EntryMut<'s, Value>,
     kind: Kind,
-    form: Form,
+    /// A copy of the collection while it is a listpack. `None` for a hash table, which is changed in place.
+    small: Option<Small>,
+    /// The earliest deadline before the edit.
+    earliest_before: Option<u64>,
     now_ms: u64,
     is_changed: bool,
 }
@@ -182,50 +170,44 @@ pub fn edit<R>(
     entry: &mut EntryMut<'_, Value>,
     change: impl FnOnce(&mut Editor<'_, '_>) -> R,
 ) -> R {
-    let kind = kind_of(entry.as_ref());
-    assert!(
-        matches!(kind, Kind::Hash | Kind::Set),
-        "only fields and members have deadlines"
-    );
-    let (noted, now_ms) = (earliest(entry.as_ref()), entry.as_ref().now_ms());
-    let form = match entry.body() {
-        Body::Bytes(bytes) => Form::Small(Small::read(entry.tag(), bytes)),
-        _ => Form::InPlace,
-    };
-    let mut editor = Editor {
-        entry,
-        kind,
-        form,
-        now_ms,
-        is_changed: false,
-    };
+    let mut editor = Editor::new(entry);
     let result = change(&mut editor);
     if editor.is_changed {
         editor.write_back();
-        // Update the store's index of element deadlines only if the earliest deadline has moved earlier. An outdated
-        // earlier time is harmless: active expiry just checks the value too soon.
-        if let Some(at) = earliest(entry.as_ref())
-            && noted.is_none_or(|noted| at < noted)
-        {
-            entry.note_inner_deadline(at, earliest);
-        }
     }
     result
 }
 
-impl Editor<'_, '_> {
+impl<'e, 's> Editor<'e, 's> {
+    fn new(entry: &'e mut EntryMut<'s, Value>) -> Self {
+        let kind = kind_of(entry.as_ref());
+        assert!(
+            matches!(kind, Kind::Hash | Kind::Set),
+            "only fields and members have deadlines"
+        );
+        Self {
+            kind,
+            small: match entry.body() {
+                Body::Bytes(bytes) => Some(Small::read(entry.tag(), bytes)),
+                _ => None,
+            },
+            earliest_before: earliest(entry.as_ref()),
+            now_ms: entry.as_ref().now_ms(),
+            is_changed: false,
+            entry,
+        }
+    }
+
     fn table(&self) -> &Table {
-        match (&self.form, self.entry.body()) {
-            (Form::New(table), _) => table,
-            (_, Body::Object(Value::Hash(table) | Value::Set(table))) => table,
+        match self.entry.body() {
+            Body::Object(Value::Hash(table) | Value::Set(table)) => table,
             _ => unreachable!("a small collection has no hash table"),
         }
     }
 
     fn table_mut(&mut self) -> &mut Table {
-        match (&mut self.form, self.entry.object_mut()) {
-            (Form::New(table), _) => table,
-            (_, Some(Value::Hash(table) | Value::Set(table))) => table,
+        match self.entry.object_mut() {
+            Some(Value::Hash(table) | Value::Set(table)) => table,
             _ => unreachable!("a small collection has no hash table"),
         }
     }
@@ -233,20 +215,16 @@ impl Editor<'_, '_> {
     /// Whether the collection has no elements at all, not even expired ones.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        match &self.form {
-            Form::Small(small) => small.pack().is_empty(),
+        match &self.small {
+            Some(small) => small.pack().is_empty(),
             _ => self.table().is_empty(),
         }
     }
 
     /// Like `deadline`, but also finds an `element` that has expired and is still stored.
     fn stored(&self, element: &[u8]) -> Option<Option<u64>> {
-        match &self.form {
-            Form::Small(small) => {
-                let (index, _) = small.find(element)?;
-                let place = small.place(index);
-                Some(place.ok().map(|place| small.deadlines[place].1))
-            }
+        match &self.small {
+            Some(small) => Some(small.deadline(small.find(element)?.0)),
             _ => {
                 let table = self.table();
                 table.contains(element).then(|| table.deadline(element))
@@ -268,12 +246,12 @@ impl Editor<'_, '_> {
     /// Calls `with` with the value of `element`, if it exists. The value of a member is empty.
     pub fn value<R>(&self, element: &[u8], with: impl FnOnce(Item<'_>) -> R) -> Option<R> {
         self.deadline(element)?;
-        Some(match &self.form {
-            Form::Small(small) if small.width == 2 => {
+        Some(match &self.small {
+            Some(small) if small.width == 2 => {
                 let (_, at) = small.find(element)?;
                 with(small.pack().item(small.pack().next(at)))
             }
-            Form::Small(_) => with(Item::Bytes(&[])),
+            Some(_) => with(Item::Bytes(&[])),
             _ => with(Item::Bytes(self.table().value_of(element)?)),
         })
     }
@@ -288,12 +266,12 @@ impl Editor<'_, '_> {
     ) -> bool {
         let stored = self.stored(element);
         let was_there = self.is_live(stored);
-        if let Form::Small(small) = &mut self.form
+        if let Some(small) = &mut self.small
             && !small.set(element, value, limits)
         {
             self.make_large(limits);
         }
-        if !matches!(self.form, Form::Small(_)) {
+        if self.small.is_none() {
             self.table_mut().insert(element, value);
         }
         self.is_changed = true;
@@ -309,7 +287,7 @@ impl Editor<'_, '_> {
             self.deadline(element).is_some(),
             "the reply confirms a deadline that was not set"
         );
-        if matches!(&self.form, Form::Small(small) if small.len() > ELEMENTS_MAX) {
+        if matches!(&self.small, Some(small) if small.len() > ELEMENTS_MAX) {
             self.make_large(limits);
         }
         self.write_deadline(element, deadline);
@@ -317,7 +295,7 @@ impl Editor<'_, '_> {
 
     fn write_deadline(&mut self, element: &[u8], deadline: Option<u64>) {
         self.is_changed = true;
-        if let Form::Small(small) = &mut self.form {
+        if let Some(small) = &mut self.small {
             if let Some((index, _)) = small.find(element) {
                 small.set_deadline(index, deadline);
             }
@@ -334,7 +312,7 @@ impl Editor<'_, '_> {
         }
         let was_there = self.is_live(stored);
         self.is_changed = true;
-        if let Form::Small(small) = &mut self.form {
+        if let Some(small) = &mut self.small {
             if let Some((index, at)) = small.find(element) {
                 small.remove(index, at);
             }
@@ -358,47 +336,43 @@ impl Editor<'_, '_> {
     pub(super) fn take_due(&mut self, most: usize, seen: &mut dyn FnMut(&[u8])) {
         let now_ms = self.now_ms;
         self.is_changed = true;
-        if let Form::Small(small) = &mut self.form {
+        if let Some(small) = &mut self.small {
             (0..most).all(|_| small.take_due(now_ms, seen));
         } else {
             self.table_mut().take_due(now_ms, most, seen);
         }
     }
 
+    /// Stores the collection in its record as a hash table, if it is a listpack.
     fn make_large(&mut self, limits: &Limits) {
-        if let Form::Small(small) = std::mem::replace(&mut self.form, Form::InPlace) {
-            self.form = Form::New(Box::new(small.into_table(limits)));
+        if let Some(small) = self.small.take() {
+            let value = Value::of_table(self.kind, small.to_table(self.kind, limits));
+            self.entry.set(self.entry.tag(), value.into_body());
             self.is_changed = true;
         }
     }
 
-    /// Writes the collection back if it was edited outside its record, and updates the record's tag.
+    /// Writes a listpack back to its record, and updates the record's tag and the store's index of deadlines.
     fn write_back(self) {
-        let old = self.entry.tag();
-        let has_deadlines = match &self.form {
-            Form::Small(small) => !small.deadlines.is_empty(),
-            _ => self.table().has_deadlines(),
+        let has_deadlines = match &self.small {
+            Some(small) => !small.deadlines.is_empty(),
+            None => self.table().has_deadlines(),
         };
-        let mut tag = tag_for(self.kind, has_deadlines);
-        if has_deadlines && is_expiring_tag(old) {
+        let tag = match self.entry.tag() {
             // Keep the old tag: its lowest bit belongs to the store's index of element deadlines.
-            tag = old;
+            old if has_deadlines && is_expiring_tag(old) => old,
+            _ => tag_for(self.kind, has_deadlines),
+        };
+        match self.small {
+            Some(small) => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
+            None => self.entry.set_tag(tag),
         }
-        match self.form {
-            Form::Small(mut small) => {
-                if has_deadlines {
-                    push_deadlines(&mut small.pack, &small.deadlines);
-                }
-                self.entry.set(tag, NewBody::Bytes(&small.pack));
-            }
-            Form::New(table) => {
-                let value = match self.kind {
-                    Kind::Hash => Value::Hash(table),
-                    _ => Value::Set(table),
-                };
-                self.entry.set(tag, NewBody::Object(Box::new(value)));
-            }
-            Form::InPlace => self.entry.set_tag(tag),
+        // Update the index only if the earliest deadline has moved earlier. An outdated earlier time is harmless:
+        // active expiry just checks the value too soon.
+        if let Some(at) = earliest(self.entry.as_ref())
+            && self.earliest_before.is_none_or(|before| at < before)
+        {
+            self.entry.note_inner_deadline(at, earliest);
         }
     }
 }

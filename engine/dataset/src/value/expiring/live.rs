@@ -3,7 +3,7 @@
 use super::{Packed, Source};
 use crate::value::sampling::{self, Random, SelectionSampler};
 use crate::value::table::{DRAWS_PER_PASS, Table};
-use crate::value::{Item, item_of, with_text};
+use crate::value::{Item, item_of};
 use dovetail_memory::listpack::{Encoded, Listpack};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -39,48 +39,37 @@ impl<'a> LiveView<'a> {
     /// The value of `element`, which is empty for a member of a set.
     #[must_use]
     pub fn get(self, element: &[u8]) -> Option<Item<'a>> {
-        match self.source {
+        self.look_up(element).map(|(value, _)| value)
+    }
+
+    /// The value and the deadline of `element`; `None` if it does not exist or has expired.
+    pub(super) fn look_up(self, element: &[u8]) -> Option<(Item<'a>, Option<u64>)> {
+        let (value, deadline) = match self.source {
             Source::Packed(bytes, width) => {
                 let packed = Packed::new(bytes);
                 let (index, at) = find(packed.pack, element, width.into())?;
-                let is_live = packed.deadline(index).is_none_or(|at| at > self.now_ms);
-                is_live.then(|| match width {
+                let value = match width {
                     2 => packed.pack.item(packed.pack.next(at)),
                     _ => Item::Bytes(&[]),
-                })
+                };
+                (value, packed.deadline(index))
             }
-            Source::Table(table) => {
-                let value = table.value_of(element)?;
-                let is_live = table.deadline(element).is_none_or(|at| at > self.now_ms);
-                is_live.then_some(Item::Bytes(value))
-            }
-        }
+            Source::Table(table) => (
+                Item::Bytes(table.value_of(element)?),
+                table.deadline(element),
+            ),
+        };
+        self.is_live(deadline).then_some((value, deadline))
     }
 
-    /// The deadline of `element`; `None` if there is no such element, `Some(None)` if it has no deadline.
-    pub(super) fn deadline(self, element: &[u8]) -> Option<Option<u64>> {
-        let deadline = match self.source {
-            Source::Packed(bytes, width) => {
-                let packed = Packed::new(bytes);
-                let (index, _) = find(packed.pack, element, width.into())?;
-                packed.deadline(index)
-            }
-            Source::Table(table) => {
-                table.value_of(element)?;
-                table.deadline(element)
-            }
-        };
-        let is_live = deadline.is_none_or(|at| at > self.now_ms);
-        is_live.then_some(deadline)
+    fn is_live(self, deadline: Option<u64>) -> bool {
+        deadline.is_none_or(|at| at > self.now_ms)
     }
 
     /// Visits all elements with their values, until `visit` returns false.
     pub fn visit(self, mut visit: impl FnMut(Item<'a>, Item<'a>) -> bool) {
-        let buckets = match self.source {
-            Source::Packed(..) => 0..1,
-            Source::Table(table) => 0..table.buckets(),
-        };
-        self.each_with_deadline(buckets, |element, value, _| visit(element, value));
+        let buckets = 0..self.source.buckets();
+        self.each_with_deadline(buckets, &mut |element, value, _| visit(element, value));
     }
 
     /// Visits the unexpired elements in `buckets` with their values and deadlines (0: none), until `visit` returns
@@ -88,7 +77,7 @@ impl<'a> LiveView<'a> {
     pub(super) fn each_with_deadline(
         self,
         buckets: Range<usize>,
-        mut visit: impl FnMut(Item<'a>, Item<'a>, u64) -> bool,
+        visit: &mut dyn FnMut(Item<'a>, Item<'a>, u64) -> bool,
     ) {
         let is_live = |at: u64| at == 0 || at > self.now_ms;
         match self.source {
@@ -140,7 +129,7 @@ impl<'a> LiveView<'a> {
         };
         table.scan(cursor, &mut |element, value| {
             *seen += 1;
-            if table.deadline(element).is_none_or(|at| at > self.now_ms) {
+            if self.is_live(table.deadline(element)) {
                 visit(Item::Bytes(element), Item::Bytes(value));
             }
         })
@@ -174,19 +163,19 @@ impl<'a> LiveView<'a> {
     /// Draws a random element of a table. Returns `None` if it has expired.
     fn draw(self, table: &'a Table, random: Random<'_>) -> Option<(&'a [u8], &'a [u8])> {
         let (element, value) = table.sample(random)?;
-        let is_live = table.deadline(element).is_none_or(|at| at > self.now_ms);
-        is_live.then_some((element, value))
+        self.is_live(table.deadline(element))
+            .then_some((element, value))
     }
 
     /// Visits `wanted` different random elements with their values. All elements have the same chance.
     ///
     /// # Cost
     /// O(`wanted`) for a few elements of a table, unless most have expired.
-    pub fn sample_distinct(
+    pub(in crate::value) fn sample_distinct(
         self,
         wanted: usize,
         random: Random<'_>,
-        mut visit: impl FnMut(Item<'_>, Item<'_>),
+        visit: &mut dyn FnMut(Item<'_>, Item<'_>),
     ) {
         let mut seen = BTreeSet::new();
         if let Source::Table(table) = self.source
@@ -216,12 +205,6 @@ impl<'a> LiveView<'a> {
             }
             left > 0
         });
-    }
-
-    /// Whether the collection has `member` and it has not expired. An integer may be given as `Item::Int` or as
-    /// text.
-    pub(in crate::value) fn contains_item(self, member: Item<'_>) -> bool {
-        with_text(member, |text| self.get(text).is_some())
     }
 }
 

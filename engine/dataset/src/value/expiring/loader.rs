@@ -1,14 +1,11 @@
 //! Builds a collection with deadlines from untrusted data, such as a snapshot.
 
-use super::DEADLINE_MAX;
 use super::editor::Small;
-use super::packed::push_deadlines;
-use super::tag_for;
+use super::{DEADLINE_MAX, tag_for};
 use crate::value::hash::Limits;
 use crate::value::restore::{BuiltValue, InvalidValue};
 use crate::value::table::Table;
 use crate::value::{Kind, Value};
-use dovetail_memory::Shape;
 
 /// Builds a hash or a set element by element.
 #[derive(Debug)]
@@ -31,15 +28,9 @@ impl ElementLoader {
             matches!(kind, Kind::Hash | Kind::Set),
             "only fields and members have deadlines"
         );
-        let is_small = usize::try_from(expected).is_ok_and(|expected| expected <= limits.entries);
-        let form = if is_small {
-            Form::Small(Small::new(kind))
-        } else {
-            let shape = match kind {
-                Kind::Hash => Shape::Pairs,
-                _ => Shape::Members,
-            };
-            Form::Large(Box::new(Table::new(shape, &limits.hasher)))
+        let form = match expected <= limits.entries as u64 {
+            true => Form::Small(Small::new(kind)),
+            false => Form::Large(Table::new(kind, &limits.hasher)),
         };
         Self { kind, form }
     }
@@ -68,8 +59,7 @@ impl ElementLoader {
                 small.set_deadline(small.len() - 1, deadline);
                 return Ok(());
             }
-            let small = std::mem::replace(small, Small::new(self.kind));
-            self.form = Form::Large(Box::new(small.into_table(limits)));
+            self.form = Form::Large(small.to_table(self.kind, limits));
         }
         if let Form::Large(table) = &mut self.form {
             if !table.insert(element, value) {
@@ -90,21 +80,13 @@ impl ElementLoader {
         match self.form {
             Form::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),
             Form::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
-            Form::Small(mut small) => {
+            Form::Small(small) => {
                 let tag = tag_for(self.kind, !small.deadlines.is_empty());
-                if !small.deadlines.is_empty() {
-                    push_deadlines(&mut small.pack, &small.deadlines);
-                }
-                out.extend_from_slice(&small.pack);
-                Ok(BuiltValue::in_buffer(tag))
+                Ok(BuiltValue::in_buffer(tag, &small.into_bytes(), out))
             }
             Form::Large(table) => {
                 let tag = tag_for(self.kind, table.has_deadlines());
-                let value = match self.kind {
-                    Kind::Hash => Value::Hash(table),
-                    _ => Value::Set(table),
-                };
-                Ok(BuiltValue::object(tag, value))
+                Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)))
             }
         }
     }

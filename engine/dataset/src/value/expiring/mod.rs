@@ -27,13 +27,11 @@ use packed::Packed;
 pub(super) use packed::packed;
 
 use super::hash::HashRef;
-use super::rebuild::{CommandSink, DeadlineCommand};
 use super::set::SetRef;
 use super::table::Table;
 use super::{
     Item, Kind, TAG_HASH_EXPIRING, TAG_SET_EXPIRING, Value, kind_of, kind_of_tag, with_text,
 };
-use dovetail_memory::listpack::Listpack;
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
 
 /// The highest deadline that a field or member may have, in unix milliseconds. Redis has the same limit.
@@ -76,6 +74,14 @@ impl<'a> Source<'a> {
         }
     }
 
+    /// The number of buckets of the hash table. A listpack counts as one bucket.
+    fn buckets(self) -> usize {
+        match self {
+            Self::Packed(..) => 1,
+            Self::Table(table) => table.buckets(),
+        }
+    }
+
     /// How many elements have expired at `now_ms`.
     fn due_len(self, now_ms: u64) -> usize {
         match self {
@@ -87,14 +93,13 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The earliest deadline after `now_ms`.
     fn earliest_after(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => {
                 let deadlines = Packed::new(bytes).deadlines().map(|(_, at)| at);
                 deadlines.filter(|at| *at > now_ms).min()
             }
-            Self::Table(table) => table.earliest_deadline_after(now_ms),
+            Self::Table(table) => table.deadline_at(table.due_len(now_ms)),
         }
     }
 
@@ -105,14 +110,14 @@ impl<'a> Source<'a> {
                 let deadlines = Packed::new(bytes).deadlines().map(|(_, at)| at);
                 deadlines.filter(|at| *at <= now_ms).max()
             }
-            Self::Table(table) => table.latest_due(now_ms),
+            Self::Table(table) => table.deadline_at(table.due_len(now_ms).checked_sub(1)?),
         }
     }
 
     fn earliest(self) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => Packed::new(bytes).earliest(),
-            Self::Table(table) => table.earliest_deadline(),
+            Self::Table(table) => table.deadline_at(0),
         }
     }
 }
@@ -135,28 +140,18 @@ pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
     }
 }
 
-/// A hash or set with deadlines as readers see it, that is, without its expired elements.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Shown<'a> {
-    /// A listpack in which no element has expired.
-    Pack(Listpack<'a>),
-    /// A hash table in which no element has expired.
-    Table(&'a Table),
-    /// A view that hides the expired elements.
-    Live(LiveView<'a>),
-}
-
-/// The collection in `entry` without its expired elements; `None` if it has no deadlines.
+/// The collection in `entry` without its expired elements; `None` unless it is a collection of this `kind` with
+/// deadlines. For a set, the caller converts the result to the same variant of `SetRef`.
 #[cold]
-pub(super) fn shown(entry: EntryRef<'_, Value>) -> Option<Shown<'_>> {
-    let source = Source::of(entry)?;
+pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_>> {
+    let source = Source::of(entry).filter(|_| kind_of(entry) == kind)?;
     let now_ms = entry.now_ms();
-    if source.earliest().is_some_and(|at| at <= now_ms) {
-        return Some(Shown::Live(LiveView::new(source, now_ms)));
-    }
     Some(match source {
-        Source::Packed(bytes, _) => Shown::Pack(Packed::new(bytes).pack),
-        Source::Table(table) => Shown::Table(table),
+        _ if source.earliest().is_some_and(|at| at <= now_ms) => {
+            HashRef::Live(LiveView::new(source, now_ms))
+        }
+        Source::Packed(bytes, _) => HashRef::Small(Packed::new(bytes).pack),
+        Source::Table(table) => HashRef::Large(table),
     })
 }
 
@@ -171,7 +166,7 @@ pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
 #[must_use]
 pub fn deadline_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<u64>> {
     if let Some(source) = Source::of(entry) {
-        return LiveView::new(source, entry.now_ms()).deadline(element);
+        return Some(LiveView::new(source, entry.now_ms()).look_up(element)?.1);
     }
     let is_there = match kind_of(entry) {
         Kind::Hash => HashRef::of(entry)?.get(element).is_some(),
@@ -211,7 +206,7 @@ pub fn hidden_len(entry: EntryRef<'_, Value>) -> usize {
 
 /// The latest deadline among the expired elements of `entry`, in unix milliseconds; `None` if none has expired.
 #[must_use]
-pub fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
+pub(crate) fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
     Source::of(entry)?.latest_due(entry.now_ms())
 }
 
@@ -234,7 +229,7 @@ fn has_only_expired(entry: EntryRef<'_, Value>) -> bool {
 /// Adds the earliest element deadline of `entry` to the store's index. Call it whenever a record gets a whole value
 /// that may have deadlines.
 #[inline]
-pub fn note_stored(entry: &mut EntryMut<'_, Value>) {
+pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
     if is_expiring_tag(entry.tag())
         && let Some(at) = earliest(entry.as_ref())
     {
@@ -255,7 +250,7 @@ pub fn scan_deadlines(
     let view = LiveView::new(source, entry.now_ms());
     view.scan(cursor, &mut 0, &mut |element, _| {
         with_text(element, |element| {
-            if let Some(Some(at)) = view.deadline(element) {
+            if let Some((_, Some(at))) = view.look_up(element) {
                 visit(element, at);
             }
         });
@@ -273,7 +268,7 @@ pub fn take_due(entry: &mut EntryMut<'_, Value>, most: usize, seen: &mut dyn FnM
 
 /// Removes the expired elements that `words` names, after calling `seen` with each. Returns whether elements are
 /// left in the collection.
-pub fn take_due_among<'w>(
+pub(crate) fn take_due_among<'w>(
     entry: &mut EntryMut<'_, Value>,
     words: &mut dyn Iterator<Item = &'w [u8]>,
     seen: &mut dyn FnMut(&[u8]),
@@ -303,11 +298,7 @@ pub fn each<'a>(
 
 /// The number of hash table buckets of the collection in `entry`. A listpack counts as one bucket.
 pub(crate) fn buckets_of(entry: EntryRef<'_, Value>) -> usize {
-    match Source::of(entry) {
-        Some(Source::Table(table)) => table.buckets(),
-        Some(Source::Packed(..)) => 1,
-        None => 0,
-    }
+    Source::of(entry).map_or(0, Source::buckets)
 }
 
 /// Like [`each`], for one bucket. Elements with a deadline up to `hidden_until` are left out.
@@ -319,33 +310,19 @@ pub(crate) fn each_in_bucket<'a>(
 ) {
     if let Some(source) = Source::of(entry) {
         let view = LiveView::new(source, hidden_until);
-        view.each_with_deadline(bucket..bucket + 1, |element, value, at| {
+        view.each_with_deadline(bucket..bucket + 1, &mut |element, value, at| {
             visit(element, value, at);
             true
         });
     }
 }
 
-/// The number of elements and the earliest deadline of a collection with deadlines.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Summary {
-    /// The number of elements that [`each`] visits.
-    pub len: usize,
-    /// The earliest deadline of an element.
-    pub earliest: Option<u64>,
-}
-
-/// Counts the elements of `entry` and finds their earliest deadline. `expired` says whether expired ones count.
-///
-/// # Panics
-/// When the elements of `entry` have no deadlines.
-#[must_use]
-pub fn summary(entry: EntryRef<'_, Value>, expired: Expired) -> Summary {
-    summary_without(entry, expired.hidden_until(entry))
-}
-
-/// Like [`summary`], but ignores the elements whose deadline is `hidden_until` or earlier.
-pub(crate) fn summary_without(entry: EntryRef<'_, Value>, hidden_until: u64) -> Summary {
+/// Returns the number of elements of `entry`, and their earliest deadline. Ignores the elements whose deadline is
+/// `hidden_until` or earlier. `entry` must be a collection with deadlines.
+pub(crate) fn len_and_earliest(
+    entry: EntryRef<'_, Value>,
+    hidden_until: u64,
+) -> (usize, Option<u64>) {
     let source = Source::of(entry).expect("the caller has checked the tag");
     let hidden = match hidden_until {
         0 => 0,
@@ -355,23 +332,7 @@ pub(crate) fn summary_without(entry: EntryRef<'_, Value>, hidden_until: u64) -> 
         0 => source.earliest(),
         _ => source.earliest_after(hidden_until),
     };
-    Summary {
-        len: source.stored_len() - hidden,
-        earliest,
-    }
-}
-
-/// Writes the HPEXPIREAT or SPEXPIREAT commands that restore the deadlines of the elements of `entry`.
-pub(super) fn commands(
-    entry: EntryRef<'_, Value>,
-    command: DeadlineCommand,
-    out: &mut impl CommandSink,
-) {
-    each(entry, Expired::Skipped, |element, _, at| {
-        if at > 0 {
-            out.deadline(command, at, element);
-        }
-    });
+    (source.stored_len() - hidden, earliest)
 }
 
 /// Whether [`each`] also visits elements that have expired but are still stored.

@@ -1,8 +1,8 @@
 //! The deadlines of a small hash or set, stored after the listpack in its record.
 //!
-//! Format: `[listpack] [a word for each deadline, 8 B] [their number, 2 B]`. The upper 48 bits of a word are the
-//! deadline in unix milliseconds, the lower 16 bits the index of the element. All numbers are little-endian, and the
-//! words are in the order of the elements.
+//! Format: `[listpack] [a word for each deadline, 8 B] [the number of words minus 1, 2 B]`. The upper 48 bits of a
+//! word are the deadline in unix milliseconds, the lower 16 bits the index of the element. All numbers are
+//! little-endian, and the words are in the order of the elements.
 //! Invariant: there is at least one word, and no two words refer to the same element.
 
 use super::DEADLINE_MAX;
@@ -58,7 +58,6 @@ impl<'a> Packed<'a> {
         self.deadlines().map(|(_, at)| at).min()
     }
 
-    /// The deadline of element `index`.
     pub(super) fn deadline(self, index: usize) -> Option<u64> {
         let mut deadlines = self.deadlines();
         deadlines.find(|(own, _)| *own == index).map(|(_, at)| at)
@@ -72,7 +71,10 @@ pub(in crate::value) fn packed(bytes: &[u8]) -> &[u8] {
 
 /// Appends `deadlines`, which are in the order of the elements, to a listpack.
 pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
-    debug_assert!(!deadlines.is_empty(), "the record has another tag then");
+    debug_assert!(
+        !deadlines.is_empty(),
+        "a record without deadlines has another tag"
+    );
     debug_assert!(
         deadlines.is_sorted_by(|left, right| left.0 < right.0),
         "the words are in the order of the elements"

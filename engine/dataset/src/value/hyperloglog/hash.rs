@@ -3,7 +3,6 @@
 const SEED: u64 = 0xadc8_3b19;
 const FACTOR: u64 = 0xc6a4_a793_5bd1_e995;
 
-/// The hash of `bytes`.
 #[inline]
 pub(super) fn murmur(bytes: &[u8]) -> u64 {
     let mut hash = SEED ^ (bytes.len() as u64).wrapping_mul(FACTOR);

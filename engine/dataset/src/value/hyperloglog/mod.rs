@@ -24,12 +24,11 @@ use dovetail_memory::registers;
 use estimate::Histogram;
 pub use self_test::self_test;
 pub use sparse::Run;
-use sparse::{Cursor, Raised};
+use sparse::{Place, Raised};
 use std::borrow::Cow;
-use std::fmt;
 
 /// The number of registers.
-pub const REGISTERS: usize = 1 << 14;
+pub(crate) const REGISTERS: usize = 1 << 14;
 
 const MAGIC: &[u8] = b"HYLL";
 const HEADER_BYTES: usize = 16;
@@ -83,19 +82,10 @@ impl Element {
 }
 
 /// A read-only view of a HyperLogLog.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 pub struct HyperLogLog<'a> {
     bytes: &'a [u8],
     form: Form,
-}
-
-impl fmt::Debug for HyperLogLog<'_> {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("HyperLogLog")
-            .field("form", &self.form)
-            .field("cached_estimate", &self.cached_estimate())
-            .finish_non_exhaustive()
-    }
 }
 
 impl<'a> HyperLogLog<'a> {
@@ -165,10 +155,13 @@ impl<'a> HyperLogLog<'a> {
         debug_assert_eq!(self.form, Form::Sparse, "the dense form changes in place");
         let mut target = Target::new(self, sparse_bytes_max);
         for element in elements {
-            target.cursor = Cursor::default();
+            target.cursor = Place::FIRST;
             target.raise(element)?;
         }
-        Ok(target.changed())
+        Ok(match target.bytes {
+            Cow::Borrowed(_) => None,
+            Cow::Owned(bytes) => Some(bytes),
+        })
     }
 
     /// Returns a copy of this HyperLogLog with the registers of `union`, and with its estimate marked as out of
@@ -208,17 +201,10 @@ impl<'a> HyperLogLog<'a> {
 }
 
 /// The union of several HyperLogLogs: each register has its maximum over all of them.
+#[derive(Debug)]
 pub struct Union {
     registers: Box<[u8]>,
     has_dense: bool,
-}
-
-impl fmt::Debug for Union {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("Union")
-            .field("has_dense", &self.has_dense)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Default for Union {
@@ -308,7 +294,7 @@ struct Target<'a> {
     form: Form,
     sparse_bytes_max: usize,
     /// The run at which the next search for a register starts. Reset it unless registers are set in ascending order.
-    cursor: Cursor,
+    cursor: Place,
 }
 
 impl<'a> Target<'a> {
@@ -317,7 +303,7 @@ impl<'a> Target<'a> {
             bytes: Cow::Borrowed(from.bytes),
             form: from.form,
             sparse_bytes_max,
-            cursor: Cursor::default(),
+            cursor: Place::FIRST,
         }
     }
 
@@ -342,13 +328,6 @@ impl<'a> Target<'a> {
         }
         add_to_dense(self.bytes.to_mut(), std::iter::once(element));
         Ok(())
-    }
-
-    fn changed(self) -> Option<Vec<u8>> {
-        match self.bytes {
-            Cow::Borrowed(_) => None,
-            Cow::Owned(bytes) => Some(bytes),
-        }
     }
 }
 

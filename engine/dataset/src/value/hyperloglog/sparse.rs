@@ -35,9 +35,7 @@ pub struct Run {
 
 impl fmt::Display for Run {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            value, registers, ..
-        } = self;
+        let (value, registers) = (self.value, self.registers);
         match (value, self.bytes) {
             (0, 1) => write!(out, "z:{registers}"),
             (0, _) => write!(out, "Z:{registers}"),
@@ -97,61 +95,37 @@ pub(super) fn each_run(
 
 /// Where a run begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Place {
+pub(super) struct Place {
     /// The first byte of the run.
     at: usize,
     /// The first register of the run.
     register: usize,
 }
 
-/// Remembers the run at which to start the next search, so that setting registers in ascending order is fast.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Cursor(Place);
-
-impl Default for Cursor {
-    fn default() -> Self {
-        Self(Place {
-            at: HEADER_BYTES,
-            register: 0,
-        })
-    }
+impl Place {
+    pub(super) const FIRST: Self = Self {
+        at: HEADER_BYTES,
+        register: 0,
+    };
 }
 
-/// The run that contains a register, and the positions of up to two runs before it.
-struct Found {
-    before_previous: Place,
-    previous: Place,
-    place: Place,
-    run: Run,
-}
-
-fn find(bytes: &[u8], from: Cursor, register: usize) -> Result<Found, Corrupted> {
-    debug_assert!(
-        from.0.register <= register,
-        "the register is before the cursor"
-    );
-    let (mut before_previous, mut previous, mut place) = (from.0, from.0, from.0);
+/// Searches from the run at `from` for the run that contains `register`. Returns that run and three places: those of
+/// the two runs before it, and its own.
+fn find(bytes: &[u8], from: Place, register: usize) -> Result<(Run, [Place; 3]), Corrupted> {
+    debug_assert!(from.register <= register, "the search begins too late");
+    let (mut before_previous, mut previous, mut place) = (from, from, from);
     loop {
         let run = Run::read(&bytes[place.at..]).ok_or(Corrupted)?;
         let end = place.register + run.registers;
         if register < end {
-            if place == from.0 && from != Cursor::default() {
+            if place == from && from != Place::FIRST {
                 // A change needs the previous run too, so search again from the start.
-                return find(bytes, Cursor::default(), register);
+                return find(bytes, Place::FIRST, register);
             }
-            return Ok(Found {
-                before_previous,
-                previous,
-                place,
-                run,
-            });
+            return Ok((run, [before_previous, previous, place]));
         }
-        before_previous = previous;
-        previous = place;
-        place = Place {
-            at: place.at + run.bytes,
-            register: end,
-        };
+        (before_previous, previous) = (previous, place);
+        (place.at, place.register) = (place.at + run.bytes, end);
     }
 }
 
@@ -167,15 +141,15 @@ pub(super) enum Raised {
 }
 
 /// Sets the register that `element` selects to the element's value, if that is higher. `bytes` includes the header.
+/// The search for the register begins at `cursor` and moves it forward, so ascending registers are found quickly.
 pub(super) fn raise(
     bytes: &mut Cow<'_, [u8]>,
-    cursor: &mut Cursor,
+    cursor: &mut Place,
     element: Element,
     bytes_max: usize,
 ) -> Result<Raised, Corrupted> {
-    let found = find(bytes, *cursor, element.register)?;
-    *cursor = Cursor(found.before_previous);
-    let (place, run) = (found.place, found.run);
+    let (run, [before_previous, previous, place]) = find(bytes, *cursor, element.register)?;
+    *cursor = before_previous;
     if run.value >= element.value {
         return Ok(Raised::No);
     }
@@ -195,7 +169,7 @@ pub(super) fn raise(
     let bytes = bytes.to_mut();
     let new = runs.bytes.into_iter().take(runs.len);
     bytes.splice(place.at..place.at + run.bytes, new);
-    join_runs(bytes, found.previous.at);
+    join_runs(bytes, previous.at);
     Ok(Raised::Yes)
 }
 

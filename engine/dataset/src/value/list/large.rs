@@ -10,7 +10,7 @@ mod restore;
 pub use restore::ListLoader;
 
 use super::node::Node;
-use super::{End, Limits};
+use super::{End, Limits, positions_equal, push_element};
 use crate::value::item_of;
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
@@ -26,14 +26,12 @@ pub struct List {
 }
 
 impl List {
-    /// A list with the elements of a listpack.
     pub(super) fn from_pack(pack: &[u8]) -> Self {
         let node = Node::packed(pack);
         let len = node.len();
-        let nodes = if len > 0 {
-            VecDeque::from([node])
-        } else {
-            VecDeque::new()
+        let nodes = match len {
+            0 => VecDeque::new(),
+            _ => VecDeque::from([node]),
         };
         Self { nodes, len }
     }
@@ -65,48 +63,31 @@ impl List {
         node.pack().map(std::borrow::Cow::into_owned)
     }
 
-    /// Pushes `word` at one end.
     pub(super) fn push(&mut self, end: End, word: &[u8], limits: Limits) {
         self.len += 1;
-        if limits.is_large(word) {
-            self.push_node(end, Node::plain(word), limits);
-            return;
+        if let Some(node) = self.node_at(end)
+            && let Some(element) = node.room_for(word, node.len() + 1, limits)
+        {
+            return node.edit(|buffer| push_element(buffer, end, &element));
         }
-        let element = Encoded::new(item_of(word));
-        let node = match end {
+        self.push_node(end, node_of(word, limits), limits);
+    }
+
+    fn node_at(&mut self, end: End) -> Option<&mut Node> {
+        match end {
             End::Head => self.nodes.front_mut(),
             End::Tail => self.nodes.back_mut(),
-        };
-        if let Some(node) = node
-            && !node.is_plain()
-            && limits.allows(node.file_bytes() + element.len(), node.len() + 1)
-        {
-            node.edit(|buffer| match end {
-                End::Head => listpack::insert(buffer, listpack::HEAD_BYTES, &element),
-                End::Tail => listpack::push(buffer, &element),
-            });
-            return;
         }
-        let mut pack = EMPTY.to_vec();
-        listpack::push(&mut pack, &element);
-        self.push_node(end, Node::packed(&pack), limits);
     }
 
     fn push_node(&mut self, end: End, node: Node, limits: Limits) {
         debug_assert!(node.len() > 0, "no node is empty");
+        if let Some(old) = self.node_at(end) {
+            old.shrink_to_fit();
+        }
         match end {
-            End::Head => {
-                if let Some(old) = self.nodes.front_mut() {
-                    old.shrink_to_fit();
-                }
-                self.nodes.push_front(node);
-            }
-            End::Tail => {
-                if let Some(old) = self.nodes.back_mut() {
-                    old.shrink_to_fit();
-                }
-                self.nodes.push_back(node);
-            }
+            End::Head => self.nodes.push_front(node),
+            End::Tail => self.nodes.push_back(node),
         }
         self.update_compression(None, limits);
     }
@@ -161,51 +142,34 @@ impl List {
         }
         let (first, mut skip) = self.locate(index);
         for node in self.nodes.range(first..) {
-            if !node.visit(skip, false, visit) {
+            if !node.visit(skip, visit) {
                 return;
             }
             skip = 0;
         }
     }
 
-    /// Visits the elements from `index` towards the head, until `visit` returns false.
-    pub(super) fn visit_back(&self, index: usize, visit: &mut dyn FnMut(Item<'_>) -> bool) {
-        if index >= self.len {
-            return;
-        }
-        let (first, place) = self.locate(index);
-        let mut skip = self.nodes[first].len() - 1 - place;
-        for node in self.nodes.range(..=first).rev() {
-            if !node.visit(skip, true, visit) {
-                return;
-            }
-            skip = 0;
-        }
+    /// Visits the elements from the tail towards the head, until `visit` returns false.
+    pub(super) fn visit_back(&self, visit: &mut dyn FnMut(Item<'_>) -> bool) {
+        self.nodes.iter().rev().all(|node| node.visit_back(visit));
     }
 
     /// Replaces element `index`, which must exist, by `word`.
     pub(super) fn set(&mut self, index: usize, word: &[u8], limits: Limits) {
         let (at, place) = self.locate(index);
         let node = &mut self.nodes[at];
-        let element = (!limits.is_large(word)).then(|| Encoded::new(item_of(word)));
-        if let Some(element) = element
-            && !node.is_plain()
-            && limits.allows(node.file_bytes() + element.len(), node.len())
-        {
+        if let Some(element) = node.room_for(word, node.len(), limits) {
             node.edit(|buffer| {
                 let at = Listpack::new(buffer.bytes()).seek(place);
                 listpack::replace(buffer, at, &element);
             });
-            self.update_compression(Some(at), limits);
-            return;
+        } else if node.len() == 1 {
+            *node = node_of(word, limits);
+        } else {
+            self.remove(index..index + 1, limits);
+            return self.insert(index, word, limits);
         }
-        if self.nodes[at].len() == 1 {
-            self.nodes[at] = node_of(word, limits);
-            self.update_compression(Some(at), limits);
-            return;
-        }
-        self.remove(index..index + 1, limits);
-        self.insert(index, word, limits);
+        self.update_compression(Some(at), limits);
     }
 
     /// Inserts `word` before element `index`. An index equal to the length appends it.
@@ -219,11 +183,7 @@ impl List {
         let (at, place) = self.locate(index);
         self.len += 1;
         let node = &mut self.nodes[at];
-        let element = (!limits.is_large(word)).then(|| Encoded::new(item_of(word)));
-        if let Some(element) = element
-            && !node.is_plain()
-            && limits.allows(node.file_bytes() + element.len(), node.len() + 1)
-        {
+        if let Some(element) = node.room_for(word, node.len() + 1, limits) {
             node.edit(|buffer| {
                 let at = Listpack::new(buffer.bytes()).seek(place);
                 listpack::insert(buffer, at, &element);
@@ -263,17 +223,12 @@ impl List {
         if range.is_empty() {
             return;
         }
-        debug_assert!(
-            range.end <= self.len,
-            "there is no element {}",
-            range.end - 1
-        );
-        let (first, place) = self.locate(range.start);
+        debug_assert!(range.end <= self.len, "there are no elements {range:?}");
+        let (first, mut skip) = self.locate(range.start);
         let mut left = range.len();
         let is_inner = range.start > 0 && range.end < self.len;
         self.len -= left;
         let mut at = first;
-        let mut skip = place;
         // The nodes that lose all their elements. They are removed together after the loop.
         let mut whole = 0..0;
         while left > 0 {
@@ -312,7 +267,6 @@ impl List {
         most: usize,
         limits: Limits,
     ) -> usize {
-        let wanted = item_of(word);
         let mut removed = 0;
         let count = self.nodes.len();
         for step in 0..count {
@@ -325,7 +279,12 @@ impl List {
                 count - 1 - step
             };
             let node = &mut self.nodes[at];
-            let matching = positions_equal(node, wanted, end, most - removed);
+            let matching = positions_equal(word, end, most - removed, node.len(), |visit| {
+                match end {
+                    End::Head => node.visit(0, visit),
+                    End::Tail => node.visit_back(visit),
+                };
+            });
             if matching.is_empty() {
                 continue;
             }
@@ -354,25 +313,6 @@ fn node_of(word: &[u8], limits: Limits) -> Node {
     let mut pack = EMPTY.to_vec();
     listpack::push(&mut pack, &Encoded::new(item_of(word)));
     Node::packed(&pack)
-}
-
-/// The positions of up to `most` elements of `node` that are equal to `wanted`, in ascending order. The
-/// search begins at `end`.
-fn positions_equal(node: &Node, wanted: Item<'_>, end: End, most: usize) -> Vec<usize> {
-    let mut found = Vec::new();
-    let mut step = 0;
-    node.visit(0, end == End::Tail, &mut |item| {
-        if item == wanted {
-            found.push(step);
-        }
-        step += 1;
-        found.len() < most
-    });
-    if end == End::Tail {
-        let last = node.len() - 1;
-        found = found.into_iter().rev().map(|step| last - step).collect();
-    }
-    found
 }
 
 /// Removes the elements with these indexes from a listpack.
@@ -421,14 +361,13 @@ pub(super) fn remove_at(buffer: &mut impl Splice, matching: &[usize]) {
 }
 
 impl ValueType for List {
-    /// Bytes of allocated memory. Cost: O(number of nodes).
     fn memory(&self) -> usize {
         let nodes: usize = self.nodes.iter().map(Node::memory).sum();
         let places = heap_bytes(self.nodes.capacity() * size_of::<Node>());
         heap_bytes(size_of::<Self>()) + places + nodes
     }
 
-    /// Frees up to `budget` nodes and subtracts their number from `budget`, to free a large list in steps.
+    /// Frees nodes from the tail on.
     fn drain(&mut self, budget: &mut u32) {
         while *budget > 0
             && let Some(node) = self.nodes.pop_back()

@@ -11,7 +11,6 @@ mod tests;
 pub use large::{List, ListLoader};
 pub use node::StoredNode;
 
-use super::rebuild::{AddCommand, CommandSink, Order, Word};
 use super::{TAG_LIST, Value, item_of};
 use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, Splice, VacantEntry};
@@ -54,10 +53,7 @@ impl Limits {
 
     /// The maximum number of elements of a node.
     fn count_max(self) -> usize {
-        match usize::try_from(self.max_listpack_size) {
-            Ok(count) => count.max(1),
-            Err(_) => usize::MAX,
-        }
+        usize::try_from(self.max_listpack_size).map_or(usize::MAX, |count| count.max(1))
     }
 
     /// Whether a node with this many bytes and elements is within `list-max-listpack-size`.
@@ -142,14 +138,10 @@ impl<'a> ListRef<'a> {
     /// Visits the elements beginning at `end`, until `visit` returns false.
     pub fn visit_from(self, end: End, visit: &mut dyn FnMut(Item<'_>) -> bool) {
         match (self, end) {
-            (Self::Small(pack), End::Head) => {
-                let _stopped = pack.iter().all(visit);
-            }
-            (Self::Small(pack), End::Tail) => {
-                let _stopped = pack.iter().rev().all(visit);
-            }
+            (Self::Small(pack), End::Head) => _ = pack.iter().all(visit),
+            (Self::Small(pack), End::Tail) => _ = pack.iter().rev().all(visit),
             (Self::Large(list), End::Head) => list.visit(0, visit),
-            (Self::Large(list), End::Tail) => list.visit_back(list.len() - 1, visit),
+            (Self::Large(list), End::Tail) => list.visit_back(visit),
         }
     }
 }
@@ -175,11 +167,7 @@ pub fn create<'w>(
         list.push(end, word, limits);
     }
     debug_assert!(!list.is_empty(), "the words are in the list");
-    place.insert(
-        TAG_LIST,
-        NewBody::Object(Box::new(Value::List(Box::new(list)))),
-        None,
-    );
+    place.insert(TAG_LIST, Value::List(Box::new(list)).into_body(), None);
 }
 
 fn push_words<'w>(
@@ -188,11 +176,15 @@ fn push_words<'w>(
     words: impl ExactSizeIterator<Item = &'w [u8]>,
 ) {
     for word in words {
-        let element = Encoded::new(item_of(word));
-        match end {
-            End::Head => listpack::insert(buffer, listpack::HEAD_BYTES, &element),
-            End::Tail => listpack::push(buffer, &element),
-        }
+        push_element(buffer, end, &Encoded::new(item_of(word)));
+    }
+}
+
+#[inline]
+fn push_element(buffer: &mut impl Splice, end: End, element: &Encoded<'_>) {
+    match end {
+        End::Head => listpack::insert(buffer, listpack::HEAD_BYTES, element),
+        End::Tail => listpack::push(buffer, element),
     }
 }
 
@@ -207,7 +199,7 @@ pub fn push<'w>(
     words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
     limits: Limits,
 ) {
-    debug_assert!(is_list(entry), "the caller has checked the type");
+    debug_assert_eq!(entry.tag(), TAG_LIST, "the caller has checked the type");
     if let Body::Bytes(bytes) = entry.body() {
         let pack = Listpack::new(bytes);
         let more: usize = words.clone().map(<[u8]>::len).sum();
@@ -314,27 +306,39 @@ pub fn remove_equal(
         convert_back_if_short(entry, limits);
         return removed;
     }
-    let wanted = item_of(word);
     let list = of(entry);
-    let (mut matching, mut step, last) = (Vec::new(), 0, list.len() - 1);
-    list.visit_from(end, &mut |item| {
-        if item == wanted {
-            matching.push(if end == End::Head { step } else { last - step });
-        }
-        step += 1;
-        matching.len() < most
-    });
-    if end == End::Tail {
-        matching.reverse();
-    }
+    let matching = positions_equal(word, end, most, list.len(), |it| list.visit_from(end, it));
     if !matching.is_empty() {
         remove_at(entry, &matching);
     }
     matching.len()
 }
 
-fn is_list(entry: &EntryMut<'_, Value>) -> bool {
-    ListRef::of(entry.as_ref()).is_some()
+/// The indexes of up to `most` elements that are equal to `word`, in ascending order. `walk` must visit the `len`
+/// elements of a list or a node, beginning at `end`.
+fn positions_equal(
+    word: &[u8],
+    end: End,
+    most: usize,
+    len: usize,
+    walk: impl FnOnce(&mut dyn FnMut(Item<'_>) -> bool),
+) -> Vec<usize> {
+    let (wanted, mut found, mut step) = (item_of(word), Vec::new(), 0);
+    walk(&mut |item| {
+        step += 1;
+        if item == wanted {
+            found.push(if end == End::Head {
+                step - 1
+            } else {
+                len - step
+            });
+        }
+        found.len() < most
+    });
+    if end == End::Tail {
+        found.reverse();
+    }
+    found
 }
 
 fn of<'a>(entry: &'a EntryMut<'_, Value>) -> ListRef<'a> {
@@ -352,7 +356,7 @@ fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut List {
 fn convert_to_large(entry: &mut EntryMut<'_, Value>) {
     if let Body::Bytes(bytes) = entry.body() {
         let list = Value::List(Box::new(List::from_pack(bytes)));
-        entry.set(TAG_LIST, NewBody::Object(Box::new(list)));
+        entry.set(TAG_LIST, list.into_body());
     }
 }
 
@@ -366,26 +370,4 @@ fn convert_back_if_short(entry: &mut EntryMut<'_, Value>, limits: Limits) {
         );
         entry.set(TAG_LIST, NewBody::Bytes(&pack));
     }
-}
-
-/// The reply of OBJECT ENCODING for the list in `entry`.
-#[must_use]
-pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
-    match entry.body() {
-        Body::Object(_) => "quicklist",
-        _ => "listpack",
-    }
-}
-
-/// Writes the commands that recreate the list in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Some(list) = ListRef::of(entry) else {
-        return;
-    };
-    out.begin(AddCommand {
-        name: "RPUSH",
-        elements: list.len(),
-        order: Order::Kept,
-    });
-    list.range(0..list.len(), |item| out.element(&[Word::Item(item)]));
 }

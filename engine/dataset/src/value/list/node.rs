@@ -2,9 +2,10 @@
 //! element.
 
 use super::Limits;
+use crate::value::item_of;
 use bytes::Bytes;
 use dovetail_base::lzf;
-use dovetail_memory::listpack::{self, EMPTY, FILE_EXTRA_BYTES, Item, Listpack};
+use dovetail_memory::listpack::{self, EMPTY, Encoded, FILE_EXTRA_BYTES, Item, Listpack};
 use dovetail_memory::{Splice, heap_bytes};
 use std::borrow::Cow;
 
@@ -49,7 +50,6 @@ enum Data {
 }
 
 impl Node {
-    /// A node with the elements of a listpack.
     pub(super) fn packed(pack: &[u8]) -> Self {
         Self {
             count: Listpack::new(pack).len(),
@@ -90,11 +90,10 @@ impl Node {
         self.count
     }
 
-    pub(super) fn is_plain(&self) -> bool {
+    fn is_plain(&self) -> bool {
         matches!(self.data, Data::Plain(_))
     }
 
-    /// Bytes of allocated memory.
     pub(super) fn memory(&self) -> usize {
         match &self.data {
             Data::Packed(buffer) => heap_bytes(buffer.bytes.capacity()),
@@ -130,44 +129,51 @@ impl Node {
         }
     }
 
-    /// Calls `change` to modify the listpack and returns its result; `None` for a single large element. The
-    /// node is uncompressed afterwards.
-    pub(super) fn edit<R>(
-        &mut self,
-        change: impl FnOnce(&mut DoubleEndedBuffer) -> R,
-    ) -> Option<R> {
-        debug_assert!(
-            !self.is_plain(),
-            "the change of a single large element would be lost"
-        );
+    /// Encodes `word` if this node has room for it. `count` is the number of elements that the node would then have.
+    #[inline]
+    pub(super) fn room_for<'w>(
+        &self,
+        word: &'w [u8],
+        count: usize,
+        limits: Limits,
+    ) -> Option<Encoded<'w>> {
+        if self.is_plain() || limits.is_large(word) {
+            return None;
+        }
+        let element = Encoded::new(item_of(word));
+        limits
+            .allows(self.file_bytes() + element.len(), count)
+            .then_some(element)
+    }
+
+    /// Calls `change` to modify the listpack, and returns its result. The node must not be a single large element.
+    /// It is uncompressed afterwards.
+    pub(super) fn edit<R>(&mut self, change: impl FnOnce(&mut DoubleEndedBuffer) -> R) -> R {
         self.decompress();
         let Data::Packed(buffer) = &mut self.data else {
-            return None;
+            unreachable!("a single large element is replaced, not edited");
         };
         let result = change(buffer);
         self.count = Listpack::new(buffer.bytes()).len();
-        Some(result)
+        result
     }
 
-    /// Skips `skip` elements and visits the rest, from the last to the first if `backwards`. Stops and returns false
-    /// as soon as `visit` returns false.
-    pub(super) fn visit(
-        &self,
-        skip: usize,
-        backwards: bool,
-        visit: &mut dyn FnMut(Item<'_>) -> bool,
-    ) -> bool {
+    /// Skips `skip` elements and visits the rest. Stops and returns false as soon as `visit` returns false.
+    pub(super) fn visit(&self, skip: usize, visit: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
         debug_assert!(skip <= self.count, "there are not {skip} elements to skip");
-        let pack = match &self.data {
-            Data::Plain(element) => return skip > 0 || visit(Item::Bytes(element)),
-            _ => self.pack().unwrap_or_default(),
-        };
+        if let Data::Plain(element) = &self.data {
+            return skip > 0 || visit(Item::Bytes(element));
+        }
+        let pack = self.pack().unwrap_or_default();
         let pack = Listpack::new(&pack);
-        if backwards {
-            let end = pack.seek(pack.len().saturating_sub(skip));
-            pack.between(pack.begin(), end).rev().all(visit)
-        } else {
-            pack.between(pack.seek(skip), pack.end()).all(visit)
+        pack.between(pack.seek(skip), pack.end()).all(visit)
+    }
+
+    /// Like [`Self::visit`], for all elements from the last to the first.
+    pub(super) fn visit_back(&self, visit: &mut dyn FnMut(Item<'_>) -> bool) -> bool {
+        match self.pack() {
+            Some(pack) => Listpack::new(&pack).iter().rev().all(visit),
+            None => self.visit(0, visit),
         }
     }
 
@@ -210,7 +216,7 @@ impl Node {
             listpack::remove(buffer, at, end, count);
             rest
         });
-        Self::packed(&rest.unwrap_or_else(|| EMPTY.to_vec()))
+        Self::packed(&rest)
     }
 
     /// Frees unused space. Call it when the node is no longer at an end of its list, where elements are
@@ -236,7 +242,6 @@ impl Node {
         }
     }
 
-    /// Decompresses the listpack.
     pub(super) fn decompress(&mut self) {
         if let Data::Compressed { bytes, len } = &self.data {
             self.data = Data::Packed(DoubleEndedBuffer {
@@ -295,23 +300,14 @@ impl Splice for DoubleEndedBuffer {
         // If the position is in the first half, move the bytes before it instead of those after it. For a
         // push at the head, that is only the header of the listpack.
         if at <= len / 2 {
-            if insert > remove {
-                let more = insert - remove;
-                if self.start < more {
-                    self.widen(more);
-                }
-                let old = self.start;
-                self.start -= more;
-                self.bytes.copy_within(old..old + at, self.start);
-            } else {
-                let less = remove - insert;
-                let old = self.start;
-                self.start += less;
-                self.bytes.copy_within(old..old + at, self.start);
+            if self.start + remove < insert {
+                self.widen(insert - remove);
             }
+            let old = self.start;
+            self.start = old + remove - insert;
+            self.bytes.copy_within(old..old + at, self.start);
             return &mut self.bytes[self.start + at..][..insert];
         }
-        let start = self.start;
-        Splice::splice(&mut self.bytes, start + at, remove, insert)
+        Splice::splice(&mut self.bytes, self.start + at, remove, insert)
     }
 }

@@ -121,8 +121,7 @@ impl ModuleTypes {
             return Ok(BuiltValue::object(TAG_MODULE, Value::Module(value)));
         };
         out.push(self.number(value.id().name(), bytes));
-        out.extend_from_slice(bytes);
-        Ok(BuiltValue::in_buffer(TAG_MODULE))
+        Ok(BuiltValue::in_buffer(TAG_MODULE, bytes, out))
     }
 
     /// Calls `put` with the body of a record for `value`.
@@ -136,7 +135,7 @@ impl ModuleTypes {
                 &[self.number(value.id().name(), bytes)],
                 bytes,
             ])),
-            None => put(NewBody::Object(Box::new(Value::Module(value)))),
+            None => put(Value::Module(value).into_body()),
         }
     }
 
@@ -223,10 +222,11 @@ pub(crate) fn number_of(entry: EntryRef<'_, Value>) -> Option<u8> {
         (TAG_MODULE, Body::Object(Value::Module(value))) => {
             let stored = StoredType::of(&**value);
             let types: &TypeList = entry.context().downcast_ref()?;
-            let number = types.iter().position(|it| it.name == stored.name)?;
-            u8::try_from(number)
-                .ok()
-                .filter(|_| stored.carried_version.is_none())
+            let is_known = stored.carried_version.is_none();
+            let number = types
+                .iter()
+                .position(|it| is_known && it.name == stored.name);
+            u8::try_from(number?).ok()
         }
         _ => None,
     }

@@ -1,15 +1,11 @@
 //! Builds sets from untrusted data, such as a snapshot.
 
-use super::{Form, Limits, SetBuilder, SetRef, table_from_set};
-use crate::value::restore::{BuiltValue, InvalidValue};
-use crate::value::{TAG_SET, TAG_SET_INTSET, Value, item_of};
+use super::{Form, Limits, SetRef};
+use crate::value::restore::{BuiltValue, InvalidValue, once};
+use crate::value::{Item, TAG_SET, TAG_SET_INTSET, Value};
 use dovetail_memory::intset::{self, Intset};
-use dovetail_memory::listpack::Listpack;
 
-/// The maximum number of bytes of a member in a listpack, even if the configured limits allow more.
-const PACKED_BYTES_MAX: usize = 1 << 29;
-
-/// Builds a set member by member. Unlike [`SetBuilder`], it does not borrow the limits.
+/// Builds a set member by member. Unlike [`SetBuilder`](super::SetBuilder), it does not borrow the limits.
 #[derive(Debug)]
 pub struct SetLoader(Form);
 
@@ -17,7 +13,7 @@ impl SetLoader {
     /// An empty set, in the encoding that fits `expected` members.
     #[must_use]
     pub fn new(expected: usize, limits: &Limits) -> Self {
-        Self(SetBuilder::new(expected, limits).form)
+        Self(Form::new(expected, limits))
     }
 
     /// Adds a member.
@@ -26,29 +22,7 @@ impl SetLoader {
     /// When the set already has it.
     #[inline]
     pub fn add(&mut self, member: &[u8], limits: &Limits) -> Result<(), InvalidValue> {
-        let is_new = if let Form::Large(table) = &mut self.0 {
-            table.insert(member, &[])
-        } else {
-            let form = std::mem::replace(&mut self.0, Form::Ints(Vec::new()));
-            let form = match form {
-                Form::Ints(ints) if member.len() > PACKED_BYTES_MAX => {
-                    Form::Large(table_from_set(SetRef::Ints(Intset::new(&ints)), limits))
-                }
-                Form::Small(pack) if member.len() > PACKED_BYTES_MAX => {
-                    Form::Large(table_from_set(SetRef::Small(Listpack::new(&pack)), limits))
-                }
-                form => form,
-            };
-            let mut builder = SetBuilder { form, limits };
-            let is_new = builder.add(item_of(member));
-            self.0 = builder.form;
-            is_new
-        };
-        if is_new {
-            Ok(())
-        } else {
-            Err(InvalidValue::Duplicate)
-        }
+        once(self.0.add(Item::Bytes(member), limits))
     }
 
     /// Returns the set. A compact encoding is appended to `out`.
@@ -56,23 +30,14 @@ impl SetLoader {
     /// # Errors
     /// When the set is empty.
     pub fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
-        let (tag, bytes) = match self.0 {
-            Form::Ints(ints) => (TAG_SET_INTSET, ints),
-            Form::Small(pack) => (TAG_SET, pack),
-            Form::Large(table) if table.is_empty() => return Err(InvalidValue::Empty),
-            Form::Large(table) => {
-                return Ok(BuiltValue::object(TAG_SET, Value::Set(Box::new(table))));
-            }
-        };
-        let is_empty = match tag {
-            TAG_SET_INTSET => Intset::new(&bytes).is_empty(),
-            _ => Listpack::new(&bytes).is_empty(),
-        };
-        if is_empty {
+        if self.0.as_ref().is_empty() {
             return Err(InvalidValue::Empty);
         }
-        out.extend_from_slice(&bytes);
-        Ok(BuiltValue::in_buffer(tag))
+        Ok(match self.0 {
+            Form::Ints(ints) => BuiltValue::in_buffer(TAG_SET_INTSET, &ints, out),
+            Form::Small(pack) => BuiltValue::in_buffer(TAG_SET, &pack, out),
+            Form::Large(table) => BuiltValue::object(TAG_SET, Value::Set(table)),
+        })
     }
 }
 
@@ -93,9 +58,7 @@ pub fn set_from_intset(
         return Err(InvalidValue::Empty);
     }
     if set.len() <= limits.ints {
-        out.extend_from_slice(ints);
-        return Ok(BuiltValue::in_buffer(TAG_SET_INTSET));
+        return Ok(BuiltValue::in_buffer(TAG_SET_INTSET, ints, out));
     }
-    let table = table_from_set(SetRef::Ints(set), limits);
-    Ok(BuiltValue::object(TAG_SET, Value::Set(Box::new(table))))
+    SetLoader(Form::table_of(SetRef::Ints(set), limits)).finish(out)
 }

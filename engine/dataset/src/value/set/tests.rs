@@ -1,7 +1,7 @@
 //! Compares sets in all encodings with a plain set.
 
-use super::{Limits, SetRef, add, create, remove};
-use crate::value::{Value, encoding_of, with_text};
+use super::{Form, Limits, SetRef, add, add_to_pack, create, remove};
+use crate::value::{Item, Value, encoding_of, with_text};
 use dovetail_base::map::hasher;
 use dovetail_memory::{HeapPages, Lookup, Store};
 use proptest::prelude::*;
@@ -81,4 +81,24 @@ proptest! {
             }
         }
     }
+}
+
+#[test]
+fn member_that_no_listpack_can_encode_is_refused() {
+    let limits = Limits {
+        ints: 0,
+        entries: usize::MAX,
+        value_bytes: usize::MAX,
+        hasher: hasher(1),
+    };
+    let Form::Small(mut pack) = Form::new(2, &limits) else {
+        panic!("a small set is a listpack");
+    };
+    assert_eq!(
+        add_to_pack(&mut pack, Item::Bytes(b"a"), &limits),
+        Some(true)
+    );
+    // The pages are never touched, so they take no memory.
+    let member = vec![0; 1 << 32];
+    assert_eq!(add_to_pack(&mut pack, Item::Bytes(&member), &limits), None);
 }

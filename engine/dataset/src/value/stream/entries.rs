@@ -65,19 +65,21 @@ impl<'a> Iterator for ReverseEntries<'a> {
     }
 }
 
+/// Returns `from` and `to` unchanged, unless `from` is the higher id. The result then selects no entry: it ends at the id
+/// `MIN`, which no entry has.
+fn in_order(from: StreamId, to: StreamId) -> (StreamId, StreamId) {
+    match from <= to {
+        true => (from, to),
+        false => (StreamId::MAX, StreamId::MIN),
+    }
+}
+
 impl Stream {
     /// The entries with ids from `from` to `to`, both included, lowest first.
     #[must_use]
     #[inline]
     pub fn range(&self, from: StreamId, to: StreamId) -> Entries<'_> {
-        let mut to = to;
-        let from = if from > to {
-            // The range is empty. No entry has the id `MIN`, so the iterator finds nothing.
-            to = StreamId::MIN;
-            StreamId::MAX
-        } else {
-            from
-        };
+        let (from, to) = in_order(from, to);
         Entries {
             nodes: self.full.range(from..),
             tail: Some(&self.tail),
@@ -90,16 +92,10 @@ impl Stream {
     /// The entries with ids from `from` to `to`, both included, highest first.
     #[must_use]
     pub fn reverse_range(&self, from: StreamId, to: StreamId) -> ReverseEntries<'_> {
-        let (from, to) = match from <= to {
-            true => (from, to),
-            false => (StreamId::MAX, StreamId::MIN),
-        };
+        let (from, to) = in_order(from, to);
         // Start at the node that would contain `to`. Nodes are keyed by their last id, which may be above `to`.
-        let end = self
-            .full
-            .range(to..)
-            .next()
-            .map_or(StreamId::MAX, |(last, _)| *last);
+        let end = self.full.range(to..).next();
+        let end = end.map_or(StreamId::MAX, |(last, _)| *last);
         ReverseEntries {
             nodes: self.full.range(from..=end.max(from)),
             tail: Some(&self.tail).filter(|tail| tail.first <= to),

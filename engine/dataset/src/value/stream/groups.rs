@@ -221,16 +221,11 @@ impl Group {
             active_ms: None,
             pending: 0,
         });
-        let number = match self.free.pop() {
-            Some(number) => {
-                self.consumers[number as usize] = consumer;
-                number
-            }
-            None => {
-                self.consumers.push(consumer);
-                u32::try_from(self.consumers.len() - 1).unwrap_or(u32::MAX)
-            }
-        };
+        let number = self.free.pop().unwrap_or_else(|| {
+            self.consumers.push(None);
+            u32::try_from(self.consumers.len() - 1).unwrap_or(u32::MAX)
+        });
+        self.consumers[number as usize] = consumer;
         self.by_name.insert(name, number);
         (number, true)
     }

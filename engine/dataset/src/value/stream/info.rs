@@ -8,7 +8,7 @@ use super::{ENTRIES_MAX, Group, Stream, StreamId};
 impl Stream {
     /// How many entries were ever added up to and including `id`; `None` if that is unknown.
     #[must_use]
-    pub fn entries_until(&self, id: StreamId) -> Option<u64> {
+    pub(crate) fn entries_until(&self, id: StreamId) -> Option<u64> {
         let (added, first, deleted) =
             (self.entries_added(), self.first_id(), self.max_deleted_id());
         if added == 0 {
@@ -36,7 +36,7 @@ impl Stream {
 
     /// Whether an entry after `id` may have been deleted, so that counting deliveries from `id` would give a wrong
     /// number.
-    fn has_gap_behind(&self, id: StreamId) -> bool {
+    fn has_gap_after(&self, id: StreamId) -> bool {
         let deleted = self.max_deleted_id();
         !self.is_empty() && deleted != StreamId::MIN && id <= deleted && deleted >= self.first_id()
     }
@@ -53,7 +53,7 @@ impl Stream {
             return Some(self.len());
         }
         let read = match group.entries_read {
-            Some(read) if !self.has_gap_behind(at) => Some(read),
+            Some(read) if !self.has_gap_after(at) => Some(read),
             _ => self.entries_until(at),
         };
         read.map(|read| added.saturating_sub(read))
@@ -64,7 +64,7 @@ impl Stream {
     #[must_use]
     pub fn entries_read_after(&self, at: StreamId, read: Option<u64>, id: StreamId) -> Option<u64> {
         match read {
-            Some(read) if at >= self.first_id() && !self.has_gap_behind(at) => {
+            Some(read) if at >= self.first_id() && !self.has_gap_after(at) => {
                 Some((read + 1).min(ENTRIES_MAX))
             }
             _ => self.entries_until(id),

@@ -25,9 +25,8 @@ pub use id::{IdText, StreamId};
 pub use node::{Entry, Limits};
 pub use pending::{DELIVERIES_MAX, Delivery, Pending, PendingList};
 pub use producers::{Producers, Remembered, Retention};
-pub use rebuild::commands;
 pub(super) use rebuild::commands_from;
-pub use snapshot::{Counters, LoadedDelivery, StreamLoader};
+pub use snapshot::{Counters, LoadedDelivery};
 
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
@@ -231,24 +230,19 @@ impl Stream {
 
     /// Removes an entry without a change of [`Self::max_deleted_id`]. Returns whether there was one.
     fn remove(&mut self, id: StreamId) -> bool {
-        let found = self.full.range_mut(id..).next();
-        let is_removed = match found {
-            Some((last, node)) => {
+        let is_removed = match self.full.range_mut(id..).next() {
+            Some((&last, node)) => {
                 let is_removed = node.delete(id);
-                let last = *last;
                 if node.is_empty() {
                     self.full.remove(&last);
                 }
                 is_removed
             }
-            None => {
-                let is_removed = self.tail.delete(id);
-                if self.tail.is_empty() {
-                    self.tail = Node::default();
-                }
-                is_removed
-            }
+            None => self.tail.delete(id),
         };
+        if self.tail.is_empty() {
+            self.tail = Node::default();
+        }
         if is_removed {
             // Allocate the extra state now: it stores the number of added entries, which no longer equals the
             // length.
@@ -346,15 +340,9 @@ impl Stream {
 const TREE_ENTRY_BYTES: usize = (size_of::<StreamId>() + size_of::<Node>()) * 3 / 2;
 
 impl ValueType for Stream {
-    /// Bytes of allocated memory.
-    ///
-    /// # Cost
-    /// O(number of nodes, groups, consumers and remembered idempotent ids).
+    /// Cost: O(number of nodes, groups, consumers and remembered idempotent ids).
     fn memory(&self) -> usize {
-        let nodes = self
-            .full
-            .values()
-            .map(|node| node.memory() + TREE_ENTRY_BYTES);
+        let nodes = self.full.values().map(|it| it.memory() + TREE_ENTRY_BYTES);
         let extra = self.extra.as_ref();
         let extra = extra.map_or(0, |extra| {
             let producers = extra.producers.as_ref();
@@ -364,12 +352,10 @@ impl ValueType for Stream {
         heap_bytes(size_of::<Self>()) + nodes.sum::<usize>() + self.tail.memory() + extra
     }
 
-    /// The approximate number of allocations.
     fn free_effort(&self) -> usize {
         self.nodes() + self.groups().free_effort() + self.producers().map_or(0, Producers::ids)
     }
 
-    /// Frees up to `budget` allocations and subtracts their number from `budget`.
     fn drain(&mut self, budget: &mut u32) {
         while *budget > 0 && self.nodes() > 0 {
             self.remove_first_node();

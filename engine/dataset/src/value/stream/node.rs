@@ -1,4 +1,4 @@
-//! A node: up to a hundred entries of a stream, packed into one piece of memory.
+//! A node: consecutive entries of a stream (by default up to a hundred), packed into one piece of memory.
 //!
 //! Format; numbers and texts are encoded as in `number`:
 //! ```text
@@ -84,7 +84,6 @@ impl Node {
         self.live == 0
     }
 
-    /// Bytes of allocated memory.
     pub(super) fn memory(&self) -> usize {
         match self.data.len() {
             0 => 0,
@@ -201,17 +200,12 @@ impl Node {
         has_shared_names: bool,
     ) {
         let fields = words.len() as u64 / 2;
-        let (skipped, elements) = match has_shared_names {
-            true => (1, fields + 3),
-            false => (0, 2 * fields + 4),
+        let (skipped, count, elements) = match has_shared_names {
+            true => (1, 0, fields + 3),
+            false => (0, item_bytes(int(fields)), 2 * fields + 4),
         };
         let words = words.skip(skipped).step_by(1 + skipped);
         let words: usize = words.map(|word| item_bytes(item_of(word))).sum();
-        let count = if has_shared_names {
-            0
-        } else {
-            item_bytes(int(fields))
-        };
         let flags = item_bytes(Item::Int(0));
         let id = item_bytes(int(id.ms.wrapping_sub(self.first.ms)))
             + item_bytes(int(id.seq.wrapping_sub(self.first.seq)));
@@ -273,13 +267,11 @@ impl Node {
         }
     }
 
-    /// The entries in order.
     #[inline]
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
         let stored = self.stored();
-        stored
-            .filter(|stored| !stored.is_deleted)
-            .map(|stored| stored.entry)
+        let live = stored.filter(|stored| !stored.is_deleted);
+        live.map(|stored| stored.entry)
     }
 
     /// Deletes an entry. Returns whether there was one.
@@ -395,11 +387,10 @@ impl Node {
 }
 
 /// `value` as a signed integer element of a listpack. A difference that has wrapped around becomes negative.
-fn int(value: u64) -> Item<'static> {
+pub(super) fn int(value: u64) -> Item<'static> {
     Item::Int(value.cast_signed())
 }
 
-/// The size of an element in a listpack.
 fn item_bytes(item: Item<'_>) -> usize {
     Encoded::new(item).len()
 }
@@ -419,7 +410,6 @@ enum Shared {
     Nothing,
 }
 
-/// The total length of `texts`.
 fn text_bytes<'w>(texts: impl Iterator<Item = &'w [u8]>) -> usize {
     texts.map(<[u8]>::len).sum()
 }

@@ -2,7 +2,6 @@
 
 use super::StreamId;
 
-/// Appends `number`.
 #[inline]
 pub(super) fn push(out: &mut Vec<u8>, mut number: u64) {
     while number >= 0x80 {

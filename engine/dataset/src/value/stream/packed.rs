@@ -2,8 +2,8 @@
 //!
 //! The form in snapshots loses details that clients can notice. For example, deleted entries count towards the limits
 //! of a node. Without them, later entries would go to other nodes, and approximate trimming would remove other entries.
-//! Format: `[1 if producers follow, else 0] [producers] [tail] [full nodes]`. Each node follows the id of the last entry
-//! that it has got.
+//! Format: `[1 if producers follow, else 0] [producers] [tail] [full nodes]`. Before each node stands the
+//! id of the last entry that was added to it.
 //! Invariant: only this program reads the bytes, and the store detects damage. So they are not validated.
 
 use super::node::Node;
@@ -24,8 +24,8 @@ impl Stream {
         }
     }
 
-    /// Gives this stream what [`Self::pack`] has written. It must have no entries, and all other counters than the
-    /// length.
+    /// Restores the nodes and idempotent ids that [`Self::pack`] has written. The caller has already set the last id,
+    /// the other counters and the groups of this stream, but has added no entries.
     pub(crate) fn unpack(&mut self, mut packed: &[u8]) {
         debug_assert!(self.is_empty(), "the stream has entries already");
         let packed = &mut packed;

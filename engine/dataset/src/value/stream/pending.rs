@@ -42,7 +42,7 @@ pub struct Pending {
 /// The bit of the sort key `Stored::turn` that is set while a consumer owns the entry, and cleared by XNACK.
 const IS_DELIVERED: u64 = 1 << 63;
 /// The consumer number of a pending entry that XNACK has released, so that no consumer owns it.
-const NOBODY: u32 = u32::MAX;
+const NO_CONSUMER: u32 = u32::MAX;
 
 /// The sort key (`Stored::turn`) of an entry that was delivered at `time_ms`.
 const fn turn_at(time_ms: u64) -> u64 {
@@ -182,7 +182,7 @@ impl PendingList {
         let entry = Stored {
             turn,
             id,
-            consumer: delivery.consumer.unwrap_or(NOBODY),
+            consumer: delivery.consumer.unwrap_or(NO_CONSUMER),
             count: u32::try_from(delivery.count).unwrap_or(COUNT_MAX),
         };
         self.store(entry).map(|former| former.get().delivery)
@@ -328,11 +328,8 @@ impl PendingList {
             }
             self.earliest = self.earliest.min(page.earliest);
         }
-        found
-            .into_sorted_vec()
-            .into_iter()
-            .map(Stored::get)
-            .collect()
+        let sorted = found.into_sorted_vec();
+        sorted.into_iter().map(Stored::get).collect()
     }
 
     /// A lower bound of all delivery times, in unix milliseconds. 0 if an entry was released; `None` if there are no
@@ -367,7 +364,6 @@ impl PendingList {
         entries.take_while(move |entry| entry.id <= to)
     }
 
-    /// Bytes of allocated memory.
     pub(super) fn memory(&self) -> usize {
         let pages = self.pages.values();
         let entries = pages.map(|page| heap_bytes(page.entries.capacity() * size_of::<Stored>()));
@@ -402,7 +398,7 @@ impl PendingList {
                 );
                 assert!(page.earliest <= entry.turn, "an old entry is hidden");
                 assert_eq!(
-                    entry.consumer == NOBODY,
+                    entry.consumer == NO_CONSUMER,
                     entry.is_released(),
                     "a released entry has a consumer, or another one has none"
                 );

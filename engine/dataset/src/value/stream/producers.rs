@@ -88,13 +88,8 @@ impl Producer {
     fn shrink(&mut self, retention: Retention, now_ms: u64) {
         while let Some((newest, id)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned()
         {
-            self.remember(
-                id,
-                Added {
-                    ms: now_ms,
-                    ..newest
-                },
-            );
+            let ms = now_ms;
+            self.remember(id, Added { ms, ..newest });
         }
         while let Some((oldest, _)) = self.by_age.first()
             && (self.by_age.len() > retention.ids as usize
@@ -208,7 +203,7 @@ impl Producers {
     }
 
     /// Removes the producers whose idempotent ids have all expired. Other producers drop old ids at their next XADD.
-    pub fn forget_expired(&mut self, now_ms: u64) {
+    fn forget_expired(&mut self, now_ms: u64) {
         while let Some((_, name)) = self.by_age.last().filter(|(it, _)| it.ms > now_ms).cloned() {
             self.shrink(&name, now_ms);
         }
@@ -227,14 +222,10 @@ impl Producers {
         let producers = self.by_name.iter().map(|(name, producer)| {
             let by_age = producer.by_age.iter();
             let live = by_age.filter(|(entry, _)| !self.retention.has_expired(*entry, now_ms));
-            (
-                &**name,
-                live.map(|(entry, id)| (&**id, entry.entry)).collect(),
-            )
+            let ids: Vec<_> = live.map(|(entry, id)| (&**id, entry.entry)).collect();
+            (!ids.is_empty()).then_some((&**name, ids))
         });
-        producers
-            .filter(|(_, ids): &Remembered<'_>| !ids.is_empty())
-            .collect()
+        producers.flatten().collect()
     }
 
     /// Whether snapshots and log rewrites must save this state: the retention is not the default, or an idempotent
@@ -315,10 +306,11 @@ impl Producers {
         let mut ids = 0;
         for (name, producer) in &self.by_name {
             ids += producer.entries.len();
-            let by_age = producer.by_age.iter().map(|(entry, id)| (id, entry));
-            let by_age: BTreeMap<_, _> = by_age.collect();
+            let is_known =
+                |(entry, id): &(Added, Arc<[u8]>)| producer.entries.get(id) == Some(entry);
             assert!(
-                by_age.into_iter().eq(&producer.entries),
+                producer.by_age.len() == producer.entries.len()
+                    && producer.by_age.iter().all(is_known),
                 "the ids of producer {} by age",
                 name.escape_ascii()
             );
@@ -348,7 +340,7 @@ impl Stream {
     }
 
     /// Sets the stream's idempotent ids to those loaded from a snapshot.
-    pub fn set_producers(&mut self, producers: Producers) {
+    pub(crate) fn set_producers(&mut self, producers: Producers) {
         self.extra().producers = Some(Box::new(producers));
     }
 

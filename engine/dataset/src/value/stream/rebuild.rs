@@ -4,26 +4,32 @@
 //! add them, claim them and delete them again.
 
 use super::{Group, Groups, Pending, Producers, Stream, StreamId};
+use crate::value::Item;
 use crate::value::parts::{GroupPart, StreamPart};
 use crate::value::rebuild::{CommandSink, Word};
-use crate::value::{Item, Value};
-use dovetail_memory::{Body, EntryRef};
-use std::collections::BTreeSet;
+use dovetail_base::number::Digits;
 
 /// The commands for this many nodes of a stream are written in one step.
 const PART_NODES: usize = 4;
 /// The commands for this many consumers and pending entries are written in one step.
 const PART_COMMANDS: usize = 64;
 
-/// Writes the commands that recreate the stream in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Body::Object(Value::Stream(stream)) = entry.body() else {
-        return;
-    };
-    let mut from = StreamPart::Entries(StreamId::MIN);
-    while let Some(next) = commands_from(stream, entry.now_ms(), from, out) {
-        from = next;
-    }
+/// The words of a command: its `name` (with the subcommand after a space), the key, and the `arguments`.
+fn words<'a>(name: &'a str, arguments: &[&'a [u8]]) -> Vec<Word<'a>> {
+    let mut words = Vec::with_capacity(3 + arguments.len());
+    words.extend(name.split(' ').map(|word| text(word.as_bytes())));
+    words.push(Word::Key);
+    words.extend(arguments.iter().map(|word| text(word)));
+    words
+}
+
+fn text(text: &[u8]) -> Word<'_> {
+    Word::Item(Item::Bytes(text))
+}
+
+/// The text of `value`, capped at the largest number that commands accept.
+fn digits(value: u64) -> Digits {
+    Digits::of(i64::try_from(value).unwrap_or(i64::MAX))
 }
 
 /// Writes the commands for the part of the stream that begins at `from`. Returns where the next part begins; `None`
@@ -32,7 +38,7 @@ pub(in crate::value) fn commands_from(
     stream: &Stream,
     now_ms: u64,
     from: StreamPart,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) -> Option<StreamPart> {
     match from {
         StreamPart::Entries(id) => {
@@ -43,12 +49,8 @@ pub(in crate::value) fn commands_from(
                 // Write XSETID before the groups: a group cannot have read more entries than were added. In an empty
                 // stream, pending ids may be above the last id (after XSETID), so use the higher of the two for now.
                 let last = last_pending(stream.groups()).filter(|_| stream.is_empty());
-                set_counters(
-                    stream,
-                    stream.last_id().max(last.unwrap_or_default()),
-                    &[],
-                    out,
-                );
+                let last = stream.last_id().max(last.unwrap_or_default());
+                set_counters(stream, last, &[], out);
             }
             Some(StreamPart::Group(0, GroupPart::Consumers(0)))
         }
@@ -58,7 +60,7 @@ pub(in crate::value) fn commands_from(
                 return Some(StreamPart::Rest(next));
             }
             let max_deleted = stream.max_deleted_id().text();
-            let max_deleted = [text(b"MAXDELETEDID"), text(max_deleted.as_bytes())];
+            let max_deleted = [b"MAXDELETEDID", max_deleted.as_bytes()];
             set_counters(stream, stream.last_id(), &max_deleted, out);
             if let Some(producers) = stream.producers()
                 && producers.matter(now_ms)
@@ -71,73 +73,53 @@ pub(in crate::value) fn commands_from(
 }
 
 /// Writes the commands that restore the stream's idempotent ids.
-fn add_producers(producers: &Producers, now_ms: u64, out: &mut impl CommandSink) {
+fn add_producers(producers: &Producers, now_ms: u64, out: &mut dyn CommandSink) {
     let retention = producers.retention();
-    out.optional(&[
-        text(b"XCFGSET"),
-        Word::Key,
-        text(b"IDMP-DURATION"),
-        number(retention.secs.into()),
-        text(b"IDMP-MAXSIZE"),
-        number(retention.ids.into()),
-    ]);
+    let [secs, ids] = [retention.secs, retention.ids].map(|it| digits(it.into()));
+    let limits = [
+        b"IDMP-DURATION",
+        secs.as_bytes(),
+        b"IDMP-MAXSIZE",
+        ids.as_bytes(),
+    ];
+    out.optional(&words("XCFGSET", &limits));
     for (producer, ids) in producers.remembered(now_ms) {
         for (id, entry) in ids {
-            let entry = entry.text();
-            out.optional(&[
-                text(b"XIDMPRECORD"),
-                Word::Key,
-                text(producer),
-                text(id),
-                text(entry.as_bytes()),
-            ]);
+            out.optional(&words(
+                "XIDMPRECORD",
+                &[producer, id, entry.text().as_bytes()],
+            ));
         }
     }
 }
 
 /// Writes the XSETID that sets the last id and the number of added entries. `more`: further arguments.
-fn set_counters(stream: &Stream, last: StreamId, more: &[Word<'_>], out: &mut impl CommandSink) {
-    let last = last.text();
-    let words = [
-        text(b"XSETID"),
-        Word::Key,
-        text(last.as_bytes()),
-        text(b"ENTRIESADDED"),
-        number(stream.entries_added()),
-    ];
-    out.command(&[&words[..], more].concat());
+fn set_counters(stream: &Stream, last: StreamId, more: &[&[u8]], out: &mut dyn CommandSink) {
+    let (last, added) = (last.text(), digits(stream.entries_added()));
+    let counters = [last.as_bytes(), b"ENTRIESADDED", added.as_bytes()];
+    out.command(&words("XSETID", &[&counters[..], more].concat()));
 }
 
 /// Writes commands that remove the placeholder entries which were added only so that XCLAIM accepts their ids, from
 /// `from` on. Those at the front are removed with XTRIM, because XDEL would change the highest deleted id. Returns
 /// the id at which to continue.
-fn delete_again(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> Option<StreamId> {
+fn delete_again(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Option<StreamId> {
     let last = last_pending(stream.groups())?;
     if stream.is_empty() {
-        out.command(&[text(b"XTRIM"), Word::Key, text(b"MAXLEN"), text(b"0")]);
+        out.command(&words("XTRIM", &[b"MAXLEN", b"0"]));
         return None;
     }
     let first = stream.first_id();
     let mut pending = stream.groups().iter().map(|(_, group)| group.pending());
     if from == StreamId::MIN && pending.any(|it| it.first().is_some_and(|id| id < first)) {
-        let first = first.text();
-        let first = text(first.as_bytes());
-        out.command(&[text(b"XTRIM"), Word::Key, text(b"MINID"), first]);
+        out.command(&words("XTRIM", &[b"MINID", first.text().as_bytes()]));
     }
     let (from, until) = (from.max(first), stream.last_id().min(last));
     let (deleted, end) = deleted_but_pending(stream, from, end_of_part(stream, from, until));
     for id in deleted {
-        out.command(&[text(b"XDEL"), Word::Key, text(id.text().as_bytes())]);
+        out.command(&words("XDEL", &[id.text().as_bytes()]));
     }
     end.next().filter(|_| end < until)
-}
-
-fn text(text: &[u8]) -> Word<'_> {
-    Word::Item(Item::Bytes(text))
-}
-
-fn number(value: u64) -> Word<'static> {
-    Word::Item(Item::Int(i64::try_from(value).unwrap_or(i64::MAX)))
 }
 
 /// The highest id that is pending in a group.
@@ -152,14 +134,14 @@ fn end_of_part(stream: &Stream, from: StreamId, until: StreamId) -> StreamId {
     last.map_or(until, |(id, _)| until.min(*id))
 }
 
-/// The ids from `from` to `end` that are pending in a group but deleted from the stream; only the first ones if
-/// there are many. Also returns the id up to which this list is complete.
+/// The ids from `from` to `end` that are pending in a group but deleted from the stream, in order; only the first
+/// ones if there are many. Also returns the id up to which this list is complete.
 fn deleted_but_pending(
     stream: &Stream,
     from: StreamId,
     mut end: StreamId,
-) -> (BTreeSet<StreamId>, StreamId) {
-    let mut deleted = BTreeSet::new();
+) -> (Vec<StreamId>, StreamId) {
+    let mut deleted = Vec::new();
     for (_, group) in stream.groups().iter() {
         let mut pending = group.pending().range(from..=end).peekable();
         let Some(first) = pending.peek() else {
@@ -170,7 +152,7 @@ fn deleted_but_pending(
         for id in pending.map(|pending| pending.id) {
             while entries.next_if(|entry| *entry < id).is_some() {}
             if entries.peek() != Some(&id) {
-                deleted.insert(id);
+                deleted.push(id);
                 found += 1;
             }
             if found == PART_COMMANDS {
@@ -180,12 +162,14 @@ fn deleted_but_pending(
         }
     }
     deleted.retain(|id| *id <= end);
+    deleted.sort_unstable();
+    deleted.dedup();
     (deleted, end)
 }
 
 /// Writes XADD for the next entries from `from` on, with a placeholder for each deleted but pending entry. Returns
 /// the id at which to continue.
-fn add_entries(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> Option<StreamId> {
+fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Option<StreamId> {
     // Only an empty stream can have pending entries after its last id.
     let until = match stream.is_empty() {
         true => StreamId::MAX,
@@ -195,30 +179,25 @@ fn add_entries(stream: &Stream, from: StreamId, out: &mut impl CommandSink) -> O
     if from == StreamId::MIN && stream.is_empty() && deleted.is_empty() {
         // Create the empty stream: add a dummy entry with the lowest id and trim it at once. XSETID sets the last id
         // later.
-        let words = [b"XADD", &b""[..], b"MAXLEN", b"0", b"0-1", b"x", b"y"];
-        let mut words = words.map(text);
-        words[1] = Word::Key;
-        out.command(&words);
+        out.command(&words("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));
     }
     let mut deleted = deleted.into_iter().peekable();
-    let add_deleted = |id, out: &mut _| add_entry(id, [&b"x"[..], b"y"].into_iter(), out);
+    let add_deleted = |id: StreamId, out: &mut dyn CommandSink| {
+        out.command(&words("XADD", &[id.text().as_bytes(), b"x", b"y"]))
+    };
     for entry in stream.range(from, end) {
         while let Some(id) = deleted.next_if(|id| *id < entry.id) {
             add_deleted(id, out);
         }
-        add_entry(entry.id, entry.words(), out);
+        let id = entry.id.text();
+        let mut command = words("XADD", &[id.as_bytes()]);
+        for word in entry.words() {
+            command.push(text(word));
+        }
+        out.command(&command);
     }
     deleted.for_each(|id| add_deleted(id, out));
     end.next().filter(|_| end < until)
-}
-
-fn add_entry<'w>(id: StreamId, words: impl Iterator<Item = &'w [u8]>, out: &mut impl CommandSink) {
-    let id = id.text();
-    let mut command = vec![text(b"XADD"), Word::Key, text(id.as_bytes())];
-    for word in words {
-        command.push(text(word));
-    }
-    out.command(&command);
 }
 
 /// Writes commands for the next consumers and pending entries, starting at the given position in group number
@@ -227,7 +206,7 @@ fn add_groups(
     groups: &Groups,
     first: usize,
     mut place: GroupPart,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) -> StreamPart {
     let mut left = PART_COMMANDS;
     for (number, (name, group)) in groups.iter().enumerate().skip(first) {
@@ -249,7 +228,7 @@ fn add_to_group(
     group: &Group,
     from: GroupPart,
     left: &mut usize,
-    out: &mut impl CommandSink,
+    out: &mut dyn CommandSink,
 ) -> Option<GroupPart> {
     let mut first = StreamId::MIN;
     match from {
@@ -263,15 +242,7 @@ fn add_to_group(
                     return Some(GroupPart::Consumers(position));
                 }
                 *left -= 1;
-                let consumer = text(&consumer.name);
-                let words = [
-                    text(b"XGROUP"),
-                    text(b"CREATECONSUMER"),
-                    Word::Key,
-                    text(name),
-                    consumer,
-                ];
-                out.command(&words);
+                out.command(&words("XGROUP CREATECONSUMER", &[name, &consumer.name]));
             }
         }
     }
@@ -290,23 +261,17 @@ fn add_to_group(
     None
 }
 
-fn create_group(name: &[u8], group: &Group, out: &mut impl CommandSink) {
+fn create_group(name: &[u8], group: &Group, out: &mut dyn CommandSink) {
     let last = group.last_delivered.text();
-    let read = group.entries_read.map_or(Word::Item(Item::Int(-1)), number);
-    out.command(&[
-        text(b"XGROUP"),
-        text(b"CREATE"),
-        Word::Key,
-        text(name),
-        text(last.as_bytes()),
-        text(b"ENTRIESREAD"),
-        read,
-    ]);
+    let read = group.entries_read.map_or(Digits::of(-1), digits);
+    let arguments = [name, last.as_bytes(), b"ENTRIESREAD", read.as_bytes()];
+    out.command(&words("XGROUP CREATE", &arguments));
 }
 
 /// Writes the XCLAIM that gives a pending entry to its consumer.
-fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut impl CommandSink) {
+fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut dyn CommandSink) {
     let (id, delivery) = (pending.id.text(), pending.delivery);
+    let (time, count) = (digits(delivery.time_ms), digits(delivery.count));
     out.command(&[
         text(b"XCLAIM"),
         Word::Key,
@@ -315,9 +280,9 @@ fn claim(name: &[u8], group: &Group, pending: Pending, out: &mut impl CommandSin
         text(b"0"),
         text(id.as_bytes()),
         text(b"TIME"),
-        number(delivery.time_ms),
+        text(time.as_bytes()),
         text(b"RETRYCOUNT"),
-        number(delivery.count),
+        text(count.as_bytes()),
         text(b"JUSTID"),
         text(b"FORCE"),
     ]);

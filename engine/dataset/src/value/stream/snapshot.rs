@@ -6,7 +6,7 @@
 //! Deleted entries are not written, and are skipped when read.
 
 use super::groups::{Group, is_release};
-use super::node::{Limits, Node};
+use super::node::{Limits, Node, int};
 use super::pending::Delivery;
 use super::{ENTRIES_MAX, Stream, StreamId};
 use crate::value::item_of;
@@ -27,26 +27,23 @@ const NO_LIMITS: Limits = Limits {
 impl Stream {
     /// Calls `visit` with the first id and the listpack of each node, starting at the entry id `from`, until `visit`
     /// returns false. Returns the id at which to continue; `None` at the end.
-    ///
-    /// # Errors
-    /// The first error of `visit`.
-    pub fn visit_nodes<E>(
+    pub(crate) fn visit_nodes(
         &self,
         from: StreamId,
-        mut visit: impl FnMut(StreamId, &[u8]) -> Result<bool, E>,
-    ) -> Result<Option<StreamId>, E> {
+        mut visit: impl FnMut(StreamId, &[u8]) -> bool,
+    ) -> Option<StreamId> {
         let mut pack = Vec::new();
         for (last, node) in self.full.range(from..) {
             write_listpack(node, &mut pack);
-            if !visit(node.first, &pack)? {
-                return Ok(last.next());
+            if !visit(node.first, &pack) {
+                return last.next();
             }
         }
         if !self.tail.is_empty() {
             write_listpack(&self.tail, &mut pack);
-            visit(self.tail.first, &pack)?;
+            visit(self.tail.first, &pack);
         }
-        Ok(None)
+        None
     }
 }
 
@@ -95,11 +92,6 @@ fn push_item(out: &mut Vec<u8>, item: Item<'_>) {
     element.write(&mut out[at..]);
 }
 
-/// `value` as a signed integer element. A difference that has wrapped around becomes negative.
-fn int(value: u64) -> Item<'static> {
-    Item::Int(value.cast_signed())
-}
-
 /// A field name or value that was read from the listpack of a stream node.
 #[derive(Clone, Copy, Debug)]
 enum Text<'a> {
@@ -143,12 +135,6 @@ impl<'a> Elements<'a> {
     }
 }
 
-/// Builds a stream from the parts of a snapshot.
-#[derive(Debug, Default)]
-pub struct StreamLoader {
-    stream: Stream,
-}
-
 /// The length, last id and other counters of a stream, which a snapshot stores after its entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Counters {
@@ -173,14 +159,13 @@ pub struct LoadedDelivery {
     pub count: u64,
 }
 
-impl StreamLoader {
-    /// Adds a node. `pack`: its listpack, as [`foreign::strip`] returns it.
-    ///
-    /// # Errors
-    /// When the listpack is damaged, or its entries do not follow those before them.
-    pub fn add_node(&mut self, first: StreamId, pack: &[u8]) -> Result<(), InvalidValue> {
+/// These methods build a stream from the parts of a snapshot.
+impl Stream {
+    /// Adds a node. `pack`: its listpack, as [`foreign::strip`] returns it. Fails if the listpack is damaged, or its
+    /// ids are not above those of the nodes before it.
+    pub(crate) fn load_node(&mut self, first: StreamId, pack: &[u8]) -> Result<(), InvalidValue> {
         foreign::examine(pack, &|_| false, &mut |_| {})?;
-        self.stream.finish_tail();
+        self.finish_tail();
         let mut elements = Elements(Listpack::new(pack).iter());
         let (live, deleted) = (elements.count()?, elements.count()?);
         let fields = elements.count()?;
@@ -191,19 +176,19 @@ impl StreamLoader {
         if elements.int()? != 0 {
             return Err(InvalidValue::StreamNode);
         }
-        let before = self.stream.len;
+        let before = self.len;
         let all = live.checked_add(deleted).ok_or(InvalidValue::StreamNode)?;
         let mut words = Vec::new();
         for _ in 0..all {
-            self.add_entry(first, &names, &mut elements, &mut words)?;
+            self.load_entry(first, &names, &mut elements, &mut words)?;
         }
-        if elements.0.next().is_some() || self.stream.len - before != live {
+        if elements.0.next().is_some() || self.len - before != live {
             return Err(InvalidValue::StreamNode);
         }
         Ok(())
     }
 
-    fn add_entry<'a>(
+    fn load_entry<'a>(
         &mut self,
         first: StreamId,
         names: &[Text<'a>],
@@ -229,60 +214,34 @@ impl StreamLoader {
         if flags & DELETED != 0 {
             return Ok(());
         }
-        if id <= self.stream.last_id || words.is_empty() {
+        if id <= self.last_id || words.is_empty() {
             return Err(InvalidValue::StreamNode);
         }
-        if self.stream.tail.is_empty() && flags & SHARED_NAMES == 0 {
+        if self.tail.is_empty() && flags & SHARED_NAMES == 0 {
             // Start the node with the listpack's shared names, so that later entries with these names need not store
             // them.
             let empty = Text::Bytes(b"");
             let shared: Vec<Text<'_>> = names.iter().flat_map(|name| [*name, empty]).collect();
-            self.stream.tail.start(shared.iter().map(Text::as_bytes));
+            self.tail.start(shared.iter().map(Text::as_bytes));
         }
-        self.stream
-            .append(id, words.iter().map(Text::as_bytes), NO_LIMITS);
+        self.append(id, words.iter().map(Text::as_bytes), NO_LIMITS);
         Ok(())
     }
 
-    /// Sets the counters. All nodes must have been added before.
-    ///
-    /// # Errors
-    /// When they contradict the entries.
-    pub fn set_counters(&mut self, counters: Counters) -> Result<(), InvalidValue> {
-        let stream = &mut self.stream;
+    /// Sets the counters, after the last node. Fails if they contradict the entries.
+    pub(crate) fn load_counters(&mut self, counters: Counters) -> Result<(), InvalidValue> {
         let added = counters.entries_added.unwrap_or(counters.len);
         let added = added.min(ENTRIES_MAX);
-        if counters.len != stream.len || counters.last_id < stream.last_id || added < stream.len {
+        if counters.len != self.len || counters.last_id < self.last_id || added < self.len {
             return Err(InvalidValue::StreamNode);
         }
         let deleted = counters.max_deleted_id.min(counters.last_id);
-        stream.set_counters(
+        self.set_counters(
             counters.last_id,
-            Some(added).filter(|added| *added != stream.len),
+            Some(added).filter(|added| *added != self.len),
             Some(deleted).filter(|deleted| *deleted != StreamId::MIN),
         );
         Ok(())
-    }
-
-    /// How many entries were ever added up to and including `id`; `None` if that is unknown.
-    #[must_use]
-    pub fn entries_until(&self, id: StreamId) -> Option<u64> {
-        self.stream.entries_until(id)
-    }
-
-    /// Adds a group.
-    ///
-    /// # Errors
-    /// When there is one with this name.
-    pub fn add_group(&mut self, name: &[u8], group: Group) -> Result<(), InvalidValue> {
-        let is_new = self.stream.groups_mut().insert(name, group);
-        is_new.then_some(()).ok_or(InvalidValue::Duplicate)
-    }
-
-    /// Returns the finished stream.
-    #[must_use]
-    pub fn finish(self) -> Stream {
-        self.stream
     }
 }
 
@@ -292,7 +251,7 @@ impl Group {
     ///
     /// # Errors
     /// When there is no such entry, or another consumer has it.
-    pub fn load_pending(
+    pub(crate) fn load_pending(
         &mut self,
         consumer: Option<u32>,
         id: StreamId,

@@ -1,8 +1,6 @@
 //! Compares streams with a plain list of entries, and groups with plain maps.
 
-use super::{
-    Accuracy, Counters, Delivery, Group, Limits, Stream, StreamId, StreamLoader, Threshold,
-};
+use super::{Accuracy, Counters, Delivery, Group, Limits, Stream, StreamId, Threshold};
 use dovetail_seam::value_type::ValueType;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -53,31 +51,31 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Writes the stream to nodes as in a snapshot, and reads them.
 fn reloaded(stream: &Stream) -> Stream {
-    let mut loader = StreamLoader::default();
+    let mut copy = Stream::default();
     let mut from = Some(StreamId::MIN);
     while let Some(id) = from {
         // Two nodes at a time.
         let mut nodes = 0;
-        let next = stream.visit_nodes(id, |first, pack| {
+        from = stream.visit_nodes(id, |first, pack| {
             nodes += 1;
-            loader.add_node(first, pack).map(|()| nodes < 2)
+            let loaded = copy.load_node(first, pack);
+            loaded.expect("a stream reads its own nodes");
+            nodes < 2
         });
-        from = next.expect("a stream reads its own nodes");
     }
     let counters = counters(stream);
-    loader.set_counters(counters).expect("the counters fit");
-    loader.finish()
+    copy.load_counters(counters).expect("the counters fit");
+    copy
 }
 
 /// Copies the stream as the store for cold values does.
 fn repacked(stream: &Stream) -> Stream {
-    let mut loader = StreamLoader::default();
+    let (mut copy, mut packed) = (Stream::default(), Vec::new());
     let counters = Counters {
         len: 0,
         ..counters(stream)
     };
-    loader.set_counters(counters).expect("the counters fit");
-    let (mut copy, mut packed) = (loader.finish(), Vec::new());
+    copy.load_counters(counters).expect("the counters fit");
     stream.pack(&mut packed);
     copy.unpack(&packed);
     copy

@@ -1,6 +1,7 @@
 //! Compares edits of strings in all forms with the same edits of a plain vector.
 
 use super::*;
+use crate::value::encoding_of;
 use dovetail_memory::{HeapPages, Store};
 use proptest::prelude::*;
 use std::rc::Rc;
@@ -48,7 +49,7 @@ proptest! {
                     edit(&mut entry, at + len, |bytes| bytes[at..at + len].fill(b'w'));
                     model.resize(model.len().max(at + len), 0);
                     model[at..at + len].fill(b'w');
-                    prop_assert_eq!(encoding(entry.as_ref()), "raw");
+                    prop_assert_eq!(encoding_of(entry.as_ref()), "raw");
                 }
                 Step::Share => {
                     let text = StringRef::of(entry.as_ref()).expect("a string");
@@ -57,7 +58,7 @@ proptest! {
                 Step::Store(number) => {
                     model = number.to_string().into_bytes();
                     entry.set(TAG_STRING, body_of(&model));
-                    prop_assert_eq!(encoding(entry.as_ref()), "int");
+                    prop_assert_eq!(encoding_of(entry.as_ref()), "int");
                 }
             }
             let text = StringRef::of(entry.as_ref()).expect("a string");

@@ -1,7 +1,7 @@
 //! The deadlines of elements in a hash table: a tree of the elements that have one, ordered by time.
 
 use super::Table;
-use dovetail_memory::{RankTree, Shape, heap_bytes};
+use dovetail_memory::Shape;
 
 /// The tree stores deadlines as `f64` scores, which represent integers exactly up to this number.
 const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
@@ -22,7 +22,6 @@ fn deadline_of(score: f64) -> u64 {
 }
 
 impl Table {
-    /// Whether any element has a deadline.
     #[inline]
     pub(in crate::value) fn has_deadlines(&self) -> bool {
         self.deadlines.is_some()
@@ -36,7 +35,6 @@ impl Table {
         }
     }
 
-    /// The deadline of `element`, if it has one.
     pub(in crate::value) fn deadline(&self, element: &[u8]) -> Option<u64> {
         let deadlines = self.deadlines.as_ref()?;
         let score = deadlines.score(self.hash(element), element);
@@ -70,22 +68,9 @@ impl Table {
         }
     }
 
-    /// The earliest deadline of an element.
-    pub(in crate::value) fn earliest_deadline(&self) -> Option<u64> {
-        let (_, score) = self.deadlines.as_ref()?.at(0)?;
-        Some(deadline_of(score))
-    }
-
-    /// The earliest deadline after `now_ms`.
-    pub(in crate::value) fn earliest_deadline_after(&self, now_ms: u64) -> Option<u64> {
-        let (_, score) = self.deadlines.as_ref()?.at(self.due_len(now_ms))?;
-        Some(deadline_of(score))
-    }
-
-    /// The latest deadline that is not after `now_ms`.
-    pub(in crate::value) fn latest_due(&self, now_ms: u64) -> Option<u64> {
-        let last = self.due_len(now_ms).checked_sub(1)?;
-        let (_, score) = self.deadlines.as_ref()?.at(last)?;
+    /// The deadline at position `rank` in the order of time. Rank 0 is the earliest deadline.
+    pub(in crate::value) fn deadline_at(&self, rank: usize) -> Option<u64> {
+        let (_, score) = self.deadlines.as_ref()?.at(rank)?;
         Some(deadline_of(score))
     }
 
@@ -118,12 +103,6 @@ impl Table {
         if deadlines.is_empty() {
             self.deadlines = None;
         }
-    }
-
-    /// Bytes of the tree.
-    pub(super) fn deadlines_memory(&self) -> usize {
-        let deadlines = self.deadlines.as_ref();
-        deadlines.map_or(0, |tree| tree.memory() + heap_bytes(size_of::<RankTree>()))
     }
 
     /// Asserts that each deadline belongs to an element.

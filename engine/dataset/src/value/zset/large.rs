@@ -8,7 +8,8 @@ use std::ops::Range;
 /// A sorted set that is too large for the record of its key.
 #[derive(Clone, Debug)]
 pub struct Zset {
-    ranked: RankTree,
+    /// The members in order. Methods of the tree that need the hasher are wrapped below.
+    pub(in crate::value) ranked: RankTree,
     hasher: RandomState,
 }
 
@@ -35,11 +36,6 @@ impl Zset {
         self.ranked.is_empty()
     }
 
-    /// How many buckets of the index by member have 0, 1, 2 and so on members.
-    pub(in crate::value) fn bucket_fill(&self) -> Vec<usize> {
-        self.ranked.bucket_fill()
-    }
-
     /// The score of `member`.
     #[must_use]
     #[inline]
@@ -47,49 +43,20 @@ impl Zset {
         self.ranked.score(self.hash(member), member)
     }
 
-    /// The hash of `member`, for [`Self::prefetch`].
+    /// The hash of `member` in the index by member.
     #[inline]
     pub(in crate::value) fn hash(&self, member: &[u8]) -> u64 {
         self.hasher.hash_one(member)
     }
 
-    /// Prefetches memory that a lookup of `hash` will read; see [`crate::value::Value::prefetch_element`].
-    #[inline]
-    pub(in crate::value) fn prefetch(&self, hash: u64, step: usize) {
-        self.ranked.prefetch(hash, step);
-    }
-
-    /// The rank of `member` and its score.
     #[inline]
     pub(super) fn rank(&self, member: &[u8]) -> Option<(usize, f64)> {
         self.ranked.rank(self.hash(member), member)
     }
 
-    /// See [`super::ZsetRef::partition_point`].
-    pub(super) fn partition_point(&self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
-        self.ranked.partition_point(holds)
-    }
-
-    /// The member with rank `rank`, and its score.
-    pub(super) fn at(&self, rank: usize) -> Option<(&[u8], f64)> {
-        self.ranked.at(rank)
-    }
-
-    /// Visits the members with these ranks, and their scores.
-    #[inline]
-    pub(super) fn visit<'a>(&'a self, ranks: Range<usize>, visit: impl FnMut(&'a [u8], f64)) {
-        self.ranked.visit(ranks, visit);
-    }
-
     /// The members from rank `rank` to the last, with their scores.
     pub fn iter_from(&self, rank: usize) -> impl Iterator<Item = (&[u8], f64)> {
         self.ranked.iter_from(rank)
-    }
-
-    /// The members whose score is at least `score`, with their scores.
-    #[inline]
-    pub(super) fn iter_from_score(&self, score: f64) -> impl Iterator<Item = (&[u8], f64)> {
-        self.ranked.iter_from_score(score)
     }
 
     /// The members from rank `rank` down to the first, with their scores.
@@ -118,7 +85,6 @@ impl Zset {
         self.ranked.remove(hash, member, &rehash)
     }
 
-    /// Removes the members with these ranks.
     pub(super) fn remove_range(&mut self, ranks: Range<usize>) {
         debug_assert!(ranks.end <= self.len(), "there are no ranks {ranks:?}");
         let left = self.len() - ranks.len();
@@ -130,18 +96,14 @@ impl Zset {
 }
 
 impl ValueType for Zset {
-    /// Bytes of allocated memory.
     fn memory(&self) -> usize {
         self.ranked.memory() + heap_bytes(size_of::<Self>())
     }
 
-    /// Frees up to `budget` members and subtracts their number from `budget`, to free a large sorted set in
-    /// steps. Afterwards it must not be used, except for freeing the rest.
     fn drain(&mut self, budget: &mut u32) {
         self.ranked.drain(budget);
     }
 
-    /// Checks the invariants of the tree and the index.
     fn check(&self) {
         self.ranked.check(&|member| self.hash(member));
     }

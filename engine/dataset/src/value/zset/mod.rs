@@ -9,33 +9,15 @@ mod small;
 #[cfg(test)]
 mod tests;
 
+pub use super::hash::Limits;
 pub use large::Zset;
 pub use small::Pairs;
+pub(super) use small::push as push_pair;
 
-use super::rebuild::{AddCommand, CommandSink, Order, Word};
 use super::{TAG_ZSET, Value};
-use ahash::RandomState;
 use dovetail_memory::listpack::{EMPTY, Item};
 use dovetail_memory::{Body, EntryMut, EntryRef, NewBody, VacantEntry};
 use std::ops::Range;
-
-/// The limits up to which a sorted set stays a listpack, and the hasher for larger ones.
-#[derive(Clone, Debug)]
-pub struct Limits {
-    /// The maximum number of members (`zset-max-listpack-entries`).
-    pub entries: usize,
-    /// The maximum number of bytes of a member (`zset-max-listpack-value`).
-    pub value_bytes: usize,
-    /// The hasher of large sorted sets.
-    pub hasher: RandomState,
-}
-
-impl Limits {
-    /// Whether a sorted set can be a listpack if it has `members` members and the longest has `longest` bytes.
-    fn allows(&self, members: usize, longest: usize) -> bool {
-        members <= self.entries && longest <= self.value_bytes
-    }
-}
 
 /// The order in which members are visited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +94,7 @@ impl<'a> ZsetRef<'a> {
     pub fn partition_point(self, holds: &dyn Fn(f64, &[u8]) -> bool) -> usize {
         match self {
             Self::Small(pairs) => pairs.partition_point(holds),
-            Self::Large(zset) => zset.partition_point(holds),
+            Self::Large(zset) => zset.ranked.partition_point(holds),
         }
     }
 
@@ -122,7 +104,7 @@ impl<'a> ZsetRef<'a> {
         match self {
             Self::Small(pairs) => pairs.iter_from(rank).next(),
             Self::Large(zset) => {
-                let (member, score) = zset.at(rank)?;
+                let (member, score) = zset.ranked.at(rank)?;
                 Some((Item::Bytes(member), score))
             }
         }
@@ -151,7 +133,8 @@ impl<'a> ZsetRef<'a> {
                 pairs.rev_iter_before(ranks.end).take(count).for_each(visit);
             }
             (Self::Large(zset), Direction::Ascending) => {
-                zset.visit(ranks, |member, score| visit(item((member, score))));
+                zset.ranked
+                    .visit(ranks, |member, score| visit(item((member, score))));
             }
             (Self::Large(zset), Direction::Descending) => {
                 let pairs = zset.rev_iter_from(ranks.end - 1).take(count);
@@ -179,7 +162,7 @@ impl<'a> ZsetRef<'a> {
                 found.all(|(member, score)| visit(member, score))
             }
             Self::Large(zset) => {
-                let mut found = zset.iter_from_score(score);
+                let mut found = zset.ranked.iter_from_score(score);
                 found.all(|(member, score)| visit(Item::Bytes(member), score))
             }
         };
@@ -190,9 +173,9 @@ impl<'a> ZsetRef<'a> {
     pub fn scan(self, cursor: u64, visit: &mut dyn FnMut(Item<'_>, f64)) -> u64 {
         match self {
             Self::Small(pairs) => {
-                pairs
-                    .iter()
-                    .for_each(|(member, score)| visit(member, score));
+                for (member, score) in pairs.iter() {
+                    visit(member, score);
+                }
                 0
             }
             Self::Large(zset) => zset.scan(cursor, &mut |member, score| {
@@ -231,8 +214,7 @@ pub fn create<'a>(
     }
     let mut zset = Zset::new(limits.hasher.clone());
     zset.insert(member, score);
-    let value = Value::Zset(Box::new(zset));
-    place.insert(TAG_ZSET, NewBody::Object(Box::new(value)), None)
+    place.insert(TAG_ZSET, Value::Zset(Box::new(zset)).into_body(), None)
 }
 
 /// Converts the sorted set in `entry` to a tree if the `expected` members would exceed the limits of a listpack.
@@ -254,7 +236,7 @@ pub fn insert(
     score: f64,
     limits: &Limits,
 ) -> Option<f64> {
-    debug_assert!(is_zset(entry), "the caller has checked the type");
+    debug_assert_eq!(entry.tag(), TAG_ZSET, "the caller has checked the type");
     debug_assert!(!score.is_nan(), "the caller has checked the score");
     if let Body::Bytes(bytes) = entry.body() {
         let pairs = Pairs::new(bytes);
@@ -269,7 +251,7 @@ pub fn insert(
 /// Removes `member` and returns its score. The sorted set may be empty afterwards; the caller then removes the key.
 #[inline]
 pub fn remove(entry: &mut EntryMut<'_, Value>, member: &[u8]) -> Option<f64> {
-    debug_assert!(is_zset(entry), "the caller has checked the type");
+    debug_assert_eq!(entry.tag(), TAG_ZSET, "the caller has checked the type");
     match entry.body() {
         Body::Bytes(_) => small::remove(entry, member),
         _ => large(entry).remove(member),
@@ -278,7 +260,7 @@ pub fn remove(entry: &mut EntryMut<'_, Value>, member: &[u8]) -> Option<f64> {
 
 /// Removes the members with these ranks, which must exist. If none is left, the caller removes the key.
 pub fn remove_range(entry: &mut EntryMut<'_, Value>, ranks: Range<usize>) {
-    debug_assert!(is_zset(entry), "the caller has checked the type");
+    debug_assert_eq!(entry.tag(), TAG_ZSET, "the caller has checked the type");
     if ranks.is_empty() {
         return;
     }
@@ -288,31 +270,18 @@ pub fn remove_range(entry: &mut EntryMut<'_, Value>, ranks: Range<usize>) {
     }
 }
 
-/// Appends a member to the listpack of a small sorted set. It must sort after all members there.
-pub(super) fn push_pair(pack: &mut Vec<u8>, member: &[u8], score: f64) {
-    small::push(pack, member, score);
-}
-
 /// Chooses the encoding for `zset`, and calls `put` with the tag and the body of the record that stores it.
 pub fn store<R>(zset: Zset, limits: &Limits, put: impl FnOnce(u8, NewBody<'_, Value>) -> R) -> R {
     debug_assert!(!zset.is_empty(), "no key holds an empty sorted set");
-    let fits = |zset: &Zset| {
-        let mut members = zset.iter_from(0);
-        members.all(|(member, _)| member.len() <= limits.value_bytes)
-    };
-    if zset.len() > limits.entries || !fits(&zset) {
-        let value = Value::Zset(Box::new(zset));
-        return put(TAG_ZSET, NewBody::Object(Box::new(value)));
+    let is_short = |(member, _): (&[u8], f64)| member.len() <= limits.value_bytes;
+    if zset.len() > limits.entries || !zset.iter_from(0).all(is_short) {
+        return put(TAG_ZSET, Value::Zset(Box::new(zset)).into_body());
     }
     let mut pack = EMPTY.to_vec();
     for (member, score) in zset.iter_from(0) {
         small::push(&mut pack, member, score);
     }
     put(TAG_ZSET, NewBody::Bytes(&pack))
-}
-
-fn is_zset(entry: &EntryMut<'_, Value>) -> bool {
-    ZsetRef::of(entry.as_ref()).is_some()
 }
 
 fn large<'a>(entry: &'a mut EntryMut<'_, Value>) -> &'a mut Zset {
@@ -332,32 +301,6 @@ fn convert_to_large(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
             super::with_text(member, |member| zset.insert(member, score));
         }
         debug_assert_eq!(zset.len(), pairs.len(), "the listpack has a member twice");
-        let value = Value::Zset(Box::new(zset));
-        entry.set(TAG_ZSET, NewBody::Object(Box::new(value)));
+        entry.set(TAG_ZSET, Value::Zset(Box::new(zset)).into_body());
     }
-}
-
-/// The reply of OBJECT ENCODING for the sorted set in `entry`.
-#[must_use]
-pub fn encoding(entry: EntryRef<'_, Value>) -> &'static str {
-    match entry.body() {
-        Body::Object(_) => "skiplist",
-        _ => "listpack",
-    }
-}
-
-/// Writes the commands that recreate the sorted set in `entry`.
-pub fn commands(entry: EntryRef<'_, Value>, out: &mut impl CommandSink) {
-    let Some(zset) = ZsetRef::of(entry) else {
-        return;
-    };
-    out.begin(AddCommand {
-        name: "ZADD",
-        elements: zset.len(),
-        order: Order::Any,
-    });
-    zset.visit(&mut |member, score| {
-        out.element(&[Word::Score(score), Word::Item(member)]);
-        true
-    });
 }

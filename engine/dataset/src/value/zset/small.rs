@@ -64,7 +64,6 @@ impl<'a> Pairs<'a> {
         }
     }
 
-    /// The number of members.
     #[inline]
     pub(super) fn len(self) -> usize {
         pairs_in(self.0)
@@ -97,13 +96,11 @@ impl<'a> Pairs<'a> {
         self.0.find(self.0.begin(), &wanted, 2)
     }
 
-    /// The score of `member`.
     #[inline]
     pub(super) fn score(self, member: &[u8]) -> Option<f64> {
         self.find(member).map(|at| self.score_at(at))
     }
 
-    /// The rank of `member` and its score.
     pub(super) fn rank(self, member: &[u8]) -> Option<(usize, f64)> {
         let at = self.find(member)?;
         let rank = self.0.between(self.0.begin(), at).count() / 2;
@@ -117,7 +114,6 @@ impl<'a> Pairs<'a> {
         self.iter().take_while(before).count()
     }
 
-    /// All members with their scores.
     pub(super) fn iter(self) -> impl Iterator<Item = (Item<'a>, f64)> {
         self.iter_from(0)
     }
@@ -186,8 +182,7 @@ impl<'a> Pairs<'a> {
 #[inline]
 pub(super) fn insert(buffer: &mut impl Splice, member: &[u8], score: f64) -> Option<f64> {
     let pairs = Pairs::new(buffer.bytes());
-    let found = pairs.find(member);
-    let Some(at) = found else {
+    let Some(at) = pairs.find(member) else {
         add(buffer, member, score);
         return None;
     };
@@ -209,13 +204,18 @@ pub(super) fn insert(buffer: &mut impl Splice, member: &[u8], score: f64) -> Opt
 
 /// Adds a new member at its position.
 #[inline]
-pub(super) fn add(buffer: &mut impl Splice, member: &[u8], score: f64) {
+fn add(buffer: &mut impl Splice, member: &[u8], score: f64) {
     let pairs = Pairs::new(buffer.bytes());
     let at = pairs.insert_position(score, member);
     debug_assert!(
         pairs.keeps_order(at, at, score, member),
         "a member is added at the wrong position, or twice"
     );
+    insert_at(buffer, at, member, score);
+}
+
+#[inline]
+fn insert_at(buffer: &mut impl Splice, at: usize, member: &[u8], score: f64) {
     with_score(score, |score| {
         let pair = [Encoded::new(item_of(member)), Encoded::new(score)];
         listpack::insert_all(buffer, at, &pair);
@@ -223,16 +223,13 @@ pub(super) fn add(buffer: &mut impl Splice, member: &[u8], score: f64) {
 }
 
 /// Appends a member, which must sort after all existing members.
-pub(super) fn push(buffer: &mut impl Splice, member: &[u8], score: f64) {
+pub(in crate::value) fn push(buffer: &mut impl Splice, member: &[u8], score: f64) {
     let end = buffer.bytes().len();
     debug_assert!(
         Pairs::new(buffer.bytes()).may_end_with(score, member),
         "a member is appended that belongs before others"
     );
-    with_score(score, |score| {
-        let pair = [Encoded::new(item_of(member)), Encoded::new(score)];
-        listpack::insert_all(buffer, end, &pair);
-    });
+    insert_at(buffer, end, member, score);
 }
 
 /// Removes `member` and returns its score.

@@ -1,6 +1,6 @@
 //! Reads the recorded changes, and forwards to the target of each move the changes to keys that it already has.
 
-use super::export::{Export, Exports};
+use super::export::Exports;
 use super::jobs::fail_move;
 use crate::world::World;
 use dovetail_aof::{LogItem, Reader};
@@ -76,9 +76,9 @@ impl Exports {
         self.feed = feed;
         if let Some(why) = failure {
             // Skip the exports that have sent their last change: their targets need no more.
-            let open = self.all.iter().filter(|it| !it.is_final());
-            let names: Vec<_> = open.map(Export::name).collect();
-            names.iter().for_each(|name| fail_move(world, *name, &why));
+            for export in self.all.iter().filter(|it| !it.is_final()) {
+                fail_move(world, export.name, &why);
+            }
         }
     }
 
@@ -103,10 +103,8 @@ impl Exports {
             return Ok(());
         }
         let words = keys_of(row.spec, args).unwrap_or_default();
-        let words = words
-            .iter()
-            .filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
-        let named = words.map(|word| args.get(word.index));
+        let named = (words.iter()).filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
+        let named = named.map(|word| args.get(word.index));
         // The command may also have changed the keys that are linked with those that it names.
         let linked = match self.all.iter().all(|it| it.transfer.is_complete()) {
             true => Vec::new(),
@@ -137,7 +135,8 @@ impl Exports {
     }
 }
 
-/// The keys that the values of the keys `names` are linked with, as far as they are in the same hash slots.
+/// The keys that a write to one of the keys `names` can change too, such as the destination of a time series. Only
+/// those in the same hash slot are returned.
 fn keys_linked_with<'n>(
     world: &World,
     db: DbIndex,
@@ -145,15 +144,9 @@ fn keys_linked_with<'n>(
 ) -> Vec<Box<[u8]>> {
     let (store, mut all) = (world.keyspace.peek_db(db).store(), Vec::new());
     for key in names.map(|name| world.keyspace.key(name)) {
-        let linked = store
-            .find(key.hash, key.bytes)
-            .map(linked_keys)
-            .unwrap_or_default();
-        all.extend(
-            linked
-                .into_iter()
-                .filter(|name| slot_of(name) == key.slot()),
-        );
+        let linked = store.find(key.hash, key.bytes).map(linked_keys);
+        let linked = linked.into_iter().flatten();
+        all.extend(linked.filter(|name| slot_of(name) == key.slot()));
     }
     all
 }

@@ -9,7 +9,7 @@
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
 use crate::memory_keeping::{HeldValue, fetch_soon};
-use crate::outbound::{Purpose, address_of_node};
+use crate::outbound::{Purpose, address_of_node, close_connection, open_connection};
 use crate::world::{Pace, Slice, World};
 use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
@@ -61,7 +61,7 @@ pub(super) enum Settling {
     Copying,
     /// At this time the target was asked to confirm that it has processed all keys.
     Asked(Micros),
-    /// It has.
+    /// The target has confirmed that it has processed all keys.
     Done,
 }
 
@@ -95,16 +95,11 @@ pub(super) struct Export {
     /// The move has succeeded: the target owns the slots.
     is_over: bool,
     pace: Pace,
-    /// Keeps the value of the key hot that is sent next, or in parts.
+    /// Keeps the value of the key that is sent next in memory, until its last part is queued.
     value: HeldValue,
 }
 
 impl Export {
-    /// The name that identifies this move.
-    pub(super) const fn name(&self) -> NodeId {
-        self.name
-    }
-
     /// The slots that move.
     pub(super) const fn slots(&self) -> &SlotSet {
         self.transfer.slots()
@@ -120,8 +115,8 @@ impl Export {
         self.paused_at.is_some()
     }
 
-    /// Adds a change to the queue, if the target needs it. If `is_newer` is set, the command is wrapped so that a
-    /// Valkey node that does not know it can skip it.
+    /// Adds a change to the queue, if the target needs it. `is_newer` says that Redis 7.0 lacks the command. Such a
+    /// command is wrapped, so that a node that does not know it can skip it.
     pub(super) fn on_change(
         &mut self,
         db: DbIndex,
@@ -154,9 +149,8 @@ impl Export {
         }
         while let Some(next) = write_key_part(&mut self.queue, entry, from) {
             if self.queue.len() >= most {
-                return self
-                    .transfer
-                    .continue_later((db, entry.key().to_vec()), next);
+                let key = (db, entry.key().to_vec());
+                return self.transfer.continue_later(key, next);
             }
             from = next;
         }
@@ -177,7 +171,7 @@ impl Export {
 
 /// All running moves of hash slots from this node to other nodes.
 #[derive(Debug, Default)]
-pub(super) struct Exports {
+pub(crate) struct Exports {
     pub(super) all: Vec<Export>,
     pub(super) feed: ChangeFeed,
 }
@@ -194,9 +188,7 @@ impl Exports {
         let Some(to) = address_of_node(world, target) else {
             return fail_move(world, name, "the address of the target is unknown");
         };
-        let ticket = world
-            .outbound
-            .open(Purpose::SlotMove, to, &mut world.out.actions);
+        let ticket = open_connection(world, Purpose::SlotMove, to);
         self.begin_slot_feed(world);
         self.all.push(Export {
             name,
@@ -227,13 +219,10 @@ impl Exports {
         self.all.retain(|export| {
             let is_running = world.migrations.find_running(export.name).is_some();
             if !is_running {
-                world
-                    .outbound
-                    .close(export.ticket, Close::Now, &mut world.out.actions);
+                close_connection(world, export.ticket, Close::Now);
             }
             is_running
         });
-
         if self.all.is_empty() {
             end_slot_feed(world);
         }
@@ -285,15 +274,6 @@ fn has_new_view(world: &World, export: &Export) -> bool {
     !matches!((present, known), (Some(present), Some(known)) if std::ptr::eq(present, known))
 }
 
-/// Whether this node no longer owns at least one of the export's slots.
-fn has_lost_slots(world: &World, export: &mut Export) -> bool {
-    if has_new_view(world, export) {
-        export.view = world.cluster.as_deref().map(|bus| bus.view());
-    }
-    let is_mine = |slot| export.view.as_ref().is_some_and(|view| view.is_mine(slot));
-    !export.slots().iter().all(is_mine)
-}
-
 /// Completes the export if the newest view shows that the target has taken over. Returns whether the export is
 /// complete.
 ///
@@ -301,7 +281,12 @@ fn has_lost_slots(world: &World, export: &mut Export) -> bool {
 ///
 /// When this node has lost some of the slots before it gave the target the permission to take over.
 fn is_over(world: &mut World, export: &mut Export) -> Result<bool, String> {
-    if !has_new_view(world, export) || !has_lost_slots(world, export) {
+    if !has_new_view(world, export) {
+        return Ok(export.is_over);
+    }
+    export.view = world.cluster.as_deref().map(|bus| bus.view());
+    let is_mine = |slot| export.view.as_ref().is_some_and(|view| view.is_mine(slot));
+    if export.slots().iter().all(is_mine) {
         return Ok(export.is_over);
     }
     if export.granted_at.is_none() {
@@ -313,22 +298,18 @@ fn is_over(world: &mut World, export: &mut Export) -> Result<bool, String> {
 
 fn continue_export(world: &mut World, export: &mut Export) -> Result<(), String> {
     let now = world.now;
-    let Some(stage) = world
-        .migrations
-        .find_running(export.name)
-        .map(|job| job.stage)
-    else {
+    let job = world.migrations.find_running(export.name);
+    let Some(stage) = job.map(|job| job.stage) else {
         return Ok(());
     };
     if is_over(world, export)? {
         return Ok(());
     }
-    if export.granted_at.is_some() {
+    if let Some(granted_at) = export.granted_at {
         give_queue(world, export);
-        return check_grant(world, export);
+        return check_grant(world, export, granted_at.plus(GRANT_OVER_AFTER));
     }
-    let timeout = world.repl_timeout();
-    if now.monotonic.minus(export.heard_at) > timeout {
+    if now.monotonic.minus(export.heard_at) > world.repl_timeout() {
         return Err("the target does not answer".to_owned());
     }
     if matches!(stage, Stage::Copying | Stage::Following) {
@@ -399,7 +380,7 @@ fn copy_keys(world: &mut World, export: &mut Export) -> Result<(), String> {
     Ok(())
 }
 
-/// Keeps the value of the key hot that is sent next. Returns false if it is still being fetched.
+/// Keeps the value of the key that is sent next in memory. Returns false if it is still being fetched from the store.
 ///
 /// # Errors
 /// When it cannot be read.
@@ -415,11 +396,8 @@ fn hold_next_value(world: &mut World, export: &mut Export) -> Result<bool, Strin
 /// Tells the target that the copy is complete, unless it knows that already. All keys must have been queued.
 fn end_copy(world: &mut World, export: &mut Export) {
     let now = world.now;
-    let is_copying = world
-        .migrations
-        .find(export.name)
-        .is_some_and(|it| it.stage == Stage::Copying);
-    if !is_copying {
+    let stage = world.migrations.find(export.name).map(|job| job.stage);
+    if stage != Some(Stage::Copying) {
         return;
     }
     // Let the target process the last keys before telling it that the copy is complete. It then asks this node to
@@ -504,9 +482,7 @@ fn give_queue(world: &mut World, export: &mut Export) {
 fn complete_export(world: &mut World, export: &mut Export) {
     export.is_over = true;
     world.orders.heirs.push(export.target);
-    let pause = export
-        .paused_at
-        .map_or(Micros(0), |since| world.now.monotonic.minus(since));
+    let pause = (export.paused_at).map_or(Micros(0), |since| world.now.monotonic.minus(since));
     let line = format!(
         "{} slots have moved to node {}. Writes to them have waited for {} ms",
         export.slots().len(),
@@ -517,14 +493,12 @@ fn complete_export(world: &mut World, export: &mut Export) {
     if let Some(job) = world.migrations.find_running(export.name) {
         job.pause = pause;
     }
-    world
-        .migrations
-        .end(export.name, Stage::Succeeded, "", world.now.unix_ms());
+    (world.migrations).end(export.name, Stage::Succeeded, "", world.now.unix_ms());
 }
 
 /// Fails the export once it is certain that the target has not used its permission to take over the slots, and no
-/// longer can.
-fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
+/// longer can. The permission expires at `over_at`.
+fn check_grant(world: &mut World, export: &mut Export, over_at: Micros) -> Result<(), String> {
     if let Some(version) = export.kept_in {
         return match world.saved_cluster_version() >= version {
             true => {
@@ -533,15 +507,7 @@ fn check_grant(world: &mut World, export: &mut Export) -> Result<(), String> {
             false => Ok(()),
         };
     }
-    let Some(granted_at) = export.granted_at else {
-        return Ok(());
-    };
-    let over_at = granted_at.plus(GRANT_OVER_AFTER);
-    let Some(bus) = world
-        .cluster
-        .as_deref_mut()
-        .filter(|_| world.now.monotonic > over_at)
-    else {
+    let Some(bus) = (world.cluster.as_deref_mut()).filter(|_| world.now.monotonic > over_at) else {
         return Ok(());
     };
     if export.slots().iter().any(|slot| !bus.owns(slot)) {

@@ -13,6 +13,7 @@ use crate::NEVER;
 use crate::admission::{Source, check_maxmemory};
 use crate::memory_keeping::ReadAhead;
 use crate::monitoring::error_text;
+use crate::replication::has_word;
 use crate::run::{ReplayError, Runner, find_command, replay_change};
 use crate::world::{Pace, Slice, World};
 use dovetail_aof::{LogItem, Reader};
@@ -53,7 +54,7 @@ struct Answer {
 /// One move of hash slots from another node to this node.
 #[derive(Debug)]
 pub(super) struct Import {
-    name: NodeId,
+    pub(super) name: NodeId,
     conn: ConnId,
     slots: SlotSet,
     reader: Reader,
@@ -77,13 +78,6 @@ pub(super) struct Import {
     /// The number of `ACK` messages from the source that still need an answer.
     acks: usize,
     pace: Pace,
-}
-
-impl Import {
-    /// The name that identifies this move.
-    pub(super) const fn name(&self) -> NodeId {
-        self.name
-    }
 }
 
 /// All running moves of hash slots to this node.
@@ -135,17 +129,12 @@ impl Imports {
     /// Forgets the imports whose jobs have ended, and removes the keys of failed imports. A successful import ends
     /// when `nodes.conf` records that this node owns the slots.
     pub(super) fn end_imports(&mut self, world: &mut World) {
-        let imports = std::mem::take(&mut self.all);
-
-        let (kept, ended): (Vec<_>, Vec<_>) = imports.into_iter().partition(|import| {
-            world.migrations.find_running(import.name).is_some()
-                || import
-                    .slots
-                    .iter()
-                    .any(|slot| world.migrations.slots.adopted().has(slot))
+        let ended = self.all.extract_if(.., |import| {
+            let is_running = world.migrations.find_running(import.name).is_some();
+            let adopted = world.migrations.slots.adopted();
+            !is_running && !import.slots.iter().any(|slot| adopted.has(slot))
         });
-        self.all = kept;
-        for import in ended {
+        for import in ended.collect::<Vec<_>>() {
             let job = world.migrations.find(import.name);
             let stage = job.map_or(Stage::Failed, |job| job.stage);
             let why = job.map_or_else(String::new, |job| job.message.clone());
@@ -194,10 +183,9 @@ impl Imports {
     /// Answers the sources, and takes over the slots that they have given away.
     pub(super) fn continue_imports(&mut self, world: &mut World) {
         for import in &mut self.all {
-            if world.migrations.find_running(import.name).is_none() {
-                continue;
-            }
-            if let Err(why) = continue_import(world, import) {
+            if world.migrations.find_running(import.name).is_some()
+                && let Err(why) = continue_import(world, import)
+            {
                 fail_move(world, import.name, &why);
             }
         }
@@ -206,10 +194,7 @@ impl Imports {
 
 /// Handles the end of the connection to a source.
 pub(crate) fn on_slot_source_closed(world: &mut World, conn: ConnId) {
-    let job = world
-        .migrations
-        .running()
-        .find(|job| job.conn == Some(conn));
+    let job = (world.migrations.running()).find(|job| job.conn == Some(conn));
     if let Some(name) = job.map(|job| job.name) {
         fail_move(world, name, "the connection was lost");
     }
@@ -278,10 +263,7 @@ fn execute_imported(runner: &mut Runner<'_>, import: &mut Import) -> Result<(), 
         let LogItem::Command { args, .. } = item else {
             continue;
         };
-        let is = |index: usize, word: &[u8]| {
-            args.try_get(index)
-                .is_some_and(|it| it.eq_ignore_ascii_case(word))
-        };
+        let is = |index: usize, word: &[u8]| has_word(&args, index, word);
         // Skip MULTI and EXEC: clients cannot see the imported keys yet, so atomicity does not matter.
         if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
             continue;
@@ -314,7 +296,6 @@ fn execute_one(runner: &mut Runner<'_>, slots: &SlotSet, args: &Args<'_>) -> Res
     let command =
         command.map_err(|_| format!("this node does not know the command {}", shown()))?;
     let row = runner.ctx.commands.row(command);
-
     // Most commands have one key. Its hash is computed once, with its slot.
     let index = usize::from(row.only_key);
     let only = args.try_get(index).filter(|_| index > 0);
@@ -347,8 +328,7 @@ fn execute_one(runner: &mut Runner<'_>, slots: &SlotSet, args: &Args<'_>) -> Res
 
 fn continue_import(world: &mut World, import: &mut Import) -> Result<(), String> {
     let now = world.now;
-    let timeout = world.repl_timeout();
-    if now.monotonic.minus(import.heard_at) > timeout {
+    if now.monotonic.minus(import.heard_at) > world.repl_timeout() {
         return Err("the source does not answer".to_owned());
     }
     for _ in 0..std::mem::take(&mut import.acks) {
@@ -367,16 +347,13 @@ fn continue_import(world: &mut World, import: &mut Import) -> Result<(), String>
         end
     });
     if let Some(replica) = world.replication.lagging(offset).next() {
-        let is_late = |since| now.monotonic.minus(since) > COPY_TIME_MAX;
-        return match import.paused_at.is_some_and(is_late) {
-            true => {
-                let name = world.clients.peer_text(replica.conn);
-                Err(format!(
-                    "the replica {name} of this node has not got all keys in time"
-                ))
-            }
-            false => Ok(()),
-        };
+        if (import.paused_at).is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX) {
+            return Ok(());
+        }
+        let name = world.clients.peer_text(replica.conn);
+        return Err(format!(
+            "the replica {name} of this node has not got all keys in time"
+        ));
     }
     let word = answer.word;
     import.answer = None;
@@ -413,25 +390,16 @@ fn take_slots_over(world: &mut World, import: &Import) -> Result<(), String> {
     let Some(bus) = world.cluster.as_deref_mut() else {
         return Err("this node is in no cluster".to_owned());
     };
-    bus.adopt_slots(&import.slots)
-        .map_err(|why| why.to_string())?;
-    world
-        .migrations
-        .slots
-        .apply(SlotEvent::Granted, import.slots.iter());
-    let source = world
-        .migrations
-        .find(import.name)
-        .map(|job| job.source.to_string());
+    (bus.adopt_slots(&import.slots)).map_err(|why| why.to_string())?;
+    (world.migrations.slots).apply(SlotEvent::Granted, import.slots.iter());
+    let source = (world.migrations.find(import.name)).map(|job| job.source.to_string());
     let line = format!(
         "{} slots have arrived from node {}",
         import.slots.len(),
         source.unwrap_or_default()
     );
     world.host.log(log_event::SLOTS_MOVED, &line);
-    world
-        .migrations
-        .end(import.name, Stage::Succeeded, "", world.now.unix_ms());
+    (world.migrations).end(import.name, Stage::Succeeded, "", world.now.unix_ms());
     hide_arriving_keys(world);
     Ok(())
 }

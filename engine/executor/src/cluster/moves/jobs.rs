@@ -17,15 +17,13 @@ pub(super) fn fail_move(world: &mut World, name: NodeId, why: &str) {
     let Some(job) = world.migrations.find_running(name) else {
         return;
     };
-    let (slots, other) = match job.operation {
-        Operation::Export => (job.slots.len(), format!("to node {}", job.target)),
-        Operation::Import => (job.slots.len(), format!("from node {}", job.source)),
+    let other = match job.operation {
+        Operation::Export => format!("to node {}", job.target),
+        Operation::Import => format!("from node {}", job.source),
     };
-    let line = format!("{slots} slots did not move {other}: {why}");
+    let line = format!("{} slots did not move {other}: {why}", job.slots.len());
     world.host.log(log_event::SLOTS_NOT_MOVED, &line);
-    world
-        .migrations
-        .end(name, Stage::Failed, why, world.now.unix_ms());
+    (world.migrations).end(name, Stage::Failed, why, world.now.unix_ms());
 }
 
 /// Sets the stage of the move `name`, if that move is still running.
@@ -86,19 +84,10 @@ pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
 
 /// Writes the message that begins a move.
 pub(super) fn write_establish(out: &mut Vec<u8>, job: &dovetail_slots::Job) {
-    let (source, name, ranges) = (
-        job.source.digits(),
-        job.name.digits(),
-        range_words(&job.slots),
-    );
-    let mut words: Vec<&[u8]> = vec![
-        b"ESTABLISH",
-        b"SOURCE",
-        &source,
-        b"NAME",
-        &name,
-        b"SLOTSRANGE",
-    ];
-    words.extend(ranges.iter().map(String::as_bytes));
-    write_sync(out, &words);
+    let (source, name) = (job.source.to_string(), job.name.to_string());
+    let mut words = vec!["CLUSTER", "SYNCSLOTS", "ESTABLISH"];
+    words.extend(["SOURCE", &source, "NAME", &name, "SLOTSRANGE"]);
+    let ranges = range_words(&job.slots);
+    words.extend(ranges.iter().map(String::as_str));
+    command(out, words);
 }

@@ -12,9 +12,13 @@ mod replicas;
 mod requests;
 mod target;
 
+pub(super) use export::Exports;
+pub(super) use import::Imports;
 pub(crate) use import::on_slot_source_closed;
-pub(crate) use jobs::{TICK, hide_arriving_keys};
+pub(super) use jobs::{TICK, hide_arriving_keys};
+pub(super) use requests::SlotRequests;
 
+use super::Node;
 use crate::outbound::ConnectionEvent;
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
@@ -23,34 +27,17 @@ use dovetail_cluster::{ClusterView, SlotSet};
 use dovetail_connections::HeldSlots;
 use dovetail_seam::machine::ConnectTicket;
 use dovetail_slots::{Operation, SlotEvent, Stage};
-use export::Exports;
-use import::Imports;
 use jobs::fail_move;
 use replicas::announce_end;
-use requests::SlotRequests;
 use target::on_target_event;
 
-/// The moves that are in progress.
-#[derive(Debug, Default)]
-pub(super) struct Moves {
-    exports: Exports,
-    pub(super) imports: Imports,
-    requests: SlotRequests,
-    next_tick: Micros,
-}
-
-impl Moves {
+impl Node {
     fn has_no_move(&self) -> bool {
         self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
     }
 
-    /// Makes the next check of all moves of slots due at once. Call it after an event that they may be waiting for.
-    pub(super) const fn look_now(&mut self) {
-        self.next_tick = AT_ONCE;
-    }
-
     /// Handles an event of the connection to a target, or to an owner that is asked for its slots.
-    pub(super) fn on_event(
+    pub(crate) fn on_event(
         &mut self,
         world: &mut World,
         ticket: ConnectTicket,
@@ -63,16 +50,26 @@ impl Moves {
     }
 
     /// Keeps the bytes that a source has sent. They are executed at the end of the turn.
-    pub(super) fn on_source_bytes(&mut self, world: &mut World, conn: ConnId, bytes: &[u8]) {
+    pub(crate) fn on_slot_source_received(
+        &mut self,
+        world: &mut World,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
         if world.migrations.has_news {
             self.begin_and_end_moves(world);
         }
         self.imports.add_input(world.now, conn, bytes);
     }
 
-    /// Begins new moves and cleans up after finished ones. The resulting changes of the dataset reach the log and
-    /// the replicas in this turn.
-    pub(super) fn prepare_slot_moves(&mut self, world: &mut World) {
+    /// Tells the replicas about all moves again, because a replica begins to follow this node.
+    pub(crate) fn announce_moves_again(&mut self, world: &mut World) {
+        self.imports.announce_again(world);
+    }
+
+    /// Begins new moves, cleans up after finished ones, and stores the keys that have arrived. The resulting changes
+    /// of the dataset reach the log and the replicas in this turn.
+    pub(crate) fn prepare_moves(&mut self, world: &mut World) {
         if world.is_loading() {
             return;
         }
@@ -87,13 +84,11 @@ impl Moves {
         {
             self.imports.announce_again(world);
         }
-        if !self.imports.all.is_empty() {
-            self.imports.execute_streams(world);
-        }
+        self.imports.execute_streams(world);
     }
 
     /// Continues all moves. Call it after the last change of this turn has reached the log and the replicas.
-    pub(super) fn continue_slot_moves(&mut self, world: &mut World) {
+    pub(crate) fn continue_moves(&mut self, world: &mut World) {
         if self.has_no_move() || world.is_loading() {
             return;
         }
@@ -116,8 +111,8 @@ impl Moves {
         }
     }
 
-    /// When [`Self::prepare_slot_moves`] must run next, if no event comes before.
-    pub(super) fn next_slot_move(&self, world: &World) -> Micros {
+    /// When [`Self::prepare_moves`] must run next, if no event comes before.
+    pub(crate) fn next_move(&self, world: &World) -> Micros {
         if world.is_loading() {
             return NEVER;
         }
@@ -127,11 +122,9 @@ impl Moves {
         if self.has_no_move() {
             return NEVER;
         }
-        let next_slice = self
-            .exports
-            .next_export_slice(world)
-            .min(self.imports.next_import_slice(world));
-        next_slice.min(self.next_tick)
+        let exports = self.exports.next_export_slice(world);
+        let imports = self.imports.next_import_slice(world);
+        exports.min(imports).min(self.next_tick)
     }
 
     /// Begins the jobs that commands have added, and cleans up after those that have ended.
@@ -175,9 +168,7 @@ impl Moves {
             // Tell the replicas of the end, whether success or failure: this node may have told them that the move
             // had begun.
             if slots.iter().all(is_mine) {
-                world
-                    .migrations
-                    .end(name, Stage::Succeeded, "", world.now.unix_ms());
+                (world.migrations).end(name, Stage::Succeeded, "", world.now.unix_ms());
                 announce_end(world, name, Stage::Succeeded, "");
             } else {
                 let why = "the primary of this node has failed";
@@ -208,7 +199,6 @@ impl Moves {
         let flushed = world.migrations.flushes.front().copied();
         held.slots.extend(flushed);
         let held = Some(held).filter(|held| !held.slots.is_empty());
-
         world.clients.hold_slots(held);
     }
 }
@@ -227,10 +217,7 @@ pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
     }
     let lost: Vec<u16> = hidden().filter(|slot| bus.has_other_owner(*slot)).collect();
     let decided = adopted.without(&waiting);
-    world
-        .migrations
-        .slots
-        .apply(SlotEvent::Owned, decided.iter());
+    (world.migrations.slots).apply(SlotEvent::Owned, decided.iter());
     world.migrations.slots.apply(SlotEvent::Lost, lost);
     world.migrations.has_news = true;
     hide_arriving_keys(world);
@@ -240,11 +227,7 @@ pub(super) fn show_adopted_slots(world: &mut World, view: &ClusterView) {
 /// or the source was replaced by its replica. Waiting for the connection to close could take long after a power
 /// loss.
 pub(super) fn fail_overtaken_imports(world: &mut World, view: &ClusterView) {
-    let is_replica = |id| {
-        view.nodes
-            .iter()
-            .any(|it| it.id == id && it.primary.is_some())
-    };
+    let is_replica = |id| (view.nodes.iter()).any(|it| it.id == id && it.primary.is_some());
     let arriving = world.migrations.running().filter(|job| job.conn.is_some());
     let overtaken = arriving.filter_map(|job| {
         if job.slots.iter().any(|slot| view.is_mine(slot)) {

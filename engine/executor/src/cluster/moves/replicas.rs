@@ -9,13 +9,13 @@ use super::jobs::{write_establish, write_sync};
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_cluster::{NodeId, OpenSlot};
-use dovetail_replication::{Replica, Stage as SyncStage};
+use dovetail_replication::Replica;
 use dovetail_slots::Stage;
 
 impl Imports {
     /// Announces all moves again for replicas that begin to follow this node: they have missed or forgotten earlier
     /// announcements.
-    pub(crate) fn announce_again(&self, world: &mut World) {
+    pub(super) fn announce_again(&self, world: &mut World) {
         if (world.replication.replicas.servers()).all(|it| it.reads_element_deadlines) {
             announce_former_moves(world);
         } else {
@@ -23,16 +23,13 @@ impl Imports {
         }
         // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
         // repeated announcement.
-        let gets_snapshot = |row: &Replica| {
-            let is_sent = matches!(row.stage, SyncStage::ReceivingSnapshot(_));
-            is_sent || matches!(row.stage, SyncStage::WaitingForFile(_))
-        };
-        let may_hear = |row: &Replica| row.reads_element_deadlines || gets_snapshot(row);
+        let may_hear =
+            |row: &Replica| row.reads_element_deadlines || row.stage.save_number().is_some();
         if !world.replication.replicas.servers().all(may_hear) {
             return;
         }
         for import in &self.all {
-            announce_import(world, import.name());
+            announce_import(world, import.name);
         }
     }
 }

@@ -4,7 +4,10 @@
 //! to this node, and the job goes on as if a client had asked there.
 
 use super::jobs::{fail_move, range_words};
-use crate::outbound::{ConnectionEvent, Purpose, address_of_node, write_login};
+use crate::outbound::{
+    ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, open_connection,
+    server_login, write_login,
+};
 use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::Micros;
@@ -29,7 +32,7 @@ pub(super) struct SlotRequest {
 
 /// The requests for hash slots that this node has made to their owners, and that are still open.
 #[derive(Debug, Default)]
-pub(super) struct SlotRequests {
+pub(crate) struct SlotRequests {
     pub(super) all: Vec<SlotRequest>,
 }
 
@@ -44,12 +47,9 @@ impl SlotRequests {
         let Some(to) = address_of_node(world, source) else {
             return fail_move(world, name, "the address of the source is unknown");
         };
-        let ticket = world
-            .outbound
-            .open(Purpose::SlotMove, to, &mut world.out.actions);
         self.all.push(SlotRequest {
             name,
-            ticket,
+            ticket: open_connection(world, Purpose::SlotMove, to),
             reader: ValueReader::new(REPLY_BYTES_MAX),
             began_at: world.now.monotonic,
         });
@@ -60,9 +60,7 @@ impl SlotRequests {
         self.all.retain(|request| {
             let is_open = world.migrations.find_running(request.name).is_some();
             if !is_open {
-                world
-                    .outbound
-                    .close(request.ticket, Close::Now, &mut world.out.actions);
+                close_connection(world, request.ticket, Close::Now);
             }
             is_open
         });
@@ -70,10 +68,10 @@ impl SlotRequests {
 
     /// Fails the requests that take too long.
     pub(super) fn check_requests(&mut self, world: &mut World) {
-        let late = self.all.iter();
-        let late = late.filter(|it| world.now.monotonic.minus(it.began_at) > ANSWER_TIME_MAX);
-        for name in late.map(|it| it.name).collect::<Vec<_>>() {
-            fail_move(world, name, "the source has not begun to send them");
+        for request in &self.all {
+            if world.now.monotonic.minus(request.began_at) > ANSWER_TIME_MAX {
+                fail_move(world, request.name, "the source has not begun to send them");
+            }
         }
     }
 
@@ -93,7 +91,7 @@ impl SlotRequests {
             ConnectionEvent::Open => send_slot_request(world, name, ticket),
             ConnectionEvent::Drained => {}
             ConnectionEvent::Ended(error) => {
-                let why = error.map_or_else(String::new, |error| format!(": {error}"));
+                let why = cause_text(error);
                 fail_move(world, name, &format!("the source cannot be asked{why}"));
             }
             ConnectionEvent::Received(bytes) => {
@@ -118,7 +116,7 @@ fn send_slot_request(world: &mut World, name: NodeId, ticket: ConnectTicket) {
     let Some(output) = world.outbound.output(ticket) else {
         return;
     };
-    write_login(output.tail(), &world.config);
+    write_login(output.tail(), &server_login(&world.config));
     let mut words: Vec<&[u8]> = vec![b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE"];
     words.extend(ranges.iter().map(String::as_bytes));
     words.extend([b"NODE".as_slice(), &target]);

@@ -2,7 +2,7 @@
 
 use super::export::{Export, Settling};
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
-use crate::outbound::{ConnectionEvent, write_login};
+use crate::outbound::{ConnectionEvent, cause_text, server_login, write_login};
 use crate::world::World;
 use dovetail_resp::Value;
 use dovetail_slots::Stage;
@@ -17,13 +17,12 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
         // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
         // its next heartbeat.
         ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
-            let target = export.target;
             if let Some(bus) = world.cluster.as_deref_mut() {
-                bus.ask(target);
+                bus.ask(export.target);
             }
         }
         ConnectionEvent::Ended(error) => {
-            let why = error.map_or_else(String::new, |error| format!(": {error}"));
+            let why = cause_text(error);
             fail_move(world, name, &format!("the connection was lost{why}"));
         }
         ConnectionEvent::Received(bytes) => {
@@ -33,11 +32,8 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
                     Ok(Some(value)) => on_target_value(world, export, value),
                     Ok(None) => return,
                     Err(_) => {
-                        return fail_move(
-                            world,
-                            name,
-                            "the target has sent something that is no reply",
-                        );
+                        let why = "the target has sent something that is no reply";
+                        return fail_move(world, name, why);
                     }
                 }
             }
@@ -48,7 +44,8 @@ pub(super) fn on_target_event(world: &mut World, export: &mut Export, event: Con
 /// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the move.
 fn greet_target(world: &World, export: &mut Export) {
     if let Some(job) = world.migrations.find(export.name) {
-        export.missing_replies += 1 + usize::from(write_login(&mut export.queue, &world.config));
+        let has_login = write_login(&mut export.queue, &server_login(&world.config));
+        export.missing_replies += 1 + usize::from(has_login);
         write_establish(&mut export.queue, job);
     }
 }

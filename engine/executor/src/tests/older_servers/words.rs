@@ -3,7 +3,7 @@
 use crate::tests::FAMILIES;
 use dovetail_aof::write;
 use dovetail_context::CommandTable;
-use dovetail_context::docs::syntax::{self, Argument, Kind, Times};
+use dovetail_context::docs::syntax::{self, Argument, Kind};
 use std::collections::BTreeMap;
 
 /// The words of a recorded command.
@@ -131,12 +131,13 @@ fn after(argument: &Argument, words: &[String], at: usize) -> Vec<usize> {
         }
     };
     let mut ends: Vec<usize> = behind_token(at).into_iter().flat_map(once).collect();
-    if argument.times != Times::Once {
+    if argument.repeats {
         let mut at = 0;
         while let Some(end) = ends.get(at).copied() {
-            let next = match argument.times {
-                Times::ManyWithToken => behind_token(end),
-                _ => Some(end),
+            let next = if argument.repeats_token {
+                behind_token(end)
+            } else {
+                Some(end)
             };
             for next in next.into_iter().flat_map(once) {
                 if !ends.contains(&next) {

@@ -46,20 +46,14 @@ impl Figure {
         size_of::<Self>() + self.rings().iter().map(Ring::bytes).sum::<usize>()
     }
 
-    /// Whether this figure lies so to the `given` one.
+    /// Whether this figure has `relation` to the `given` one.
     #[inline]
     pub(super) fn lies(&self, relation: Relation, given: &Self, steps: &mut Steps) -> bool {
         if !self.bounds.meets(&given.bounds) {
             return relation == Relation::Disjoint;
         }
-        let edges = |figure: &Self| {
-            figure
-                .rings()
-                .iter()
-                .map(|ring| ring.edges.len() as u64)
-                .sum()
-        };
-        let (own, other): (u64, u64) = (edges(self), edges(given));
+        let count = |rings: &[Ring]| rings.iter().map(|it| it.edges.len() as u64).sum::<u64>();
+        let (own, other) = (count(self.rings()), count(given.rings()));
         steps.spend(10 + (own + other) * (1 + own.min(other).min(30)) + own * other / 32);
         match relation {
             Relation::Within => given.contains(self),
@@ -69,7 +63,7 @@ impl Figure {
         }
     }
 
-    /// As in the real engine, a point is in no other point, and not in a polygon on whose border it lies.
+    /// As in Redis, a point contains no other point, and a polygon does not contain a point on its border.
     fn contains(&self, inner: &Self) -> bool {
         match (&self.form, &inner.form) {
             (Form::Point(_), _) => false,

@@ -1,4 +1,5 @@
-//! The member for points and polygons. A search compares the box around each figure, and then the few figures that are left.
+//! The member for points and polygons. A search compares the box around each figure, and then the few figures that are
+//! left.
 
 mod figure;
 mod ring;
@@ -19,17 +20,15 @@ use ring::Surface;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The member.
 pub(crate) static SHAPES: IndexType = IndexType {
     name: "shapes",
     kind: Kind::Shape,
     is_exact: true,
     open: |settings| {
         Box::new(Shapes {
-            surface: if settings.is_spherical {
-                Surface::Sphere
-            } else {
-                Surface::Plane
+            surface: match settings.is_spherical {
+                true => Surface::Sphere,
+                false => Surface::Plane,
             },
             figures: Blocks::default(),
             docs: DocSet::new(),
@@ -98,7 +97,7 @@ impl FieldIndex for Shapes {
         }
     }
 
-    /// A search looks at all figures, so any other condition should come first.
+    /// A search looks at all figures. So the estimate is their number, and a query asks other conditions first.
     fn estimate(&self, condition: &Condition) -> u64 {
         match condition {
             Condition::Shape(..) => self.records as u64,
@@ -121,10 +120,8 @@ impl FieldIndex for Shapes {
             if !may_go_on {
                 return pause(from, doc);
             }
-            if self
-                .figures_of(doc)
-                .any(|figure| figure.lies(relation, &given, steps))
-            {
+            let mut figures = self.figures_of(doc);
+            if figures.any(|figure| figure.lies(relation, &given, steps)) {
                 found.insert(doc);
             }
             may_go_on = steps.spend(2);
@@ -155,14 +152,11 @@ impl FieldIndex for Shapes {
     }
 
     fn check(&self) {
-        let all = || self.figures.iter().map(|(_, figures)| figures);
-        assert_eq!(
-            all().map(|figures| figures.len()).sum::<usize>(),
-            self.records
-        );
-        assert_eq!(
-            all().map(|figures| bytes_of(figures)).sum::<usize>(),
-            self.bytes
-        );
+        let (mut records, mut bytes) = (0, 0);
+        for (_, figures) in self.figures.iter() {
+            records += figures.len();
+            bytes += bytes_of(figures);
+        }
+        assert_eq!((records, bytes), (self.records, self.bytes));
     }
 }

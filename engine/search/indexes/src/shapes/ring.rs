@@ -1,12 +1,12 @@
 //! Edges and closed lines of edges, in a plane or on the earth.
 //!
-//! On the earth an edge is the shorter arc of a great circle, and `y` is the tangent of the latitude. Then the formulas are
-//! those of the plane, with the sine of each difference of `x` in place of the difference.
+//! On the earth an edge is the shorter arc of a great circle, and `y` is the tangent of the latitude. Then the formulas
+//! are those of the plane, with the sine of each difference of `x` in place of the difference.
 
 use dovetail_seam::index::Point;
 use std::cmp::Ordering;
 
-/// So many edges share a box.
+/// How many edges share a bounding box.
 const GROUP: usize = 32;
 /// The relative error of rounding up to which a point counts as being on a line.
 const TOLERANCE: f64 = 4.0 * f64::EPSILON;
@@ -126,18 +126,15 @@ impl Edge {
 
     /// `Greater` if `point` is to the left of the line through the edge, `Equal` if it is on it.
     fn side(&self, point: Point) -> Ordering {
-        let Self {
-            from, to, surface, ..
-        } = *self;
+        let (from, to, surface) = (self.from, self.to, self.surface);
         let terms = [
             point.y * surface.span(from.x, to.x),
             from.y * surface.span(to.x, point.x),
             to.y * surface.span(point.x, from.x),
         ];
-        let per_x = if surface == Surface::Plane {
-            1.0
-        } else {
-            1.0_f64.to_radians()
+        let per_x = match surface {
+            Surface::Plane => 1.0,
+            Surface::Sphere => 1.0_f64.to_radians(),
         };
         let rounding_of_x = from.x.abs().max(to.x.abs()) * per_x * (from.y.abs() + to.y.abs());
         let size = terms.iter().map(|term| term.abs()).sum::<f64>() + rounding_of_x;
@@ -166,10 +163,8 @@ impl Edge {
     /// Whether the edge crosses the line from `point` to the north. Of two edges that meet on it, the eastern one does.
     fn passes_above(&self, point: Point) -> bool {
         let is_above = point.y < self.bounds.low.y;
-        match self
-            .ends_east_of(point)
-            .map(|ends| ends.map(|east| east > 0.0))
-        {
+        let ends = self.ends_east_of(point);
+        match ends.map(|ends| ends.map(|east| east > 0.0)) {
             Some([false, true]) => is_above || self.side(point).is_lt(),
             Some([true, false]) => is_above || self.side(point).is_gt(),
             _ => false,
@@ -178,7 +173,7 @@ impl Edge {
 
     /// Whether the two edges cross at a point that is no end of them.
     pub(super) fn crosses(&self, other: &Self) -> bool {
-        // The opposite sides would mean that their great circles meet on the other side of the earth.
+        // With the other combination of sides, the great circles of the edges would meet on the far side of the earth.
         let side = self.side(other.from);
         side.is_ne()
             && self.side(other.to) == side.reverse()
@@ -210,17 +205,13 @@ impl Ring {
     /// The ring through `points`, of which the last is the first; `None` if there is no edge.
     pub(super) fn new(points: &[Point], surface: Surface) -> Option<Self> {
         let points: Vec<Point> = points.iter().map(|&point| surface.project(point)).collect();
-        let edges = points
-            .windows(2)
-            .map(|ends| Edge::new(ends[0], ends[1], surface));
-        let edges: Box<[Edge]> = edges.collect();
+        let edge = |ends: &[Point]| Edge::new(ends[0], ends[1], surface);
+        let edges: Box<[Edge]> = points.windows(2).map(edge).collect();
         let around = |edges: &[Edge]| edges.iter().map(|edge| edge.bounds).reduce(Bounds::join);
         let groups: Box<[Bounds]> = edges.chunks(GROUP).filter_map(around).collect();
         let mut bounds = groups.iter().copied().reduce(Bounds::join)?;
-        let turn: f64 = edges
-            .iter()
-            .map(|edge| surface.wrap(edge.to.x - edge.from.x))
-            .sum();
+        let eastwards = |edge: &Edge| surface.wrap(edge.to.x - edge.from.x);
+        let turn: f64 = edges.iter().map(eastwards).sum();
         let has_pole = surface == Surface::Sphere && turn.abs() > 180.0;
         let has_north_pole = has_pole && bounds.low.y + bounds.high.y >= 0.0;
         if has_north_pole {

@@ -51,11 +51,8 @@ impl<'w> Reader<'w> {
     fn token(&mut self) -> &'w [u8] {
         let rest = self.rest.trim_ascii_start();
         let ends = |byte: &u8| byte.is_ascii_whitespace() || b"(),".contains(byte);
-        let (token, rest) = rest.split_at(
-            rest.iter()
-                .position(ends)
-                .map_or(rest.len(), |at| at.max(1)),
-        );
+        let len = rest.iter().position(ends);
+        let (token, rest) = rest.split_at(len.map_or(rest.len(), |at| at.max(1)));
         self.rest = rest;
         token
     }
@@ -88,10 +85,8 @@ impl<'w> Reader<'w> {
         const NO_NUMBER: &str =
             "bad lexical cast: source type value could not be interpreted as target";
         let token = self.token();
-        match str::from_utf8(token)
-            .ok()
-            .and_then(|text| text.parse::<f64>().ok())
-        {
+        let text = str::from_utf8(token).ok();
+        match text.and_then(|text| text.parse::<f64>().ok()) {
             Some(number) if number.is_finite() => Ok(number),
             Some(_) => Err(invalid("point(s) with invalid coordinate(s)")),
             None => Err(self.error(NO_NUMBER, token)),
@@ -149,10 +144,8 @@ fn validate(rings: &[Vec<Point>]) -> Result<(), String> {
 
 fn fault(rings: &[Vec<Point>], surface: Surface) -> Option<&'static str> {
     const CROSSING: &str = "invalid self-intersections";
-    let rings: Vec<Ring> = rings
-        .iter()
-        .filter_map(|ring| Ring::new(ring, surface))
-        .collect();
+    let rings = rings.iter().filter_map(|ring| Ring::new(ring, surface));
+    let rings: Vec<Ring> = rings.collect();
     for ring in &rings {
         let count = ring.edges.len();
         for (at, edge) in ring.edges.iter().enumerate() {

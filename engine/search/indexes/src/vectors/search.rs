@@ -7,7 +7,6 @@
 use super::graph::{Node, Trail};
 use super::store::Store;
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
-use std::cmp::Ordering;
 use std::collections::BinaryHeap;
 
 /// How many documents before its comparison the vector of a document is loaded into the processor's cache.
@@ -66,8 +65,8 @@ impl Search {
         let Question { store, among, .. } = question;
         let (graph, docs) = (store.graph()?, store.docs().len());
         let allowed = among.map_or(docs, |it| it.len().min(docs));
-        // A walk compares about this many vectors, each at twice the cost of a scan. It compares more in the same measure
-        // as fewer are allowed.
+        // A walk compares about `compared` vectors, times `docs / allowed` if only some documents are allowed. Each
+        // comparison costs twice as much as in a scan, which compares `allowed` vectors.
         let compared = (ef as u64).saturating_mul(graph.capacity(0) as u64);
         if allowed * allowed <= compared.saturating_mul(2 * docs) {
             return None;
@@ -151,30 +150,15 @@ impl Search {
     }
 }
 
-/// A document with its distance. Nearer ones sort first; of equally near ones, the lower number.
-#[derive(Clone, Copy)]
-struct Ranked(DocId, f64);
+/// The [`sortable`] bits of a distance, and its document. Nearer ones sort first; of equally near ones, the lower
+/// number.
+type Ranked = (i64, DocId);
 
-impl Ord for Ranked {
-    #[inline]
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.1.total_cmp(&other.1).then(self.0.cmp(&other.0))
-    }
+/// Changes the bits of a double so that they sort as in [`f64::total_cmp`]. A second call changes them back.
+#[inline]
+const fn sortable(bits: i64) -> i64 {
+    bits ^ ((bits >> 63) & i64::MAX)
 }
-
-impl PartialOrd for Ranked {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl PartialEq for Ranked {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
-    }
-}
-
-impl Eq for Ranked {}
 
 /// A search for the nearest documents.
 pub(super) struct Ranking {
@@ -201,7 +185,7 @@ impl Ranking {
         let best = &mut self.best;
         while let Some(search) = &mut self.search {
             let progress = search.advance(question, steps, |doc, distance| {
-                let ranked = Ranked(doc, distance);
+                let ranked = (sortable(distance.to_bits().cast_signed()), doc);
                 if best.len() < count {
                     best.push(ranked);
                 } else if let Some(mut farthest) = best.peek_mut().filter(|it| ranked < **it) {
@@ -217,8 +201,8 @@ impl Ranking {
                 Search::default()
             });
         }
-        while let Some(Ranked(doc, distance)) = best.pop() {
-            found.push((doc, distance));
+        while let Some((bits, doc)) = best.pop() {
+            found.push((doc, f64::from_bits(sortable(bits).cast_unsigned())));
             if !steps.spend(10) {
                 return Progress::More;
             }

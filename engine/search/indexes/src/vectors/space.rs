@@ -1,7 +1,7 @@
 //! The types of components, and the distances between vectors of them.
 //!
-//! Shape: a vector is stored as the client has sent it. Only for the cosine, one of floats is first divided by its length
-//! and rounded to its type again. Redis does that too, so the distances have the same rounding errors.
+//! Shape: a vector is stored as the client has sent it. Only for the cosine, one of floats is first divided by its
+//! length and rounded to its type again. Redis does that too, so the distances have the same rounding errors.
 //! Invariant: sums are taken in a fixed order, so every machine finds the same distances and builds the same graph.
 
 use super::graph::Measure;
@@ -98,7 +98,7 @@ pub(super) struct Space {
 }
 
 impl Space {
-    /// The space of vectors with so many bytes.
+    /// The space of vectors that have `bytes` bytes each.
     pub(super) const fn new(component: Component, metric: Metric, bytes: usize) -> Self {
         let (formula, is_unit) = match (metric, component) {
             (Metric::L2, _) => (Formula::Squares, false),
@@ -114,9 +114,9 @@ impl Space {
         }
     }
 
-    /// The space in which a graph chooses its links. That needs a true distance: by the inner product, all vectors would be
-    /// nearest to the few longest ones, which have no room for so many links. The inversion brings the long vectors close
-    /// to each other, so that a walk can pass between them. For vectors of length 1 it changes nothing.
+    /// The space in which a graph chooses its links. That needs a true distance: by the inner product, all vectors
+    /// would be nearest to the few longest ones, which have no room for so many links. The inversion brings the long
+    /// vectors close to each other, so that a walk can pass between them. For vectors of length 1 it changes nothing.
     pub(super) fn for_links(self) -> Self {
         let formula = match self.formula {
             Formula::Product if self.is_unit => Formula::Squares,
@@ -257,7 +257,8 @@ impl Measure for Space {
         one == other
     }
 
-    /// A vector without distances is far from all but its copies. These then link to each other, and leave the rest alone.
+    /// A vector whose distances are NaN counts as far from all vectors but its copies. So the copies link only to each
+    /// other.
     #[inline]
     #[expect(clippy::cast_possible_truncation, reason = "a walk needs few digits")]
     fn distance(self, one: &[u8], other: &[u8]) -> f32 {

@@ -100,9 +100,8 @@ impl Store {
     #[inline]
     fn slots(&self, doc: DocId) -> impl Iterator<Item = Slot> {
         let further = self.further.range((doc, 1)..=(doc, u32::MAX));
-        self.first_slot(doc)
-            .into_iter()
-            .chain(further.map(|it| *it.1))
+        let further = further.map(|it| *it.1);
+        self.first_slot(doc).into_iter().chain(further)
     }
 
     #[inline]
@@ -126,8 +125,8 @@ impl Store {
         }
     }
 
-    /// The distance from `query` to the nearest vector of a document, and the number of its vectors. A NaN has no sign, so
-    /// that it sorts last.
+    /// The distance from `query` to the nearest vector of a document, and the number of its vectors. A NaN has no sign,
+    /// so that it sorts last.
     #[inline]
     pub(super) fn distance(&self, doc: DocId, query: &[u8]) -> Option<(f64, u64)> {
         let to = |vector| self.space.between(query, vector);
@@ -137,14 +136,10 @@ impl Store {
                 (nearest, count) = (nearest.min(to(vector)), count + 1);
             }
         }
-        Some((
-            if nearest.is_nan() {
-                nearest.abs()
-            } else {
-                nearest
-            },
-            count,
-        ))
+        if nearest.is_nan() {
+            nearest = nearest.abs();
+        }
+        Some((nearest, count))
     }
 
     /// Replaces the slot of `owner`, and returns the old one.

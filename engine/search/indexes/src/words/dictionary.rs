@@ -109,13 +109,8 @@ impl Dictionary {
         let unused = u32::try_from(self.len()).expect("no memory holds 2^32 words");
         let id = self.free.min().unwrap_or(unused);
         self.free.remove(id);
-        self.order.insert(
-            self.position(text),
-            Entry {
-                key: head(text),
-                id,
-            },
-        );
+        let key = head(text);
+        self.order.insert(self.position(text), Entry { key, id });
         let hash = |text: &[u8]| self.hasher.hash_one(text);
         self.ids.insert(hash(text), text, &id.to_le_bytes(), &hash);
         self.terms.slot(id).text = text.into();
@@ -150,15 +145,13 @@ impl Dictionary {
                 return Progress::More;
             }
         }
-        match self.order.drain(steps) {
-            Progress::Done => self
-                .terms
-                .drain(steps, |term| 8 + term.postings.len() / 256),
-            Progress::More => Progress::More,
+        if self.order.drain(steps) == Progress::More {
+            return Progress::More;
         }
+        self.terms.drain(steps, |it| 8 + it.postings.len() / 256)
     }
 
-    /// Asserts that it is consistent, and that the words have so many documents in all.
+    /// Asserts that the dictionary is consistent, and that it has `pairs` pairs of a word and a document.
     pub(super) fn check(&self, pairs: u64) {
         self.order.check(|entry| &self.term(entry.id).text);
         assert_eq!(self.ids.len(), self.len());

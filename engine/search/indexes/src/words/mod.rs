@@ -253,11 +253,8 @@ impl FieldIndex for Words {
     fn check(&self) {
         let (mut pairs, mut bytes) = (0, 0);
         for (doc, record) in self.records.iter() {
-            assert!(
-                record
-                    .words()
-                    .all(|word| self.dictionary.postings(word).contains(doc))
-            );
+            let has_doc = |word| self.dictionary.postings(word).contains(doc);
+            assert!(record.words().all(has_doc));
             pairs += record.len();
             bytes += heap_bytes(record.bytes());
         }

@@ -120,7 +120,8 @@ fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
 fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w> {
     const FAR: usize = usize::MAX / 2;
     let distance = usize::from(distance).min(MAX_DISTANCE);
-    // After `read` characters of the word, cell `at` has their distance to the first `read + at - distance` of the pattern.
+    // After `read` characters of the word, cell `at` has their distance to the first `read + at - distance` of the
+    // pattern.
     let length = |read: usize, at: usize| {
         let length = (read + at).checked_sub(distance);
         length.filter(|&length| length <= pattern.len() && at <= 2 * distance)

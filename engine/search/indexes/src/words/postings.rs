@@ -5,7 +5,7 @@ use dovetail_seam::index::{DocId, DocSet, Steps};
 
 /// The most documents in a list.
 const LISTED: usize = 1024;
-/// So many documents of a compressed set are copied in a step.
+/// How many documents of a compressed set are copied in one step.
 const COPIED: u64 = 8;
 
 /// A set of documents. Only `None` is empty.

@@ -5,7 +5,8 @@
 
 use super::super::common::{self, SINCE};
 use super::super::define;
-use super::exchange::{BAD_ANSWER, Pause, Turn, aside, reachable};
+use super::super::turns::{Stop, Turn};
+use super::exchange::{BAD_ANSWER, aside, reachable};
 use super::lookup::Lookup;
 use super::part::{INTERNAL, refuse_all_but_nodes};
 use crate::catalog::SharedIndex;
@@ -15,7 +16,7 @@ use dovetail_context::rows::GROW;
 use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf, Value, ValueReader};
 
-/// The rows of the commands. They are two because only the first is refused when memory is short.
+/// The rows of the commands. There are two, because only a change that adds something is refused when memory is full.
 pub(in super::super) const SPECS: &[Spec] =
     &[row("ft._shardadd", GROW), row("ft._sharddel", Flags::WRITE)];
 
@@ -47,7 +48,7 @@ fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     outcome
 }
 
-/// The one of [`SPECS`] that carries `command`.
+/// The name of the internal command with which `command` is sent to other shards.
 fn carrier(ctx: &Ctx<'_>, command: CommandId) -> &'static str {
     let grows = ctx.commands.row(command).flags.intersects(Flags::DENYOOM);
     SPECS[usize::from(!grows)].name
@@ -60,19 +61,17 @@ pub(in super::super) fn change(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None if super::is_spread(ctx) => Change::begin(ctx, args)?,
         None => return define::apply(ctx, args),
     };
-    if let Turn::Pause(pause) = change.advance(ctx, args)? {
-        pause.keep(ctx, change);
-    }
-    Ok(())
+    let turn = change.advance(ctx, args);
+    turn.or_else(|stop| stop.outcome(ctx, change))
 }
 
 /// A change that has begun.
 struct Change {
-    /// For the names in the command, the last first.
+    /// One for each index or alias that the command names. They run from the last to the first.
     lookups: Vec<Lookup>,
-    /// What the first name stands for on any shard.
+    /// The index that the first name stands for, on any shard.
     index: Option<SharedIndex>,
-    /// The answer of this node, once the others are asked.
+    /// This node's own reply to the command, kept while it waits for the other shards. `None` until they are asked.
     own: Option<Value>,
 }
 
@@ -98,21 +97,19 @@ impl Change {
         })
     }
 
-    fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<Turn<()>, CmdError> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>, args: &Args<'_>) -> Turn {
         if let Some(own) = self.own.take() {
-            return conclude(ctx, own).map(Turn::Done);
+            return Ok(conclude(ctx, own)?);
         }
         while let Some(lookup) = self.lookups.last_mut() {
-            match lookup.advance(ctx)? {
-                Turn::Pause(pause) => return Ok(Turn::Pause(pause)),
-                Turn::Done(index) => self.index = index,
-            }
+            self.index = lookup.advance(ctx)?;
             self.lookups.pop();
         }
         let others = reachable(ctx)?.into_iter().filter(|it| !it.is_myself);
         let (mut reply, changes) = (ReplyBuf::new(), ctx.keyspace.change_count());
         let own = match aside(ctx, &mut reply, |ctx| define::apply(ctx, args)) {
-            Ok(()) if reply.is_empty() => return Ok(Turn::Pause(Pause::UsedUp)),
+            // `apply` has asked for the next slice already.
+            Ok(()) if reply.is_empty() => return Err(Stop::Waits),
             Ok(()) => {
                 let mut reader = ValueReader::new(usize::MAX);
                 reader.push(&reply.to_vec());
@@ -122,7 +119,7 @@ impl Change {
         };
         let has_changed = ctx.keyspace.change_count() != changes;
         if !has_changed && !self.may_be_repeated(ctx) {
-            return write(ctx, own).map(Turn::Done);
+            return Ok(write(ctx, own)?);
         }
         self.own = Some(own);
         let head = [carrier(ctx, ctx.command), ctx.command_name()].map(str::as_bytes);
@@ -130,11 +127,12 @@ impl Change {
         let words: Vec<_> = words.map(Vec::from).collect();
         let requests = others.map(|it| (it.id, words.clone())).collect();
         shards::ask(ctx, requests, Micros(0));
-        Ok(Turn::Pause(Pause::Waits))
+        Err(Stop::Waits)
     }
 
-    /// Whether a command that has changed nothing here may be repeated for shards that have missed it. What the other
-    /// commands add was copied. The user's rights may not have been checked yet.
+    /// Whether to send a command to the other shards although it has changed nothing here, because they may have missed
+    /// it earlier. Commands that add an index or an alias need not be sent: the lookup has copied these. The command
+    /// may have ended here before it checked the user's rights, so they are checked now.
     fn may_be_repeated(&self, ctx: &Ctx<'_>) -> bool {
         let is = |kind| ctx.command_name().contains(kind);
         let may_use = |index: &SharedIndex| {
@@ -146,7 +144,8 @@ impl Change {
     }
 }
 
-/// Replies when all shards have answered. The change is made if one has made it, and the others had it before.
+/// Replies when all shards have answered. The command succeeds if one shard has made the change, and each other one has
+/// made it too or had it before. `best` begins as the answer of this node.
 fn conclude(ctx: &mut Ctx<'_>, mut best: Value) -> Outcome {
     let own = best.clone();
     for (id, answer) in shards::take_answers(ctx) {

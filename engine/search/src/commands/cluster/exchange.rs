@@ -1,18 +1,18 @@
 //! Gets one answer from each shard, so that the answers cover each slot once.
 
-use super::part::{self, Kept, Step};
+use super::super::turns::{Kept, Stop, Turn};
+use super::part;
 use dovetail_base::Micros;
 use dovetail_context::module::shards::{self, NodeId, Shard};
 use dovetail_context::{CmdError, Ctx, module};
 use dovetail_resp::{OwnedArgs, Protocol, ReplyBuf, Value, ValueReader};
-use std::any::Any;
 use std::io::IoSlice;
 use std::mem::{replace, swap};
 
-/// While slots change their owner, the shards are asked again for so long, with this time in between.
+/// While slots change their owner, the shards are asked again every `RETRY`, for at most `PATIENCE`.
 const PATIENCE: Micros = Micros::from_secs(10);
 const RETRY: Micros = Micros::from_millis(50);
-/// So many bytes of the own answer are parsed in one turn.
+/// How many bytes of this node's own answer are parsed in one turn.
 const PARSED_BYTES: usize = 32 << 10;
 
 /// The error for an answer that has another form than expected.
@@ -22,30 +22,7 @@ pub(in super::super) const BAD_ANSWER: CmdError =
 /// What each shard has answered, in the order of their ids.
 pub(in super::super) type Answers = Vec<(NodeId, Value)>;
 
-/// How a turn of the coordinator has ended.
-pub(in super::super) enum Turn<T = Answers> {
-    Pause(Pause),
-    Done(T),
-}
-
-/// Why a request has no reply yet.
-pub(in super::super) enum Pause {
-    UsedUp,
-    /// For cold values, or for other nodes.
-    Waits,
-}
-
-impl Pause {
-    /// Lets the request run again with `progress`. The handler must return `Ok` without a reply.
-    pub(in super::super) fn keep<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) {
-        match self {
-            Self::UsedUp => module::suspend(ctx, progress),
-            Self::Waits => module::keep(ctx, progress),
-        }
-    }
-}
-
-/// The shards, for a request that can wait for them.
+/// The shards. Fails in a transaction or a script, which cannot wait for other nodes.
 pub(in super::super) fn reachable(ctx: &mut Ctx<'_>) -> Result<Vec<Shard>, CmdError> {
     if !module::may_suspend(ctx) {
         return Err(CmdError::fixed(
@@ -102,7 +79,7 @@ pub(super) fn aside<T>(
 /// One request to the shards, which is repeated while they answer TRYAGAIN.
 pub(super) struct Exchange {
     words: Vec<Vec<u8>>,
-    /// The shards to ask, unless all are.
+    /// The shards to ask; `None` for all.
     only: Option<Vec<NodeId>>,
     /// When the repetitions end, once they have begun.
     deadline: Option<Micros>,
@@ -118,7 +95,7 @@ enum Stage {
     Own,
 }
 
-/// The part of the coordinator itself.
+/// The coordinator's own part of the request, which it runs without the network.
 struct Own {
     shard: Shard,
     words: OwnedArgs,
@@ -130,16 +107,14 @@ struct Own {
 }
 
 impl Own {
-    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Turn<Value>, CmdError> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Value> {
         if self.reply.is_empty() {
             let (args, kept) = (self.words.args(), &mut self.kept);
             let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.shard.slots, &args, kept);
             match aside(ctx, &mut self.reply, slice) {
-                Ok(Step::Done) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE),
-                Ok(Step::Done) => {}
-                Ok(Step::UsedUp) => return Ok(Turn::Pause(Pause::UsedUp)),
-                Ok(Step::AwaitsValues) => return Ok(Turn::Pause(Pause::Waits)),
-                Err(error) => return Ok(Turn::Done(Value::Error(error.line().into_owned()))),
+                Ok(()) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE.into()),
+                Err(Stop::Failed(error)) => return Ok(Value::Error(error.line().into_owned())),
+                turn => turn?,
             }
         }
         let mut next = [IoSlice::new(&[])];
@@ -148,9 +123,9 @@ impl Own {
         self.parsed += bytes.len();
         self.reader.push(bytes);
         match self.reader.pull() {
-            Ok(Some(answer)) => Ok(Turn::Done(answer)),
-            Ok(None) if !bytes.is_empty() => Ok(Turn::Pause(Pause::UsedUp)),
-            _ => Err(BAD_ANSWER),
+            Ok(Some(answer)) => Ok(answer),
+            Ok(None) if !bytes.is_empty() => Err(Stop::UsedUp),
+            _ => Err(BAD_ANSWER.into()),
         }
     }
 }
@@ -173,18 +148,18 @@ impl Exchange {
         &self.words[1]
     }
 
-    /// Makes the further requests about `name`.
+    /// Replaces the name that the request is about.
     pub(super) fn set_subject(&mut self, name: &[u8]) {
         self.words[1] = name.to_vec();
     }
 
-    /// Continues. The answers may be errors. A further call after them asks again.
-    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Turn, CmdError> {
+    /// Continues until all shards have answered. An answer may be an error. A further call after that asks again.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Answers> {
         match self.stage {
             Stage::Ask => {
                 if self.send(ctx)? {
                     self.stage = Stage::Receive;
-                    return Ok(Turn::Pause(Pause::Waits));
+                    return Err(Stop::Waits);
                 }
             }
             Stage::Receive => self.answers = received(ctx)?,
@@ -192,10 +167,7 @@ impl Exchange {
         }
         self.stage = Stage::Own;
         if let Some(own) = &mut self.own {
-            match own.advance(ctx)? {
-                Turn::Pause(pause) => return Ok(Turn::Pause(pause)),
-                Turn::Done(answer) => self.answers.push((own.shard.id, answer)),
-            }
+            self.answers.push((own.shard.id, own.advance(ctx)?));
         }
         let mut answers = std::mem::take(&mut self.answers);
         (self.stage, self.own) = (Stage::Ask, None);
@@ -204,10 +176,10 @@ impl Exchange {
             && now < *self.deadline.get_or_insert(now.plus(PATIENCE))
         {
             shards::ask(ctx, Vec::new(), RETRY);
-            return Ok(Turn::Pause(Pause::Waits));
+            return Err(Stop::Waits);
         }
         answers.sort_by_key(|it| it.0);
-        Ok(Turn::Done(answers))
+        Ok(answers)
     }
 
     /// Begins an attempt. Returns whether it has asked other nodes.

@@ -1,8 +1,9 @@
 //! Finds the definition of an index, and copies it to shards that lack it, such as a new node.
 
 use super::super::common;
-use super::exchange::{Answers, BAD_ANSWER, Exchange, Turn, reachable, without_errors};
-use super::part::{INTERNAL, Kept, Step, refuse_all_but_nodes};
+use super::super::turns::{Kept, Turn};
+use super::exchange::{Answers, BAD_ANSWER, Exchange, reachable, without_errors};
+use super::part::{INTERNAL, refuse_all_but_nodes};
 use crate::catalog::{Catalog, Definition, Handover, SharedIndex};
 use dovetail_context::module::{shards, state};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
@@ -26,7 +27,7 @@ impl Lookup {
         }
     }
 
-    /// A lookup that asks all shards, and perhaps `copies` the index to those that lack it.
+    /// A lookup that asks all shards. With `copies`, it also sends the definition to the shards that lack it.
     pub(super) fn on_shards(name: &[u8], copies: bool) -> Self {
         Self {
             exchange: Exchange::new(vec![b"DEFINITION".to_vec(), name.to_vec()], None),
@@ -36,28 +37,24 @@ impl Lookup {
         }
     }
 
-    /// Continues. The result is an index that the client may use, if any shard has one. Only its schema is of use: it
-    /// may be without documents, and outside of the catalog.
-    pub(in super::super) fn advance(
-        &mut self,
-        ctx: &mut Ctx<'_>,
-    ) -> Result<Turn<Option<SharedIndex>>, CmdError> {
-        // A primary without slots does not learn of changes.
+    /// Continues. Returns the index if any shard has it, after a check of the client's rights. Use only its schema: the
+    /// index may be an empty one that is not in the catalog.
+    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Option<SharedIndex>> {
+        // A primary without slots does not learn of changes, so its own definitions may be out of date.
         if std::mem::take(&mut self.trusts_own) && !shards::served_slots(ctx).is_empty() {
             reachable(ctx)?;
-            let own = state::<Catalog>(ctx).borrow().find(self.exchange.subject());
+            let own = state::<Catalog>(ctx)
+                .borrow()
+                .resolve(self.exchange.subject());
             if let Some(index) = own {
                 common::check_use(ctx, index.borrow().schema())?;
-                return Ok(Turn::Done(Some(index)));
+                return Ok(Some(index));
             }
         }
         loop {
-            let answers = match self.exchange.advance(ctx)? {
-                Turn::Done(answers) => without_errors(answers)?,
-                Turn::Pause(pause) => return Ok(Turn::Pause(pause)),
-            };
+            let answers = without_errors(self.exchange.advance(ctx)?)?;
             if self.found.is_some() || !self.take_definition(ctx, answers)? {
-                return Ok(Turn::Done(self.found.take()));
+                return Ok(self.found.take());
             }
         }
     }
@@ -92,20 +89,18 @@ impl Lookup {
 }
 
 /// `DEFINITION name`: the words of a [`Definition`], or null.
-pub(super) fn definition_part(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    _: &mut Kept,
-) -> Result<Step, CmdError> {
-    let definition = state::<Catalog>(ctx).borrow().definition(args.get(1));
-    match definition {
-        Some(definition) => {
-            common::check_use(ctx, &definition.schema)?;
-            ctx.reply.bulks(definition.to_words());
+pub(super) fn definition_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    match catalog.resolve(args.get(1)) {
+        Some(index) => {
+            let index = index.borrow();
+            common::check_use(ctx, index.schema())?;
+            ctx.reply.bulks(catalog.definition_words(index.schema()));
         }
         None => ctx.reply.null(),
     }
-    Ok(Step::Done)
+    Ok(())
 }
 
 /// The row of the command that [`ModuleState::handover`](dovetail_context::module::ModuleState::handover) sends.
@@ -144,33 +139,27 @@ fn check_creator(ctx: &mut Ctx<'_>, definition: &Definition) -> Outcome {
 }
 
 /// `COPY name word ...`: takes a [`Definition`] that has this name or alias.
-pub(super) fn copy_part(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    _: &mut Kept,
-) -> Result<Step, CmdError> {
+pub(super) fn copy_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
     let catalog = state::<Catalog>(ctx);
     let definition = Definition::from_words(args.iter_from(2), &catalog.borrow().members);
     let definition = definition.ok_or(CmdError::Syntax)?;
     if ctx.command_name() == "ft._shard" {
         check_creator(ctx, &definition)?;
     }
-    // A query is no write, so no pause has held it back.
+    // CLIENT PAUSE WRITE does not hold back a query, so the pause must be checked here.
     if ctx.clients.is_paused() || ctx.clients.are_writes_paused() {
-        return Err(CmdError::fixed(
-            "TRYAGAIN a shard lacks the index, and its writes are paused",
-        ));
+        let text = "TRYAGAIN a shard lacks the index, and its writes are paused";
+        return Err(CmdError::fixed(text).into());
     }
     let has_changed = catalog.borrow_mut().take_copy(ctx, definition);
     if has_changed {
         ctx.propagation.force();
         common::definitions_changed(ctx);
     }
-    if catalog.borrow().find(args.get(1)).is_none() {
-        let name = args.get(1);
+    if catalog.borrow().resolve(args.get(1)).is_none() {
         let text = b": no such index on a shard that has just dropped it; drop it on all";
-        return Err(CmdError::Bytes([name, text].concat().into()));
+        return Err(CmdError::Bytes([args.get(1), text].concat().into()).into());
     }
     ctx.reply.ok();
-    Ok(Step::Done)
+    Ok(())
 }

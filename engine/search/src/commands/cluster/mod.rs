@@ -15,10 +15,10 @@ mod part;
 mod round;
 
 pub(super) use change::{SPECS as CHANGE_SPECS, change};
-pub(super) use exchange::{Answers, BAD_ANSWER, Pause, Turn, reachable};
+pub(super) use exchange::{Answers, BAD_ANSWER, reachable};
 pub(super) use lookup::{Lookup, SPECS as COPY_SPECS};
-pub(super) use part::{Kept, SPECS, Step, is_behind};
-pub(super) use round::{Round, gather, reply_union, union};
+pub(super) use part::{SPECS, is_behind, run_alone};
+pub(super) use round::{Round, gather, reply_union};
 
 use dovetail_context::Ctx;
 use dovetail_context::module::shards;

@@ -1,6 +1,7 @@
 //! `FT._SHARD`, by which a shard does its part of a query.
 
 use super::super::common::SINCE;
+use super::super::turns::{self, Kept, Part, Stop, Turn};
 use super::super::{batches, inspect, search, spelling, tags};
 use super::lookup;
 use crate::catalog::Catalog;
@@ -10,7 +11,6 @@ use dovetail_context::options::is;
 use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::index::Progress;
-use std::any::Any;
 
 /// The categories of the commands that only nodes send.
 pub(super) const INTERNAL: Categories = Categories::ADMIN.union(Categories::DANGEROUS);
@@ -21,7 +21,6 @@ pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
 /// The answer of a shard whose index waits for memory.
 const NO_ROOM: &str = "OOM a shard cannot build the index within 'maxmemory'";
 
-/// The row of the command.
 pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
     .of(Group::Search, SINCE, "That of the query")
     .flags(Flags::READONLY)
@@ -31,20 +30,7 @@ pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
         "Internal: does the part of one node of a cluster in a query.",
     )];
 
-/// What a part keeps from one slice to the next.
-pub(in super::super) type Kept = Option<Box<dyn Any>>;
-
-/// How a slice has ended. Only a part that is done has written to the reply.
-pub(in super::super) enum Step {
-    Done,
-    UsedUp,
-    AwaitsValues,
-}
-
-/// Does a slice. The words are the subcommand, a name, and perhaps more.
-type Part = fn(&mut Ctx<'_>, &Args<'_>, &mut Kept) -> Result<Step, CmdError>;
-
-/// The subcommands, each with its least number of words, and whether its name is that of an index that must exist.
+/// The subcommands. Each has its least number of words, and whether word 1 names an index that must exist on the shard.
 const PARTS: &[(&str, usize, bool, Part)] = &[
     ("SEARCH", 4, true, search::part),
     ("AGGREGATE", 5, true, batches::first_part),
@@ -70,16 +56,13 @@ fn shard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let words: Vec<_> = args.iter_from(2).collect();
         (OwnedArgs::from_words(&words), None)
     });
-    match slice(ctx, slots, &words.args(), &mut kept)? {
-        Step::Done => {}
-        Step::UsedUp => module::suspend(ctx, (words, kept)),
-        Step::AwaitsValues => module::keep(ctx, (words, kept)),
-    }
-    Ok(())
+    let turn = slice(ctx, slots, &words.args(), &mut kept);
+    turn.or_else(|stop| stop.outcome(ctx, (words, kept)))
 }
 
-/// Refuses an internal command that cannot be from another node. A node has checked the rights of its own client. So the
-/// caller must be trusted like a replica, which may read all data.
+/// Refuses an internal command unless it may come from another node. That node has checked the rights of its own
+/// client, and no check is repeated here for that client. So the caller must be trusted like a replica, which may read
+/// all data.
 pub(super) fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
     if ctx.cluster.is_none() || !module::may_suspend(ctx) {
         return Err(CmdError::fixed(
@@ -93,35 +76,31 @@ pub(super) fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
     ))
 }
 
-/// Does a slice of the part `args`, if this node has the `slots` with this checksum.
-pub(super) fn slice(
-    ctx: &mut Ctx<'_>,
-    slots: u64,
-    args: &Args<'_>,
-    kept: &mut Kept,
-) -> Result<Step, CmdError> {
+/// Does one turn of the subcommand in `args`. Fails with TRYAGAIN unless `slots` is the checksum of this node's slots.
+pub(super) fn slice(ctx: &mut Ctx<'_>, slots: u64, args: &Args<'_>, kept: &mut Kept) -> Turn {
     let mut parts = PARTS.iter();
     let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
     let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
     if slots != shards::own_slots(ctx) || ctx.replication.is_replica() {
-        return Err(CmdError::fixed(OTHER_SLOTS));
+        return Err(CmdError::fixed(OTHER_SLOTS).into());
     }
     if needs_index && kept.is_none() {
         let catalog = state::<Catalog>(ctx);
-        let index = catalog.borrow().find(args.get(1));
+        let index = catalog.borrow().resolve(args.get(1));
         // The coordinator has resolved any alias.
         let index = index.filter(|it| it.borrow().schema().name == args.get(1));
         let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
-        // INFO shows how far the scan has come.
+        // A query waits for the first scan of the index. INFO does not wait, because it shows how far that scan has
+        // come.
         if !is(args.get(0), "INFO") && catalog.borrow_mut().copies.is_incomplete(&index.borrow()) {
             return match catalog.borrow().room.holds_up_scans(ctx.now.monotonic) {
-                true => Err(CmdError::fixed(NO_ROOM)),
-                false => Ok(Step::UsedUp),
+                true => Err(CmdError::fixed(NO_ROOM).into()),
+                false => Err(Stop::UsedUp),
             };
         }
     }
     match follow_slots(ctx) {
-        Progress::More => Ok(Step::UsedUp),
+        Progress::More => Err(Stop::UsedUp),
         Progress::Done => part(ctx, args, kept),
     }
 }
@@ -133,8 +112,8 @@ fn follow_slots(ctx: &Ctx<'_>) -> Progress {
         .follow_slots(ctx.keyspace, &served)
 }
 
-/// For the only shard of a cluster: whether its indexes have yet to follow a change of its slots. Then the handler must
-/// return at once. Its request runs again, and still has the progress of earlier runs.
+/// On the only shard of a cluster: whether the indexes still have to hide or show documents after a change of slots. If
+/// so, the handler must return `Ok` at once. Its request runs again, and keeps the progress of earlier runs.
 pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
     while ctx.cluster.is_some() && follow_slots(ctx) == Progress::More {
         if module::may_suspend(ctx) {
@@ -143,4 +122,12 @@ pub(in super::super) fn is_behind(ctx: &mut Ctx<'_>) -> bool {
         }
     }
     false
+}
+
+/// Runs or continues `part` for a client, on a node that needs no other shards for the query.
+pub(in super::super) fn run_alone(ctx: &mut Ctx<'_>, args: &Args<'_>, part: Part) -> Outcome {
+    match is_behind(ctx) {
+        true => Ok(()),
+        false => turns::run(ctx, args, part),
+    }
 }

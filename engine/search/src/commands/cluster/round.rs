@@ -1,13 +1,14 @@
 //! An exchange about an index, for a client that may use it.
 
 use super::super::common::no_such_index;
-use super::exchange::{Answers, BAD_ANSWER, Exchange, Turn, is_error, without_errors};
+use super::super::turns::Turn;
+use super::exchange::{Answers, BAD_ANSWER, Exchange, is_error, without_errors};
 use super::lookup::Lookup;
 use super::part::{NO_INDEX, needs_index};
 use crate::catalog::SharedIndex;
 use dovetail_context::module::{self, shards::NodeId};
 use dovetail_context::{CmdError, Ctx, Outcome};
-use dovetail_resp::{Args, Value};
+use dovetail_resp::{Args, Reply, Value};
 use std::collections::BTreeSet;
 
 /// The part of each shard in one query.
@@ -23,17 +24,9 @@ pub(in super::super) struct Round {
 }
 
 impl Round {
-    /// A round with all shards. The `words` are a subcommand of `FT._SHARD`, a name, and perhaps more.
-    pub(in super::super) fn new(words: Vec<Vec<u8>>) -> Self {
-        Self::among(None, words)
-    }
-
-    /// A round with only these shards.
-    pub(in super::super) fn to_some(ids: Vec<NodeId>, words: Vec<Vec<u8>>) -> Self {
-        Self::among(Some(ids), words)
-    }
-
-    fn among(only: Option<Vec<NodeId>>, words: Vec<Vec<u8>>) -> Self {
+    /// A round with `only` these shards, or with all. The `words` are a subcommand of `FT._SHARD`, a name, and
+    /// arguments.
+    pub(in super::super) fn new(words: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
         Self {
             lookup: needs_index(&words[0]).then(|| Lookup::new(&words[1])),
             name: words[1].clone(),
@@ -44,29 +37,21 @@ impl Round {
         }
     }
 
-    /// Continues. The error of any shard is that of the round.
-    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Turn, CmdError> {
+    /// Continues until all shards have answered. Fails if any shard answers with an error.
+    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Answers> {
         loop {
             if let Some(lookup) = &mut self.lookup {
-                match lookup.advance(ctx)? {
-                    Turn::Pause(pause) => return Ok(Turn::Pause(pause)),
-                    Turn::Done(None) => return Err(self.missing.clone()),
-                    Turn::Done(Some(index)) => {
-                        // An alias may lead elsewhere on a shard, even to keys that the client may not read.
-                        self.exchange.set_subject(&index.borrow().schema().name);
-                        (self.lookup, self.index) = (None, Some(index));
-                    }
-                }
+                let index = lookup.advance(ctx)?.ok_or_else(|| self.missing.clone())?;
+                // The shards get the real name: on a shard, an alias may lead to keys that the client may not read.
+                self.exchange.set_subject(&index.borrow().schema().name);
+                (self.lookup, self.index) = (None, Some(index));
             }
-            let answers = match self.exchange.advance(ctx)? {
-                Turn::Done(answers) => answers,
-                pause @ Turn::Pause(_) => return Ok(pause),
-            };
+            let answers = self.exchange.advance(ctx)?;
             if !answers.iter().any(|it| is_error(&it.1, NO_INDEX)) {
-                return without_errors(answers).map(Turn::Done);
+                return Ok(without_errors(answers)?);
             }
             if std::mem::replace(&mut self.has_copied, true) {
-                return Err(self.missing.clone());
+                return Err(self.missing.clone().into());
             }
             self.lookup = Some(Lookup::on_shards(&self.name, true));
         }
@@ -76,8 +61,8 @@ impl Round {
 /// The answers of all shards, and the index that they are about, if any.
 type Gathered = (Answers, Option<SharedIndex>);
 
-/// Runs or continues a round of `subcommand` with the arguments of the request. Without a result, the handler must
-/// return `Ok`. `missing` is the error for an index that does not exist.
+/// Runs or continues a round of `subcommand` with the arguments of the request. After `None`, the round has paused, and
+/// the handler must return `Ok`. `missing` replaces the usual error for an index that does not exist.
 pub(in super::super) fn gather(
     ctx: &mut Ctx<'_>,
     subcommand: &str,
@@ -87,38 +72,30 @@ pub(in super::super) fn gather(
     let mut round = module::resume(ctx).unwrap_or_else(|| {
         let head = [subcommand.as_bytes(), args.try_get(1).unwrap_or_default()];
         let words = head.into_iter().chain(args.iter_from(args.len().min(2)));
-        let round = Round::new(words.map(Vec::from).collect());
+        let round = Round::new(words.map(Vec::from).collect(), None);
         Round {
             missing: missing.unwrap_or(round.missing),
             ..round
         }
     });
-    match round.advance(ctx)? {
-        Turn::Done(answers) => Ok(Some((answers, round.index))),
-        Turn::Pause(pause) => {
-            pause.keep(ctx, round);
-            Ok(None)
-        }
+    match round.advance(ctx) {
+        Ok(answers) => Ok(Some((answers, round.index))),
+        Err(stop) => stop.outcome(ctx, round).map(|()| None),
     }
 }
 
-/// Like [`gather`], for a command whose reply is the set of all strings that the shards answer.
+/// Like [`gather`], for a command whose reply is the set of all strings that the shards answer. `write` writes one
+/// string.
 pub(in super::super) fn reply_union(
     ctx: &mut Ctx<'_>,
     subcommand: &str,
     args: &Args<'_>,
     missing: Option<CmdError>,
+    write: fn(&mut Reply<'_>, &[u8]),
 ) -> Outcome {
-    if let Some((answers, _)) = gather(ctx, subcommand, args, missing)? {
-        let strings = union(answers)?;
-        ctx.reply.set(strings.len());
-        strings.iter().for_each(|it| ctx.reply.bulk(it));
-    }
-    Ok(())
-}
-
-/// All strings in `answers`, which are arrays.
-pub(in super::super) fn union(answers: Answers) -> Result<BTreeSet<Vec<u8>>, CmdError> {
+    let Some((answers, _)) = gather(ctx, subcommand, args, missing)? else {
+        return Ok(());
+    };
     let mut all = BTreeSet::new();
     for (_, answer) in answers {
         let Value::Array(strings) = answer else {
@@ -131,5 +108,7 @@ pub(in super::super) fn union(answers: Answers) -> Result<BTreeSet<Vec<u8>>, Cmd
             all.insert(string);
         }
     }
-    Ok(all)
+    ctx.reply.set(all.len());
+    all.iter().for_each(|it| write(&mut ctx.reply, it));
+    Ok(())
 }

@@ -1,23 +1,17 @@
 //! The values of a document that the reply of FT.SEARCH shows, or by which it is sorted.
 
 use super::options::Options;
-use crate::catalog::{Index, Source};
+use crate::catalog::{Index, Source, load_steps};
 use crate::expression::Value;
 use crate::query::{Marking, Query};
 use crate::schema::{FieldKind, KeyType, Schema};
-use crate::text::Language;
-use dovetail_base::DbIndex;
+use crate::text::{Language, shown};
 use dovetail_context::CmdError;
 use dovetail_context::cold::with_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
 use std::collections::BTreeSet;
-
-/// The steps for finding a key and reading a value of it.
-pub(super) const LOAD: u64 = 150;
-/// The same for a cold value.
-const LOAD_COLD: u64 = 10_000;
 
 /// Where a value comes from.
 #[derive(Clone)]
@@ -68,16 +62,9 @@ impl Columns {
             let field = || schema.field(name).map(|it| Origin::Field(it.0));
             distance(name).map(Origin::Distance).or_else(field)
         };
-        let unknown = |name| {
-            format!(
-                "Property `{}` not loaded nor in schema",
-                String::from_utf8_lossy(name)
-            )
-        };
-        let sort = options
-            .sort
-            .map(|name| known(name).ok_or_else(|| unknown(name)))
-            .transpose()?;
+        let unknown = |name| format!("Property `{}` not loaded nor in schema", shown(name));
+        let sort = options.sort.map(|it| known(it).ok_or_else(|| unknown(it)));
+        let sort = sort.transpose()?;
         let (content, mut wanted) = match options.returned {
             _ if options.has_no_content => (Content::None, Vec::new()),
             Some(returned) => (Content::Named, returned),
@@ -88,22 +75,16 @@ impl Columns {
         };
         let mut names = BTreeSet::new();
         wanted.retain(|(_, name)| names.insert(*name));
-        wanted.sort_by_key(|(_, name)| {
-            (
-                distance(name).unwrap_or(usize::MAX),
-                Some(*name) != options.sort,
-            )
-        });
+        let position = |name| distance(name).unwrap_or(usize::MAX);
+        wanted.sort_by_key(|&(_, name)| (position(name), Some(name) != options.sort));
         let origin = |path: &[u8]| match known(path) {
             Some(origin) => origin,
             None if path == b"__key" => Origin::Key,
             None => Origin::Path(path.to_vec()),
         };
+        let named = wanted.iter().map(|it| (it.1.to_vec(), origin(it.0)));
         Ok(Self {
-            named: wanted
-                .iter()
-                .map(|(path, name)| (name.to_vec(), origin(path)))
-                .collect(),
+            named: named.collect(),
             content,
             sort,
             marking: options.marking,
@@ -128,7 +109,7 @@ impl Columns {
         self.content == Content::Whole || self.named.iter().any(reads)
     }
 
-    /// The steps for writing so many `bytes` of rows.
+    /// The steps for writing `bytes` bytes of rows.
     pub(super) const fn writing(&self, bytes: usize) -> u64 {
         bytes as u64 * if self.marking.is_used() { 16 } else { 1 } / 8
     }
@@ -155,15 +136,11 @@ impl Columns {
             *steps += 4;
             return Ok(index.sort_value(at, doc));
         }
-        let db = keyspace.peek_db(DbIndex(0));
-        let Some(entry) = index
-            .document(doc)
-            .and_then(|it| db.peek(&keyspace.key(it.key)))
-        else {
+        let Some(entry) = index.entry_of(keyspace, doc) else {
             return Ok(None);
         };
-        *steps += cost(entry);
-        // In this dialect a JSONPath gives its first value as it is.
+        *steps += load_steps(entry);
+        // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
         with_value(keyspace, entry, |it| {
             Source::of(it, index.schema().key_type)?.load(&field.path, 2)
         })
@@ -178,15 +155,11 @@ impl Columns {
         reply: &mut Reply<'_>,
     ) {
         let schema = index.schema();
-        let source = self
-            .reads_values()
-            .then(|| Source::of(entry, schema.key_type))
-            .flatten();
+        let source = self.reads_values().then_some(entry);
+        let source = source.and_then(|entry| Source::of(entry, schema.key_type));
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
-            let marked = self
-                .marking
-                .is_used()
-                .then(|| self.marking.apply(query, schema, self.language, name, text));
+            let mark = || self.marking.apply(query, schema, self.language, name, text);
+            let marked = self.marking.is_used().then(mark);
             reply.bulk(marked.flatten().as_deref().unwrap_or(text));
         };
         let (start, mut pairs) = (reply.position(), 0);
@@ -195,10 +168,8 @@ impl Columns {
                 Origin::Distance(at) => found.1[*at].map(Value::Number),
                 Origin::Key => Some(Value::Text(entry.key().into())),
                 Origin::Path(path) if is_hidden(schema, path) => None,
-                Origin::Path(path) => source.as_ref().and_then(|it| it.load(path, self.dialect)),
-                Origin::Field(at) => source
-                    .as_ref()
-                    .and_then(|it| self.field(index, it, *at, found.0)),
+                Origin::Path(path) => source.and_then(|it| it.load(path, self.dialect)),
+                Origin::Field(at) => source.and_then(|it| self.field(index, &it, *at, found.0)),
             };
             let Some(value) = value else { continue };
             reply.bulk(name);
@@ -220,25 +191,20 @@ impl Columns {
         reply.map_since(start, pairs);
     }
 
-    /// The value of a field of the schema. A number in a hash is shown in its shortest form, except as a part of the whole.
+    /// The value of a field of the schema. A number in a hash is shown in its shortest form (`1.50` as `1.5`), except
+    /// when the reply shows the whole document.
     fn field(&self, index: &Index, source: &Source<'_>, at: usize, doc: DocId) -> Option<Value> {
         let (key_type, field) = (index.schema().key_type, &index.schema().fields[at]);
         let is_as_stored = self.content == Content::Whole && field.name == field.path;
         let is_number =
             key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;
         let number = is_number.then(|| index.sort_number(at, doc)).flatten();
-        number
-            .map(Value::Number)
-            .or_else(|| source.load(&field.path, self.dialect))
+        let stored = || source.load(&field.path, self.dialect);
+        number.map(Value::Number).or_else(stored)
     }
 }
 
-/// The steps for reading a value of `entry`.
-pub(super) fn cost(entry: Entry<'_>) -> u64 {
-    if entry.is_cold() { LOAD_COLD } else { LOAD }
-}
-
-/// Whether a field of a hash says something about the document, instead of being its content.
+/// Whether a field of a hash holds the document's payload, score or language. Replies leave such fields out.
 fn is_hidden(schema: &Schema, name: &[u8]) -> bool {
     let special = [
         &schema.payload_field,

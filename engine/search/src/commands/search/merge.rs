@@ -1,18 +1,17 @@
 //! FT.SEARCH in a cluster: merges the best rows of all shards.
 //!
 //! A shard answers with its total, the count of KNN or -1, the width of a row, and three strings for each row: its key,
-//! its [`Place`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because any of
-//! them may be among the nearest of the cluster.
+//! its [`Place`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because any
+//! of them may be among the nearest of the cluster.
 
-use super::super::cluster::{Answers, BAD_ANSWER, Round, Turn};
-use super::super::common;
+use super::super::cluster::{Answers, BAD_ANSWER, Round};
+use super::super::turns::{Stop, Turn};
 use super::options::Options;
 use super::ranking::{Place, is_by_distance};
 use crate::catalog::Claim;
-use crate::matching::{Results, SLICE, end_row};
+use crate::matching::{Rows, SLICE};
 use dovetail_context::{CmdError, Ctx, Outcome, module};
-use dovetail_resp::{Args, ReplyBuf, Value};
-use dovetail_seam::index::Progress;
+use dovetail_resp::{Args, Value};
 use std::collections::{BTreeMap, BTreeSet};
 use std::vec::IntoIter;
 
@@ -31,15 +30,15 @@ struct Merge {
     /// The count of KNN.
     neighbours: Option<usize>,
     width: usize,
-    /// While MIGRATE moves a key, two shards have it.
+    /// The keys so far, to drop duplicates: while MIGRATE moves a key, two shards have it.
     keys: BTreeSet<Vec<u8>>,
     /// With KNN: the nearest rows so far. Here and below, the position of the shard decides the last ties.
     nearest: BTreeMap<(Place, usize), (Place, Vec<u8>)>,
     /// The best `offset + count` rows so far.
     best: BTreeMap<(Place, usize), Vec<u8>>,
-    /// The number of rows that have left `best`, and those of them that are in the reply.
+    /// The number of rows that were taken from `best`, including the first `offset` ones, which are dropped.
     passed: usize,
-    rows: ReplyBuf,
+    rows: Rows,
     claim: Claim,
 }
 
@@ -49,29 +48,7 @@ pub(super) fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(merge) => merge,
         None => Merge::begin(ctx, args)?,
     };
-    if let Some(round) = &mut merge.round {
-        match round.advance(ctx)? {
-            Turn::Done(answers) => {
-                (merge.claim).resize(answers.iter().map(|it| bytes_of(&it.1)).sum())?;
-                merge.receive(answers).ok_or(BAD_ANSWER)?;
-            }
-            Turn::Pause(pause) => {
-                pause.keep(ctx, merge);
-                return Ok(());
-            }
-        }
-    }
-    match merge.advance()? {
-        Progress::More => module::suspend(ctx, merge),
-        Progress::Done => Results {
-            total: merge.hits(),
-            buf: &mut merge.rows,
-            rows: merge.passed.saturating_sub(merge.offset),
-            width: merge.width,
-        }
-        .reply(false, &mut ctx.reply),
-    }
-    Ok(())
+    merge.advance(ctx).or_else(|stop| stop.outcome(ctx, merge))
 }
 
 /// About how much memory an answer takes, also when its rows have moved into trees.
@@ -86,14 +63,12 @@ fn bytes_of(answer: &Value) -> usize {
 
 impl Merge {
     fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
-        let options = Options::read(args, 2, &common::limits(ctx)).map_err(CmdError::text)?;
+        let options = Options::read(args, 2, &ctx.config.search).map_err(CmdError::text)?;
         let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
         let words = [b"SEARCH", args.get(1), protocol].into_iter();
         let words = words.chain(args.iter_from(2)).map(Vec::from);
-        let mut rows = ReplyBuf::new();
-        rows.limit(ctx.reply.buf.most().max(1));
         Ok(Self {
-            round: Some(Round::new(words.collect())),
+            round: Some(Round::new(words.collect(), None)),
             offset: options.offset,
             count: options.count,
             is_sorted: options.sort.is_some(),
@@ -105,7 +80,7 @@ impl Merge {
             nearest: BTreeMap::new(),
             best: BTreeMap::new(),
             passed: 0,
-            rows,
+            rows: Rows::new(&ctx.reply),
             claim: Claim::new(ctx),
         })
     }
@@ -134,7 +109,13 @@ impl Merge {
     }
 
     /// Moves rows from the answers to `nearest`, from there to `best`, and from there to the reply.
-    fn advance(&mut self) -> Result<Progress, CmdError> {
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+        if let Some(round) = &mut self.round {
+            let answers = round.advance(ctx)?;
+            let bytes = answers.iter().map(|it| bytes_of(&it.1)).sum();
+            self.claim.resize(bytes)?;
+            self.receive(answers).ok_or(BAD_ANSWER)?;
+        }
         let mut steps = SLICE;
         while steps.spend(ROW_STEPS) {
             if !self.unseen.is_empty() {
@@ -147,27 +128,29 @@ impl Merge {
                 self.passed += 1;
                 if self.passed > self.offset {
                     steps.spend(row.len() as u64 / 16);
-                    self.rows.tail().extend_from_slice(&row);
+                    self.rows.buf.tail().extend_from_slice(&row);
                     self.claim.release(row.len());
-                    end_row(&mut self.rows, &mut self.claim)?;
+                    self.rows.end_row(&mut self.claim)?;
                 }
             } else if self.keys.pop_first().is_none() {
-                return Ok(Progress::Done);
+                let total = self.hits();
+                self.rows.reply(total, self.width, false, &mut ctx.reply);
+                return Ok(());
             }
         }
-        Ok(Progress::More)
+        Err(Stop::UsedUp)
     }
 
     /// Takes the next row of the last shard that has any. `None` if it is no row.
     fn take_row(&mut self) -> Option<()> {
         let shard = self.unseen.len() - 1;
         let values = &mut self.unseen[shard];
-        let (key, places, row) = match (values.next(), values.next(), values.next()) {
-            (Some(Value::Bulk(key)), Some(Value::Bulk(places)), Some(Value::Bulk(row))) => {
-                (key, places, row)
-            }
-            (None, ..) => return self.unseen.pop().map(drop),
-            _ => return None,
+        let Some(key) = values.next() else {
+            return self.unseen.pop().map(drop);
+        };
+        let three = [key, values.next()?, values.next()?];
+        let [Value::Bulk(key), Value::Bulk(places), Value::Bulk(row)] = three else {
+            return None;
         };
         let (place, near) = Place::from_bytes(&places)?;
         if !self.keys.insert(key) {

@@ -14,21 +14,21 @@ mod options;
 mod page;
 mod ranking;
 
-use super::cluster::{self, Kept, Step};
+use super::cluster;
 use super::common::{self, SINCE};
+use super::turns::{self, Kept, Stop, Turn, resumed};
 use crate::catalog::SharedIndex;
-use crate::matching::{SLICE, Search};
+use crate::matching::Search;
 use crate::query;
 use columns::Columns;
 use dovetail_context::cold::await_values;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Protocol};
-use dovetail_seam::index::{Progress, Steps};
+use dovetail_seam::index::Progress;
 use options::Options;
 use page::Page;
 use ranking::Ranking;
 
-/// The rows of the commands.
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.search", -3, search)
         .of(Group::Search, SINCE, "O(N) for N documents that match")
@@ -55,94 +55,70 @@ pub(super) const SPECS: &[Spec] = &[
 
 fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if cluster::is_spread(ctx) {
-        merge::search(ctx, args)?;
-    } else if !cluster::is_behind(ctx) {
-        run(ctx, args, 2, false)?;
+        return merge::search(ctx, args);
     }
-    Ok(())
+    cluster::run_alone(ctx, args, |ctx, args, kept| {
+        let mut job = Job::run(ctx, args, 2, None, kept)?;
+        job.page.finish(job.search.hits(), false, &mut ctx.reply);
+        Ok(())
+    })
 }
 
 /// `SEARCH index protocol query ...`: the rows of this shard, as [`merge`] needs them.
-pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Result<Step, CmdError> {
-    let mut job = match kept.take().and_then(|it| it.downcast::<Job>().ok()) {
-        Some(job) => job,
-        None => {
-            let is_resp3 = args.get(2) == b"3";
-            let protocol = if is_resp3 {
-                Protocol::Resp3
-            } else {
-                Protocol::Resp2
-            };
-            Box::new(Job::begin(ctx, args, 3, Some(protocol))?)
-        }
+pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let protocol = match args.get(2) {
+        b"3" => Protocol::Resp3,
+        _ => Protocol::Resp2,
     };
-    let step = job.advance(ctx, &mut { SLICE })?;
-    match step {
-        Step::Done => job.page.answer(&job.search, &mut ctx.reply),
-        Step::UsedUp | Step::AwaitsValues => {
-            job.search.before_pause();
-            *kept = Some(job);
-        }
-    }
-    Ok(step)
-}
-
-/// Runs or continues the search whose query is the word at `query_at`, and returns it when it has replied. If it
-/// `is_profiled`, the caller then adds the profile.
-pub(super) fn run(
-    ctx: &mut Ctx<'_>,
-    args: &Args<'_>,
-    query_at: usize,
-    is_profiled: bool,
-) -> Result<Option<Search>, CmdError> {
-    let mut job = match module::resume::<Job>(ctx) {
-        Some(job) => job,
-        None => Job::begin(ctx, args, query_at, None)?,
-    };
-    let mut steps = if module::may_suspend(ctx) {
-        SLICE
-    } else {
-        Steps::ALL
-    };
-    let pause = match job.advance(ctx, &mut steps)? {
-        Step::Done => {
-            job.page
-                .finish(job.search.hits(), is_profiled, &mut ctx.reply);
-            return Ok(Some(job.search));
-        }
-        Step::UsedUp => module::suspend::<Job>,
-        Step::AwaitsValues => module::keep::<Job>,
-    };
-    job.search.before_pause();
-    pause(ctx, job);
-    Ok(None)
+    let mut job = Job::run(ctx, args, 3, Some(protocol), kept)?;
+    job.page.answer(&job.search, &mut ctx.reply);
+    Ok(())
 }
 
 /// A running FT.SEARCH.
-struct Job {
+pub(super) struct Job {
     index: SharedIndex,
-    search: Search,
+    pub(super) search: Search,
     ranking: Ranking,
-    page: Page,
+    pub(super) page: Page,
 }
 
 impl Job {
-    /// The job is the part of a shard if it has the protocol `of_client` of a coordinator.
-    fn begin(
+    /// Runs or continues the search whose query is the word at `query_at`, and returns it when its page is complete. A
+    /// shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
+    pub(super) fn run(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
         query_at: usize,
         of_client: Option<Protocol>,
-    ) -> Result<Self, CmdError> {
-        let limits = common::limits(ctx);
-        let mut options = Options::read(args, query_at, &limits).map_err(CmdError::text)?;
-        let index = open(ctx, args)?;
-        let needs_scores =
-            options.count > 0 && (options.extras.has_scores || options.sort.is_none());
-        let search = options
-            .request
-            .start(&index, args.get(query_at), &limits, needs_scores);
-        let mut search = search.map_err(CmdError::text)?;
+        kept: &mut Kept,
+    ) -> Turn<Self> {
+        let mut job = match resumed(kept) {
+            Some(job) => job,
+            None => Self::begin(ctx, args, query_at, of_client)?,
+        };
+        let turn = job.advance(ctx);
+        if let Err(pause @ (Stop::UsedUp | Stop::Waits)) = turn {
+            job.search.before_pause();
+            *kept = Some(Box::new(job));
+            return Err(pause);
+        }
+        turn.map(|()| job)
+    }
+
+    fn begin(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        query_at: usize,
+        of_client: Option<Protocol>,
+    ) -> Turn<Self> {
+        let config = &ctx.config.search;
+        let mut options = Options::read(args, query_at, config)?;
+        let index = common::open(ctx, args.get(1), common::no_such_index)?;
+        let (request, extras) = (&options.request, options.extras);
+        let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
+        let mut search = request.start(&index, args.get(query_at), config, needs_scores)?;
+        let dialect = request.dialect(config);
         if options.count == 0 {
             search.only_count();
         } else if of_client.is_some() {
@@ -150,80 +126,59 @@ impl Job {
             let neighbours = search.query().knn.as_ref().map(|it| it.count);
             (options.offset, options.count) = (0, neighbours.unwrap_or(best));
         }
-        let dialect = options.request.dialect(&limits);
-        let ranking = Ranking::new(&options);
-        let extras = options.extras;
-        let columns = Columns::new(
-            options,
-            index.borrow().schema(),
-            search.distance_names(),
-            dialect,
-        );
-        let page = Page::new(columns.map_err(CmdError::text)?, extras, of_client, ctx);
+        let (ranking, distances) = (Ranking::new(&options), search.distance_names());
+        let columns = Columns::new(options, index.borrow().schema(), distances, dialect)?;
         Ok(Self {
             index,
             search,
             ranking,
-            page,
+            page: Page::new(columns, extras, of_client, ctx),
         })
     }
 
-    fn advance(&mut self, ctx: &mut Ctx<'_>, steps: &mut Steps) -> Result<Step, CmdError> {
-        let Self {
-            search,
-            ranking,
-            page,
-            ..
-        } = self;
-        let mut failure = None;
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+        let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
+        let (steps, mut failure) = (&mut turns::steps(ctx), None);
         let progress = search.advance(steps, &mut |index, hit| {
-            ranking
-                .offer(index, ctx.keyspace, page.columns(), hit)
-                .unwrap_or_else(|error| {
-                    failure = Some(error);
-                    u64::MAX / 2
-                })
+            let cost = ranking.offer(index, ctx.keyspace, &page.columns, hit);
+            cost.unwrap_or_else(|error| {
+                failure = Some(error);
+                u64::MAX / 2
+            })
         });
         failure.map_or(Ok(()), Err)?;
-        let has_more = progress.map_err(CmdError::text)? == Progress::More
-            || ranking.sort(steps) == Progress::More;
+        let has_more = progress? == Progress::More || ranking.sort(steps) == Progress::More;
         page.claim.resize(ranking.bytes())?;
         if has_more {
-            return Ok(Step::UsedUp);
+            return Err(Stop::UsedUp);
         }
         let index = self.index.borrow();
         loop {
             if ctx.keyspace.tier().is_some()
-                && page.columns().reads_values()
+                && page.columns.reads_values()
                 && await_values(ctx, ranking.keys_to_fetch(&index))
             {
-                return Ok(Step::AwaitsValues);
+                return Err(Stop::Waits);
             }
             let Some(row) = ranking.take_best() else {
-                return Ok(Step::Done);
+                return Ok(());
             };
             if !steps.spend(page.add(&row, &index, ctx.keyspace, search)?) && !ranking.is_empty() {
-                return Ok(Step::UsedUp);
+                return Err(Stop::UsedUp);
             }
         }
     }
 }
 
-fn open(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<SharedIndex, CmdError> {
-    common::open(ctx, args.get(1), || common::no_such_index(args.get(1)))
-}
-
 /// The text of the tree of the query.
-fn tree(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
-    let limits = common::limits(ctx);
-    let options = Options::read(args, 2, &limits).map_err(CmdError::text)?;
-    let index = open(ctx, args)?;
+fn tree(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
+    let config = &ctx.config.search;
+    let options = Options::read(args, 2, config).map_err(CmdError::text)?;
+    let index = common::open(ctx, args.get(1), common::no_such_index)?;
     let index = index.borrow();
-    let query = options.request.query(index.schema(), args.get(2), &limits);
-    Ok(query::explain(
-        &query.map_err(CmdError::text)?,
-        index.schema(),
-    ))
+    let query = options.request.query(index.schema(), args.get(2), config);
+    let query = query.map_err(CmdError::text)?;
+    Ok(query::explain(&query, index.schema()))
 }
 
 fn explain(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {

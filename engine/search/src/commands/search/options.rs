@@ -1,10 +1,11 @@
 //! Reads the options of FT.SEARCH.
 
-use crate::catalog::Limits;
-use crate::matching::{Request, counted, word};
+use crate::arguments::{Renamed, read_format, renamed, unknown};
+use crate::matching::{Request, read_list};
 use crate::query::Marking;
 use dovetail_base::number::parse_u64;
-use dovetail_context::options::is;
+use dovetail_config::Search as Directives;
+use dovetail_context::Options as Words;
 use dovetail_resp::Args;
 
 const COUNT_DEFAULT: usize = 10;
@@ -18,7 +19,7 @@ pub(super) struct Options<'a> {
     /// NOCONTENT, or `RETURN 0`.
     pub(super) has_no_content: bool,
     /// RETURN: what is loaded, and its name in the reply.
-    pub(super) returned: Option<Vec<(&'a [u8], &'a [u8])>>,
+    pub(super) returned: Option<Vec<Renamed<'a>>>,
     pub(super) sort: Option<&'a [u8]>,
     pub(super) is_descending: bool,
     /// LIMIT.
@@ -37,23 +38,24 @@ pub(super) struct Extras {
 
 impl<'a> Options<'a> {
     /// Reads the words after the query, which is at `query_at`.
-    pub(super) fn read(args: &Args<'a>, query_at: usize, limits: &Limits) -> Result<Self, String> {
-        let count = COUNT_DEFAULT.min(limits.max_search_results);
+    pub(super) fn read(
+        args: &Args<'a>,
+        query_at: usize,
+        config: &Directives,
+    ) -> Result<Self, String> {
+        let rows_max = usize::try_from(config.max_search_results).unwrap_or(usize::MAX);
         let mut options = Self {
-            count,
+            count: COUNT_DEFAULT.min(rows_max),
             ..Self::default()
         };
-        let at = &mut (query_at + 1);
-        while let Some(option) = args.try_get(*at) {
-            if options.request.read_option(args, at)? || options.request.read_filter(args, at)? {
-                continue;
-            }
-            *at += 1;
-            if !options.read_own(option, args, at, limits)? {
-                let (option, position) = (String::from_utf8_lossy(option), *at - 1 - query_at);
-                return Err(format!(
-                    "Unknown argument `{option}` at position {position} for <main>"
-                ));
+        let words = &mut Words::from(args, query_at + 1);
+        while let Some(option) = words.peek() {
+            let is_known = options.request.read_option(words)?
+                || options.request.read_filter(words)?
+                || options.marking.read_option(words)?
+                || options.read_own(words, rows_max)?;
+            if !is_known {
+                return Err(unknown(option, words.position() - query_at, "<main>"));
             }
         }
         if options.extras.explains_scores && !options.extras.has_scores {
@@ -62,63 +64,45 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Takes the values of `option`, which begin at `at`. Returns false if it is unknown.
-    fn read_own(
-        &mut self,
-        option: &[u8],
-        args: &Args<'a>,
-        at: &mut usize,
-        limits: &Limits,
-    ) -> Result<bool, String> {
-        if is(option, "limit") {
-            self.read_limit(args, at, limits.max_search_results)?;
-        } else if is(option, "return") {
-            self.set_returned(&counted(args, at, "RETURN")?)?;
-        } else if is(option, "sortby") {
-            let name = word(args, at, "").map_err(|_| "Bad SORTBY arguments")?;
+    /// Reads the next option with its values. Returns false if it is no option of FT.SEARCH alone.
+    fn read_own(&mut self, words: &mut Words<'a>, rows_max: usize) -> Result<bool, String> {
+        if words.take("limit") {
+            self.read_limit(words, rows_max)?;
+        } else if words.take("return") {
+            let list = read_list(words, "RETURN")?;
+            self.has_no_content |= list.is_empty();
+            self.returned = Some(renamed(list, "RETURN", |path| path)?);
+        } else if words.take("sortby") {
+            let name = words.next().ok_or("Bad SORTBY arguments")?;
             if self.sort.replace(name).is_some() {
                 return Err("Multiple SORTBY steps are not allowed".to_owned());
             }
-            let next = args.try_get(*at).unwrap_or_default();
-            self.is_descending = is(next, "desc");
-            *at += usize::from(self.is_descending || is(next, "asc"));
-        } else if is(option, "nocontent") {
+            self.is_descending = !words.take("asc") && words.take("desc");
+        } else if words.take("nocontent") {
             self.has_no_content = true;
-        } else if is(option, "withscores") {
+        } else if words.take("withscores") {
             self.extras.has_scores = true;
-        } else if is(option, "explainscore") {
+        } else if words.take("explainscore") {
             self.extras.explains_scores = true;
-        } else if is(option, "withpayloads") {
+        } else if words.take("withpayloads") {
             self.extras.has_payloads = true;
-        } else if is(option, "withsortkeys") {
+        } else if words.take("withsortkeys") {
             self.extras.has_sort_keys = true;
-        } else if is(option, "highlight") {
-            self.marking.read_highlight(args, at)?;
-        } else if is(option, "summarize") {
-            self.marking.read_summarize(args, at)?;
-        } else if is(option, "format") {
-            let format = word(args, at, "").map_err(|_| "Need an argument for FORMAT")?;
-            if !is(format, "string") {
-                return Err(format!(
-                    "FORMAT {} is not supported",
-                    String::from_utf8_lossy(format)
-                ));
-            }
+        } else if words.take("format") {
+            read_format(words)?;
         } else {
-            // The total is always exact, which is right for both.
-            return Ok(is(option, "withcount") || is(option, "withoutcount"));
+            // These two options change nothing, because the total is always exact.
+            return Ok(words.take("withcount") || words.take("withoutcount"));
         }
         Ok(true)
     }
 
-    fn read_limit(&mut self, args: &Args<'a>, at: &mut usize, most: usize) -> Result<(), String> {
-        if args.len() < *at + 2 {
-            return Err("LIMIT requires two arguments".to_owned());
-        }
-        let number = |at| usize::try_from(parse_u64(args.get(at))?).ok();
-        let numbers = number(*at).zip(number(*at + 1));
+    fn read_limit(&mut self, words: &mut Words<'_>, most: usize) -> Result<(), String> {
+        let pair = words.next().zip(words.next());
+        let (offset, count) = pair.ok_or("LIMIT requires two arguments")?;
+        let number = |word| usize::try_from(parse_u64(word)?).ok();
+        let numbers = number(offset).zip(number(count));
         (self.offset, self.count) = numbers.ok_or("LIMIT needs two numeric arguments")?;
-        *at += 2;
         if self.count > most {
             Err(format!("LIMIT exceeds maximum of {most}"))
         } else if self.offset > most {
@@ -128,22 +112,5 @@ impl<'a> Options<'a> {
         } else {
             Ok(())
         }
-    }
-
-    fn set_returned(&mut self, mut words: &[&'a [u8]]) -> Result<(), String> {
-        self.has_no_content |= words.is_empty();
-        let returned = self.returned.insert(Vec::with_capacity(words.len()));
-        while let [path, rest @ ..] = words {
-            let name;
-            (name, words) = match rest {
-                [keyword, name, rest @ ..] if is(keyword, "as") => (name, rest),
-                [keyword] if is(keyword, "as") => {
-                    return Err("RETURN path AS name - must be accompanied with NAME".to_owned());
-                }
-                _ => (path, rest),
-            };
-            returned.push((path, name));
-        }
-        Ok(())
     }
 }

@@ -1,63 +1,49 @@
 //! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one turn.
 
-use super::columns::{self, Columns};
+use super::columns::Columns;
 use super::options::Extras;
 use super::ranking::Row;
-use crate::catalog::{Claim, Index};
+use crate::catalog::{Claim, Index, KEY_STEPS, load_steps};
 use crate::expression::Value;
-use crate::matching::{Results, Search, end_row, named};
+use crate::matching::{Rows, Search, named};
 use dovetail_base::DbIndex;
 use dovetail_base::double::DoubleText;
 use dovetail_context::cold::with_value;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Entry, Keyspace};
-use dovetail_resp::{Protocol, Reply, ReplyBuf};
+use dovetail_resp::{Protocol, Reply};
 
 /// A reply that is being written.
-pub(super) struct Page {
-    columns: Columns,
+pub(in super::super) struct Page {
+    pub(super) columns: Columns,
     extras: Extras,
     protocol: Protocol,
-    rows: ReplyBuf,
+    rows: Rows,
     /// The memory of the whole search.
     pub(super) claim: Claim,
     /// On a shard: the row that is being written, which then becomes a string in `rows`.
-    wrapped: Option<ReplyBuf>,
-    shown: usize,
+    wrapped: Option<Rows>,
     /// Hits that have expired, or were removed or changed after they were found.
     left_out: u64,
 }
 
 impl Page {
-    /// A page without rows that will become a part of the reply.
-    /// If it is for the client of a coordinator, it has the protocol `of_client`.
+    /// An empty page. A shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
     pub(super) fn new(
         columns: Columns,
         extras: Extras,
         of_client: Option<Protocol>,
         ctx: &Ctx<'_>,
     ) -> Self {
-        let reply = &ctx.reply;
-        let limited = || {
-            let mut buf = ReplyBuf::new();
-            buf.limit(reply.buf.most().max(1));
-            buf
-        };
         Self {
             columns,
             extras,
-            protocol: of_client.unwrap_or(reply.protocol),
-            wrapped: of_client.map(|_| limited()),
-            rows: limited(),
+            protocol: of_client.unwrap_or(ctx.reply.protocol),
+            wrapped: of_client.map(|_| Rows::new(&ctx.reply)),
+            rows: Rows::new(&ctx.reply),
             claim: Claim::new(ctx),
-            shown: 0,
             left_out: 0,
         }
-    }
-
-    /// What the page shows of each document.
-    pub(super) const fn columns(&self) -> &Columns {
-        &self.columns
     }
 
     /// Adds a row if it is still a hit. Returns the steps that this has cost.
@@ -72,21 +58,18 @@ impl Page {
         let document = row.document(index);
         let document = document
             .filter(|it| it.sequence == row.sequence || search.still_matches(index, row.doc));
-        let entry = document
-            .as_ref()
-            .and_then(|it| entry_of(keyspace, it.key, reads_values));
+        let entry = document.and_then(|it| entry_of(keyspace, it.key, reads_values));
         let (Some(document), Some(entry)) = (document, entry) else {
             self.left_out += 1;
-            return Ok(columns::LOAD);
+            return Ok(KEY_STEPS);
         };
-        let (before, parts) = (self.rows.len(), self.parts());
-        let mut steps = if reads_values {
-            columns::cost(entry)
-        } else {
-            columns::LOAD
+        let (before, parts) = (self.rows.buf.len(), self.parts_per_document());
+        let mut steps = match reads_values {
+            true => load_steps(entry),
+            false => KEY_STEPS,
         };
         let reply = &mut Reply {
-            buf: self.wrapped.as_mut().unwrap_or(&mut self.rows),
+            buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
             protocol: self.protocol,
         };
         if reply.is_resp3() {
@@ -103,18 +86,15 @@ impl Page {
         if self.extras.has_payloads {
             named("payload", reply).bulk_or_null(document.payload);
         }
-        let found = (row.doc, &row.distances[..]);
+        let (columns, found) = (&self.columns, (row.doc, &row.distances[..]));
         if self.extras.has_sort_keys {
-            let value = self
-                .columns
-                .sort_value(index, keyspace, found, &mut steps)?;
+            let value = columns.sort_value(index, keyspace, found, &mut steps)?;
             named("sortkey", reply).bulk_or_null(value.and_then(sort_key));
         }
         if self.columns.has_content() {
             let mut write = |entry: Entry<'_>| {
                 let reply = named("extra_attributes", reply);
-                self.columns
-                    .reply((index, search.query()), entry, found, reply);
+                columns.reply((index, search.query()), entry, found, reply);
             };
             match reads_values {
                 true => with_value(keyspace, entry, write)?,
@@ -125,71 +105,54 @@ impl Page {
             named("values", reply).array(0);
         }
         self.end(document.key, row)?;
-        Ok(steps + self.columns.writing(self.rows.len().saturating_sub(before)))
+        let written = self.rows.buf.len().saturating_sub(before);
+        Ok(steps + self.columns.writing(written))
     }
 
     /// Ends the row of `key`.
     fn end(&mut self, key: &[u8], row: &Row) -> Outcome {
         if let Some(wrapped) = &mut self.wrapped {
-            end_row(wrapped, &mut self.claim)?;
+            wrapped.end_row(&mut self.claim)?;
             let mut reply = Reply {
-                buf: &mut self.rows,
+                buf: &mut self.rows.buf,
                 protocol: Protocol::Resp2,
             };
-            for string in [key, &row.places(), &wrapped.to_vec()] {
+            for string in [key, &row.places(), &wrapped.buf.to_vec()] {
                 reply.bulk(string);
             }
-            wrapped.clear(usize::MAX);
-            wrapped.limit(self.rows.most());
+            wrapped.buf.clear(usize::MAX);
+            wrapped.buf.limit(self.rows.buf.most());
         }
-        self.shown += 1;
-        end_row(&mut self.rows, &mut self.claim)
+        self.rows.end_row(&mut self.claim)
     }
 
     /// Writes the answer of a shard; see [`super::merge`].
     pub(super) fn answer(&mut self, search: &Search, reply: &mut Reply<'_>) {
-        reply.array(3 + 3 * self.shown);
+        reply.array(3 + 3 * self.rows.len);
         reply.unsigned(search.hits() - self.left_out);
         match &search.query().knn {
             Some(knn) => reply.count(knn.count),
             None => reply.integer(-1),
         }
-        reply.count(self.parts());
-        reply.buf.append(&mut self.rows);
+        reply.count(self.parts_per_document());
+        reply.buf.append(&mut self.rows.buf);
     }
 
     /// The number of elements that a row has in RESP2.
-    fn parts(&self) -> usize {
-        let Extras {
-            has_scores,
-            has_payloads,
-            has_sort_keys,
-            ..
-        } = self.extras;
-        let parts = [
-            true,
-            has_scores,
-            has_payloads,
-            has_sort_keys,
-            self.columns.has_content(),
-        ];
-        parts.into_iter().map(usize::from).sum()
+    fn parts_per_document(&self) -> usize {
+        let extras = self.extras;
+        let extras = [extras.has_scores, extras.has_payloads, extras.has_sort_keys];
+        1 + extras.map(usize::from).iter().sum::<usize>() + usize::from(self.columns.has_content())
     }
 
-    /// Writes the whole reply of a search with so many `hits`. See [`Results::reply`].
-    pub(super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
-        let (total, rows, width) = (hits - self.left_out, self.shown, self.parts());
-        Results {
-            total,
-            buf: &mut self.rows,
-            rows,
-            width,
-        }
-        .reply(is_profiled, reply);
+    /// Writes the whole reply of a search that has found `hits` documents. See [`Rows::reply`].
+    pub(in super::super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
+        let (total, width) = (hits - self.left_out, self.parts_per_document());
+        self.rows.reply(total, width, is_profiled, reply);
     }
 }
 
-/// The key of a document, unless it has expired. It counts as used if its value `is_read`.
+/// The key of a document, unless it has expired. With `is_read`, this counts as an access for eviction.
 fn entry_of<'k>(keyspace: &'k Keyspace, key: &[u8], is_read: bool) -> Option<Entry<'k>> {
     let (db, key) = (keyspace.peek_db(DbIndex(0)), keyspace.key(key));
     match is_read {

@@ -13,9 +13,10 @@ use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
 use std::rc::Rc;
 
-/// The cold values of so many documents are fetched together.
+/// How many cold values are fetched together.
 const FETCHED_MAX: usize = 1024;
-/// A heap of so many rows gets all the room that it can need, because growing copies it in one piece.
+/// When the heap reaches this many rows, it reserves all the room that it can need, because each growth would copy it
+/// in one piece.
 const GROWN_MAX: usize = 8192;
 
 /// By what hits are sorted: the least comes first.
@@ -32,9 +33,8 @@ impl Rank {
     #[inline]
     fn number(number: f64, is_descending: bool) -> Self {
         // Adding 0 makes 0 of -0.
-        let bits = (if is_descending { -number } else { number } + 0.0)
-            .to_bits()
-            .cast_signed();
+        let directed = if is_descending { -number } else { number } + 0.0;
+        let bits = directed.to_bits().cast_signed();
         match number.is_nan() {
             true => Self::Missing,
             false => Self::Number(if bits < 0 { bits ^ i64::MAX } else { bits }),
@@ -73,8 +73,8 @@ impl Place {
     }
 }
 
-/// Whether a page without SORTBY has the order of the distances. One that cannot show all `neighbours` of KNN would lose
-/// the nearest ones in the order of the scores.
+/// Whether a page without SORTBY is ordered by distance instead of by score. That is so if it cannot show all
+/// `neighbours` of KNN, because the order of scores could then leave out the nearest ones.
 pub(super) const fn is_by_distance(neighbours: usize, offset: usize, count: usize) -> bool {
     neighbours > count || neighbours > 0 && offset > 0
 }
@@ -101,19 +101,9 @@ impl Row {
             Rank::Descending(Reverse(text)) => (b">", text),
             Rank::Missing => (b"-", &[]),
         };
-        let distance = self
-            .distances
-            .first()
-            .copied()
-            .flatten()
-            .unwrap_or(f64::NAN);
-        [
-            &self.order.1.to_le_bytes()[..],
-            &distance.to_le_bytes(),
-            kind,
-            rank,
-        ]
-        .concat()
+        let distance = self.distances.first().copied().flatten();
+        let distance = distance.unwrap_or(f64::NAN).to_le_bytes();
+        [&self.order.1.to_le_bytes()[..], &distance, kind, rank].concat()
     }
 
     /// About how much memory it points to.
@@ -163,14 +153,13 @@ pub(super) struct Ranking {
     best: BinaryHeap<Row>,
     /// The rows after the offset, the best last.
     sorted: Vec<Row>,
-    /// How many of the next rows were given by [`Self::keys_to_fetch`].
+    /// How many of the next rows [`Self::keys_to_fetch`] has returned already.
     fetched: usize,
-    /// The bytes of the rows outside of these two.
+    /// The memory that the rows in `best` and `sorted` point to.
     boxed: usize,
 }
 
 impl Ranking {
-    /// A ranking without hits.
     pub(super) const fn new(options: &Options<'_>) -> Self {
         Self {
             offset: options.offset,
@@ -201,22 +190,16 @@ impl Ranking {
                 columns.sort_value(index, keyspace, (hit.doc, hit.distances), &mut steps)?;
             Rank::of(value, self.is_descending)
         } else if is_by_distance(hit.neighbours, self.offset, self.count) {
-            Rank::of(
-                hit.distances.first().copied().flatten().map(Value::Number),
-                false,
-            )
+            let distance = hit.distances.first().copied().flatten();
+            Rank::of(distance.map(Value::Number), false)
         } else {
             Rank::number(hit.score, true)
         };
         let sequence = index.sequence_of(hit.doc);
-        let order = (
-            rank,
-            if self.is_descending {
-                !sequence
-            } else {
-                sequence
-            },
-        );
+        let order = match self.is_descending {
+            true => (rank, !sequence),
+            false => (rank, sequence),
+        };
         let wanted = self.offset.saturating_add(self.count);
         if self.best.len() >= wanted {
             if self.best.peek().is_some_and(|worst| worst.order <= order) {
@@ -228,13 +211,12 @@ impl Ranking {
             self.best
                 .reserve_exact(wanted.min(documents).saturating_sub(GROWN_MAX));
         }
+        let document = index.document(hit.doc);
         let row = Row {
             order,
             doc: hit.doc,
             sequence,
-            key_checksum: index
-                .document(hit.doc)
-                .map_or(0, |it| crc64::checksum(it.key)),
+            key_checksum: document.map_or(0, |it| crc64::checksum(it.key)),
             score: hit.score,
             distances: hit.distances.into(),
         };
@@ -264,7 +246,7 @@ impl Ranking {
         Progress::Done
     }
 
-    /// The keys of the next rows. There are none while rows of the last call are left.
+    /// The keys of the next [`FETCHED_MAX`] rows. Returns no keys until the rows of the previous call are all taken.
     pub(super) fn keys_to_fetch<'r>(
         &'r mut self,
         index: &'r Index,
@@ -286,7 +268,6 @@ impl Ranking {
         (self.best.capacity() + self.sorted.capacity()) * size_of::<Row>() + self.boxed
     }
 
-    /// Whether all rows are taken.
     pub(super) const fn is_empty(&self) -> bool {
         self.sorted.is_empty()
     }

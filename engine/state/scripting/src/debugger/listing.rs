@@ -11,36 +11,19 @@ pub(super) struct Listing {
     lines: Vec<Vec<u8>>,
     breakpoints: Vec<usize>,
     /// The line at which the script has stopped.
-    current: usize,
+    pub(super) current: usize,
 }
 
 impl Listing {
     pub(super) fn new(source: &[u8]) -> Self {
-        let end = source
-            .iter()
-            .rposition(|byte| !matches!(byte, b'\r' | b'\n'));
-        let lines = match end {
-            None => Vec::new(),
-            Some(last) => source[..=last]
-                .split(|byte| *byte == b'\n')
-                .map(<[u8]>::to_vec)
-                .collect(),
-        };
+        let end = source.iter().rposition(|byte| !b"\r\n".contains(byte));
+        let split = |last| source[..=last].split(|byte| *byte == b'\n').map(Vec::from);
+        let lines = end.into_iter().flat_map(split).collect();
         Self {
             lines,
             breakpoints: Vec::new(),
             current: 0,
         }
-    }
-
-    /// Notes at which line the script is.
-    pub(super) const fn set_current(&mut self, line: usize) {
-        self.current = line;
-    }
-
-    /// The line at which the script is.
-    pub(super) const fn current(&self) -> usize {
-        self.current
     }
 
     /// Whether the script must stop at this line.
@@ -51,20 +34,10 @@ impl Listing {
     /// A line with its number and marks: `->` for the current one, `#` for a breakpoint.
     pub(super) fn line(&self, number: usize) -> Vec<u8> {
         let arrow = if number == self.current { "->" } else { "  " };
-        let mark = if self.has_breakpoint(number) {
-            '#'
-        } else {
-            ' '
-        };
-        let mut line = format!("{arrow}{mark}{number:<3} ").into_bytes();
-        match number
-            .checked_sub(1)
-            .and_then(|index| self.lines.get(index))
-        {
-            Some(text) => line.extend_from_slice(text),
-            None => line.extend_from_slice(b"<out of range source code line>"),
-        }
-        line
+        let mark = [' ', '#'][usize::from(self.has_breakpoint(number))];
+        let text = number.checked_sub(1).and_then(|at| self.lines.get(at));
+        let text = text.map_or(&b"<out of range source code line>"[..], Vec::as_slice);
+        [format!("{arrow}{mark}{number:<3} ").as_bytes(), text].concat()
     }
 
     /// The lines that are at most `distance` away from line `center`.
@@ -135,7 +108,7 @@ mod tests {
     #[test]
     fn lines_have_numbers_and_marks() {
         let mut listing = Listing::new(b"\nlocal a = 1\nlocal b\nreturn a\r\n\n");
-        listing.set_current(2);
+        listing.current = 2;
         assert_eq!(
             text(&listing.change_breakpoints(b"3")),
             "-> 2   local a = 1\n  #3   local b\n   4   return a"

@@ -21,9 +21,7 @@ use super::raise::ScriptError;
 use bytes::Bytes;
 use listing::Listing;
 use mlua::debug::DebugEvent;
-use mlua::{
-    Function, HookTriggers, IntoLuaMulti as _, Lua, MultiValue, Scope, Table, Value, VmState,
-};
+use mlua::{Function, HookTriggers, Lua, MultiValue, Scope, Table, Value, VmState};
 use std::cell::{Cell, RefCell};
 
 /// A function that opens a Lua state for the debugger, and also returns Lua's `debug.getlocal`. The state has the
@@ -103,14 +101,13 @@ impl<'a> Debugger<'a> {
     /// Prepares the debugger in a new Lua state, before its global variables are changed.
     pub(super) fn new(
         lua: &Lua,
-        link: &'a EngineLink<'a>,
         api: &'a Api<'a>,
         getlocal: Function,
         source: &[u8],
     ) -> mlua::Result<Self> {
         let coroutine: Table = lua.globals().raw_get("coroutine")?;
         Ok(Self {
-            link,
+            link: api.link,
             api,
             getlocal,
             coroutines: [coroutine.raw_get("create")?, coroutine.raw_get("resume")?],
@@ -164,7 +161,7 @@ impl<'a> Debugger<'a> {
         let most = transcript::KEPT_BYTES_MAX;
         let values = values.iter().map(|value| values::value_text(value, most));
         let values = values.collect::<Vec<_>>().join(b", ".as_slice());
-        let line = self.listing.borrow().current();
+        let line = self.listing.borrow().current;
         self.push([format!("<debug> line {line}: ").as_bytes(), &values].concat());
     }
 
@@ -196,12 +193,8 @@ impl<'a> Debugger<'a> {
     /// Shows the command that the script calls.
     fn push_words(&self) {
         let words = self.link.buffers.words.borrow();
-        let mut line = b"<redis>".to_vec();
-        for word in words.args().iter_from(0) {
-            line.push(b' ');
-            line.extend_from_slice(word);
-        }
-        self.push(line);
+        let words: Vec<_> = words.args().iter_from(0).collect();
+        self.push([b"<redis> ", &words.join(&b' ')[..]].concat());
     }
 
     /// Shows the client the reply to the command that the script has called.
@@ -232,7 +225,7 @@ impl<'a> Debugger<'a> {
         if self.is_alone.get() || self.evaluation.get() != Evaluation::None {
             return Ok(());
         }
-        self.listing.borrow_mut().set_current(line);
+        self.listing.borrow_mut().current = line;
         let reason = if self.has_called_breakpoint.take() {
             "redis.breakpoint() called"
         } else if self.listing.borrow().has_breakpoint(line) {
@@ -256,7 +249,7 @@ impl<'a> Debugger<'a> {
             return Err(self.link.kill(lua, KillReason::Aborted));
         }
         if let Some(frame) = frames(lua).first() {
-            self.listing.borrow_mut().set_current(frame.line);
+            self.listing.borrow_mut().current = frame.line;
         }
         self.stop(lua, "timeout reached, infinite loop?")
     }
@@ -264,7 +257,7 @@ impl<'a> Debugger<'a> {
     /// Stops the script at the current line, and runs the client's debugger commands until one of them resumes it.
     fn stop(&self, lua: &Lua, reason: &str) -> mlua::Result<()> {
         self.is_stepping.set(false);
-        let line = self.listing.borrow().current();
+        let line = self.listing.borrow().current;
         self.push(format!("* Stopped at {line}, stop reason = {reason}"));
         self.push(self.listing.borrow().line(line));
         loop {
@@ -299,18 +292,15 @@ impl<'a> Debugger<'a> {
             (b"h" | b"help", _) => HELP.lines().map(|line| line.as_bytes().to_vec()).collect(),
             (b"l" | b"list", _) => {
                 let center = args.first().map_or(0, |word| leading_number(word));
-                let distance = args
-                    .get(1)
-                    .map_or(LISTED_LINES, |word| leading_number(word));
+                let distance = args.get(1).map_or(LISTED_LINES, |it| leading_number(it));
                 listing.borrow().list(center, distance)
             }
             (b"w" | b"whole", _) => listing.borrow().list(1, i64::MAX),
             (b"b" | b"break", []) => listing.borrow().breakpoints(),
             (b"b" | b"break", _) => {
                 let mut listing = listing.borrow_mut();
-                args.iter()
-                    .flat_map(|arg| listing.change_breakpoints(arg))
-                    .collect()
+                let lines = args.iter().flat_map(|arg| listing.change_breakpoints(arg));
+                lines.collect()
             }
             (b"t" | b"trace", _) => self.trace(lua),
             (b"m" | b"maxlen", _) => {
@@ -402,9 +392,8 @@ impl<'a> Debugger<'a> {
 
     /// The debugger command `redis`: runs a Redis command for the client.
     fn call_for_client(&self, lua: &Lua, words: &[Vec<u8>]) -> mlua::Result<Next> {
-        let words = words.iter().map(|word| lua.create_string(word));
-        let words = words.collect::<mlua::Result<Vec<_>>>()?;
-        let words = mlua::Variadic::from_iter(words).into_lua_multi(lua)?;
+        let string = |word: &Vec<u8>| lua.create_string(word).map(Value::String);
+        let words: MultiValue = words.iter().map(string).collect::<mlua::Result<_>>()?;
         self.is_stepping.set(true);
         let answer = self.call(lua, &words, OnError::Return);
         self.is_stepping.set(false);
@@ -498,19 +487,11 @@ fn frames(lua: &Lua) -> Vec<Frame> {
 /// The number at the start of a word, or 0.
 fn leading_number(word: &[u8]) -> i64 {
     let digits = word.strip_prefix(b"-").unwrap_or(word);
-    let value =
-        digits
-            .iter()
-            .take_while(|byte| byte.is_ascii_digit())
-            .fold(0_i64, |value, digit| {
-                let digit = i64::from(digit - b'0');
-                value.saturating_mul(10).saturating_add(digit)
-            });
-    if digits.len() < word.len() {
-        -value
-    } else {
-        value
-    }
+    let sign = if digits.len() < word.len() { -1 } else { 1 };
+    let digits = digits.iter().map_while(|it| char::from(*it).to_digit(10));
+    sign * digits.fold(0_i64, |sum, it| {
+        sum.saturating_mul(10).saturating_add(it.into())
+    })
 }
 
 /// The reply to `help`.

@@ -1,7 +1,8 @@
 //! Lua values and replies of commands as text for people.
 
+use super::super::call::double;
 use super::super::convert::Wire;
-use super::super::libraries::{double, format_general};
+use dovetail_base::general::format_general;
 use dovetail_base::number::parse_i64;
 use dovetail_config::text::quote;
 use mlua::{Table, Value};
@@ -122,14 +123,13 @@ fn write_reply(wire: &mut Wire<'_>, text: &mut Text) {
             None => text.push(b"NULL"),
         },
         b'*' | b'>' => match len() {
-            Some(len) => write_replies(wire, len, [b"[", b"]"], text),
+            Some(len) => write_items(wire, len, b'*', text),
             None => text.push(b"NULL"),
         },
-        b'~' => write_replies(wire, len().unwrap_or(0), [b"~(", b")"], text),
-        b'%' => write_pairs(wire, len().unwrap_or(0), text),
+        b'~' | b'%' => write_items(wire, len().unwrap_or(0), kind, text),
         b'|' => {
             // Skip a RESP3 attribute: it only annotates the reply that follows.
-            write_pairs(wire, len().unwrap_or(0), &mut Text::new(usize::MAX));
+            write_items(wire, len().unwrap_or(0), b'%', &mut Text::new(usize::MAX));
             write_reply(wire, text);
         }
         // Integers, and numbers of any size.
@@ -137,7 +137,13 @@ fn write_reply(wire: &mut Wire<'_>, text: &mut Text) {
     }
 }
 
-fn write_replies(wire: &mut Wire<'_>, len: usize, [open, close]: [&[u8]; 2], text: &mut Text) {
+/// Writes the `len` items of an array, a set or a map, whose RESP type byte is `kind`.
+fn write_items(wire: &mut Wire<'_>, len: usize, kind: u8, text: &mut Text) {
+    let [open, close]: [&[u8]; 2] = match kind {
+        b'~' => [b"~(", b")"],
+        b'%' => [b"{", b"}"],
+        _ => [b"[", b"]"],
+    };
     text.push(open);
     for index in 0..len {
         if text.is_full() {
@@ -147,24 +153,12 @@ fn write_replies(wire: &mut Wire<'_>, len: usize, [open, close]: [&[u8]; 2], tex
             text.push(b",");
         }
         write_reply(wire, text);
+        if kind == b'%' {
+            text.push(b" => ");
+            write_reply(wire, text);
+        }
     }
     text.push(close);
-}
-
-fn write_pairs(wire: &mut Wire<'_>, len: usize, text: &mut Text) {
-    text.push(b"{");
-    for index in 0..len {
-        if text.is_full() {
-            break;
-        }
-        if index > 0 {
-            text.push(b",");
-        }
-        write_reply(wire, text);
-        text.push(b" => ");
-        write_reply(wire, text);
-    }
-    text.push(b"}");
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! The `cmsgpack` library: MessagePack.
 
-use super::numbers::{self, double};
+use crate::call::{Call, check_output, define, double};
 use crate::convert::truncated;
 use crate::pace::Steps;
 use crate::raise;
@@ -16,26 +16,17 @@ const RESULTS_MAX: usize = 7900;
 /// Creates the Lua table `cmsgpack` with its functions.
 pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let run = lua.create_function(|lua, args: MultiValue| pack(lua, &args))?;
-    table.raw_set("pack", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| {
-        let input = numbers::string(lua, &args, 0, "unpack")?;
-        unpack(lua, &input, None, 0)
+    define(lua, &table, "pack", pack)?;
+    define(lua, &table, "unpack", |call| {
+        unpack(call.lua, &call.string(0)?, 0, None)
     })?;
-    table.raw_set("unpack", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| {
-        let input = numbers::string(lua, &args, 0, "unpack_one")?;
-        let offset = numbers::optional(lua, &args, 1, "unpack_one")?.map_or(0, truncated);
-        unpack(lua, &input, Some(1), offset)
+    define(lua, &table, "unpack_one", |call| {
+        unpack(call.lua, &call.string(0)?, 1, call.optional(1)?)
     })?;
-    table.raw_set("unpack_one", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| {
-        let input = numbers::string(lua, &args, 0, "unpack_limit")?;
-        let limit = truncated(numbers::argument(lua, &args, 1, "unpack_limit")?);
-        let offset = numbers::optional(lua, &args, 2, "unpack_limit")?.map_or(0, truncated);
-        unpack(lua, &input, Some(limit), offset)
+    define(lua, &table, "unpack_limit", |call| {
+        let (input, limit) = (call.string(0)?, truncated(call.number(1)?));
+        unpack(call.lua, &input, limit, call.optional(2)?)
     })?;
-    table.raw_set("unpack_limit", run)?;
     table.raw_set("_NAME", "cmsgpack")?;
     table.raw_set("_VERSION", "lua-cmsgpack 0.4.0")?;
     table.raw_set("_COPYRIGHT", "Copyright (C) 2012, Salvatore Sanfilippo")?;
@@ -43,10 +34,10 @@ pub(crate) fn cmsgpack(lua: &Lua) -> mlua::Result<Table> {
     Ok(table)
 }
 
-fn pack(lua: &Lua, args: &MultiValue) -> mlua::Result<mlua::LuaString> {
+fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
+    let (lua, args) = (call.lua, call.args);
     if args.is_empty() {
-        let complaint = "MessagePack pack needs input.";
-        return Err(raise::bad_argument(lua, 0, "pack", complaint));
+        return Err(call.bad(0, "MessagePack pack needs input."));
     }
     let (mut out, mut steps) = (Vec::new(), Steps::new(lua));
     for value in args {
@@ -62,7 +53,7 @@ fn write(
     value: &Value,
     depth: usize,
 ) -> mlua::Result<()> {
-    numbers::check_output(lua, out)?;
+    check_output(lua, out)?;
     steps.reach(out.len())?;
     match value {
         Value::String(text) => write_string(out, &text.as_bytes()),
@@ -76,9 +67,9 @@ fn write(
     Ok(())
 }
 
-/// Writes a type byte with a length. `short` is the type byte of the short form and its largest length;
-/// `forms` are the type bytes for lengths of one, two and four bytes.
-fn write_head(out: &mut Vec<u8>, len: usize, short: (u8, usize), forms: [Option<u8>; 3]) {
+/// Writes a type byte with a length. `short` is the type byte of the short form and its largest length. `one` and `two`
+/// are the type bytes for lengths of one and two bytes; that for four bytes is `two + 1`.
+fn write_head(out: &mut Vec<u8>, len: usize, short: (u8, usize), one: Option<u8>, two: u8) {
     debug_assert!(
         u32::try_from(len).is_ok(),
         "the memory limit of scripts allows no length of {len}"
@@ -88,30 +79,23 @@ fn write_head(out: &mut Vec<u8>, len: usize, short: (u8, usize), forms: [Option<
         "the length would change the type"
     );
     let bytes = u32::try_from(len).unwrap_or(u32::MAX).to_be_bytes();
-    let [one, two, four] = forms;
     if len <= short.1 {
         out.push(short.0 | bytes[3]);
     } else if let Some(head) = one.filter(|_| len <= 0xff) {
         out.extend_from_slice(&[head, bytes[3]]);
-    } else if let Some(head) = two.filter(|_| len <= 0xffff) {
-        out.extend_from_slice(&[head, bytes[2], bytes[3]]);
-    } else if let Some(head) = four {
-        out.push(head);
+    } else if len <= 0xffff {
+        out.extend_from_slice(&[two, bytes[2], bytes[3]]);
+    } else {
+        out.push(two + 1);
         out.extend_from_slice(&bytes);
     }
 }
 
 fn write_string(out: &mut Vec<u8>, text: &[u8]) {
-    write_head(
-        out,
-        text.len(),
-        (0xa0, 31),
-        [Some(0xd9), Some(0xda), Some(0xdb)],
-    );
+    write_head(out, text.len(), (0xa0, 31), Some(0xd9), 0xda);
     out.extend_from_slice(text);
 }
 
-#[expect(clippy::cast_precision_loss, reason = "compared with the original")]
 fn write_number(out: &mut Vec<u8>, value: f64) {
     let whole = truncated(value);
     if whole as f64 == value && value < 9_223_372_036_854_775_808.0 {
@@ -153,14 +137,14 @@ fn write_table(
     depth: usize,
 ) -> mlua::Result<()> {
     if let Some(len) = array_len(table) {
-        write_head(out, len, (0x90, 15), [None, Some(0xdc), Some(0xdd)]);
+        write_head(out, len, (0x90, 15), None, 0xdc);
         for index in 1..=len {
             write(lua, out, steps, &table.raw_get(index)?, depth)?;
         }
         return Ok(());
     }
     let pairs = table.pairs::<Value, Value>().count();
-    write_head(out, pairs, (0x80, 15), [None, Some(0xde), Some(0xdf)]);
+    write_head(out, pairs, (0x80, 15), None, 0xde);
     for pair in table.pairs::<Value, Value>() {
         let (key, value) = pair?;
         write(lua, out, steps, &key, depth)?;
@@ -170,7 +154,6 @@ fn write_table(
 }
 
 /// The length of `table` if it is an array, with exactly the keys 1 to n. `None` for other tables.
-#[expect(clippy::cast_precision_loss, reason = "counts of things in memory")]
 fn array_len(table: &Table) -> Option<usize> {
     let (mut count, mut max) = (0_usize, 0.0_f64);
     for pair in table.pairs::<Value, Value>() {
@@ -186,64 +169,50 @@ fn array_len(table: &Table) -> Option<usize> {
 
 /// The bytes to decode.
 struct Input<'a> {
+    lua: &'a Lua,
     all: &'a [u8],
     at: usize,
     steps: Steps<'a>,
 }
 
-/// Why decoding failed.
-enum DecodeError {
-    Missing,
-    Bad,
-    /// The input is nested too deeply. Holds the name of the C function that Redis mentions in this error message.
-    TooDeep(&'static str),
-    Lua(mlua::Error),
-}
-
-impl From<mlua::Error> for DecodeError {
-    fn from(error: mlua::Error) -> Self {
-        Self::Lua(error)
-    }
-}
-
-impl DecodeError {
-    fn raised(self, lua: &Lua) -> mlua::Error {
-        match self {
-            Self::Missing => raise::text(lua, "Missing bytes in input."),
-            Self::Bad => raise::text(lua, "Bad data format in input."),
-            Self::TooDeep(place) => {
-                raise::text(lua, &format!("stack overflow (in function {place})"))
-            }
-            Self::Lua(error) => error,
-        }
-    }
-}
-
 impl<'a> Input<'a> {
-    fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
+    fn missing(&self) -> mlua::Error {
+        raise::text(self.lua, "Missing bytes in input.")
+    }
+
+    /// Creates the table for an array or a map, unless it is nested too deeply. Redis names its C `function` in that
+    /// error.
+    fn table(&self, depth: usize, function: &str) -> mlua::Result<Table> {
+        if depth == UNPACK_DEPTH_MAX {
+            let text = format!("stack overflow (in function {function})");
+            return Err(raise::text(self.lua, &text));
+        }
+        self.lua.create_table()
+    }
+
+    fn take(&mut self, len: usize) -> mlua::Result<&'a [u8]> {
         debug_assert!(
             self.at <= self.all.len(),
             "decoding continues after the input"
         );
         let rest = &self.all[self.at..];
-        let taken = rest.get(..len).ok_or(DecodeError::Missing)?;
+        let taken = rest.get(..len).ok_or_else(|| self.missing())?;
         self.at += len;
         Ok(taken)
     }
 
     /// A big-endian number of `len` bytes.
-    fn number(&mut self, len: usize) -> Result<u64, DecodeError> {
+    fn number(&mut self, len: usize) -> mlua::Result<u64> {
         debug_assert!(len <= 8, "a number of {len} bytes loses its first ones");
         let join = |value: u64, byte: &u8| (value << 8) | u64::from(*byte);
         Ok(self.take(len)?.iter().fold(0, join))
     }
 
-    fn len(&mut self, bytes: usize) -> Result<usize, DecodeError> {
-        usize::try_from(self.number(bytes)?).map_err(|_| DecodeError::Missing)
+    fn len(&mut self, bytes: usize) -> mlua::Result<usize> {
+        usize::try_from(self.number(bytes)?).map_err(|_| self.missing())
     }
 
-    #[expect(clippy::cast_precision_loss, reason = "Lua has no wider type")]
-    fn value(&mut self, lua: &Lua, depth: usize) -> Result<Value, DecodeError> {
+    fn value(&mut self, depth: usize) -> mlua::Result<Value> {
         self.steps.reach(self.at)?;
         let head = self.take(1)?[0];
         let signed = |value: u64, bits: u32| {
@@ -254,9 +223,9 @@ impl<'a> Input<'a> {
         Ok(match head {
             0x00..=0x7f => unsigned(u64::from(head)),
             0xe0..=0xff => signed(u64::from(head), 8),
-            0x80..=0x8f => return self.map(lua, usize::from(head & 0xf), depth),
-            0x90..=0x9f => return self.array(lua, usize::from(head & 0xf), depth),
-            0xa0..=0xbf => self.string(lua, usize::from(head & 0x1f))?,
+            0x80..=0x8f => return self.read_map(usize::from(head & 0xf), depth),
+            0x90..=0x9f => return self.array(usize::from(head & 0xf), depth),
+            0xa0..=0xbf => self.string(usize::from(head & 0x1f))?,
             0xc0 => Value::Nil,
             0xc2 | 0xc3 => Value::Boolean(head == 0xc3),
             0xca => {
@@ -271,51 +240,44 @@ impl<'a> Input<'a> {
             }
             0xd9..=0xdb => {
                 let len = self.len(1 << (head - 0xd9))?;
-                self.string(lua, len)?
+                self.string(len)?
             }
             0xdc | 0xdd => {
                 let len = self.len(2 << (head - 0xdc))?;
-                return self.array(lua, len, depth);
+                return self.array(len, depth);
             }
             0xde | 0xdf => {
                 let len = self.len(2 << (head - 0xde))?;
-                return self.map(lua, len, depth);
+                return self.read_map(len, depth);
             }
-            _ => return Err(DecodeError::Bad),
+            _ => return Err(raise::text(self.lua, "Bad data format in input.")),
         })
     }
 
-    fn string(&mut self, lua: &Lua, len: usize) -> Result<Value, DecodeError> {
-        Ok(Value::String(lua.create_string(self.take(len)?)?))
+    fn string(&mut self, len: usize) -> mlua::Result<Value> {
+        Ok(Value::String(self.lua.create_string(self.take(len)?)?))
     }
 
-    fn array(&mut self, lua: &Lua, len: usize, depth: usize) -> Result<Value, DecodeError> {
-        if depth == UNPACK_DEPTH_MAX {
-            return Err(DecodeError::TooDeep("mp_decode_to_lua_array"));
-        }
-        let table = lua.create_table()?;
+    fn array(&mut self, len: usize, depth: usize) -> mlua::Result<Value> {
+        let table = self.table(depth, "mp_decode_to_lua_array")?;
         for index in 1..=len {
-            table.raw_set(index, self.value(lua, depth + 1)?)?;
+            table.raw_set(index, self.value(depth + 1)?)?;
         }
         Ok(Value::Table(table))
     }
 
-    fn map(&mut self, lua: &Lua, len: usize, depth: usize) -> Result<Value, DecodeError> {
-        if depth == UNPACK_DEPTH_MAX {
-            return Err(DecodeError::TooDeep("mp_decode_to_lua_hash"));
-        }
-        let table = lua.create_table()?;
+    fn read_map(&mut self, len: usize, depth: usize) -> mlua::Result<Value> {
+        let table = self.table(depth, "mp_decode_to_lua_hash")?;
         for _ in 0..len {
-            let key = self.value(lua, depth + 1)?;
-            let value = self.value(lua, depth + 1)?;
+            let key = self.value(depth + 1)?;
+            let value = self.value(depth + 1)?;
             let refused = match &key {
                 Value::Nil => Some("table index is nil"),
                 Value::Number(key) if key.is_nan() => Some("table index is NaN"),
                 _ => None,
             };
             if let Some(text) = refused {
-                let raised = raise::ScriptError::Text(text.as_bytes().to_vec());
-                return Err(DecodeError::Lua(raised.into()));
+                return Err(raise::ScriptError::Text(text.into()).into());
             }
             table.raw_set(key, value)?;
         }
@@ -323,46 +285,35 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Decodes values from `offset` on, all of them or at most `limit`. With a limit, the first result is
-/// the offset of the next value, or -1 at the end.
-#[expect(clippy::cast_precision_loss, reason = "a position in a string")]
-fn unpack(lua: &Lua, input: &[u8], limit: Option<i64>, offset: i64) -> mlua::Result<MultiValue> {
-    let wanted = limit.unwrap_or(0);
-    let (Ok(from), true) = (usize::try_from(offset), wanted >= 0) else {
-        let text = format!(
-            "Invalid request to unpack with offset of {offset} and limit of {}.",
-            input.len()
-        );
+/// Decodes at most `limit` values from `offset` on; the limit 0 means all. With another limit, the first result is the
+/// offset of the next value, or -1 at the end.
+fn unpack(lua: &Lua, input: &[u8], limit: i64, offset: Option<f64>) -> mlua::Result<MultiValue> {
+    let (len, offset) = (input.len(), offset.map_or(0, truncated));
+    let (Ok(from), Ok(limit)) = (usize::try_from(offset), usize::try_from(limit)) else {
+        let text = format!("Invalid request to unpack with offset of {offset} and limit of {len}.");
         return Err(raise::text(lua, &text));
     };
-    if from > input.len() {
-        let text = format!(
-            "Start offset {from} greater than input length {}.",
-            input.len()
-        );
+    if from > len {
+        let text = format!("Start offset {from} greater than input length {len}.");
         return Err(raise::text(lua, &text));
     }
-    let most = match usize::try_from(wanted) {
-        Ok(0) | Err(_) => usize::MAX,
-        Ok(most) => most,
-    };
     let mut input = Input {
+        lua,
         all: input,
         at: from,
         steps: Steps::new(lua),
     };
     let mut values = Vec::new();
-    while input.at < input.all.len() && values.len() < most {
+    while input.at < len && (limit == 0 || values.len() < limit) {
         if values.len() == RESULTS_MAX {
             let text = "stack overflow (too many return values at once; use unpack_one or \
                         unpack_limit instead.)";
             return Err(raise::text(lua, text));
         }
-        let value = input.value(lua, 0).map_err(|error| error.raised(lua))?;
-        values.push(value);
+        values.push(input.value(0)?);
     }
-    if wanted > 0 {
-        let next = if input.at == input.all.len() {
+    if limit > 0 {
+        let next = if input.at == len {
             -1.0
         } else {
             input.at as f64

@@ -1,6 +1,6 @@
 //! The `struct` library: packs and unpacks numbers and strings by a format string.
 
-use super::numbers::{self, double};
+use crate::call::{Call, check_output, define, to_number};
 use crate::convert::truncated;
 use crate::pace::Steps;
 use crate::raise;
@@ -21,6 +21,7 @@ enum Order {
 
 /// A format, read item by item.
 struct Format<'a> {
+    call: &'a Call<'a>,
     rest: &'a [u8],
     order: Order,
     align: usize,
@@ -37,35 +38,31 @@ struct Item {
 }
 
 impl<'a> Format<'a> {
-    const fn new(lua: &'a Lua, text: &'a [u8]) -> Self {
+    const fn new(call: &'a Call<'a>, text: &'a [u8]) -> Self {
         Self {
+            call,
             rest: text,
             order: Order::Little,
             align: 1,
             len: text.len(),
-            steps: Steps::new(lua),
+            steps: Steps::new(call.lua),
         }
     }
 
-    fn number(&mut self, lua: &Lua, default: usize) -> mlua::Result<usize> {
-        let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit());
-        let len = digits.count();
-        if len == 0 {
-            return Ok(default);
+    /// Reads the number that follows an option. Returns `default` if there is none.
+    fn number(&mut self, default: usize) -> mlua::Result<usize> {
+        let mut number = None;
+        while let [digit @ b'0'..=b'9', rest @ ..] = self.rest {
+            let value = number.unwrap_or(0) * 10 + usize::from(digit - b'0');
+            if i32::try_from(value).is_err() {
+                return Err(raise::text(self.call.lua, "integral size overflow"));
+            }
+            (number, self.rest) = (Some(value), rest);
         }
-        let (digits, rest) = self.rest.split_at(len);
-        self.rest = rest;
-        let mut number: i32 = 0;
-        for digit in digits {
-            number = number
-                .checked_mul(10)
-                .and_then(|number| number.checked_add(i32::from(digit - b'0')))
-                .ok_or_else(|| raise::text(lua, "integral size overflow"))?;
-        }
-        Ok(usize::try_from(number).unwrap_or(0))
+        Ok(number.unwrap_or(default))
     }
 
-    fn next(&mut self, lua: &Lua) -> mlua::Result<Option<Item>> {
+    fn next(&mut self) -> mlua::Result<Option<Item>> {
         let Some((&option, rest)) = self.rest.split_first() else {
             return Ok(None);
         };
@@ -76,13 +73,13 @@ impl<'a> Format<'a> {
             b'H' | b'h' => 2,
             b'L' | b'l' | b'T' | b'd' => 8,
             b'f' => 4,
-            b'c' => self.number(lua, 1)?,
+            b'c' => self.number(1)?,
             b'i' | b'I' => {
-                let size = self.number(lua, 4)?;
+                let size = self.number(4)?;
                 if size > INTEGER_BYTES_MAX {
                     let text =
                         format!("integral size {size} is larger than limit of {INTEGER_BYTES_MAX}");
-                    return Err(raise::text(lua, &text));
+                    return Err(raise::text(self.call.lua, &text));
                 }
                 size
             }
@@ -105,22 +102,22 @@ impl<'a> Format<'a> {
     }
 
     /// Handles an option that has no value, such as the byte order.
-    fn control(&mut self, lua: &Lua, option: u8, function: &str) -> mlua::Result<()> {
+    fn control(&mut self, option: u8) -> mlua::Result<()> {
         match option {
             b' ' => {}
             b'>' => self.order = Order::Big,
             b'<' => self.order = Order::Little,
             b'!' => {
-                let align = self.number(lua, ALIGN_DEFAULT)?;
+                let align = self.number(ALIGN_DEFAULT)?;
                 if !align.is_power_of_two() {
                     let text = format!("alignment {align} is not a power of 2");
-                    return Err(raise::text(lua, &text));
+                    return Err(raise::text(self.call.lua, &text));
                 }
                 self.align = align;
             }
             other => {
                 let complaint = format!("invalid format option '{}'", char::from(other));
-                return Err(raise::bad_argument(lua, 1, function, &complaint));
+                return Err(self.call.bad(1, &complaint));
             }
         }
         Ok(())
@@ -130,17 +127,13 @@ impl<'a> Format<'a> {
 /// Creates the Lua table `struct` with its functions.
 pub(crate) fn lua_struct(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let run = lua.create_function(|lua, args: MultiValue| pack(lua, &args))?;
-    table.raw_set("pack", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| unpack(lua, &args))?;
-    table.raw_set("unpack", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| size(lua, &args))?;
-    table.raw_set("size", run)?;
+    define(lua, &table, "pack", pack)?;
+    define(lua, &table, "unpack", unpack)?;
+    define(lua, &table, "size", size)?;
     Ok(table)
 }
 
 /// Converts a double to 64 unsigned bits as C code does on x86.
-#[expect(clippy::cast_precision_loss, reason = "a power of two")]
 fn as_bits(value: f64) -> u64 {
     const HALF: f64 = (1_u64 << 63) as f64;
     if value >= HALF {
@@ -151,177 +144,103 @@ fn as_bits(value: f64) -> u64 {
 }
 
 fn push_integer(out: &mut Vec<u8>, value: u64, size: usize, order: Order) {
-    debug_assert!(
-        size <= INTEGER_BYTES_MAX,
-        "the format was not checked: an integer has {size} bytes"
-    );
-    let at = out.len();
-    let low = value.to_le_bytes();
-    out.extend((0..size).map(|index| low.get(index).copied().unwrap_or(0)));
+    let mut bytes = [0; INTEGER_BYTES_MAX];
+    bytes[..8].copy_from_slice(&value.to_le_bytes());
     if order == Order::Big {
-        out[at..].reverse();
+        bytes[..size].reverse();
     }
+    out.extend_from_slice(&bytes[..size]);
 }
 
-fn pack(lua: &Lua, args: &MultiValue) -> mlua::Result<mlua::LuaString> {
-    let text = numbers::string(lua, args, 0, "pack")?;
-    let mut format = Format::new(lua, &text);
-    let mut out: Vec<u8> = Vec::new();
-    let mut arg = 1;
-    let mut steps = Steps::new(lua);
-    while let Some(item) = format.next(lua)? {
-        numbers::check_output(lua, &out)?;
+fn pack(call: &Call<'_>) -> mlua::Result<mlua::LuaString> {
+    let text = call.string(0)?;
+    let (mut format, mut steps) = (Format::new(call, &text), Steps::new(call.lua));
+    let (mut out, mut index) = (Vec::new(), 0);
+    // Returns the index of the next argument. As in Redis, the error for a missing one calls it nil.
+    let mut next = |expected| {
+        index += 1;
+        let missing = || call.wrong_type(index, expected, Some(&Value::Nil));
+        call.args.get(index).map(|_| index).ok_or_else(missing)
+    };
+    while let Some(item) = format.next()? {
+        check_output(call.lua, &out)?;
         steps.reach(out.len())?;
-        let padding = format.padding(item, out.len());
-        out.resize(out.len() + padding, 0);
-        let mut number = || {
-            arg += 1;
-            match args.get(arg - 1) {
-                None => Err(raise::wrong_type(
-                    lua,
-                    arg,
-                    "pack",
-                    "number",
-                    Some(&Value::Nil),
-                )),
-                Some(_) => numbers::argument(lua, args, arg - 1, "pack"),
-            }
-        };
+        out.resize(out.len() + format.padding(item, out.len()), 0);
         match item.option {
-            b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' => {
-                push_integer(&mut out, as_bits(number()?), item.size, format.order);
+            b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' | b'f' | b'd' => {
+                let number = call.number(next("number")?)?;
+                #[expect(clippy::cast_possible_truncation, reason = "`f` asks for a float")]
+                let bits = match item.option {
+                    b'f' => (number as f32).to_bits().into(),
+                    b'd' => number.to_bits(),
+                    _ => as_bits(number),
+                };
+                push_integer(&mut out, bits, item.size, format.order);
             }
             b'x' => out.push(0),
-            b'f' => {
-                #[expect(clippy::cast_possible_truncation, reason = "the result is a float")]
-                let bytes = (number()? as f32).to_le_bytes();
-                push_ordered(&mut out, &bytes, format.order);
-            }
-            b'd' => push_ordered(&mut out, &number()?.to_le_bytes(), format.order),
             b'c' | b's' => {
-                let word = match args.get(arg) {
-                    None => Err(raise::wrong_type(
-                        lua,
-                        arg + 1,
-                        "pack",
-                        "string",
-                        Some(&Value::Nil),
-                    )),
-                    Some(_) => numbers::string(lua, args, arg, "pack"),
-                }?;
-                arg += 1;
-                if item.option == b's' {
-                    out.extend_from_slice(&word);
-                    out.push(0);
-                    continue;
-                }
+                let index = next("string")?;
+                let word = call.string(index)?;
+                // The size is 0 for `s` and `c0`, which take the whole string.
                 let size = if item.size == 0 {
                     word.len()
                 } else {
                     item.size
                 };
-                if word.len() < size {
-                    return Err(raise::bad_argument(
-                        lua,
-                        arg + 1,
-                        "pack",
-                        "string too short",
-                    ));
-                }
-                out.extend_from_slice(&word[..size]);
+                let short = || call.bad(index + 2, "string too short");
+                out.extend_from_slice(word.get(..size).ok_or_else(short)?);
+                out.extend((item.option == b's').then_some(0));
             }
-            other => format.control(lua, other, "pack")?,
+            other => format.control(other)?,
         }
     }
-    lua.create_string(out)
+    call.lua.create_string(out)
 }
 
-fn push_ordered(out: &mut Vec<u8>, little: &[u8], order: Order) {
-    let at = out.len();
-    out.extend_from_slice(little);
-    if order == Order::Big {
-        out[at..].reverse();
-    }
-}
-
-/// Converts `N` bytes from the byte order `order` to little-endian.
-fn ordered<const N: usize>(bytes: &[u8], order: Order) -> [u8; N] {
-    debug_assert_eq!(bytes.len(), N, "the number would be read as 0");
-    let mut all: [u8; N] = bytes.try_into().unwrap_or([0; N]);
-    if order == Order::Big {
-        all.reverse();
-    }
-    all
-}
-
-#[expect(clippy::cast_precision_loss, reason = "Lua has no wider type")]
-fn read_integer(bytes: &[u8], order: Order, is_signed: bool) -> f64 {
+/// The number that `bytes` stand for in a numeric `option`. Of a longer integer, only the low 64 bits count.
+fn read_number(bytes: &[u8], order: Order, option: u8) -> f64 {
     let join = |value: u64, byte: &u8| (value << 8) | u64::from(*byte);
     let value = match order {
         Order::Little => bytes.iter().rev().fold(0, join),
         Order::Big => bytes.iter().fold(0, join),
     };
-    if !is_signed {
-        return value as f64;
+    let sign = u64::MAX << ((bytes.len() * 8).wrapping_sub(1) & 63);
+    match option {
+        b'f' => f32::from_bits(value.try_into().unwrap_or(0)).into(),
+        b'd' => f64::from_bits(value),
+        b'b' | b'h' | b'l' | b'i' if value & sign != 0 => (value | sign).cast_signed() as f64,
+        _ => value as f64,
     }
-    let shift = (bytes.len() * 8).wrapping_sub(1) & 63;
-    let mask = u64::MAX << shift;
-    let value = if value & mask == 0 {
-        value
-    } else {
-        value | mask
-    };
-    value.cast_signed() as f64
 }
 
-fn unpack(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
-    let text = numbers::string(lua, args, 0, "unpack")?;
-    let data = numbers::string(lua, args, 1, "unpack")?;
-    let short = || raise::bad_argument(lua, 2, "unpack", "data string too short");
-    let mut at = match args.get(2) {
-        None | Some(Value::Nil) => 0,
-        Some(_) => match truncated(numbers::argument(lua, args, 2, "unpack")?) {
-            0 => {
-                let complaint = "offset must be 1 or greater";
-                return Err(raise::bad_argument(lua, 3, "unpack", complaint));
-            }
-            from => usize::try_from(from - 1).map_err(|_| short())?,
-        },
+fn unpack(call: &Call<'_>) -> mlua::Result<MultiValue> {
+    let (lua, text, data) = (call.lua, call.string(0)?, call.string(1)?);
+    let short = || call.bad(2, "data string too short");
+    let mut at = match call.optional(2)?.map_or(1, truncated) {
+        0 => return Err(call.bad(3, "offset must be 1 or greater")),
+        from => usize::try_from(from.wrapping_sub(1)).map_err(|_| short())?,
     };
-    let mut format = Format::new(lua, &text);
+    let mut format = Format::new(call, &text);
     let mut values: Vec<Value> = Vec::new();
-    while let Some(item) = format.next(lua)? {
+    while let Some(item) = format.next()? {
         at += format.padding(item, at);
         let slice = |size: usize| data.get(at..).and_then(|rest| rest.get(..size));
         let bytes = slice(item.size).ok_or_else(short)?;
         let mut used = item.size;
         match item.option {
-            b'b' | b'h' | b'l' | b'i' => {
-                values.push(Value::Number(read_integer(bytes, format.order, true)));
-            }
-            b'B' | b'H' | b'L' | b'T' | b'I' => {
-                values.push(Value::Number(read_integer(bytes, format.order, false)));
+            b'b' | b'B' | b'h' | b'H' | b'l' | b'L' | b'T' | b'i' | b'I' | b'f' | b'd' => {
+                values.push(Value::Number(read_number(bytes, format.order, item.option)));
             }
             b'x' => {}
-            b'f' => {
-                let value = f32::from_le_bytes(ordered(bytes, format.order));
-                values.push(Value::Number(f64::from(value)));
-            }
-            b'd' => {
-                let value = f64::from_le_bytes(ordered(bytes, format.order));
-                values.push(Value::Number(value));
-            }
             b'c' => {
-                let mut bytes = bytes;
                 if item.size == 0 {
-                    let size = values.pop().as_ref().and_then(size_of_next);
-                    let Some(size) = size else {
-                        let text = "format 'c0' needs a previous size";
-                        return Err(raise::text(lua, text));
+                    // `c0` takes its length from the value that was unpacked before it.
+                    let Some(size) = values.pop().as_ref().and_then(to_number) else {
+                        return Err(raise::text(lua, "format 'c0' needs a previous size"));
                     };
                     used = usize::try_from(truncated(size)).map_err(|_| short())?;
-                    bytes = slice(used).ok_or_else(short)?;
                 }
+                let bytes = slice(used).ok_or_else(short)?;
                 values.push(Value::String(lua.create_string(bytes)?));
             }
             b's' => {
@@ -332,40 +251,29 @@ fn unpack(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
                 used = len + 1;
                 values.push(Value::String(lua.create_string(&rest[..len])?));
             }
-            other => format.control(lua, other, "unpack")?,
+            other => format.control(other)?,
         }
         at += used;
         if values.len() > RESULTS_MAX {
             return Err(raise::text(lua, "stack overflow (too many results)"));
         }
     }
-    #[expect(clippy::cast_precision_loss, reason = "a position in a string")]
     values.push(Value::Number((at + 1) as f64));
     Ok(MultiValue::from_vec(values))
 }
 
-/// Converts the previously unpacked value to a number: the format `c0` takes its length from that value.
-fn size_of_next(value: &Value) -> Option<f64> {
-    match value {
-        Value::String(text) => numbers::parse_number(&text.to_str().ok()?),
-        other => double(other),
-    }
-}
-
-#[expect(clippy::cast_precision_loss, reason = "a size")]
-fn size(lua: &Lua, args: &MultiValue) -> mlua::Result<f64> {
-    let text = numbers::string(lua, args, 0, "size")?;
-    let mut format = Format::new(lua, &text);
+fn size(call: &Call<'_>) -> mlua::Result<f64> {
+    let text = call.string(0)?;
+    let mut format = Format::new(call, &text);
     let mut at: usize = 0;
-    while let Some(item) = format.next(lua)? {
+    while let Some(item) = format.next()? {
         at += format.padding(item, at);
         if item.option == b's' || (item.option == b'c' && item.size == 0) {
             let name = if item.option == b's' { "s" } else { "c0" };
-            let complaint = format!("option '{name}' has no fixed size");
-            return Err(raise::bad_argument(lua, 1, "size", &complaint));
+            return Err(call.bad(1, &format!("option '{name}' has no fixed size")));
         }
         if !item.option.is_ascii_alphanumeric() {
-            format.control(lua, item.option, "size")?;
+            format.control(item.option)?;
         }
         at = at.saturating_add(item.size);
     }

@@ -4,18 +4,17 @@ mod bit;
 mod cjson;
 mod cmsgpack;
 mod lua_struct;
-mod numbers;
 mod strings;
 
 pub(super) use bit::bit;
 pub(super) use cjson::{Settings as JsonSettings, cjson};
 pub(super) use cmsgpack::cmsgpack;
 pub(super) use lua_struct::lua_struct;
-pub(super) use numbers::{double, format_general};
 pub(super) use strings::long_texts;
 
+use crate::call::define;
 use crate::raise;
-use mlua::{Lua, MultiValue, Table, Value};
+use mlua::{Lua, Table, Value};
 
 /// The parts of Lua's base library that scripts can use; prelude.lua replaces some of them.
 const BASE: &[&str] = &[
@@ -46,12 +45,10 @@ pub(super) fn copy_base(lua: &Lua, globals: &Table) -> mlua::Result<()> {
         globals.raw_set(*name, all.raw_get::<Value>(*name)?)?;
     }
     let string: Table = all.raw_get("string")?;
-    let repeat = |lua: &Lua, args: MultiValue| strings::repeat(lua, &args);
-    string.raw_set("rep", lua.create_function(repeat)?)?;
+    define(lua, &string, "rep", strings::repeat)?;
     // Disable `string.dump`: scripts may not load byte code, which can crash the VM, so they may not create it
     // either.
-    let dump = |lua: &Lua, _: MultiValue| -> mlua::Result<()> {
-        Err(raise::text(lua, "unable to dump given function"))
-    };
-    string.raw_set("dump", lua.create_function(dump)?)
+    define::<()>(lua, &string, "dump", |call| {
+        Err(raise::text(call.lua, "unable to dump given function"))
+    })
 }

@@ -48,11 +48,6 @@ pub(super) fn position_of(index: i64, len: usize) -> Option<usize> {
     }
 }
 
-/// Returns the error for a wrong number of arguments.
-pub(super) fn arity_error(ctx: &Ctx<'_>) -> CmdError {
-    CmdError::Arity(ctx.command_name().into())
-}
-
 /// Returns the most levels that the running command may give a document.
 pub(super) fn depth_max(ctx: &Ctx<'_>) -> usize {
     match ctx.replays_records() {
@@ -100,7 +95,7 @@ pub(super) fn read(
     outcome
 }
 
-/// Calls `with` with the matches of `path`, in order.
+/// Calls `with` with the matches of `path`, in order. A static path needs no allocation.
 pub(super) fn with_matches(
     path: &Path<'_>,
     root: ValueRef<'_>,

@@ -1,8 +1,6 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
-use super::access::{
-    DEFAULT_PATH, arity_error, check_growth, is_legacy, parse_index, parse_json, position_of,
-};
+use super::access::{DEFAULT_PATH, check_growth, is_legacy, parse_index, parse_json, position_of};
 use super::change::{Match, Targets, commit};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
@@ -24,7 +22,7 @@ fn array_len(found: &Match<'_>) -> Option<usize> {
 /// Replies: the new lengths.
 pub(super) fn arrappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() < 4 {
-        return Err(arity_error(ctx));
+        return Err(ctx.arity_error());
     }
     insert(ctx, args, None)
 }
@@ -53,9 +51,8 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
         found.check_depth(ctx, 1 + depth)?;
         let position = index.map_or(Some(len), |index| position_of(index, len));
         let position = position.filter(|position| *position <= len);
-        found
-            .location
-            .push(position.ok_or(error("ERR index out of bounds"))?);
+        let position = position.ok_or(error("ERR index out of bounds"))?;
+        found.location.push(position);
         edits.push(found.edit(Action::Insert(elements.as_slice().into())));
         Ok(Some(*previous.unwrap_or(&len) + args.len() - first))
     })?;
@@ -78,24 +75,20 @@ pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let [first, last] = [start, stop].map(|it| position_of(it, old.len()).unwrap_or(0));
         let end = old.len().min(last.saturating_add(1));
         let kept = old.start + first.min(end)..old.start + end;
-        edits.push(Edit::below(&found.location, 0, Action::Remove(kept.start)));
-        edits.push(Edit::below(
-            &found.location,
-            kept.end,
-            Action::Remove(len - kept.end),
-        ));
+        for (from, count) in [(0, kept.start), (kept.end, len - kept.end)] {
+            edits.push(Edit::below(&found.location, from, Action::Remove(count)));
+        }
         Ok(Some(kept))
     })?;
-    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, kept| {
-        reply.count(kept.len())
-    })?;
+    plan.reply(&mut ctx.reply, NO_ARRAY, |reply, it| reply.count(it.len()))?;
     commit(ctx, &key, plan.edits, "json.arrtrim");
     Ok(())
 }
 
 /// The result of `JSON.ARRPOP` for one array.
 struct Popped<'a> {
-    /// The positions that are removed from the array so far. Popping one index again always widens this range.
+    /// The positions that are removed from the array so far. A path such as `$[0,0]` pops from one array several times,
+    /// always at the same index, so these positions are adjacent.
     gap: Range<usize>,
     /// The removed element; `None` if the array was empty.
     element: Option<Match<'a>>,

@@ -19,7 +19,6 @@ use dovetail_seam::value_type::ModuleValue;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-/// A match of a path.
 #[derive(Debug)]
 pub(super) struct Match<'a> {
     pub(super) value: ValueRef<'a>,
@@ -40,7 +39,6 @@ impl<'a> Match<'a> {
         self.value = child;
     }
 
-    /// Makes an edit of the matched value.
     pub(super) fn edit(self, action: Action<'_>) -> Edit<'_> {
         let location = self.location;
         Edit { location, action }
@@ -154,10 +152,8 @@ impl<'e, R> Plan<'e, R> {
         write: impl Fn(&mut Reply<'_>, &R),
     ) -> Outcome {
         if self.is_legacy {
-            write(
-                reply,
-                self.results.iter().flatten().last().ok_or(no_result)?,
-            );
+            let last = self.results.iter().flatten().last();
+            write(reply, last.ok_or(no_result)?);
             return Ok(());
         }
         reply.array(self.results.len());

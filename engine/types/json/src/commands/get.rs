@@ -1,6 +1,6 @@
 //! The commands that return values: `JSON.GET`, `JSON.MGET` and `JSON.RESP`.
 
-use super::access::{DEFAULT_PATH, arity_error, parse_path, path_word, read, utf8, with_values};
+use super::access::{DEFAULT_PATH, parse_path, path_word, read, utf8, with_values};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_PATH};
 use super::replies::{
     WriteValue, expanded_format, reply_each, reply_nested, reply_text, text_limit,
@@ -30,7 +30,7 @@ impl<'a> GetRequest<'a> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
         while let Some(word) = options.next() {
-            let mut value = || options.next().ok_or_else(|| arity_error(ctx));
+            let mut value = || options.next().ok_or_else(|| ctx.arity_error());
             if is(word, "indent") {
                 request.style.indent = utf8(value()?)?.as_bytes();
             } else if is(word, "newline") {

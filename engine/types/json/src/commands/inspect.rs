@@ -1,8 +1,8 @@
 //! The commands that describe values: their type, length, names and memory, and the index of an element.
 
 use super::access::{
-    DEFAULT_PATH, arity_error, is_legacy, parse_index, parse_json, parse_path, path_word,
-    position_of, read, with_matches,
+    DEFAULT_PATH, is_legacy, parse_index, parse_json, parse_path, path_word, position_of, read,
+    with_matches,
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
@@ -23,7 +23,7 @@ struct Failures {
     /// A legacy path has no match.
     no_match: Option<CmdError>,
     /// The first match of a legacy path has the wrong type.
-    wrong_type: Option<CmdError>,
+    wrong_type: CmdError,
 }
 
 fn fail(reply: &mut Reply<'_>, failure: &Option<CmdError>) -> Outcome {
@@ -33,7 +33,7 @@ fn fail(reply: &mut Reply<'_>, failure: &Option<CmdError>) -> Outcome {
 }
 
 /// Replies to a request of the form `COMMAND key [path]`: for all matches of a JSONPath, or for the first match of a
-/// legacy path. `write` replies for one value, or returns false if that has the wrong type.
+/// legacy path. `write` replies for one value, or returns false without a reply if the value has the wrong type.
 fn describe(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -60,7 +60,7 @@ fn describe(
             }
             [] => fail(reply, &failures.no_match),
             [first, ..] if write(reply, *first) => Ok(()),
-            _ => fail(reply, &failures.wrong_type),
+            _ => Err(failures.wrong_type.clone()),
         })
     })
 }
@@ -79,7 +79,7 @@ pub(super) fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_key: Some(NO_KEY),
         no_key_legacy: None,
         no_match: Some(NO_PATH),
-        wrong_type: Some(EXPECTED_STRING),
+        wrong_type: EXPECTED_STRING,
     };
     describe(ctx, args, &FAILURES, &|reply, value| {
         let View::String(text) = value.view() else {
@@ -95,7 +95,7 @@ pub(super) fn arrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_key: Some(NO_KEY),
         no_key_legacy: None,
         no_match: Some(NO_PATH),
-        wrong_type: Some(NO_ARRAY),
+        wrong_type: NO_ARRAY,
     };
     describe(ctx, args, &FAILURES, &|reply, value| {
         reply_child_count(reply, value, View::Array)
@@ -107,9 +107,7 @@ pub(super) fn objlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_key: Some(NO_OBJECT),
         no_key_legacy: None,
         no_match: None,
-        wrong_type: Some(error(
-            "WRONGTYPE wrong type of path value - expected object",
-        )),
+        wrong_type: error("WRONGTYPE wrong type of path value - expected object"),
     };
     describe(ctx, args, &FAILURES, &|reply, value| {
         reply_child_count(reply, value, View::Object)
@@ -121,7 +119,7 @@ pub(super) fn objkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_key: Some(NO_KEY),
         no_key_legacy: None,
         no_match: None,
-        wrong_type: Some(NO_OBJECT),
+        wrong_type: NO_OBJECT,
     };
     describe(ctx, args, &FAILURES, &|reply, value| {
         let is_object = value.view() == View::Object;
@@ -139,14 +137,14 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_key: Some(NO_PATH),
         no_key_legacy: Some(NO_PATH),
         no_match: Some(NO_PATH),
-        wrong_type: Some(error("WRONGTYPE wrong type of path value - expected array")),
+        wrong_type: error("WRONGTYPE wrong type of path value - expected array"),
     };
     // As a document, a large object has an index of its names, so comparing it does not take quadratic time.
     let wanted = Document::new(&parse_json(ctx, args.get(3), "ERR ")?.bytes);
     let start = args.try_get(4).map_or(Ok(0), parse_index)?;
     let stop = args.try_get(5).map_or(Ok(0), parse_index)?;
     if args.len() > 6 {
-        return Err(arity_error(ctx));
+        return Err(ctx.arity_error());
     }
     let search = |array: ValueRef<'_>| {
         let len = array.child_count();
@@ -222,7 +220,7 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !is(args.get(1), "memory") {
         return Err(error("ERR unknown subcommand - try `JSON.DEBUG HELP`"));
     }
-    let key = ctx.key(args.try_get(2).ok_or_else(|| arity_error(ctx))?);
+    let key = ctx.key(args.try_get(2).ok_or_else(|| ctx.arity_error())?);
     let word = args.try_get(3).unwrap_or(DEFAULT_PATH);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: &[ValueRef<'_>]| {

@@ -6,7 +6,7 @@ use crate::document::packed::{self, Run, Shape};
 use crate::document::{Document, ValueRef};
 use crate::path::{Node, View};
 
-/// Returns about the bytes of memory that are needed to merge the packed `patch` into one value.
+/// Estimates the bytes of memory that are needed to merge the packed `patch` into one value.
 pub(super) fn cost(patch: &[u8]) -> usize {
     match packed::shape(patch) {
         Some(Shape::Object) => Run::of(patch)
@@ -16,9 +16,7 @@ pub(super) fn cost(patch: &[u8]) -> usize {
     }
 }
 
-/// A merge patch.
 pub(super) struct Patch<'p> {
-    /// The patch, packed.
     bytes: &'p [u8],
     /// The patch without the members that are null: the result of merging it into anything but an object.
     stripped: Vec<u8>,
@@ -43,13 +41,8 @@ impl<'p> Patch<'p> {
             (inner, rest) =
                 later.split_at(later.partition_point(|it| it.location.starts_with(&location)));
             if inner.is_empty() {
-                merge(
-                    outer.value,
-                    self.bytes,
-                    &self.stripped,
-                    &mut location,
-                    &mut edits,
-                );
+                let (patch, stripped) = (self.bytes, &self.stripped);
+                merge(outer.value, patch, stripped, &mut location, &mut edits);
             } else {
                 let action = Action::Set(self.merge_nested(outer, inner).into());
                 edits.push(Edit { location, action });
@@ -65,13 +58,10 @@ impl<'p> Patch<'p> {
         let mut copy = Document::new(&outer.value.to_packed());
         for found in [outer].into_iter().chain(inner) {
             let old_location = &found.location[outer.location.len()..];
-            let Some(Match {
-                value,
-                mut location,
-            }) = find_again(outer.value, old_location, copy.root())
-            else {
+            let Some(found) = find_again(outer.value, old_location, copy.root()) else {
                 continue;
             };
+            let (value, mut location) = (found.value, found.location);
             let mut edits = Vec::new();
             merge(value, self.bytes, &self.stripped, &mut location, &mut edits);
             edit::sort(&mut edits);
@@ -148,10 +138,7 @@ fn merge<'p>(
         }
     }
     if !added.is_empty() || edits.len() == edits_before {
-        edits.push(Edit::below(
-            location,
-            Edit::END,
-            Action::Insert(added.into()),
-        ));
+        let action = Action::Insert(added.into());
+        edits.push(Edit::below(location, Edit::END, action));
     }
 }

@@ -17,17 +17,13 @@ pub(super) fn text_limit(ctx: &Ctx<'_>) -> usize {
     limit.unwrap_or(usize::MAX).min(ctx.reply.buf.most())
 }
 
-/// Writes the text of `printer` as a bulk string.
 pub(super) fn reply_text(reply: &mut Reply<'_>, printer: Printer<'_>) -> Outcome {
     reply.bulk(&printer.finish().ok_or(REPLY_TOO_LONG)?);
     Ok(())
 }
 
-/// Writes the text of `value` as a bulk string.
 pub(super) fn reply_json(reply: &mut Reply<'_>, value: ValueRef<'_>) {
-    let mut json = Vec::new();
-    text::print(value, &mut json);
-    reply.bulk(&json);
+    reply.bulk(&text::text_of(value));
 }
 
 /// Writes an array for which `write` writes one element for each of `values`.
@@ -102,7 +98,6 @@ fn reply_expanded_scalar(reply: &mut Reply<'_>, value: ValueRef<'_>) {
 pub(super) fn reply_number(reply: &mut Reply<'_>, number: Number) {
     match number {
         Number::Signed(value) => reply.integer(value),
-        Number::Unsigned(value) => reply.double(value as f64),
-        Number::Float(value) => reply.double(value),
+        _ => reply.double(number.float()),
     }
 }

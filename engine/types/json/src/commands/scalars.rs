@@ -12,8 +12,8 @@ use dovetail_context::string_edits::LengthLimit;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::Args;
 
-/// The calculation of one command.
-struct Operation {
+/// The calculation of `JSON.NUMINCRBY`, `JSON.NUMMULTBY` or `JSON.NUMPOWBY`.
+pub(super) struct Operation {
     event: &'static str,
     /// Returns `None` if the result is no 64-bit integer.
     on_integers: fn(i64, i64) -> Option<i64>,
@@ -26,47 +26,33 @@ impl Operation {
             let result = (self.on_integers)(left, right).ok_or(error("ERR numeric overflow"));
             return result.map(Number::Signed);
         }
-        let float_of = |number| match number {
-            Number::Signed(value) => value as f64,
-            Number::Unsigned(value) => value as f64,
-            Number::Float(value) => value,
-        };
-        match (self.on_floats)(float_of(left), float_of(right)) {
+        match (self.on_floats)(left.float(), right.float()) {
             result if result.is_finite() => Ok(Number::Float(result)),
             _ => Err(error("ERR result is not a number")),
         }
     }
 }
 
-pub(super) fn numincrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let operation = Operation {
-        event: "json.numincrby",
-        on_integers: i64::checked_add,
-        on_floats: |left, right| left + right,
-    };
-    calculate(ctx, args, &operation)
-}
+pub(super) const ADD: Operation = Operation {
+    event: "json.numincrby",
+    on_integers: i64::checked_add,
+    on_floats: |left, right| left + right,
+};
 
-pub(super) fn nummultby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let operation = Operation {
-        event: "json.nummultby",
-        on_integers: i64::checked_mul,
-        on_floats: |left, right| left * right,
-    };
-    calculate(ctx, args, &operation)
-}
+pub(super) const MULTIPLY: Operation = Operation {
+    event: "json.nummultby",
+    on_integers: i64::checked_mul,
+    on_floats: |left, right| left * right,
+};
 
-pub(super) fn numpowby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let operation = Operation {
-        event: "json.numpowby",
-        on_integers: |base, exponent| base.checked_pow(exponent.try_into().ok()?),
-        on_floats: f64::powf,
-    };
-    calculate(ctx, args, &operation)
-}
+pub(super) const POWER: Operation = Operation {
+    event: "json.numpowby",
+    on_integers: |base, exponent| base.checked_pow(exponent.try_into().ok()?),
+    on_floats: f64::powf,
+};
 
 /// Replies: the new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
-fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
+pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
     const NO_NUMBER: CmdError = error("ERR Path does not exist or does not contains a number");
     let key = ctx.key(args.get(1));
     let targets = Targets::find(ctx, &key, args.get(2))?;

@@ -1,6 +1,6 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::access::{arity_error, check_growth, parse_json, parse_path, peek};
+use super::access::{check_growth, parse_json, parse_path, peek};
 use super::change::{Match, commit, locate, store};
 use super::errors::{NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
@@ -58,8 +58,7 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let is_done = write.perform(ctx, &key, "json.set");
     if is_done && args.iter_from(4).any(|word| is(word, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
-        let mut json = Vec::new();
-        text::print(ValueRef::packed(&value.bytes), &mut json);
+        let json = text::text_of(ValueRef::packed(&value.bytes));
         ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
     }
     reply_done(ctx, is_done)
@@ -83,7 +82,7 @@ fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narr
         } else if is(word, "xx") && condition == Condition::Always {
             condition = Condition::IfExists;
         } else if is(word, "fpha") {
-            narrow = match options.next().ok_or_else(|| arity_error(ctx))? {
+            narrow = match options.next().ok_or_else(|| ctx.arity_error())? {
                 name if is(name, "bf16") => Some(Narrow::BF16),
                 name if is(name, "fp16") => Some(Narrow::F16),
                 name if is(name, "fp32") => Some(Narrow::F32),
@@ -102,7 +101,7 @@ fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outco
     if !is(word, "format") {
         return Err(CmdError::Syntax);
     }
-    match options.next().ok_or_else(|| arity_error(ctx))? {
+    match options.next().ok_or_else(|| ctx.arity_error())? {
         format if is(format, "json") || is(format, "string") => Ok(()),
         _ => Err(error("ERR wrong format")),
     }
@@ -141,7 +140,7 @@ fn plan_set<'v>(
     Ok(Write::Edits(edits))
 }
 
-/// Plans to create a key, which needs the path of the root.
+/// Plans to create a key. A new key accepts only the path of the root.
 fn create<'v>(word: &[u8], value: &'v Parsed) -> Result<Write<'v>, CmdError> {
     match word {
         b"$" | b"." => Ok(Write::Whole(&value.bytes)),
@@ -175,26 +174,23 @@ fn add_member<'v>(
     packed::push_string(&mut member, name);
     member.extend_from_slice(&value.bytes);
     parent.location.push(Edit::END);
-    Ok(Write::Edits(vec![
-        parent.edit(Action::Insert(member.into())),
-    ]))
+    let edit = parent.edit(Action::Insert(member.into()));
+    Ok(Write::Edits(vec![edit]))
 }
 
 /// Checks all writes against the documents as they are, then performs them in order. A write whose path has no place
 /// is skipped: either at the check, or because an earlier write has removed that place.
 pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
-        return Err(arity_error(ctx));
+        return Err(ctx.arity_error());
     }
     let mut writes = Vec::with_capacity(args.len() / 3);
     for at in (1..args.len()).step_by(3) {
         let (key, word) = (ctx.key(args.get(at)), args.get(at + 1));
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(at + 2), "")?;
-        if !matches!(
-            plan_set(ctx, root, word, &value, Condition::Always)?,
-            Write::Nothing
-        ) {
+        let write = plan_set(ctx, root, word, &value, Condition::Always)?;
+        if !matches!(write, Write::Nothing) {
             writes.push((at, value));
         }
     }

@@ -8,12 +8,10 @@ use super::read::ValueRef;
 use super::tree::{self, Body, Container, Content, Large, PACKED_MAX, Piece};
 use std::borrow::Cow;
 
-/// One change of a document.
 #[derive(Debug)]
 pub(crate) struct Edit<'e> {
     /// The position of one child for each level, from the root down. Empty for the root.
     pub(crate) location: Vec<usize>,
-    /// The change at that location.
     pub(crate) action: Action<'e>,
 }
 
@@ -121,7 +119,7 @@ pub(super) fn edit_large<'e>(
     None
 }
 
-/// The state of the pass over the children of one container.
+/// Applies edits to the children of one container, in one pass from the first child to the last.
 struct Level {
     /// The length of the location of the container: the index of a child's position in the location of an edit.
     depth: usize,
@@ -131,10 +129,9 @@ struct Level {
 
 impl Level {
     fn new(depth: usize) -> Self {
-        let removed_until = 0;
         Self {
             depth,
-            removed_until,
+            removed_until: 0,
         }
     }
 

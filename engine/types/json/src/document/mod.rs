@@ -33,7 +33,6 @@ pub(crate) const LOADED_DEPTH_MAX: usize = 128;
 pub(crate) struct Document(Body);
 
 impl Document {
-    /// Makes the document for a packed value.
     pub(crate) fn new(value: &[u8]) -> Self {
         Self(match value.len() <= PACKED_MAX {
             true => Body::Packed(value.into()),
@@ -41,7 +40,6 @@ impl Document {
         })
     }
 
-    /// Returns the value of the whole document.
     pub(crate) fn root(&self) -> ValueRef<'_> {
         match &self.0 {
             Body::Packed(bytes) => ValueRef::packed(bytes),

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 /// Returns the hash of a name in a [`NameIndex`].
 ///
 /// Each name with the same hash slows a lookup down. The key is not secret, but with SipHash it takes billions of
-/// attempts to find even two such names, and nobody can find hundreds.
+/// attempts to find even two such names, and finding hundreds is out of reach.
 pub(super) fn index_hash(name: &[u8]) -> u64 {
     SipHasher13::new().hash(name)
 }
@@ -24,7 +24,7 @@ fn fast_hash(name: &[u8]) -> u64 {
     })
 }
 
-/// Ends new objects, which may have a name twice. It keeps its buffer from one object to the next.
+/// Removes members with the same name from objects that are being packed. It reuses one buffer for all objects.
 #[derive(Debug, Default)]
 pub(crate) struct UniqueNames {
     hashes: Vec<u64>,
@@ -78,7 +78,6 @@ impl NameIndex {
     /// The estimated bytes of memory for one name, with nodes that are two thirds full.
     const BYTES_PER_NAME: usize = 26;
 
-    /// Makes the index of all names of an object.
     pub(super) fn new(postings: Vec<Posting>) -> Self {
         Self(postings.into_iter().collect())
     }
@@ -100,7 +99,6 @@ impl NameIndex {
         }
     }
 
-    /// Returns the estimated bytes of memory of the index.
     pub(super) fn memory(&self) -> usize {
         self.0.len() * Self::BYTES_PER_NAME
     }

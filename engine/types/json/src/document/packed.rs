@@ -26,7 +26,7 @@ const FLOAT: u8 = 0xc3;
 const UNSIGNED: u8 = 0xc4;
 /// The tag of an integer of one byte. Each further byte adds 1 to the tag.
 const SIGNED: u8 = 0xc8;
-/// The lowest tag that a length follows.
+/// Values with this tag or a higher one have their length after the tag.
 const SIZED: u8 = Shape::Plain as u8;
 /// The bits of such a tag that tell the width of the length: 0 for one byte, 1 for two, 2 for eight.
 const WIDTH_BITS: u8 = 3;
@@ -54,14 +54,11 @@ pub(crate) enum Shape {
     Plain = 0xd0,
     /// A string with a quote, a backslash or a control character. It is stored without escapes, too.
     Special = 0xd4,
-    /// An array.
     Array = 0xd8,
-    /// An object.
     Object = 0xdc,
 }
 
 impl Shape {
-    /// Returns the shape of an object or of an array.
     pub(crate) fn container(is_object: bool) -> Self {
         if is_object { Self::Object } else { Self::Array }
     }
@@ -142,12 +139,10 @@ pub(crate) fn view(value: &[u8]) -> View<'_> {
     View::Number(number)
 }
 
-/// One entry of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Entry<'a> {
     /// The packed name of a member; empty in an array.
     pub(crate) name: &'a [u8],
-    /// The packed value.
     pub(crate) value: &'a [u8],
 }
 
@@ -160,21 +155,18 @@ pub(crate) fn name_text(name: &[u8]) -> &[u8] {
 /// The entries of a run that have not been read yet.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Run<'a> {
-    /// The packed entries.
     pub(crate) bytes: &'a [u8],
     /// True for the members of an object, false for the elements of an array.
     pub(crate) has_names: bool,
 }
 
 impl<'a> Run<'a> {
-    /// Reads `bytes` as elements of an array.
     #[inline]
     pub(crate) fn elements(bytes: &'a [u8]) -> Self {
         let has_names = false;
         Self { bytes, has_names }
     }
 
-    /// Reads `bytes` as members of an object.
     #[inline]
     pub(crate) fn members(bytes: &'a [u8]) -> Self {
         let has_names = true;
@@ -248,12 +240,10 @@ pub(crate) fn find_special(text: &[u8]) -> Option<usize> {
     Some(words.len() * 8 + tail.iter().position(is_special)?)
 }
 
-/// Appends `null`.
 pub(crate) fn push_null(out: &mut Vec<u8>) {
     out.push(NULL);
 }
 
-/// Appends `true` or `false`.
 pub(crate) fn push_bool(out: &mut Vec<u8>, value: bool) {
     out.push(if value { TRUE } else { FALSE });
 }
@@ -333,7 +323,6 @@ pub(crate) fn close(out: &mut Vec<u8>, start: usize, shape: Shape) {
     }
 }
 
-/// Appends the packed form of `node`.
 pub(crate) fn push_node<'a>(out: &mut Vec<u8>, node: impl Node<'a>) {
     let shape = match node.view() {
         View::Null => return push_null(out),

@@ -2,7 +2,7 @@
 
 use super::packed::{self, Run, Shape};
 use super::tree::{Body, Container, Content, Large, Piece};
-use crate::path::{Node, View};
+use crate::path::{Node, Path, PathError, View, Visit};
 
 /// A reference to a value in a document. Its methods for reading are those of [`Node`].
 #[derive(Clone, Copy, Debug)]
@@ -18,24 +18,20 @@ pub(crate) enum Form<'a> {
 }
 
 impl<'a> ValueRef<'a> {
-    /// Refers to the packed value `bytes`.
     pub(crate) fn packed(bytes: &'a [u8]) -> Self {
         Self(Form::Packed(bytes))
     }
 
-    /// Refers to the value of the node `large`.
     pub(crate) fn large(large: &'a Large) -> Self {
         Self(Form::Large(large))
     }
 
-    /// Returns a copy of the value in the packed form.
     pub(crate) fn to_packed(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(self.memory());
         self.pack(&mut bytes);
         bytes
     }
 
-    /// Appends the packed form of the value.
     pub(crate) fn pack(self, out: &mut Vec<u8>) {
         match self.0 {
             Form::Packed(value) => out.extend_from_slice(value),
@@ -93,6 +89,23 @@ impl<'a> ValueRef<'a> {
             Form::Packed(_) => None,
             Form::Large(large) => large.container(),
         }
+    }
+}
+
+impl Path<'_> {
+    /// Calls `visit` for each match in the document `root`, in the order of RFC 9535. A value can match more than once,
+    /// and can lie inside another match, so the matches together can be far larger than the document.
+    ///
+    /// # Errors
+    /// The path is computed, or exceeds a limit; `visit` may have been called before that. The
+    /// result depends only on the path and the content of the document, so replicas get the same.
+    pub fn select<'a>(
+        &self,
+        root: ValueRef<'a>,
+        visit: Visit<'_, ValueRef<'a>>,
+    ) -> Result<(), PathError> {
+        // This method is not generic, so that other packages do not compile the evaluator again.
+        self.select_in(root, visit)
     }
 }
 

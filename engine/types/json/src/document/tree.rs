@@ -23,16 +23,13 @@ const UNINDEXED_MAX: usize = 64;
 pub(crate) struct Large {
     /// The packed name of the value if it is a member of an object, otherwise empty.
     pub(crate) name: Box<[u8]>,
-    /// The value.
     pub(crate) content: Content,
 }
 
-/// The value of a [`Large`].
 #[derive(Debug)]
 pub(crate) enum Content {
     /// The UTF-8 of a string.
     String(Vec<u8>),
-    /// An array or an object.
     Container(Container),
 }
 
@@ -132,7 +129,6 @@ impl Default for Body {
 }
 
 impl Body {
-    /// Returns the bytes of memory that the body has allocated.
     pub(crate) fn memory(&self) -> usize {
         match self {
             Self::Packed(bytes) => heap_bytes(bytes.len()),
@@ -151,7 +147,6 @@ pub(crate) struct Piece {
     /// The number by which the index of names refers to the piece. Unlike `first` it stays when earlier members are
     /// removed. The label of the next piece is higher by at least `count`, which leaves room to split this piece.
     pub(super) label: u64,
-    /// The entries.
     pub(crate) body: Body,
 }
 
@@ -179,13 +174,12 @@ impl Piece {
 
 /// Cuts `run` into pieces, and appends them to `out`.
 pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
-    let count_max = if run.has_names {
-        RUN_MEMBERS
-    } else {
-        RUN_ELEMENTS
+    let count_max = match run.has_names {
+        true => RUN_MEMBERS,
+        false => RUN_ELEMENTS,
     };
     let mut push = |count, body| out.push(Piece::new(count, body));
-    // The entries that are read but in no piece yet: they begin `pending`, and have `len` bytes.
+    // The first `len` bytes of `pending` are the `count` entries that were read but are in no piece yet.
     let (mut pending, mut len, mut count) = (run.bytes, 0, 0);
     while let Some(entry) = run.next() {
         let is_large = entry.value.len() > PACKED_MAX;
@@ -203,10 +197,8 @@ pub(super) fn cut(mut run: Run<'_>, out: &mut Vec<Piece>) {
             push(count, Body::Packed(pending[..len].into()));
         }
         if is_large {
-            push(
-                1,
-                Body::Large(Box::new(Large::new(entry.name, entry.value))),
-            );
+            let large = Large::new(entry.name, entry.value);
+            push(1, Body::Large(Box::new(large)));
         }
         (pending, len, count) = (run.bytes, 0, 0);
     }
@@ -283,7 +275,6 @@ impl Container {
         NameIndex::new(postings)
     }
 
-    /// Returns the number of entries.
     pub(crate) fn len(&self) -> usize {
         let last = self.pieces.last();
         last.map_or(0, |piece| piece.first + piece.count)

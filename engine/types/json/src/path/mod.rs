@@ -34,7 +34,7 @@ pub enum PathError {
         /// A description of the problem.
         problem: &'static str,
     },
-    /// The path exceeds the limit that the text names.
+    /// The path exceeds a limit. The text completes the sentence "the path ...".
     Limit(&'static str),
     /// A computed path was given where the locations of matches are needed.
     Computed,
@@ -64,7 +64,6 @@ pub struct Path<'p> {
     form: Form<'p>,
 }
 
-/// The way in which a path is kept.
 #[derive(Debug)]
 enum Form<'p> {
     /// The text of a static path without white space and escapes.
@@ -99,17 +98,14 @@ impl<'p> Path<'p> {
     /// The text is not a path, or exceeds a limit.
     pub fn parse(text: &'p str) -> Result<Self, PathError> {
         let is_legacy = !parse::starts_as_jsonpath(text.as_bytes());
-        if let Some(steps) = PlainSteps::of(text.as_bytes(), is_legacy) {
-            return Ok(Self {
-                is_legacy,
-                form: Form::Plain(steps),
-            });
-        }
-        let (term, is_legacy) = parse::parse(text)?;
-        Ok(Self {
-            is_legacy,
-            form: Form::Tree(Box::new(term)),
-        })
+        let (form, is_legacy) = match PlainSteps::of(text.as_bytes(), is_legacy) {
+            Some(steps) => (Form::Plain(steps), is_legacy),
+            None => {
+                let (term, is_legacy) = parse::parse(text)?;
+                (Form::Tree(Box::new(term)), is_legacy)
+            }
+        };
+        Ok(Self { is_legacy, form })
     }
 
     /// Returns true for the legacy dialect, for which commands reply with one value instead of an
@@ -141,13 +137,12 @@ impl<'p> Path<'p> {
         }
     }
 
-    /// Calls `visit` for each match, in the order of RFC 9535. A value can match more than once,
-    /// and can lie inside another match, so the matches together can be far larger than the document.
-    ///
-    /// # Errors
-    /// The path is computed, or exceeds a limit; `visit` may have been called before that. The
-    /// result depends only on the path and the content of the document, so replicas get the same.
-    pub fn select<'a, N: Node<'a>>(&self, root: N, visit: Visit<'_, N>) -> Result<(), PathError> {
+    /// Does what [`Path::select`] does, for any kind of [`Node`].
+    pub(crate) fn select_in<'a, N: Node<'a>>(
+        &self,
+        root: N,
+        visit: Visit<'_, N>,
+    ) -> Result<(), PathError> {
         let steps = match &self.form {
             Form::Plain(steps) => *steps,
             Form::Tree(term) => {

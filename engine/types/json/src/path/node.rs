@@ -106,9 +106,7 @@ impl<'a> Node<'a> for &'a Value {
     fn children(self) -> impl Iterator<Item = (&'a [u8], Self)> {
         (0..).map_while(move |position| match self {
             Value::Array(elements) => elements.get(position).map(|value| (&[][..], value)),
-            Value::Object(members) => members
-                .get(position)
-                .map(|(name, value)| (&name[..], value)),
+            Value::Object(members) => members.get(position).map(|it| (&it.0[..], &it.1)),
             _ => None,
         })
     }

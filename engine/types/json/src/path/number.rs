@@ -29,7 +29,8 @@ impl Number {
         }
     }
 
-    fn float(self) -> f64 {
+    /// Returns the nearest float.
+    pub(crate) fn float(self) -> f64 {
         match self {
             Self::Signed(signed) => signed as f64,
             Self::Unsigned(unsigned) => unsigned as f64,
@@ -51,10 +52,8 @@ impl Number {
         if let (Self::Signed(left), Self::Signed(right)) = (self, other) {
             return left.cmp(&right);
         }
-        let rounded = self
-            .float()
-            .partial_cmp(&other.float())
-            .unwrap_or(Ordering::Equal);
+        let rounded = self.float().partial_cmp(&other.float());
+        let rounded = rounded.unwrap_or(Ordering::Equal);
         rounded.then_with(|| self.truncated().cmp(&other.truncated()))
     }
 
@@ -71,7 +70,6 @@ impl Number {
 }
 
 impl Unary {
-    /// Applies the function to `number`.
     pub(super) fn apply(self, number: Number) -> Number {
         match (self, number.integer()) {
             (Self::Plus, _) => number,
@@ -88,16 +86,14 @@ impl Unary {
 impl Binary {
     /// Applies the operator. Returns `None` after a division by zero or an overflow of a float.
     pub(super) fn apply(self, left: Number, right: Number) -> Option<Number> {
-        let exact = left
-            .integer()
-            .zip(right.integer())
-            .and_then(|(left, right)| match self {
-                Self::Add => left.checked_add(right),
-                Self::Subtract => left.checked_sub(right),
-                Self::Multiply => left.checked_mul(right),
-                Self::Remainder => left.checked_rem(right),
-                Self::Divide => None,
-            });
+        let integers = left.integer().zip(right.integer());
+        let exact = integers.and_then(|(left, right)| match self {
+            Self::Add => left.checked_add(right),
+            Self::Subtract => left.checked_sub(right),
+            Self::Multiply => left.checked_mul(right),
+            Self::Remainder => left.checked_rem(right),
+            Self::Divide => None,
+        });
         if let Some(integer) = exact {
             return Some(Number::from_integer(integer));
         }

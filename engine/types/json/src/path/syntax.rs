@@ -58,19 +58,15 @@ impl Slice {
     /// elements, and the distance between selected positions. Returns `None` if there are none.
     pub(super) fn positions(self, length: usize) -> Option<(Range<usize>, usize)> {
         let (length, step) = (length as i128, i128::from(self.step));
-        let (lowest, highest) = if step > 0 {
-            (0, length)
-        } else {
-            (-1, length - 1)
+        // The position at which the slice begins by default, and the one before which it ends.
+        let (first, end) = match step {
+            1.. => (0, length),
+            _ => (length - 1, -1),
         };
+        let (lowest, highest) = (first.min(end), first.max(end));
         let bound = |index: i64| {
             let position = i128::from(index) + if index < 0 { length } else { 0 };
             position.clamp(lowest, highest)
-        };
-        let (first, end) = if step > 0 {
-            (lowest, highest)
-        } else {
-            (highest, lowest)
         };
         let (first, end) = (self.start.map_or(first, bound), self.end.map_or(end, bound));
         let count = (end - first + step - step.signum())
@@ -203,6 +199,17 @@ pub(super) enum Term {
 }
 
 impl Term {
+    /// Makes the term that yields the values of `source`, without any function.
+    pub(super) fn of(source: Source) -> Self {
+        let calls = Vec::new();
+        Self::Values(Expression { source, calls })
+    }
+
+    /// Makes the term that tests `relation` between `left` and `right`.
+    pub(super) fn relation(left: Expression, relation: Relation, right: Expression) -> Self {
+        Self::Test(Test::Relation(Box::new((left, relation, right))))
+    }
+
     /// Returns the query, if the term is a query and nothing else.
     pub(super) fn as_query(&self) -> Option<&Query> {
         match self {

@@ -20,7 +20,6 @@ const SIMPLE: u8 = 7;
 const TRUNCATED: Damaged = Damaged("the CBOR of a JSON document ends too early");
 const NOT_JSON: Damaged = Damaged("the CBOR of a JSON document has an item that JSON lacks");
 
-/// Reads a document, and returns it packed.
 pub(super) fn read(cbor: &[u8]) -> Result<Vec<u8>, Damaged> {
     let mut reader = Reader {
         rest: cbor,
@@ -147,7 +146,6 @@ impl<'c> Reader<'c> {
     }
 }
 
-/// The kinds of elements of typed arrays.
 #[derive(Clone, Copy)]
 enum Element {
     Unsigned,

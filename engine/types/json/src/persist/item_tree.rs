@@ -18,7 +18,6 @@ const MEMBER: u64 = 128;
 
 const INVALID: Damaged = Damaged("a JSON document has an invalid node");
 
-/// Reads a document, and returns it packed.
 pub(super) fn read(items: &mut ItemReader) -> Result<Vec<u8>, Damaged> {
     let mut out = Vec::new();
     read_value(items, 0, &mut out)?;

@@ -26,8 +26,7 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("ReJSON-RL");
 const TOO_DEEP: Damaged = Damaged("a JSON document has too many levels");
 
-/// The type of JSON documents.
-pub static JSON: ModuleType = ModuleType {
+pub(crate) static JSON: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=4,
     load,

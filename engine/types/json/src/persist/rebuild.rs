@@ -7,7 +7,7 @@ use crate::document::packed::{self, Run};
 use crate::document::tree::Large;
 use crate::document::{Form, ValueRef};
 use crate::path::{Node, View};
-use crate::text;
+use crate::text::{self, text_of};
 use dovetail_base::number::Digits;
 use dovetail_seam::value_type::{LONG_BYTES, Position, Rebuilt};
 
@@ -31,9 +31,8 @@ pub(super) fn commands(root: ValueRef<'_>, key: &[u8], from: Position, out: Out<
             Token::Open { large, .. } => begin(&mut walk, large, key, out),
             Token::Entries { run, .. } => add_entries(run, key, &path_to(&walk.open), out),
             Token::Characters(characters) => {
-                let mut json = vec![b'"'];
-                text::print_string_part(characters, &mut json);
-                json.push(b'"');
+                let mut json = Vec::new();
+                text::print_string(characters, &mut json);
                 out(&[b"JSON.STRAPPEND", key, &path_to(&walk.open), &json]);
             }
             Token::Close(_) => {}
@@ -97,10 +96,4 @@ fn path_to(nodes: &[OpenNode<'_>]) -> Vec<u8> {
         });
     }
     path
-}
-
-fn text_of(value: ValueRef<'_>) -> Vec<u8> {
-    let mut json = Vec::new();
-    text::print(value, &mut json);
-    json
 }

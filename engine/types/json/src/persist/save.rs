@@ -20,14 +20,12 @@ pub(super) fn save(
     from: Position,
     out: &mut dyn ItemWriter,
 ) -> Option<Position> {
-    let mut text = Vec::new();
     let is_in_parts = from != Position::START || (out.is_sliced() && document.is_long());
     let (true, Form::Large(root)) = (is_in_parts, document.root().0) else {
-        text::print(document.root(), &mut text);
-        out.text(&text);
+        out.text(&text::text_of(document.root()));
         return None;
     };
-    let Position(place, counted) = from;
+    let (Position(place, counted), mut text) = (from, Vec::new());
     let next = print_part(root, place, &mut text);
     match (counted, next) {
         (WRITING, _) => {

@@ -25,13 +25,11 @@ pub(super) enum Token<'a> {
 /// A node that the walk has entered and not left.
 #[derive(Debug)]
 pub(super) struct OpenNode<'a> {
-    /// The node.
     pub(super) large: &'a Large,
-    /// The position of the node in its parent.
     pub(super) position: usize,
     /// The index of the next piece of a container, or of the next byte of a string.
     next: usize,
-    /// The place after the node.
+    /// The value that [`Walk::place`] has when the walk has left this node.
     end: usize,
 }
 
@@ -69,7 +67,6 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Returns true if the walk has no further step.
     pub(super) fn is_finished(&self) -> bool {
         self.root.is_none() && self.open.is_empty()
     }

@@ -11,5 +11,6 @@ pub(crate) use narrow::Narrow;
 pub(crate) use parse::{Parsed, parse};
 pub use print::print;
 pub(crate) use print::{
-    Printer, Style, brackets, print_name, print_number, print_run, print_string_part,
+    Printer, Style, brackets, print_name, print_number, print_run, print_string, print_string_part,
+    text_of,
 };

@@ -15,7 +15,6 @@ const LONE_SURROGATE: &str = "lone leading surrogate in hex escape";
 /// The value of a JSON text.
 #[derive(Debug)]
 pub(crate) struct Parsed {
-    /// The value, packed.
     pub(crate) bytes: Vec<u8>,
     /// The number of levels of arrays and objects; 0 for a scalar.
     pub(crate) depth: usize,

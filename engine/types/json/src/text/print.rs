@@ -14,6 +14,12 @@ pub fn print(value: ValueRef<'_>, out: &mut Vec<u8>) {
     }
 }
 
+pub(crate) fn text_of(value: ValueRef<'_>) -> Vec<u8> {
+    let mut text = Vec::new();
+    print(value, &mut text);
+    text
+}
+
 #[inline]
 fn print_packed(value: &[u8], out: &mut Vec<u8>) {
     match packed::shape(value) {
@@ -84,7 +90,7 @@ pub(crate) fn brackets(is_object: bool) -> [u8; 2] {
     if is_object { *b"{}" } else { *b"[]" }
 }
 
-fn print_string(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn print_string(text: &[u8], out: &mut Vec<u8>) {
     out.push(b'"');
     print_string_part(text, out);
     out.push(b'"');
@@ -197,7 +203,6 @@ impl<'s> Printer<'s> {
         self.is_cut
     }
 
-    /// Begins an object or an array.
     pub(crate) fn open(&mut self, is_object: bool) {
         self.out.push(brackets(is_object)[0]);
         self.level += 1;
@@ -217,7 +222,6 @@ impl<'s> Printer<'s> {
         }
     }
 
-    /// Ends the open object or array.
     pub(crate) fn close(&mut self, is_object: bool) {
         self.level -= 1;
         if !std::mem::take(&mut self.is_empty) {
@@ -236,7 +240,6 @@ impl<'s> Printer<'s> {
         }
     }
 
-    /// Prints a value.
     pub(crate) fn value(&mut self, value: ValueRef<'_>) {
         let is_object = match self.style.map(|_| value.view()) {
             Some(View::Object) => true,
@@ -246,8 +249,21 @@ impl<'s> Printer<'s> {
                 return print(value, &mut self.out);
             }
         };
+        self.container(is_object, value.children());
+    }
+
+    pub(crate) fn array(&mut self, values: &[ValueRef<'_>]) {
+        self.container(false, values.iter().map(|value| (&[][..], *value)));
+    }
+
+    /// Prints an object or an array. Each of the `entries` has a name, which an array ignores.
+    fn container<'a>(
+        &mut self,
+        is_object: bool,
+        entries: impl Iterator<Item = (&'a [u8], ValueRef<'a>)>,
+    ) {
         self.open(is_object);
-        for (name, child) in value.children() {
+        for (name, child) in entries {
             if self.is_cut() {
                 break;
             }
@@ -255,18 +271,5 @@ impl<'s> Printer<'s> {
             self.value(child);
         }
         self.close(is_object);
-    }
-
-    /// Prints an array of `values`.
-    pub(crate) fn array(&mut self, values: &[ValueRef<'_>]) {
-        self.open(false);
-        for value in values {
-            if self.is_cut() {
-                break;
-            }
-            self.entry(None);
-            self.value(*value);
-        }
-        self.close(false);
     }
 }

@@ -3,12 +3,13 @@
 //! The log and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
 //! `ts-duplicate-policy` has mattered. They compute the destinations of rules themselves.
 
-use super::arguments::{after, error, parse_span};
+use super::arguments::{after, error, option, parse_span};
 use super::create::{create_for_sample, parse_policy};
 use super::links::{Links, update_destinations};
-use super::{NO_KEY, edit_series, peek_series, wrong_arity};
+use super::{NO_KEY, edit_series, peek_series};
 use crate::chunk::Sample;
 use crate::number::parse_value;
+use crate::rule::Rule;
 use crate::series::{Ignore, Refused, Series};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_config::DuplicatePolicy;
@@ -22,13 +23,12 @@ const NOT_THE_NEWEST: CmdError = CmdError::fixed(
     "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
 );
 
-/// The result of adding a sample.
 #[derive(Clone, Copy, Debug)]
 struct Added {
     /// The timestamp for the reply: that of the sample, or of the newest one if IGNORE has dropped the sample.
     time: u64,
     has_changed: bool,
-    /// `ts-duplicate-policy`, if another value of it could have given another result.
+    /// The value of `ts-duplicate-policy`, if the result may depend on it. Replicas then get it with the sample.
     default_policy: Option<DuplicatePolicy>,
 }
 
@@ -71,29 +71,24 @@ fn add_sample(
 ) -> Result<Option<Added>, CmdError> {
     let default = ctx.config.series.duplicate_policy;
     let mut updates = Vec::new();
+    // Also returns true if IGNORE has dropped the sample although the series may be the destination of a rule.
     let mut add = |series: &mut Series, may_ignore: bool| {
         let own = policy.or(series.policy);
         let policy = own.unwrap_or(default);
+        let mut added = Added {
+            time: sample.time,
+            has_changed: false,
+            default_policy: None,
+        };
         if may_ignore
             && policy == DuplicatePolicy::Last
             && let Some(time) = series.ignores(sample)
         {
-            let (has_changed, default_policy) = (false, None);
-            return Ok((
-                Added {
-                    time,
-                    has_changed,
-                    default_policy,
-                },
-                series.source.is_some(),
-            ));
+            return Ok((Added { time, ..added }, series.source.is_some()));
         }
         let matters = series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
-        let added = Added {
-            time: sample.time,
-            has_changed: series.add(sample, policy, &mut updates).map_err(refusal)?,
-            default_policy: (own.is_none() && matters).then_some(default),
-        };
+        added.default_policy = (own.is_none() && matters).then_some(default);
+        added.has_changed = series.add(sample, policy, &mut updates).map_err(refusal)?;
         Ok::<_, CmdError>((added, false))
     };
     let (mut added, may_be_destination) =
@@ -115,36 +110,27 @@ fn add_sample(
     Ok(Some(added))
 }
 
-/// Propagates a sample as TS.ADD.
+/// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two words after the key.
 fn propagate_add(
     ctx: &mut Ctx<'_>,
-    key: &[u8],
+    args: &Args<'_>,
+    at: usize,
     time: u64,
-    value: &[u8],
     policy: Option<DuplicatePolicy>,
 ) {
-    let (time, word) = (
-        Digits::of_u64(time),
-        policy.map_or("", DuplicatePolicy::word),
-    );
-    let words = [
-        b"TS.ADD",
-        key,
-        time.as_bytes(),
-        value,
-        b"ON_DUPLICATE",
-        word.as_bytes(),
-    ];
-    ctx.propagate_as(&words[..if policy.is_some() { 6 } else { 4 }]);
+    let digits = Digits::of_u64(time);
+    let (key, time, value) = (args.get(at), digits.as_bytes(), args.get(at + 2));
+    match policy.map(|policy| policy.word().as_bytes()) {
+        Some(policy) => ctx.propagate_as(&[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy]),
+        None => ctx.propagate_as(&[b"TS.ADD", key, time, value]),
+    }
 }
 
 /// Replies: the timestamp of the sample.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, sample) = (ctx.key(args.get(1)), parse_sample(ctx, args, 2)?);
     let options: Vec<&[u8]> = args.iter_from(4).collect();
-    let policy = after(&options, "ON_DUPLICATE")
-        .map(parse_policy)
-        .transpose()?;
+    let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
     let added = match add_sample(ctx, &key, sample, policy)? {
         Some(added) => added,
         None => {
@@ -153,13 +139,7 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     };
     if ctx.propagation.is_recording() {
-        propagate_add(
-            ctx,
-            key.bytes,
-            sample.time,
-            args.get(3),
-            policy.or(added.default_policy),
-        );
+        propagate_add(ctx, args, 1, sample.time, policy.or(added.default_policy));
     }
     ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
     ctx.reply.unsigned(added.time);
@@ -169,10 +149,10 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: for each sample its timestamp, or an error.
 pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
-    // A replica or the log must not skip a sample for a series whose format this server cannot read. They notice only
-    // errors of the whole command.
+    // A series in a format that this server cannot read takes no samples. A replica, or a server that loads the log,
+    // must not skip such a sample unnoticed. Errors inside the reply are not noticed, so the whole command fails.
     let is_carried = |at| {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(at)));
         entry.and_then(boxed::<Opaque>).is_some()
@@ -203,25 +183,13 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Propagates the samples of TS.MADD that have changed a series.
 fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Added)]) {
-    if samples
-        .iter()
-        .any(|(_, added)| added.default_policy.is_some())
-    {
+    if samples.iter().any(|it| it.1.default_policy.is_some()) {
         // TS.MADD has no option for the policy.
         for &(at, added) in samples {
-            propagate_add(
-                ctx,
-                args.get(at),
-                added.time,
-                args.get(at + 2),
-                added.default_policy,
-            );
+            propagate_add(ctx, args, at, added.time, added.default_policy);
         }
     } else if !samples.is_empty() {
-        let times: Vec<Digits> = samples
-            .iter()
-            .map(|(_, added)| Digits::of_u64(added.time))
-            .collect();
+        let times: Vec<_> = samples.iter().map(|it| Digits::of_u64(it.1.time)).collect();
         let mut words: Vec<&[u8]> = vec![b"TS.MADD"];
         for (&(at, _), time) in samples.iter().zip(&times) {
             words.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
@@ -230,18 +198,15 @@ fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Adde
     }
 }
 
-/// Replies: the timestamp of the sample.
-pub(super) fn incrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    increase(ctx, args, 1.0, "ts.incrby")
-}
-
-/// Replies: the timestamp of the sample.
-pub(super) fn decrby(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    increase(ctx, args, -1.0, "ts.decrby")
-}
-
 /// Runs TS.INCRBY or TS.DECRBY. `name` is the name of the command, and of its keyspace notification.
-fn increase(ctx: &mut Ctx<'_>, args: &Args<'_>, sign: f64, name: &'static str) -> Outcome {
+///
+/// Replies: the timestamp of the sample.
+pub(super) fn increase(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    sign: f64,
+    name: &'static str,
+) -> Outcome {
     let (key, options) = (ctx.key(args.get(1)), args.iter_from(3).collect::<Vec<_>>());
     let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
         Ok(series) => Some(series.samples.newest().unwrap_or_default()),
@@ -264,20 +229,11 @@ fn increase(ctx: &mut Ctx<'_>, args: &Args<'_>, sign: f64, name: &'static str) -
         create_for_sample(ctx, &key, &options)?;
     }
     let value = before.value + sign * step;
-    let added = add_sample(
-        ctx,
-        &key,
-        Sample { time, value },
-        Some(DuplicatePolicy::Last),
-    )?;
-    let time = Digits::of_u64(time);
-    ctx.propagate_as(&[
-        name.as_bytes(),
-        key.bytes,
-        args.get(2),
-        b"TIMESTAMP",
-        time.as_bytes(),
-    ]);
+    let sample = Sample { time, value };
+    let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last))?;
+    let digits = Digits::of_u64(time);
+    let (step, time) = (args.get(2), digits.as_bytes());
+    ctx.propagate_as(&[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time]);
     ctx.notify(EventClasses::MODULE, name, key.bytes);
     ctx.reply.unsigned(added.ok_or(NO_KEY)?.time);
     Ok(())
@@ -288,17 +244,14 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, (from, to)) = (ctx.key(args.get(1)), parse_span(args.get(2), args.get(3))?);
     let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
     // A bucket that begins before the retention cannot be computed anew.
-    let (oldest, mut rules) = (
-        series.visible().oldest_time(),
-        Links::of(ctx).rules_of(key.bytes, series),
-    );
-    if rules.any(|rule| rule.aggregation.bucket_of(from).start < oldest) {
+    let oldest = series.visible().oldest_time();
+    let is_too_old = |rule: &Rule| rule.aggregation.bucket_of(from).start < oldest;
+    if Links::of(ctx).rules_of(key.bytes, series).any(is_too_old) {
         return Err(error(
             "When a series has compactions, deleting samples or compaction buckets beyond the series retention \
              period is not possible",
         ));
     }
-    drop(rules);
     let mut updates = Vec::new();
     let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
         it.remove(from, to, &mut updates)

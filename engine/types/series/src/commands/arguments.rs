@@ -25,7 +25,6 @@ pub(super) fn unparsable(name: &str) -> CmdError {
     error(&format!("Couldn't parse {name}"))
 }
 
-/// The index of the first `keyword`.
 pub(super) fn position(words: Words<'_>, keyword: &str) -> Option<usize> {
     words.iter().position(|word| is(word, keyword))
 }
@@ -35,7 +34,15 @@ pub(super) fn after<'w>(words: Words<'w>, keyword: &str) -> Option<Words<'w>> {
     position(words, keyword).map(|at| &words[at + 1..])
 }
 
-/// The integer at `index`.
+/// Calls `parse` with the words after the first `keyword`; `None` if the keyword is missing.
+pub(super) fn option<'w, T>(
+    words: Words<'w>,
+    keyword: &str,
+    parse: fn(Words<'w>) -> Result<T, CmdError>,
+) -> Result<Option<T>, CmdError> {
+    after(words, keyword).map(parse).transpose()
+}
+
 pub(super) fn integer_at(words: Words<'_>, index: usize) -> Option<i64> {
     parse_i64(words.get(index)?)
 }
@@ -47,20 +54,10 @@ pub(super) fn parse_time(word: &[u8]) -> Option<u64> {
 
 /// Parses the two ends of a range of time. `-` and `+` stand for the earliest and the latest time.
 pub(super) fn parse_span(from: &[u8], to: &[u8]) -> Result<(u64, u64), CmdError> {
-    let from = if from == b"-" {
-        Some(0)
-    } else {
-        parse_time(from)
-    };
-    let to = if to == b"+" {
-        Some(TIME_MAX)
-    } else {
-        parse_time(to)
-    };
-    Ok((
-        from.ok_or_else(|| error("wrong fromTimestamp"))?,
-        to.ok_or_else(|| error("wrong toTimestamp"))?,
-    ))
+    let from = parse_time(from).or((from == b"-").then_some(0));
+    let to = parse_time(to).or((to == b"+").then_some(TIME_MAX));
+    let from = from.ok_or_else(|| error("wrong fromTimestamp"))?;
+    Ok((from, to.ok_or_else(|| error("wrong toTimestamp"))?))
 }
 
 /// Parses the words after AGGREGATION: an aggregator and the duration of a bucket.
@@ -87,17 +84,17 @@ pub(super) fn parse_query(
     let bucketing = after(words, "AGGREGATION").map(|rest| parse_bucketing(words, rest, command));
     let mut bucketing = bucketing.transpose()?;
     if let Some(rest) = after(words, "ALIGN") {
-        let word = *rest
-            .first()
-            .ok_or_else(|| CmdError::Arity(command.into()))?;
-        let (align, open_end) = match word {
-            _ if word == b"-" || is(word, "start") => (from, (words[0] == b"-").then_some("start")),
-            _ if word == b"+" || is(word, "end") => (to, (words[1] == b"+").then_some("end")),
-            _ => (
-                parse_time(word).ok_or_else(|| error("unknown ALIGN parameter"))?,
-                None,
-            ),
+        let (align, open_end) = match rest {
+            [] => return Err(CmdError::Arity(command.into())),
+            [word, ..] if is(word, "-") || is(word, "start") => {
+                (Some(from), (words[0] == b"-").then_some("start"))
+            }
+            [word, ..] if is(word, "+") || is(word, "end") => {
+                (Some(to), (words[1] == b"+").then_some("end"))
+            }
+            [word, ..] => (parse_time(word), None),
         };
+        let align = align.ok_or_else(|| error("unknown ALIGN parameter"))?;
         let Some(bucketing) = &mut bucketing else {
             return Err(error("ALIGN parameter can only be used with AGGREGATION"));
         };
@@ -124,14 +121,12 @@ fn parse_count(words: Words<'_>) -> Result<usize, CmdError> {
     let Some(at) = words.windows(2).position(is_option) else {
         return Ok(usize::MAX);
     };
-    let word = words
-        .get(at + 2)
-        .ok_or_else(|| error("COUNT argument is missing"))?;
-    let count = usize::try_from(parse_i64(word).ok_or_else(|| unparsable("COUNT"))?);
-    count
-        .ok()
-        .filter(|it| *it > 0)
-        .ok_or_else(|| error("Invalid COUNT value"))
+    let missing = || error("COUNT argument is missing");
+    let count = parse_i64(words.get(at + 2).ok_or_else(missing)?);
+    match usize::try_from(count.ok_or_else(|| unparsable("COUNT"))?) {
+        Ok(count @ 1..) => Ok(count),
+        _ => Err(error("Invalid COUNT value")),
+    }
 }
 
 /// Parses AGGREGATION, whose arguments begin `rest`, and the options EMPTY and BUCKETTIMESTAMP among all `words`.

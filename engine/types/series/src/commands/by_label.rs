@@ -4,7 +4,6 @@ use super::arguments::{Words, after, error, parse_query, position};
 use super::filter::{Filter, Match, check_rights};
 use super::links::Links;
 use super::read::{budget_for, reply_newest, reply_rows, reply_selected};
-use super::wrong_arity;
 use crate::aggregate::{Accumulator, Aggregator};
 use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
@@ -39,19 +38,13 @@ enum Shown<'w> {
 impl<'w> Shown<'w> {
     fn parse(options: Words<'w>) -> Result<Self, CmdError> {
         let shows_all = position(options, "WITHLABELS").is_some();
-        let Some(rest) = after(options, "SELECTED_LABELS") else {
-            return Ok(if shows_all {
-                Self::All
-            } else {
-                Self::Selected(&[])
-            });
+        let rest = match after(options, "SELECTED_LABELS") {
+            None if shows_all => return Ok(Self::All),
+            None => return Ok(Self::Selected(&[])),
+            Some(rest) => rest,
         };
-        let is_name = |word: &&&[u8]| {
-            !AFTER_SELECTED_LABELS
-                .iter()
-                .any(|keyword| is(word, keyword))
-        };
-        match rest.iter().take_while(is_name).count() {
+        let is_keyword = |word: &[u8]| AFTER_SELECTED_LABELS.iter().any(|it| is(word, it));
+        match rest.iter().take_while(|word| !is_keyword(word)).count() {
             0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
             len if len > SELECTED_LABELS_MAX => Err(error("reached max size for SELECT_LABELS")),
             _ if shows_all => Err(error("cannot accept WITHLABELS and SELECT_LABELS together")),
@@ -66,11 +59,7 @@ impl<'w> Shown<'w> {
         begin_pairs(reply, names.len());
         for name in names {
             let exact = labels.iter().find(|label| label.0 == *name);
-            let found = exact.or_else(|| {
-                labels
-                    .iter()
-                    .find(|label| label.0.eq_ignore_ascii_case(name))
-            });
+            let found = exact.or_else(|| labels.iter().find(|it| it.0.eq_ignore_ascii_case(name)));
             begin_pair(reply, found.map_or(name, |label| label.0), 1);
             reply.bulk_or_null(found.map(|label| label.1));
         }
@@ -93,7 +82,6 @@ pub(super) fn begin_pair(reply: &mut Reply<'_>, name: &[u8], values: usize) {
     reply.bulk(name);
 }
 
-/// Writes all labels of a series.
 pub(super) fn reply_labels(reply: &mut Reply<'_>, labels: &Labels) {
     begin_pairs(reply, labels.len());
     for (name, value) in labels.iter() {
@@ -111,7 +99,7 @@ fn begin_entry(reply: &mut Reply<'_>, name: &[u8], notes: usize) {
     }
 }
 
-/// In RESP3, writes a map with the one list `values`.
+/// Writes a map with the single entry `name`, whose value is the array `values`. Writes nothing in RESP2.
 fn reply_note(reply: &mut Reply<'_>, name: &str, values: &[&[u8]]) {
     if reply.is_resp3() {
         reply.map(1);
@@ -127,10 +115,8 @@ fn read_matches(
 ) -> Outcome {
     let matches = filter.find(ctx.keyspace, ctx.db);
     check_rights(ctx, &matches)?;
-    let is_tracked = ctx
-        .tracking
-        .get(ctx.conn)
-        .is_some_and(|client| client.is_reading());
+    let tracked = ctx.tracking.get(ctx.conn);
+    let is_tracked = tracked.is_some_and(|client| client.is_reading());
     for (name, _) in &matches {
         let key = ctx.keyspace.key(name);
         ctx.keyspace.peek_db(ctx.db).read(&key);
@@ -155,46 +141,32 @@ pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: for each matching series its key, the labels that were asked for, and its newest sample.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let at = position(&words, "FILTER").ok_or_else(|| wrong_arity(ctx))?;
-    let (shown, has_latest) = (
-        Shown::parse(&words[..at])?,
-        position(&words[..at], "LATEST").is_some(),
-    );
-    read_matches(
-        ctx,
-        &Filter::parse(&words[at + 1..])?,
-        &|matches, links, reply| {
-            begin_pairs(reply, matches.len());
-            for (name, series) in matches {
-                begin_entry(reply, name, 0);
-                shown.reply(reply, &series.labels);
-                reply_newest(reply, links.visible(name, series, has_latest));
-            }
-            Ok(())
-        },
-    )
+    let at = position(&words, "FILTER").ok_or_else(|| ctx.arity_error())?;
+    let shown = Shown::parse(&words[..at])?;
+    let has_latest = position(&words[..at], "LATEST").is_some();
+    let filter = Filter::parse(&words[at + 1..])?;
+    read_matches(ctx, &filter, &|matches, links, reply| {
+        begin_pairs(reply, matches.len());
+        for (name, series) in matches {
+            begin_entry(reply, name, 0);
+            shown.reply(reply, &series.labels);
+            reply_newest(reply, links.visible(name, series, has_latest));
+        }
+        Ok(())
+    })
 }
 
+/// Runs TS.MRANGE or TS.MREVRANGE.
+///
 /// Replies: for each matching series, or each group of them, a name, the labels that were asked for, and samples.
-pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_ranges(ctx, args, Order::OldestFirst)
-}
-
-/// Replies: as TS.MRANGE.
-pub(super) fn mrevrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_ranges(ctx, args, Order::NewestFirst)
-}
-
-fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
+pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
     let at = position(&words[2..], "FILTER").map(|at| at + 2);
     let options = &words[..at.unwrap_or(words.len())];
     let mut query = parse_query(options, order, ctx.command_name())?;
     let rest = &words[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
-    let (shown, has_latest) = (
-        Shown::parse(options)?,
-        position(options, "LATEST").is_some(),
-    );
+    let shown = Shown::parse(options)?;
+    let has_latest = position(options, "LATEST").is_some();
     if position(options, "GROUPBY").is_some() {
         return Err(error("GROUPBY should always come after filter"));
     }
@@ -230,14 +202,10 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
             return Ok(());
         }
         // Aggregate first, because that can fail. Plain samples are written while they are decoded.
-        let aggregated = matches
-            .iter()
-            .filter(|_| query.bucketing.is_some())
-            .map(rows_of);
+        let aggregator = query.bucketing.map(|it| it.aggregation.aggregator);
+        let aggregator = aggregator.map(|it| it.name().as_bytes());
+        let aggregated = matches.iter().filter(|_| aggregator.is_some()).map(rows_of);
         let mut aggregated = aggregated.collect::<Result<Vec<_>, _>>()?.into_iter();
-        let aggregator = query
-            .bucketing
-            .map(|it| it.aggregation.aggregator.name().as_bytes());
         begin_pairs(reply, matches.len());
         for (name, series) in matches {
             begin_entry(reply, name, 1);
@@ -257,17 +225,18 @@ fn reply_ranges(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
 struct Grouping<'w> {
     label: &'w [u8],
     reducer: Aggregator,
-    /// The order of the rows of a group, and their maximum number.
+    /// The order of the rows of a group.
     order: Order,
+    /// The maximum number of rows of a group.
     count: usize,
 }
 
 /// The series that have the same value of the label of GROUPBY.
 #[derive(Debug, Default)]
 struct Group<'k> {
-    /// Their keys.
+    /// The keys of the series.
     sources: Vec<&'k [u8]>,
-    /// The rows of all of them.
+    /// The rows of all series of the group, not sorted yet.
     rows: Vec<Sample>,
 }
 
@@ -279,7 +248,7 @@ impl<'w> Grouping<'w> {
             [_, label, keyword, reducer] if is(keyword, "REDUCE") => {
                 (*label, Aggregator::parse(reducer))
             }
-            _ => return Err(wrong_arity(ctx)),
+            _ => return Err(ctx.arity_error()),
         };
         match reducer {
             None | Some(Aggregator::First | Aggregator::Last | Aggregator::Twa) => {
@@ -314,18 +283,12 @@ impl<'w> Grouping<'w> {
         let reduce = |rows: &[Sample]| {
             let mut accumulator = Accumulator::new(self.reducer, 0, None);
             accumulator.add(rows);
-            let value = accumulator
-                .result(None)
-                .unwrap_or(self.reducer.of_nothing());
+            let result = accumulator.result(None);
+            let value = result.unwrap_or(self.reducer.of_nothing());
             Sample { value, ..rows[0] }
         };
         let simultaneous = group.rows.chunk_by(|one, next| one.time == next.time);
-        reply_rows(
-            reply,
-            &simultaneous
-                .take(self.count)
-                .map(reduce)
-                .collect::<Vec<_>>(),
-        );
+        let rows: Vec<_> = simultaneous.take(self.count).map(reduce).collect();
+        reply_rows(reply, &rows);
     }
 }

@@ -3,8 +3,8 @@
 //! The log and the replicas get each new series as a TS.CREATE that names all settings, because their own defaults
 //! may differ.
 
-use super::arguments::{Words, after, error, integer_at, unparsable};
-use super::{edit_series, links, wrong_arity};
+use super::arguments::{Words, after, error, integer_at, option, unparsable};
+use super::{edit_series, links};
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::labels::{Label, Labels};
 use crate::samples::Samples;
@@ -33,27 +33,19 @@ impl<'w> Settings<'w> {
     /// All words after LABELS are labels. As in Redis, an option among them also counts as an option: some client
     /// libraries send IGNORE there.
     fn parse(ctx: &Ctx<'_>, words: Words<'w>) -> Result<Self, CmdError> {
-        let labels = after(words, "LABELS").map(parse_labels).transpose()?;
-        let retention = after(words, "RETENTION").map(parse_retention).transpose()?;
-        let chunk_size = after(words, "CHUNK_SIZE")
-            .map(parse_chunk_size)
-            .transpose()?;
-        let encoding = match after(words, "ENCODING") {
-            Some([]) => return Err(wrong_arity(ctx)),
-            Some([word, ..]) => {
-                Some(choose(word).ok_or_else(|| error("unknown ENCODING parameter"))?)
-            }
-            None => after(words, "UNCOMPRESSED").map(|_| ChunkEncoding::Uncompressed),
-        };
         Ok(Self {
-            labels,
-            retention,
-            chunk_size,
-            encoding,
-            policy: after(words, "DUPLICATE_POLICY")
-                .map(parse_policy)
-                .transpose()?,
-            ignore: after(words, "IGNORE").map(parse_ignore).transpose()?,
+            labels: option(words, "LABELS", parse_labels)?,
+            retention: option(words, "RETENTION", parse_retention)?,
+            chunk_size: option(words, "CHUNK_SIZE", parse_chunk_size)?,
+            encoding: match after(words, "ENCODING") {
+                Some([]) => return Err(ctx.arity_error()),
+                Some([word, ..]) => {
+                    Some(choose(word).ok_or_else(|| error("unknown ENCODING parameter"))?)
+                }
+                None => after(words, "UNCOMPRESSED").map(|_| ChunkEncoding::Uncompressed),
+            },
+            policy: option(words, "DUPLICATE_POLICY", parse_policy)?,
+            ignore: option(words, "IGNORE", parse_ignore)?,
         })
     }
 
@@ -90,20 +82,13 @@ impl<'w> Settings<'w> {
 }
 
 fn propagate_creation(ctx: &mut Ctx<'_>, key: &Key<'_>, series: &Series) {
-    let numbers = [
-        series.retention,
-        series.samples.chunk_size.into(),
-        series.ignore.time,
-    ];
-    let [retention, chunk_size, ignored_time] = numbers.map(Digits::of_u64);
+    let retention = Digits::of_u64(series.retention);
+    let chunk_size = Digits::of_u64(series.samples.chunk_size.into());
+    let ignored_time = Digits::of_u64(series.ignore.time);
     let ignored_value = DoubleText::of(series.ignore.value);
     let mut words: Vec<&[u8]> = vec![b"TS.CREATE", key.bytes];
-    words.extend([
-        b"RETENTION",
-        retention.as_bytes(),
-        b"CHUNK_SIZE",
-        chunk_size.as_bytes(),
-    ]);
+    words.extend([b"RETENTION", retention.as_bytes()]);
+    words.extend([b"CHUNK_SIZE", chunk_size.as_bytes()]);
     words.extend([b"ENCODING", series.samples.encoding().word().as_bytes()]);
     words.extend([b"IGNORE", ignored_time.as_bytes(), ignored_value.as_bytes()]);
     if let Some(policy) = series.policy {
@@ -122,9 +107,8 @@ fn choose<T: Choice>(word: &[u8]) -> Option<T> {
 
 /// Parses the word after DUPLICATE_POLICY or ON_DUPLICATE.
 pub(super) fn parse_policy(words: Words<'_>) -> Result<DuplicatePolicy, CmdError> {
-    let word = words
-        .first()
-        .ok_or_else(|| unparsable("DUPLICATE_POLICY"))?;
+    let missing = || unparsable("DUPLICATE_POLICY");
+    let word = words.first().ok_or_else(missing)?;
     choose(word).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
 }
 
@@ -147,13 +131,12 @@ fn parse_retention(words: Words<'_>) -> Result<u64, CmdError> {
 }
 
 fn parse_chunk_size(words: Words<'_>) -> Result<u32, CmdError> {
-    let size = u32::try_from(integer_at(words, 0).ok_or_else(|| unparsable("CHUNK_SIZE"))?);
-    let size = size
-        .ok()
-        .filter(|size| (48..=1 << 20).contains(size) && size % 8 == 0);
-    size.ok_or_else(|| {
-        error("CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]")
-    })
+    match u32::try_from(integer_at(words, 0).ok_or_else(|| unparsable("CHUNK_SIZE"))?) {
+        Ok(size @ 48..=1_048_576) if size % 8 == 0 => Ok(size),
+        _ => Err(error(
+            "CHUNK_SIZE value must be a multiple of 8 in the range [48 .. 1048576]",
+        )),
+    }
 }
 
 fn parse_ignore(words: Words<'_>) -> Result<Ignore, CmdError> {
@@ -167,7 +150,6 @@ fn parse_ignore(words: Words<'_>) -> Result<Ignore, CmdError> {
     }
 }
 
-/// Replies: OK.
 pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, words) = (ctx.key(args.get(1)), args.iter_from(2).collect::<Vec<_>>());
     let settings = Settings::parse(ctx, &words)?;
@@ -180,7 +162,6 @@ pub(super) fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replies: OK.
 pub(super) fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, words) = (ctx.key(args.get(1)), args.iter_from(2).collect::<Vec<_>>());
     let settings = Settings::parse(ctx, &words)?;
@@ -205,8 +186,8 @@ pub(super) fn create_for_sample(ctx: &mut Ctx<'_>, key: &Key<'_>, words: Words<'
     Ok(())
 }
 
-/// Creates the destination and the rule for one entry of `ts-compaction-policy`, unless the key of that destination
-/// exists: the client may have no right to change it.
+/// Creates the destination and the rule for one entry of `ts-compaction-policy`. Does nothing if the key of that
+/// destination exists, because the client may have no right to change that key.
 fn add_compaction(
     ctx: &mut Ctx<'_>,
     source: &Key<'_>,
@@ -218,10 +199,8 @@ fn add_compaction(
         duration: compaction.bucket_ms,
         align: compaction.align_ms,
     };
-    let (aggregator, duration) = (
-        aggregation.aggregator.name().to_uppercase(),
-        aggregation.duration.to_string(),
-    );
+    let aggregator = aggregation.aggregator.name().to_uppercase();
+    let duration = aggregation.duration.to_string();
     let suffix = match aggregation.align {
         0 => format!("_{aggregator}_{duration}"),
         align => format!("_{aggregator}_{duration}_{align}"),
@@ -243,14 +222,10 @@ fn add_compaction(
     };
     settings.create(ctx, &destination);
     links::link(ctx, source, &destination, aggregation);
-    let align = Digits::of_u64(aggregation.align);
-    let rule = [
-        b"AGGREGATION",
-        aggregator.as_bytes(),
-        duration.as_bytes(),
-        align.as_bytes(),
-    ];
-    ctx.propagate_as(&[&[b"TS.CREATERULE", source.bytes, &name][..], &rule].concat());
+    let align = aggregation.align.to_string();
+    let mut words: Vec<&[u8]> = vec![b"TS.CREATERULE", source.bytes, &name, b"AGGREGATION"];
+    words.extend([&aggregator, &duration, &align].map(String::as_bytes));
+    ctx.propagate_as(&words);
 }
 
 /// The key of a destination that a policy creates. In a cluster it gets a hash tag if it needs one to be in the slot

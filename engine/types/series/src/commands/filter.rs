@@ -18,7 +18,7 @@ struct Condition<'w> {
     name: &'w [u8],
     /// The values that the label may have, in ascending order; `None` for any value.
     values: Option<Vec<&'w [u8]>>,
-    /// Whether a series must have such a label, or must not.
+    /// True if a series matches when it has such a label; false if it matches when it has none.
     is_wanted: bool,
 }
 
@@ -34,10 +34,8 @@ impl<'w> Condition<'w> {
             [] => None,
             b"()" => Some(Vec::new()),
             [b'(', list @ ..] => {
-                let mut values: Vec<_> = list
-                    .strip_suffix(b")")?
-                    .split(|byte| *byte == b',')
-                    .collect();
+                let list = list.strip_suffix(b")")?;
+                let mut values: Vec<_> = list.split(|byte| *byte == b',').collect();
                 values.sort_unstable();
                 values.dedup();
                 Some(Some(values).filter(|values| !values[0].is_empty())?)
@@ -54,16 +52,13 @@ impl<'w> Condition<'w> {
     }
 
     fn holds_for(&self, series: &Series) -> bool {
-        let is_listed = |value| {
-            self.values
-                .as_ref()
-                .is_none_or(|it| it.binary_search(&value).is_ok())
-        };
+        let values = self.values.as_ref();
+        let is_listed = |value| values.is_none_or(|it| it.binary_search(&value).is_ok());
         let mut labels = series.labels.iter();
         labels.any(|(name, value)| name == self.name && is_listed(value)) == self.is_wanted
     }
 
-    /// The values of which a matching series has one, so that the index can find it.
+    /// The listed values, if a matching series must have one of them. Only such a condition can use the index of labels.
     fn required_values(&self) -> Option<&[&'w [u8]]> {
         self.values.as_deref().filter(|_| self.is_wanted)
     }
@@ -106,11 +101,8 @@ impl<'w> Filter<'w> {
     fn candidates<'k>(&self, db: &'k Db) -> Vec<&'k [u8]> {
         let keys_of = |condition: &'_ Condition<'w>| {
             let (name, values) = (condition.name, condition.required_values()?.to_vec());
-            Some(
-                values
-                    .into_iter()
-                    .flat_map(move |value| db.label_candidates(name, value)),
-            )
+            let keys = move |value| db.label_candidates(name, value);
+            Some(values.into_iter().flat_map(keys))
         };
         let mut all: Vec<_> = self.0.iter().filter_map(keys_of).collect();
         let mut rarest = 0;

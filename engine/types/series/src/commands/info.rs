@@ -1,7 +1,7 @@
 //! TS.INFO.
 
 use super::by_label::{begin_pair, begin_pairs, reply_labels};
-use super::{read_series, wrong_arity};
+use super::read_series;
 use crate::chunk::Chunk;
 use crate::rule::Rule;
 use crate::samples::{Order, Samples};
@@ -21,12 +21,10 @@ fn field<'f, 'r>(reply: &'f mut Reply<'r>, name: &str) -> &'f mut Reply<'r> {
 /// Replies: a map that describes the series; with DEBUG also its chunks.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
-    let (name, is_debug) = (
-        args.get(1),
-        args.try_get(2).is_some_and(|word| is(word, "DEBUG")),
-    );
+    let name = args.get(1);
+    let is_debug = args.try_get(2).is_some_and(|word| is(word, "DEBUG"));
     read_series(ctx, name, &|series, links, reply| {
         let (samples, oldest) = (&series.samples, series.visible().oldest_time());
         let first = samples.first_of(oldest, u64::MAX, Order::OldestFirst);
@@ -46,10 +44,8 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         reply_labels(field(reply, "labels"), &series.labels);
         field(reply, "sourceKey")
             .bulk_or_null(links.rule_into(name, series).and(series.source.as_ref()));
-        reply_rules(
-            field(reply, "rules"),
-            &links.rules_of(name, series).collect::<Vec<_>>(),
-        );
+        let rules: Vec<_> = links.rules_of(name, series).collect();
+        reply_rules(field(reply, "rules"), &rules);
         field(reply, "ignoreMaxTimeDiff").unsigned(series.ignore.time);
         field(reply, "ignoreMaxValDiff").double(series.ignore.value);
         if is_debug {
@@ -95,10 +91,8 @@ fn reply_chunks(reply: &mut Reply<'_>, samples: &Samples) {
     let len = samples.chunks().len().max(1);
     reply.array(len);
     for chunk in (0..len).map(|index| samples.chunks().get(index)) {
-        let (len, size) = (
-            chunk.map_or(0, Chunk::len),
-            chunk.map_or(samples.chunk_size, Chunk::size),
-        );
+        let len = chunk.map_or(0, Chunk::len);
+        let size = chunk.map_or(samples.chunk_size, Chunk::size);
         reply.map(5);
         field(reply, "startTimestamp")
             .integer(chunk.map_or(-1, |it| it.first().time.cast_signed()));

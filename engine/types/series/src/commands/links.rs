@@ -5,7 +5,7 @@
 //! write to a key that has not agreed to it. The remaining half of a link is removed by the next TS.CREATERULE.
 
 use super::arguments::{error, parse_aggregation, parse_time, unparsable};
-use super::{edit_series, hot_series, peek_series, wrong_arity};
+use super::{edit_series, hot_series, peek_series};
 use crate::aggregate::Aggregation;
 use crate::range::Visible;
 use crate::rule::{Rule, Update};
@@ -58,18 +58,14 @@ impl<'k> Links<'k> {
         name: &[u8],
         series: &'k Series,
     ) -> impl Iterator<Item = &'k Rule> {
-        series
-            .rules
-            .iter()
-            .filter(move |rule| self.accepts(&rule.destination, name))
+        let rules = series.rules.iter();
+        rules.filter(move |rule| self.accepts(&rule.destination, name))
     }
 
     /// The rule that writes to `series`, which is stored at the key `name`.
     pub(super) fn rule_into(self, name: &[u8], series: &Series) -> Option<&'k Rule> {
-        let source = series
-            .source
-            .as_deref()
-            .filter(|source| self.accepts(name, source))?;
+        let source = series.source.as_deref();
+        let source = source.filter(|source| self.accepts(name, source))?;
         self.series(source)?.rule_for(name)
     }
 
@@ -132,13 +128,11 @@ pub(super) fn link(
     aggregation: Aggregation,
 ) {
     let links = Links::of(ctx);
-    let rules = links
-        .series(source.bytes)
-        .map(|series| links.rules_of(source.bytes, series));
-    let others = rules.into_iter().flatten().cloned();
-    let mut rules: Vec<Rule> = others
-        .chain([Rule::new(destination.bytes, aggregation)])
-        .collect();
+    let mut rules = Vec::new();
+    if let Some(series) = links.series(source.bytes) {
+        rules.extend(links.rules_of(source.bytes, series).cloned());
+    }
+    rules.push(Rule::new(destination.bytes, aggregation));
     rules.shrink_to_fit();
     change_links(ctx, source, &mut |series| {
         (series.source, series.rules) = (None, std::mem::take(&mut rules));
@@ -148,10 +142,9 @@ pub(super) fn link(
     });
 }
 
-/// Replies: OK.
 pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 7 || !is(args.get(3), "AGGREGATION") {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let mut aggregation = parse_aggregation(&[args.get(4), args.get(5)])?;
     if let Some(word) = args.try_get(6) {
@@ -164,10 +157,8 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ));
     }
     let (db, links) = (ctx.keyspace.peek_db(ctx.db), Links::of(ctx));
-    if links
-        .rule_into(source.bytes, peek_series(db, &source)?)
-        .is_some()
-    {
+    let series = peek_series(db, &source)?;
+    if links.rule_into(source.bytes, series).is_some() {
         return Err(error("the source key already has a source rule"));
     }
     let series = peek_series(db, &destination)?;
@@ -178,17 +169,12 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(error("the destination key already has a src rule"));
     }
     link(ctx, &source, &destination, aggregation);
-    ctx.notify(EventClasses::MODULE, "ts.createrule:src", source.bytes);
-    ctx.notify(
-        EventClasses::MODULE,
-        "ts.createrule:dest",
-        destination.bytes,
-    );
+    ctx.notify(EventClasses::MODULE, "ts.createrule:src", args.get(1));
+    ctx.notify(EventClasses::MODULE, "ts.createrule:dest", args.get(2));
     ctx.reply.ok();
     Ok(())
 }
 
-/// Replies: OK.
 pub(super) fn deleterule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (source, destination) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     let rule = peek_series(ctx.keyspace.peek_db(ctx.db), &source)?.rule_for(destination.bytes);
@@ -200,12 +186,8 @@ pub(super) fn deleterule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             series.unlink(other.bytes);
         });
     }
-    ctx.notify(EventClasses::MODULE, "ts.deleterule:src", source.bytes);
-    ctx.notify(
-        EventClasses::MODULE,
-        "ts.deleterule:dest",
-        destination.bytes,
-    );
+    ctx.notify(EventClasses::MODULE, "ts.deleterule:src", args.get(1));
+    ctx.notify(EventClasses::MODULE, "ts.deleterule:dest", args.get(2));
     ctx.reply.ok();
     Ok(())
 }

@@ -9,9 +9,11 @@ mod info;
 mod links;
 mod read;
 
+use crate::samples::Order::{NewestFirst, OldestFirst};
 use crate::series::Series;
 use dovetail_context::collections::notify_key_miss;
-use dovetail_context::rows::{CHANGE, DELETE, GROW, INSERT, READ, UPDATE};
+use dovetail_context::module::rows::{DELETES, Family, INSERTS, READS, UPDATES};
+use dovetail_context::rows::{CHANGE, GROW, UPDATE};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key, Keyspace};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
@@ -24,31 +26,32 @@ const WRONG_TYPE: CmdError =
 /// Tips: a node of a cluster answers for its own keys, so a client asks all shards.
 const PER_NODE: &[&str] = &["request_policy:all_shards", "response_policy:special"];
 
+const TS: Family = Family(Group::TimeSeries, "1.0.0");
+
+const RANGE_COST: &str = "O(N) for the N samples of the chunks in the range";
+const RANGE_SYNTAX: &str = "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
+    [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]]";
+const MRANGE_SYNTAX: &str = "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
+    [WITHLABELS | SELECTED_LABELS label [label ...]] \
+    [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]] \
+    FILTER filter [filter ...] [GROUPBY label REDUCE reducer]";
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("ts.create", -2, create::create)
-        .of(Group::TimeSeries, "1.0.0", "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
+    TS.row("ts.create", -2, create::create, INSERTS, "O(1)")
         .doc(
             "key [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Creates a time series.",
         ),
-    Spec::new("ts.alter", -2, create::alter)
-        .of(Group::TimeSeries, "1.0.0", "O(N) for N labels")
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+    TS.row("ts.alter", -2, create::alter, UPDATES, "O(N) for N labels")
         .doc(
             "key [RETENTION milliseconds] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
              [LABELS [label value [label value ...]]]",
             "Changes the settings or the labels of a time series.",
         ),
-    Spec::new("ts.add", -4, add::add)
-        .of(Group::TimeSeries, "1.0.0", "O(R) for R rules; plus O(N) for the N samples of its chunk and buckets if it is not the latest")
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+    TS.row("ts.add", -4, add::add, UPDATES, "O(R) for R rules; plus O(N) for the N samples of its chunk and buckets if it is not the latest")
         .doc(
             "key timestamp value [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
              [DUPLICATE_POLICY BLOCK|FIRST|LAST|MIN|MAX|SUM] [IGNORE time-difference value-difference] \
@@ -59,14 +62,8 @@ pub(crate) const SPECS: &[Spec] = &[
         .of(Group::TimeSeries, "1.0.0", "As TS.ADD, for each sample")
         .flags(GROW)
         .keys(&[Keys::range(1, -1, 3, UPDATE)])
-        .doc(
-            "key timestamp value [key timestamp value ...]",
-            "Adds samples to existing time series.",
-        ),
-    Spec::new("ts.incrby", -3, add::incrby)
-        .of(Group::TimeSeries, "1.0.0", "As TS.ADD")
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+        .doc("key timestamp value [key timestamp value ...]", "Adds samples to existing time series."),
+    TS.row("ts.incrby", -3, |ctx, args| add::increase(ctx, args, 1.0, "ts.incrby"), UPDATES, "As TS.ADD")
         .doc(
             "key increment [TIMESTAMP timestamp] \
              [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
@@ -74,10 +71,7 @@ pub(crate) const SPECS: &[Spec] = &[
              [LABELS [label value [label value ...]]]",
             "Adds a sample whose value is that of the newest sample plus a number.",
         ),
-    Spec::new("ts.decrby", -3, add::decrby)
-        .of(Group::TimeSeries, "1.0.0", "As TS.ADD")
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+    TS.row("ts.decrby", -3, |ctx, args| add::increase(ctx, args, -1.0, "ts.decrby"), UPDATES, "As TS.ADD")
         .doc(
             "key decrement [TIMESTAMP timestamp] \
              [RETENTION milliseconds] [ENCODING COMPRESSED|UNCOMPRESSED] [CHUNK_SIZE bytes] \
@@ -85,14 +79,8 @@ pub(crate) const SPECS: &[Spec] = &[
              [LABELS [label value [label value ...]]]",
             "Adds a sample whose value is that of the newest sample minus a number.",
         ),
-    Spec::new("ts.del", 4, add::del)
-        .of(Group::TimeSeries, "1.6.0", "O(C+N) for C chunks in the range, and the N samples of two chunks")
-        .flags(Flags::WRITE)
-        .keys(&[Keys::first(DELETE)])
-        .doc(
-            "key from to",
-            "Removes the samples in a range of time.",
-        ),
+    TS.since("1.6.0").row("ts.del", 4, add::del, DELETES, "O(C+N) for C chunks in the range, and the N samples of two chunks")
+        .doc("key from to", "Removes the samples in a range of time."),
     Spec::new("ts.createrule", -6, links::createrule)
         .of(Group::TimeSeries, "1.0.0", "O(N) for N rules of the source")
         .flags(GROW)
@@ -105,52 +93,20 @@ pub(crate) const SPECS: &[Spec] = &[
         .of(Group::TimeSeries, "1.0.0", "O(N) for N rules of the source")
         .flags(Flags::WRITE)
         .keys(&[Keys::range(1, 1, 1, UPDATE)])
-        .doc(
-            "source destination",
-            "Removes a compaction rule. The destination keeps its samples.",
-        ),
-    Spec::new("ts.get", -2, read::get)
-        .of(Group::TimeSeries, "1.0.0", "O(1)")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key [LATEST]",
-            "Returns the newest sample of a time series.",
-        ),
-    Spec::new("ts.range", -4, read::range)
-        .of(Group::TimeSeries, "1.0.0", "O(N) for the N samples of the chunks in the range")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
-             [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]]",
-            "Returns or aggregates the samples in a range of time, the oldest first.",
-        ),
-    Spec::new("ts.revrange", -4, read::revrange)
-        .of(Group::TimeSeries, "1.4.0", "O(N) for the N samples of the chunks in the range")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
-             [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]]",
-            "Returns or aggregates the samples in a range of time, the newest first.",
-        ),
-    Spec::new("ts.info", -2, info::info)
-        .of(Group::TimeSeries, "1.0.0", "O(N) for N labels, rules and samples of one chunk")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key [DEBUG]",
-            "Returns the settings, labels, rules and size of a time series.",
-        ),
+        .doc("source destination", "Removes a compaction rule. The destination keeps its samples."),
+    TS.row("ts.get", -2, read::get, READS, "O(1)")
+        .doc("key [LATEST]", "Returns the newest sample of a time series."),
+    TS.row("ts.range", -4, |ctx, args| read::range(ctx, args, OldestFirst), READS, RANGE_COST)
+        .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the oldest first."),
+    TS.since("1.4.0").row("ts.revrange", -4, |ctx, args| read::range(ctx, args, NewestFirst), READS, RANGE_COST)
+        .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the newest first."),
+    TS.row("ts.info", -2, info::info, READS, "O(N) for N labels, rules and samples of one chunk")
+        .doc("key [DEBUG]", "Returns the settings, labels, rules and size of a time series."),
     Spec::new("ts.queryindex", -2, by_label::queryindex)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
         .flags(Flags::READONLY)
         .tips(PER_NODE)
-        .doc(
-            "filter [filter ...]",
-            "Returns the keys of the time series whose labels match all filters.",
-        ),
+        .doc("filter [filter ...]", "Returns the keys of the time series whose labels match all filters."),
     Spec::new("ts.mget", -3, by_label::mget)
         .of(Group::TimeSeries, "1.0.0", "O(K) for K series with the rarest label of the filter")
         .flags(Flags::READONLY)
@@ -159,34 +115,17 @@ pub(crate) const SPECS: &[Spec] = &[
             "[LATEST] [WITHLABELS | SELECTED_LABELS label [label ...]] FILTER filter [filter ...]",
             "Returns the newest sample of each time series whose labels match all filters.",
         ),
-    Spec::new("ts.mrange", -4, by_label::mrange)
+    Spec::new("ts.mrange", -4, |ctx, args| by_label::mrange(ctx, args, OldestFirst))
         .of(Group::TimeSeries, "1.0.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
         .tips(PER_NODE)
-        .doc(
-            "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
-             [WITHLABELS | SELECTED_LABELS label [label ...]] \
-             [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]] \
-             FILTER filter [filter ...] [GROUPBY label REDUCE reducer]",
-            "Like TS.RANGE, for each time series whose labels match all filters.",
-        ),
-    Spec::new("ts.mrevrange", -4, by_label::mrevrange)
+        .doc(MRANGE_SYNTAX, "Like TS.RANGE, for each time series whose labels match all filters."),
+    Spec::new("ts.mrevrange", -4, |ctx, args| by_label::mrange(ctx, args, NewestFirst))
         .of(Group::TimeSeries, "1.4.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
         .tips(PER_NODE)
-        .doc(
-            "from to [LATEST] [FILTER_BY_TS timestamp [timestamp ...]] [FILTER_BY_VALUE min max] \
-             [WITHLABELS | SELECTED_LABELS label [label ...]] \
-             [COUNT count] [ALIGN align] [AGGREGATION aggregator duration [BUCKETTIMESTAMP time] [EMPTY]] \
-             FILTER filter [filter ...] [GROUPBY label REDUCE reducer]",
-            "Like TS.REVRANGE, for each time series whose labels match all filters.",
-        ),
+        .doc(MRANGE_SYNTAX, "Like TS.REVRANGE, for each time series whose labels match all filters."),
 ];
-
-/// The error for a wrong number of arguments.
-fn wrong_arity(ctx: &Ctx<'_>) -> CmdError {
-    CmdError::Arity(ctx.command_name().into())
-}
 
 /// The series at `key`, without counting a hit or a use of the key.
 fn peek_series<'d>(db: &'d Db, key: &Key<'_>) -> Result<&'d Series, CmdError> {

@@ -1,7 +1,7 @@
 //! Reading the samples of one series: TS.GET, TS.RANGE and TS.REVRANGE.
 
 use super::arguments::{error, parse_query, position};
-use super::{read_series, wrong_arity};
+use super::read_series;
 use crate::chunk::Sample;
 use crate::number::reply_samples;
 use crate::range::{Budget, EMPTY_BUCKETS_MAX, Query, TooLarge, Visible};
@@ -33,7 +33,6 @@ impl From<TooLarge> for CmdError {
     }
 }
 
-/// Writes an array of samples.
 pub(super) fn reply_rows(reply: &mut Reply<'_>, rows: &[Sample]) {
     reply.array(rows.len());
     reply_samples(reply, rows);
@@ -64,7 +63,7 @@ pub(super) fn reply_newest(reply: &mut Reply<'_>, series: Visible<'_>) {
 /// Replies: the timestamp and the value of the newest sample; an empty array if there is none.
 pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     read_series(ctx, args.get(1), &|series, links, reply| {
         if args.try_get(2).is_some_and(|word| !is(word, "LATEST")) {
@@ -75,17 +74,12 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: an array of timestamps with their values.
-pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(ctx, args, Order::OldestFirst, "ts.range")
-}
-
-/// Replies: an array of timestamps with their values.
-pub(super) fn revrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    reply_range(ctx, args, Order::NewestFirst, "ts.revrange")
-}
-
-fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order, command: &str) -> Outcome {
+/// Runs TS.RANGE or TS.REVRANGE. Replies: an array of timestamps with their values.
+pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
+    let command = match order {
+        Order::OldestFirst => "ts.range",
+        Order::NewestFirst => "ts.revrange",
+    };
     let words: Vec<&[u8]> = args.iter_from(2).collect();
     read_series(ctx, args.get(1), &|series, links, reply| {
         let query = parse_query(&words, order, command)?;

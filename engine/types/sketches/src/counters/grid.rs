@@ -26,7 +26,6 @@ impl<const CELL: usize> Grid<CELL> {
         })
     }
 
-    /// Makes the table from what a snapshot stores.
     pub(crate) fn load(width: u32, depth: u32, bytes: Vec<u8>) -> Result<Self, Damaged> {
         if bytes.is_empty() || bytes.len() as u64 != Self::size(width, depth) {
             return Err(Damaged("a table has the wrong size"));
@@ -38,7 +37,6 @@ impl<const CELL: usize> Grid<CELL> {
         })
     }
 
-    /// The number of bytes in a table of this width and depth.
     fn size(width: u32, depth: u32) -> u64 {
         (u64::from(width) * u64::from(depth)).saturating_mul(CELL as u64)
     }
@@ -53,17 +51,14 @@ impl<const CELL: usize> Grid<CELL> {
         self.depth.into()
     }
 
-    /// All cells as bytes.
     pub(crate) fn bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// All cells.
     pub(crate) fn cells(&self) -> &[[u8; CELL]] {
         self.bytes.as_chunks().0
     }
 
-    /// All cells, for changing them.
     pub(crate) fn cells_mut(&mut self) -> &mut [[u8; CELL]] {
         self.bytes.as_chunks_mut().0
     }

@@ -1,9 +1,9 @@
 //! Helpers for the commands of count-min, top-k and t-digest, which a client must create before it adds to them.
 
 use dovetail_base::number::parse_i64;
-use dovetail_context::collections::{notify_key_miss, notify_write};
+use dovetail_context::collections::notify_key_miss;
 use dovetail_context::{CmdError, Ctx, Outcome, module};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
+use dovetail_dataset::keyspace::{Deadline, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ModuleValue;
@@ -22,7 +22,7 @@ pub(crate) trait Reserved: ModuleValue {
 pub(crate) fn read<T: Reserved>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    answer: fn(&T, &Args<'_>, &mut Reply<'_>) -> Outcome,
+    answer: &dyn Fn(&T, &mut Reply<'_>) -> Outcome,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
@@ -30,10 +30,10 @@ pub(crate) fn read<T: Reserved>(
         return Err(T::MISSING);
     };
     let sketch = boxed(entry).ok_or(CmdError::WrongType)?;
-    answer(sketch, args, &mut ctx.reply)
+    answer(sketch, &mut ctx.reply)
 }
 
-/// Calls `change` to change the sketch at word 1 and to reply. If it returns true, the sketch has changed, and
+/// Calls `change` to change the sketch at word 1 and to reply. `change` returns whether the sketch has changed; if so,
 /// clients get the keyspace notification `event`.
 pub(crate) fn edit<T: Reserved>(
     ctx: &mut Ctx<'_>,
@@ -61,7 +61,7 @@ pub(crate) fn peek<'c, T: Reserved>(
         .transpose()
 }
 
-/// Returns the sketch at the key `name`, which a merge reads.
+/// Returns the sketch at the key `name`, for a source of a MERGE command. The lookup counts as a hit or a miss.
 pub(crate) fn source<'c, T: Reserved>(
     ctx: &'c mut Ctx<'_>,
     name: &[u8],
@@ -93,9 +93,7 @@ pub(crate) fn store(
     sketch: Box<dyn ModuleValue>,
     event: &'static str,
 ) {
-    let db = ctx.keyspace.db(ctx.db);
-    let stored = db.put_module(key, sketch, Deadline::Clear);
-    notify_write(ctx, key, stored, EventClasses::MODULE, event);
+    crate::put(ctx, key, sketch, Deadline::Clear, event);
     ctx.reply.ok();
 }
 
@@ -115,10 +113,4 @@ pub(crate) fn depth(ctx: &Ctx<'_>, word: &[u8], invalid: &'static str) -> Result
         )));
     }
     Ok(depth)
-}
-
-/// Replies with the name of a field of an INFO command, as a simple string, and with its number.
-pub(crate) fn reply_field(reply: &mut Reply<'_>, name: &str, number: u64) {
-    reply.simple(name);
-    reply.integer(number.cast_signed());
 }

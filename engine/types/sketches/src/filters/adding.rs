@@ -6,7 +6,6 @@ use dovetail_resp::{Args, Reply};
 /// The index of the first item in a request without options.
 const AFTER_KEY: usize = 2;
 
-/// The items of a request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Items<'a> {
     args: Args<'a>,
@@ -21,7 +20,6 @@ pub(super) struct Items<'a> {
 pub(super) struct Added {
     /// The number of items before the first error.
     count: usize,
-    /// Whether the filter has changed.
     pub(super) has_changed: bool,
 }
 
@@ -46,7 +44,6 @@ impl<'a> Items<'a> {
         }
     }
 
-    /// The key of the request.
     pub(super) fn key(&self) -> &'a [u8] {
         self.args.get(1)
     }
@@ -76,9 +73,9 @@ impl<'a> Items<'a> {
         Ok(added)
     }
 
-    /// Propagates the items that were added, after the words `head`, unless the request can be propagated as sent.
-    /// It cannot if it has created the filter, has options that a replica may refuse, or has stopped at a limit that
-    /// a replica does not have.
+    /// Propagates the words `head` and the items that were added, in place of the request. This is needed if the
+    /// request has created the filter (`is_new`), has options that a replica may refuse, or has stopped at a limit that
+    /// a replica does not have. Any other request is propagated as sent.
     pub(super) fn propagate(&self, ctx: &mut Ctx<'_>, head: &[&[u8]], added: Added, is_new: bool) {
         let is_plain = self.first == AFTER_KEY && self.first + added.count == self.args.len();
         if ctx.propagation.is_recording() && (is_new || !is_plain) {

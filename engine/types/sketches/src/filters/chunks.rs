@@ -65,8 +65,8 @@ pub(super) fn reply_next(filter: &impl Filter, cursor: i64, reply: &mut Reply<'_
     true
 }
 
-/// Passes `out` the next LOADCHUNK that builds `filter`. The first number of a position is the cursor of the chunk
-/// before, as in SCANDUMP.
+/// Passes `out` the next LOADCHUNK command that builds `filter`. The first number of the `Position` is the cursor of
+/// the previous chunk, or 0 at the start, as in SCANDUMP.
 pub(super) fn rebuild<F: Filter>(
     filter: &F,
     key: &[u8],
@@ -81,24 +81,17 @@ pub(super) fn rebuild<F: Filter>(
         return Rebuilt::Whole;
     };
     let next = cursor + chunk.len();
-    out(&[
-        F::LOADCHUNK,
-        key,
-        Digits::of_u64(next as u64).as_bytes(),
-        chunk,
-    ]);
+    let digits = Digits::of_u64(next as u64);
+    out(&[F::LOADCHUNK, key, digits.as_bytes(), chunk]);
     Rebuilt::Until(Position(next, 0))
 }
 
 /// Copies `chunk` to its place in `tables`. Returns whether that has changed them.
 pub(super) fn write(tables: &mut Tables, cursor: i64, chunk: &[u8]) -> Result<bool, Misplaced> {
     let cursor = usize::try_from(cursor).map_err(|_| Misplaced::LowCursor)?;
-    let start = cursor
-        .checked_sub(chunk.len())
-        .ok_or(Misplaced::LowCursor)?;
-    let found = start
-        .checked_sub(1)
-        .and_then(|offset| locate(tables, offset));
+    let start = cursor.checked_sub(chunk.len());
+    let offset = start.ok_or(Misplaced::LowCursor)?.checked_sub(1);
+    let found = offset.and_then(|offset| locate(tables, offset));
     let (index, start) = found.ok_or(Misplaced::Outside)?;
     let place = tables[index].get_mut(start..start + chunk.len());
     let place = place.ok_or(Misplaced::TooLong)?;
@@ -112,11 +105,8 @@ pub(super) fn write(tables: &mut Tables, cursor: i64, chunk: &[u8]) -> Result<bo
 /// The texts in which the LOADCHUNK commands of the two kinds of filters differ.
 #[derive(Debug)]
 pub(super) struct Loading {
-    /// The keyspace notification.
     pub(super) event: &'static str,
-    /// The error for a header that is not valid.
     pub(super) bad_header: CmdError,
-    /// The error for a chunk that does not fit.
     pub(super) misplaced: fn(Misplaced) -> CmdError,
 }
 

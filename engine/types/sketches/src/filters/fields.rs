@@ -9,14 +9,12 @@ const TOO_SHORT: Damaged = Damaged("a header is too short");
 pub(super) struct Fields<'a>(pub(super) &'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// Reads the next `N` bytes.
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], Damaged> {
         let (field, rest) = self.0.split_first_chunk().ok_or(TOO_SHORT)?;
         self.0 = rest;
         Ok(*field)
     }
 
-    /// Reads the next `len` bytes.
     pub(super) fn bytes(&mut self, len: u64) -> Result<&'a [u8], Damaged> {
         let len = usize::try_from(len).map_err(|_| TOO_SHORT)?;
         self.0.split_off(..len).ok_or(TOO_SHORT)

@@ -5,9 +5,8 @@
 
 use super::tables::Tables;
 use crate::table::{Limit, TooLarge};
-use dovetail_context::collections::notify_write;
 use dovetail_context::{CmdError, Ctx, module};
-use dovetail_dataset::keyspace::{Deadline, Edited, Entry, EventClasses, Key};
+use dovetail_dataset::keyspace::{Deadline, Edited, Entry, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut, packed, resize_packed};
 use dovetail_seam::value_type::{
     Damaged, ItemWriter, ModuleId, ModuleType, ModuleValue, Position, Rebuilt, ValueType,
@@ -19,7 +18,6 @@ const PACKED_TABLE_BYTES_MAX: usize = 2048;
 
 /// A filter that consists of a header and tables, as SCANDUMP shows it.
 pub(super) trait Filter: ModuleValue + Clone {
-    /// The type of the values.
     const TYPE: &'static ModuleType;
     /// The command that builds such a filter from chunks.
     const LOADCHUNK: &'static [u8];
@@ -35,7 +33,6 @@ pub(super) trait Filter: ModuleValue + Clone {
     /// The tables, oldest first.
     fn tables(&self) -> &Tables;
 
-    /// The tables, for filling them.
     fn tables_mut(&mut self) -> &mut Tables;
 
     /// Gives empty tables of these `sizes` to a filter that has none.
@@ -116,14 +113,12 @@ pub(super) fn whole<F: Filter>(entry: Entry<'_>) -> Result<Cow<'_, F>, CmdError>
 pub(super) enum Open<'e, F> {
     /// The bytes of a packed filter, in the record of its key.
     Packed(&'e mut [u8]),
-    /// A boxed filter.
     Boxed(&'e mut F),
     /// A copy of a packed filter. The command must pass it to [`store`] after a change.
     Unpacked(Box<F>),
 }
 
 impl<'e, F: Filter> Open<'e, F> {
-    /// The filter in `entry`.
     pub(super) fn of(entry: &'e mut Edited<'_>) -> Result<Self, CmdError> {
         let open = match packed(entry.as_ref(), F::TYPE).map(<[u8]>::len) {
             Some(len) => resize_packed(entry, len).map(Self::Packed),
@@ -174,15 +169,11 @@ pub(super) fn put(
     filter: Box<dyn ModuleValue>,
     event: &'static str,
 ) {
-    let stored = ctx
-        .keyspace
-        .db(ctx.db)
-        .put_module(key, filter, Deadline::Keep);
-    notify_write(ctx, key, stored, EventClasses::MODULE, event);
+    crate::put(ctx, key, filter, Deadline::Keep, event);
 }
 
-/// Stores a new, empty `filter` at `key`, and propagates its header. The log and the replicas so get all of its
-/// sizes, and their own defaults do not matter.
+/// Stores a new, empty `filter` at `key`, and propagates its header as a LOADCHUNK command. The header has all sizes of
+/// the filter, so the defaults of a replica do not matter.
 pub(super) fn create<F: Filter>(ctx: &mut Ctx<'_>, key: &Key<'_>, filter: F, event: &'static str) {
     if ctx.propagation.is_recording() {
         ctx.propagate_as(&[F::LOADCHUNK, key.bytes, b"1", &filter.header()]);

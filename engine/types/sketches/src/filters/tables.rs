@@ -26,7 +26,6 @@ impl From<TooLarge> for Refused {
     }
 }
 
-/// The error for [`Refused::TooManyTables`].
 pub(super) const TOO_MANY_TABLES: CmdError = CmdError::fixed("Maximum expansions reached");
 
 /// The limits for the growth of a filter.
@@ -34,7 +33,6 @@ pub(super) const TOO_MANY_TABLES: CmdError = CmdError::fixed("Maximum expansions
 pub(super) struct Bounds {
     /// The maximum size of all tables together.
     pub(super) bytes: Limit,
-    /// The maximum number of tables.
     pub(super) tables: usize,
 }
 
@@ -89,7 +87,6 @@ impl Tables {
         self.0.push(table.into_boxed_slice());
     }
 
-    /// Removes the newest table.
     pub(super) fn pop(&mut self) {
         self.0.pop();
     }

@@ -4,7 +4,6 @@ use super::arguments::{
     INVALID_VECTOR, components, ef, is_finite, number, take_with_value, wrong_dimension,
     wrong_input,
 };
-use super::wrong_arity;
 use crate::projection::{ENTRIES_MAX, Projection};
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, M_DEFAULT, M_RANGE, Put, VectorSet};
 use crate::vector::{Form, Quantization, Vector};
@@ -28,10 +27,11 @@ struct Addition<'a> {
     ef: usize,
     attributes: Option<&'a [u8]>,
     m: usize,
-    /// Whether the log or the primary has sent it. Redis accepts more than clients may send here, and a replica must
-    /// not lose such elements.
+    /// Whether the command comes from the log or the primary. Then a vector that is not finite is accepted: Redis
+    /// accepts it from clients, and a replica must not lose the element.
     is_replayed: bool,
-    /// The positions of the word CAS. It only lets Redis search in another thread, so the log and the replicas do not get it.
+    /// The positions of the word CAS, which is left out for the log and the replicas. It has no effect here; in Redis
+    /// it moves the search to another thread.
     cas_at: Vec<usize>,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Addition<'a> {
         let mut wanted = Self {
             reduced: reduced.transpose()?,
             components: components(&mut options).ok_or(INVALID_VECTOR)?,
-            name: options.next().ok_or_else(|| wrong_arity(ctx))?,
+            name: options.next().ok_or_else(|| ctx.arity_error())?,
             quantization: Quantization::Q8,
             ef: EF_DEFAULT,
             attributes: None,
@@ -78,10 +78,7 @@ impl<'a> Addition<'a> {
     /// The empty set that these options describe.
     fn new_set(&self) -> Result<VectorSet, CmdError> {
         let input = self.components.len();
-        if self
-            .reduced
-            .is_some_and(|output| input.saturating_mul(output) > ENTRIES_MAX)
-        {
+        if input.saturating_mul(self.reduced.unwrap_or(0)) > ENTRIES_MAX {
             return Err(CmdError::text(format!(
                 "ERR the matrix of REDUCE would have more than {ENTRIES_MAX} entries"
             )));
@@ -129,13 +126,10 @@ impl<'a> Addition<'a> {
             return Err(CmdError::fixed("ERR the vector set is full"));
         }
         let (node, put) = set.put(self.name, Vector(&vector), self.ef);
-        let has_changed = self
-            .attributes
-            .is_some_and(|it| set.set_attributes(node, it));
-        Ok(if has_changed && put == Put::Unchanged {
-            Put::Replaced
-        } else {
-            put
+        let has_changed = (self.attributes).is_some_and(|it| set.set_attributes(node, it));
+        Ok(match put {
+            Put::Unchanged if has_changed => Put::Replaced,
+            _ => put,
         })
     }
 }

@@ -1,6 +1,6 @@
 //! The commands that show a vector set or its elements, without a search.
 
-use super::{read, score, set_of, wrong_arity};
+use super::{empty, read, score, set_of};
 use crate::projection::Projection;
 use crate::set::VectorSet;
 use crate::vector::Quantization;
@@ -55,10 +55,8 @@ pub(super) fn embedding(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let (form, vector) = (set.form(), set.vector(node));
         if !is_raw {
             reply.array(form.dimension);
-            return form
-                .decode(vector)
-                .into_iter()
-                .for_each(|it| reply.double(it.into()));
+            let components = form.decode(vector).into_iter();
+            return components.for_each(|it| reply.double(it.into()));
         }
         let has_range = form.quantization == Quantization::Q8;
         reply.array(3 + usize::from(has_range));
@@ -89,15 +87,11 @@ pub(super) fn dimension(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: whether the element exists.
 pub(super) fn is_member(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(
-        ctx,
-        args,
-        |reply| reply.boolean(false),
-        |set, reply| {
-            reply.boolean(set.find(args.get(2)).is_some());
-            Ok(())
-        },
-    )
+    let missing = |reply: &mut Reply<'_>| reply.boolean(false);
+    read(ctx, args, missing, |set, reply| {
+        reply.boolean(set.find(args.get(2)).is_some());
+        Ok(())
+    })
 }
 
 /// Replies: the attributes, or null.
@@ -109,7 +103,7 @@ pub(super) fn attributes(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: the neighbours on each level of the element, the highest level first.
 pub(super) fn links(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let with_scores = ends_with(args, "withscores").ok_or_else(|| wrong_arity(ctx))?;
+    let with_scores = ends_with(args, "withscores").ok_or_else(|| ctx.arity_error())?;
     read_element(ctx, args, |set, node, reply| {
         let top = set.graph().level(node);
         reply.array(top + 1);
@@ -133,12 +127,10 @@ pub(super) fn links(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn random_members(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     const NO_INTEGER: CmdError = CmdError::fixed("ERR COUNT value is not an integer");
     if args.len() > 3 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
-    let count = args
-        .try_get(2)
-        .map(|word| parse_i64(word).ok_or(NO_INTEGER))
-        .transpose()?;
+    let count = args.try_get(2).map(|it| parse_i64(it).ok_or(NO_INTEGER));
+    let count = count.transpose()?;
     if count == Some(0) {
         ctx.reply.array(0);
         return Ok(());
@@ -153,14 +145,11 @@ pub(super) fn random_members(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 // This shuffles the beginning of the list of all nodes, and stores only the places that have changed.
                 let mut moved = BTreeMap::new();
                 for next in (0..).take(count) {
-                    let (drawn, displaced) = (
-                        any_node_from(next, set, rng),
-                        moved.remove(&next).unwrap_or(next),
-                    );
-                    let node = if drawn == next {
-                        displaced
-                    } else {
-                        moved.insert(drawn, displaced).unwrap_or(drawn)
+                    let drawn = any_node_from(next, set, rng);
+                    let displaced = moved.remove(&next).unwrap_or(next);
+                    let node = match drawn == next {
+                        true => displaced,
+                        false => moved.insert(drawn, displaced).unwrap_or(drawn),
                     };
                     reply.bulk(set.name(node));
                 }
@@ -179,13 +168,11 @@ fn any_node_from(first: Node, set: &VectorSet, rng: &mut Rng) -> Node {
 /// Replies: a map. Sets have no ids here, and the ids of their elements have no gaps.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read(ctx, args, Reply::null_array, |set, reply| {
+        let input = set.projection().map_or(0, Projection::input);
         let numbers = [
             ("hnsw-m", set.m()),
             ("vector-dim", set.form().dimension),
-            (
-                "projection-input-dim",
-                set.projection().map_or(0, Projection::input),
-            ),
+            ("projection-input-dim", input),
             ("size", set.len()),
             ("max-level", set.graph().top_level()),
             ("attributes-count", set.with_attributes()),
@@ -216,7 +203,7 @@ fn bound(word: &[u8]) -> Option<Bound<&[u8]>> {
 /// Replies: the names in the order of their bytes; all of the range if the count is negative or missing.
 pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 5 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let count = args.try_get(4).map_or(Some(-1), parse_i64);
     let count = count.ok_or(CmdError::fixed("ERR invalid COUNT value"))?;
@@ -227,20 +214,11 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             "ERR '-' can only be used as first argument, '+' only as second",
         ));
     }
-    read(
-        ctx,
-        args,
-        |reply| reply.array(0),
-        |set, reply| {
-            let nodes = set
-                .range(start, end)
-                .take(usize::try_from(count).unwrap_or(usize::MAX));
-            let nodes: Vec<Node> = nodes.collect();
-            reply.array(nodes.len());
-            nodes
-                .into_iter()
-                .for_each(|node| reply.bulk(set.name(node)));
-            Ok(())
-        },
-    )
+    read(ctx, args, empty, |set, reply| {
+        let count = usize::try_from(count).unwrap_or(usize::MAX);
+        let nodes: Vec<Node> = set.range(start, end).take(count).collect();
+        reply.array(nodes.len());
+        nodes.iter().for_each(|node| reply.bulk(set.name(*node)));
+        Ok(())
+    })
 }

@@ -103,14 +103,14 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key start end [count]", "Returns the elements of a vector set whose names are within a range."),
 ];
 
-/// The error for a wrong number of arguments of the running command.
-fn wrong_arity(ctx: &Ctx<'_>) -> CmdError {
-    CmdError::Arity(ctx.command_name().into())
-}
-
 /// The set that a key holds.
 fn set_of(entry: Entry<'_>) -> Result<&VectorSet, CmdError> {
     boxed(entry).ok_or(CmdError::WrongType)
+}
+
+/// The reply for a missing key, where an existing one would give an array.
+fn empty(reply: &mut Reply<'_>) {
+    reply.array(0);
 }
 
 /// Calls `found` to reply from the set at word 1, or `missing` if the key does not exist.

@@ -4,7 +4,7 @@ use super::arguments::{
     INVALID_VECTOR, POSITIVE, components, ef, is_finite, number, take_with_value, wrong_dimension,
     wrong_input,
 };
-use super::{read, score};
+use super::{empty, read, score};
 use crate::filter::{Expression, Invalid};
 use crate::set::VectorSet;
 use dovetail_base::double::parse_score;
@@ -36,27 +36,21 @@ struct Query<'a> {
 
 /// Replies: the names, the most similar first. As in Redis, the arguments are only checked if the key exists.
 pub(super) fn similar(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(
-        ctx,
-        args,
-        |reply| reply.array(0),
-        |set, reply| {
-            let mut options = Options::from(args, 2);
-            let vector = query_vector(set, &mut options)?;
-            let query = Query::parse(options)?;
-            query.reply(set, &query.search(set, &vector)?, reply);
-            Ok(())
-        },
-    )
+    read(ctx, args, empty, |set, reply| {
+        let mut options = Options::from(args, 2);
+        let vector = query_vector(set, &mut options)?;
+        let query = Query::parse(options)?;
+        query.reply(set, &query.search(set, &vector)?, reply);
+        Ok(())
+    })
 }
 
 /// Reads the vector to compare with, and brings it into the form of `set`.
 fn query_vector(set: &VectorSet, options: &mut Options<'_>) -> Result<Vec<u8>, CmdError> {
     let form = set.form();
     if options.take("ele") {
-        let node = set
-            .find(options.value()?)
-            .ok_or(CmdError::fixed("ERR element not found in set"))?;
+        let node = set.find(options.value()?);
+        let node = node.ok_or(CmdError::fixed("ERR element not found in set"))?;
         // Redis uses the vector that VEMB returns. Its scores differ a little from those of the stored one.
         return Ok(form.encode(&form.decode(set.vector(node))));
     }
@@ -119,9 +113,8 @@ impl<'a> Query<'a> {
         let mut found = if self.is_exact {
             set.graph().search_exactly(vector, count, accepts)
         } else {
-            let effort = self
-                .effort
-                .unwrap_or(count.saturating_mul(EFFORT_PER_RESULT));
+            let usual = count.saturating_mul(EFFORT_PER_RESULT);
+            let effort = self.effort.unwrap_or(usual);
             let filter = self.filter.is_some().then_some(Filter { accepts, effort });
             set.graph()
                 .search(vector, (count, self.ef.unwrap_or(EF_DEFAULT)), filter)

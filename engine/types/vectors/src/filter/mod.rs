@@ -15,8 +15,8 @@ use value::{Operator, Value};
 
 /// The work that the filter of any query may do, in bytes that it reads.
 const WORK_FREE: usize = 1 << 28;
-/// For each element, a filter may also do this many steps, and read its attributes as often. So a usual filter never
-/// runs out of work, however large the set is.
+/// Each element adds the work for this many steps that read all its attributes. So a usual filter never runs out of
+/// work, however large the set is.
 const STEPS_PER_ELEMENT: usize = 64;
 /// The work of one step, or of one item of a list, besides the bytes of its texts.
 const STEP_WORK: usize = 16;
@@ -41,7 +41,6 @@ enum Step<'t> {
 pub(crate) struct Expression<'t>(Vec<Step<'t>>);
 
 impl<'t> Expression<'t> {
-    /// Reads an expression.
     pub(crate) fn parse(text: &'t [u8]) -> Result<Self, Invalid<'t>> {
         parse::steps(text).map(Self)
     }

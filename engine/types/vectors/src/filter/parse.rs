@@ -47,14 +47,12 @@ enum Token<'t> {
 
 /// The steps of the expression `text`, in postfix order.
 pub(super) fn steps(text: &[u8]) -> Result<Vec<Step<'_>>, Invalid<'_>> {
-    let (mut lexer, mut tokens) = (
-        Lexer {
-            text,
-            rest: text,
-            terms: 0,
-        },
-        Vec::new(),
-    );
+    let (rest, mut tokens) = (text, Vec::new());
+    let mut lexer = Lexer {
+        text,
+        rest,
+        terms: 0,
+    };
     while lexer.peek().is_some() {
         let wants_operand = tokens.last().is_none_or(precedes_operand);
         tokens.push(lexer.token(wants_operand)?);
@@ -140,21 +138,19 @@ impl<'t> Lexer<'t> {
     /// Reads the bytes that `is_part` accepts. It gets each byte with the one before it, or with a space.
     fn take_while(&mut self, mut is_part: impl FnMut(u8, u8) -> bool) -> &'t [u8] {
         let mut before = b' ';
-        let parts = self
+        let is_part = |it: &&u8| is_part(std::mem::replace(&mut before, **it), **it);
+        let (taken, rest) = self
             .rest
-            .iter()
-            .take_while(|it| is_part(std::mem::replace(&mut before, **it), **it));
-        let taken;
-        (taken, self.rest) = self.rest.split_at(parts.count());
+            .split_at(self.rest.iter().take_while(is_part).count());
+        self.rest = rest;
         taken
     }
 
     fn error(&self) -> Invalid<'t> {
-        Invalid::Near(if self.rest.is_empty() {
-            self.text
-        } else {
-            self.rest
-        })
+        match self.rest {
+            [] => Invalid::Near(self.text),
+            rest => Invalid::Near(rest),
+        }
     }
 
     fn count_term(&mut self) -> Result<(), Invalid<'t>> {

@@ -86,11 +86,8 @@ impl<'a> Value<'a> {
             Self::List(items) => is_among(&mut items.iter().copied()),
             Self::Array(items) => is_among(&mut json::items(items)),
             _ => {
-                let texts = whole.text().zip(self.text());
-                Some(
-                    texts
-                        .is_some_and(|(whole, part)| memchr::memmem::find(&whole, &part).is_some()),
-                )
+                let mut texts = whole.text().zip(self.text()).into_iter();
+                Some(texts.any(|(whole, part)| memchr::memmem::find(&whole, &part).is_some()))
             }
         }
     }

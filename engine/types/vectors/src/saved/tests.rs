@@ -119,7 +119,8 @@ fn the_digest_does_not_depend_on_the_order_of_additions() {
     assert_eq!(digest(&mut (0..50)), digest(&mut (0..50).rev()));
 }
 
-/// The items of a set as Redis 8.0 wrote it, without M and the farthest links. Each element has a name, an id and a link.
+/// The items of a set as Redis 8.0 wrote it, without M and the farthest links. Each element has a name, an id and a
+/// link.
 fn old_items(elements: [(&str, u64, u64); 2]) -> Vec<ModuleItem> {
     let mut items = [3, 2, 1, 0].map(Unsigned).to_vec();
     for (name, id, link) in elements {

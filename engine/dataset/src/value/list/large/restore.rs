@@ -3,7 +3,7 @@
 use super::List;
 use crate::value::list::node::{Node, StoredNode};
 use crate::value::list::{End, Limits};
-use crate::value::restore::{BuiltValue, InvalidValue};
+use crate::value::restore::{BuiltValue, CanonicalListpack, InvalidValue};
 use crate::value::{Item, TAG_LIST, Value, with_text};
 use dovetail_memory::listpack::Listpack;
 use std::ops::Range;
@@ -27,18 +27,13 @@ impl List {
         (from..end, elements)
     }
 
-    /// Visits the elements of these nodes.
+    /// Visits the elements of these nodes, until `visit` returns false.
     pub(in crate::value) fn visit_nodes(
         &self,
         nodes: Range<usize>,
-        mut visit: impl FnMut(Item<'_>),
+        visit: &mut dyn FnMut(Item<'_>) -> bool,
     ) {
-        for node in self.nodes.range(nodes) {
-            node.visit(0, false, &mut |item| {
-                visit(item);
-                true
-            });
-        }
+        self.nodes.range(nodes).all(|node| node.visit(0, visit));
     }
 }
 
@@ -52,30 +47,33 @@ impl ListLoader {
         self.0.push(End::Tail, word, limits);
     }
 
-    /// Appends the `count` elements of a listpack whose encoding has been checked.
+    /// Appends the elements of a listpack. An empty listpack adds nothing.
     ///
     /// The listpack becomes a node of its own, or is joined to the last node if both fit into one. If it
     /// exceeds the size of a node, its elements are added one by one.
-    pub(in crate::value) fn add_canonical(
-        &mut self,
-        pack: Listpack<'_>,
-        count: usize,
-        limits: Limits,
-    ) {
+    ///
+    /// # Errors
+    /// When the listpack is damaged.
+    pub(crate) fn add_pack(&mut self, pack: &[u8], limits: Limits) -> Result<(), InvalidValue> {
+        let canonical = match CanonicalListpack::of(pack, usize::MAX) {
+            Err(InvalidValue::Empty) => return Ok(()),
+            other => other?,
+        };
+        let (pack, count) = (canonical.read(), canonical.count);
         if !limits.allows(pack.file_bytes(), count) {
             for item in pack.iter() {
                 with_text(item, |word| self.add(word, limits));
             }
-            return;
+            return Ok(());
         }
-        let list = &mut self.0;
-        let node = Node::packed(pack.as_bytes());
+        let (list, node) = (&mut self.0, Node::packed(pack.as_bytes()));
         debug_assert_eq!(node.len(), count, "the number of elements of the listpack");
         list.len += count;
         match list.nodes.back_mut() {
             Some(last) if last.can_join(&node, limits) => last.join(&node),
             _ => list.push_node(End::Tail, node, limits),
         }
+        Ok(())
     }
 
     /// Returns the list. A listpack is appended to `out`.
@@ -92,13 +90,8 @@ impl ListLoader {
             && limits.allows(node.file_bytes(), node.len())
             && let Some(pack) = node.pack()
         {
-            debug_assert_eq!(
-                Listpack::new(&pack).len(),
-                list.len,
-                "the elements of the list"
-            );
-            out.extend_from_slice(&pack);
-            return Ok(BuiltValue::in_buffer(TAG_LIST));
+            debug_assert_eq!(Listpack::new(&pack).len(), list.len, "the length");
+            return Ok(BuiltValue::in_buffer(TAG_LIST, &pack, out));
         }
         Ok(BuiltValue::object(TAG_LIST, Value::List(Box::new(list))))
     }

@@ -46,20 +46,15 @@ impl Links {
 
     /// The highest level that `node` is on.
     pub(super) fn level(&self, node: Node) -> usize {
-        self.upper
-            .get(&node)
-            .map_or(0, |it| it.len() / (1 + self.m))
+        let lists = self.upper.get(&node);
+        lists.map_or(0, |it| it.len() / (1 + self.m))
     }
 
-    /// The first of the nodes on the highest level, if the node `without` is left out. It looks at all nodes above level 0.
+    /// The first of the nodes on the highest level, if the node `without` is left out. It looks at all nodes above
+    /// level 0.
     pub(super) fn highest(&self, without: Option<Node>) -> Option<Node> {
-        let upper = self
-            .upper
-            .iter()
-            .map(|(node, lists)| (Reverse(lists.len()), *node));
-        let lowest = (0..2)
-            .take(self.lowest.len())
-            .map(|node| (Reverse(0), node));
+        let upper = self.upper.iter().map(|it| (Reverse(it.1.len()), *it.0));
+        let lowest = (0..2).take(self.lowest.len()).map(|it| (Reverse(0), it));
         let others = upper.chain(lowest).filter(|it| Some(it.1) != without);
         others.min().map(|it| it.1)
     }
@@ -84,10 +79,8 @@ impl Links {
         if level == 0 {
             return self.lowest.get_mut(node as usize);
         }
-        let lists = self
-            .upper
-            .get_mut(&node)
-            .expect("the node is on this level");
+        let lists = self.upper.get_mut(&node);
+        let lists = lists.expect("the node is on this level");
         &mut lists[(level - 1) * (1 + self.m)..][..=self.m]
     }
 

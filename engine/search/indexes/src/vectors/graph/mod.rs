@@ -254,11 +254,8 @@ impl<F: Measure> Graph<F> {
         let mut neighbours: Vec<Near> = self.neighbours(node, level).collect();
         neighbours.sort_unstable();
         let is_well_linked = |it: &&Near| self.links.of(it.node(), level).len() > few.max(1);
-        let mut spare = neighbours
-            .iter()
-            .rev()
-            .take(REPAIR_GROUP)
-            .filter(is_well_linked);
+        let farthest = neighbours.iter().rev().take(REPAIR_GROUP);
+        let mut spare = farthest.filter(is_well_linked);
         let covered = spare.clone().find(|it| self.is_covered(**it, links));
         let found = covered.or_else(|| spare.next().filter(|it| it.distance() > distance));
         found.map(|it| it.node())
@@ -334,9 +331,9 @@ impl<F: Measure> Graph<F> {
     fn make_room(&mut self, node: Node, level: usize) -> bool {
         let mut links = self.links.of(node, level).iter().rev().take(REPAIR_GROUP);
         let spare = links.find(|it| self.has_detour(node, **it, level)).copied();
-        spare
-            .inspect(|it| self.links.disconnect(node, *it, level))
-            .is_some()
+        let Some(spare) = spare else { return false };
+        self.links.disconnect(node, spare, level);
+        true
     }
 
     /// Adds a vector of a saved graph, with its links on each of its 1 to `LEVEL_MAX + 1` levels, the lowest first.

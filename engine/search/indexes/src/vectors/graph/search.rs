@@ -216,8 +216,8 @@ impl<F: Measure> Walk<'_, F> {
         }
     }
 
-    /// Goes down from the entry, if there is one, to `level`. On each level above it, goes to nearer neighbours as long as
-    /// there are any.
+    /// Goes down from the entry, if there is one, to `level`. On each level above it, goes to nearer neighbours as long
+    /// as there are any.
     pub(crate) fn descend(&self, level: usize) -> Option<Near> {
         let mut best = self.near(self.entry?);
         for above in (level + 1..=self.links.level(best.node())).rev() {

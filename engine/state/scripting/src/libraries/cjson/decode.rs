@@ -1,12 +1,9 @@
 //! Decodes JSON to Lua values.
 
-use super::{Settings, null};
+use super::{DEPTH_MAX, Settings, null};
 use crate::pace::Steps;
 use crate::raise;
 use mlua::{Lua, Value};
-
-/// How deep values may nest, whatever the setting says: the limit of Lua's stack in Redis.
-const DEPTH_MAX: i64 = 2600;
 
 /// One token.
 enum Token {
@@ -253,12 +250,11 @@ impl Reader<'_> {
         for index in 1.. {
             let value = self.value(token, depth)?;
             table.raw_seti(index, value)?;
-            match self.token() {
+            token = match self.token() {
                 Token::ArrayEnd => break,
-                Token::Comma => {}
+                Token::Comma => self.token(),
                 other => return Err(self.unexpected("comma or array end", &other)),
-            }
-            token = self.token();
+            };
         }
         Ok(Value::Table(table))
     }
@@ -274,19 +270,17 @@ impl Reader<'_> {
             let Token::String(key) = token else {
                 return Err(self.unexpected("object key string", &token));
             };
-            match self.token() {
-                Token::Colon => {}
+            let first = match self.token() {
+                Token::Colon => self.token(),
                 other => return Err(self.unexpected("colon", &other)),
-            }
-            let first = self.token();
+            };
             let value = self.value(first, depth)?;
             table.raw_set(self.lua.create_string(key)?, value)?;
-            match self.token() {
+            token = match self.token() {
                 Token::ObjectEnd => break,
-                Token::Comma => {}
+                Token::Comma => self.token(),
                 other => return Err(self.unexpected("comma or object end", &other)),
-            }
-            token = self.token();
+            };
         }
         Ok(Value::Table(table))
     }
@@ -309,11 +303,10 @@ fn is_unusual(text: &[u8]) -> bool {
 
 /// Parses the number at the start of `text` as C's `strtod` does. Returns it with its length.
 fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
-    let signed = usize::from(matches!(text.first(), Some(b'-' | b'+')));
-    let sign = if text.first() == Some(&b'-') {
-        -1.0
-    } else {
-        1.0
+    let (sign, signed) = match text.first() {
+        Some(b'-') => (-1.0, 1),
+        Some(b'+') => (1.0, 1),
+        _ => (1.0, 0),
     };
     let rest = &text[signed..];
     let begins = |word: &str| {
@@ -334,33 +327,29 @@ fn leading_number(text: &[u8]) -> Option<(f64, usize)> {
     {
         return Some((sign * value, signed + 2 + len));
     }
-    let digits = |from: usize| {
-        rest.get(from..)
-            .unwrap_or_default()
-            .iter()
-            .take_while(|byte| byte.is_ascii_digit())
-            .count()
-    };
-    let whole = digits(0);
-    let mut end = whole;
-    let mut any = whole > 0;
+    let mut end = digits_end(rest, 0);
     if rest.get(end) == Some(&b'.') {
-        let fraction = digits(end + 1);
-        any |= fraction > 0;
-        end += 1 + fraction;
+        end = digits_end(rest, end + 1);
     }
-    if !any {
-        return None;
-    }
-    if matches!(rest.get(end), Some(b'e' | b'E')) {
-        let from = end + 1 + usize::from(matches!(rest.get(end + 1), Some(b'-' | b'+')));
-        let exponent = digits(from);
-        if exponent > 0 {
-            end = from + exponent;
-        }
-    }
+    // Without a digit, the parsing below fails.
+    let end = exponent_end(rest, end, b'e');
     let text = std::str::from_utf8(&rest[..end]).ok()?;
     Some((sign * text.parse::<f64>().ok()?, signed + end))
+}
+
+/// The end of the decimal digits that begin at offset `from`.
+fn digits_end(text: &[u8], from: usize) -> usize {
+    let digits = text[from..].iter().take_while(|it| it.is_ascii_digit());
+    from + digits.count()
+}
+
+/// The end of an exponent such as `e-5` that begins with `letter` at offset `at`; `at` itself if there is none.
+fn exponent_end(text: &[u8], at: usize, letter: u8) -> usize {
+    match text[at..] {
+        [first, ..] if first.to_ascii_lowercase() != letter => at,
+        [_, b'0'..=b'9', ..] | [_, b'-' | b'+', b'0'..=b'9', ..] => digits_end(text, at + 2),
+        _ => at,
+    }
 }
 
 /// Parses hexadecimal digits with an optional fraction and binary exponent.
@@ -381,17 +370,10 @@ fn hexadecimal(text: &[u8]) -> Option<(f64, usize)> {
     if !any {
         return None;
     }
-    if matches!(text.get(at), Some(b'p' | b'P')) {
-        let sign = usize::from(matches!(text.get(at + 1), Some(b'-' | b'+')));
-        let from = at + 1 + sign;
-        let digits = text[from..].iter().take_while(|byte| byte.is_ascii_digit());
-        let len = digits.count();
-        if len > 0 {
-            let exponent = std::str::from_utf8(&text[at + 1..from + len]).ok()?;
-            let exponent: i32 = exponent.trim_start_matches('+').parse().unwrap_or(0);
-            scale = scale.saturating_add(exponent);
-            at = from + len;
-        }
+    let end = exponent_end(text, at, b'p');
+    if end > at {
+        let exponent = std::str::from_utf8(&text[at + 1..end]).ok()?;
+        scale = scale.saturating_add(exponent.parse().unwrap_or(0));
     }
-    Some((value * 2.0_f64.powi(scale), at))
+    Some((value * 2.0_f64.powi(scale), end))
 }

@@ -1,16 +1,11 @@
 //! Encodes Lua values as JSON.
 
-use super::{Invalid, Settings, as_number};
-use crate::libraries::numbers::{check_output, format_general};
+use super::{DEPTH_MAX, Invalid, Settings};
+use crate::call::{as_bytes, check_output, double};
 use crate::pace::Steps;
 use crate::raise;
+use dovetail_base::general::format_general;
 use mlua::{Lua, LuaString, Table, Value};
-
-/// How deep tables may nest, whatever the setting says: the limit of Lua's stack in Redis.
-const DEPTH_MAX: i64 = 2600;
-
-/// The significant digits with which a numeric table key is written, as in Lua.
-const KEY_DIGITS: usize = 14;
 
 struct Writer<'a> {
     lua: &'a Lua,
@@ -44,10 +39,8 @@ impl Writer<'_> {
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
             Value::String(text) => self.string(&text.as_bytes()),
             Value::Table(table) => self.table(table, depth + 1)?,
-            Value::LightUserData(data) if data.0.is_null() => {
-                self.out.extend_from_slice(b"null");
-            }
-            other => match as_number(other) {
+            Value::LightUserData(data) if data.0.is_null() => self.out.extend_from_slice(b"null"),
+            other => match double(other) {
                 Some(number) => self.number(number)?,
                 None => {
                     return Err(self.encode_error(raise::type_name(other), "type not supported"));
@@ -63,20 +56,15 @@ impl Writer<'_> {
             "encode_number_precision does not allow {}",
             self.settings.precision
         );
-        let digits = usize::try_from(self.settings.precision).unwrap_or(14);
-        if value.is_finite() {
-            self.out
-                .extend_from_slice(format_general(value, digits).as_bytes());
-            return Ok(());
-        }
-        match self.settings.encode_invalid {
+        let digits = u8::try_from(self.settings.precision).unwrap_or(14);
+        let text = match self.settings.encode_invalid {
+            _ if value.is_finite() => format_general(value, digits),
             Invalid::Refused => return Err(self.encode_error("number", "must not be NaN or Inf")),
-            Invalid::Null => self.out.extend_from_slice(b"null"),
-            Invalid::Written if value.is_nan() => self.out.extend_from_slice(b"nan"),
-            Invalid::Written => self
-                .out
-                .extend_from_slice(format_general(value, digits).as_bytes()),
-        }
+            Invalid::Null => "null".to_owned(),
+            Invalid::Written if value.is_nan() => "nan".to_owned(),
+            Invalid::Written => format_general(value, digits),
+        };
+        self.out.extend_from_slice(text.as_bytes());
         Ok(())
     }
 
@@ -120,23 +108,16 @@ impl Writer<'_> {
     fn array_len(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut max, mut items) = (0_i64, 0_i64);
         for pair in table.pairs::<Value, Value>() {
-            let Some(key) = as_number(&pair?.0) else {
+            let is_index = |key: &f64| (1.0..=2_147_483_647.0).contains(key) && key.fract() == 0.0;
+            let Some(key) = double(&pair?.0).filter(is_index) else {
                 return Ok(None);
             };
-            if key < 1.0 || key.fract() != 0.0 || key > 2_147_483_647.0 {
-                return Ok(None);
-            }
             max = max.max(crate::convert::truncated(key));
             items += 1;
         }
-        let Settings {
-            sparse_ratio: ratio,
-            sparse_safe: safe,
-            convert_sparse,
-            ..
-        } = *self.settings;
+        let (ratio, safe) = (self.settings.sparse_ratio, self.settings.sparse_safe);
         if ratio > 0 && max > items.saturating_mul(ratio) && max > safe {
-            if !convert_sparse {
+            if !self.settings.convert_sparse {
                 return Err(self.encode_error("table", "excessively sparse array"));
             }
             return Ok(None);
@@ -158,20 +139,15 @@ impl Writer<'_> {
 
     fn object(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
         self.out.push(b'{');
-        let mut first = true;
-        for pair in table.pairs::<Value, Value>() {
+        for (index, pair) in table.pairs::<Value, Value>().enumerate() {
             let (key, value) = pair?;
-            if !first {
+            if index > 0 {
                 self.out.push(b',');
             }
-            first = false;
             match &key {
                 Value::String(text) => self.string(&text.as_bytes()),
-                other => match as_number(other) {
-                    Some(number) => {
-                        let text = format!("\"{}\"", format_general(number, KEY_DIGITS));
-                        self.out.extend_from_slice(text.as_bytes());
-                    }
+                other => match as_bytes(other) {
+                    Some(digits) => self.string(&digits),
                     None => {
                         let reason = "table key must be a number or string";
                         return Err(self.encode_error(raise::type_name(other), reason));

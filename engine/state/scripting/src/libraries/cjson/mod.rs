@@ -3,11 +3,11 @@
 mod decode;
 mod encode;
 
-use super::numbers::{self, double};
+use crate::call::{Call, define};
 use crate::convert::truncated;
-use crate::raise;
-use mlua::{LightUserData, Lua, MultiValue, Table, Value};
+use mlua::{IntoLuaMulti, LightUserData, Lua, MultiValue, Table, Value};
 use std::cell::Cell;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 /// How `cjson` encodes NaN and infinities, which JSON cannot represent.
@@ -48,58 +48,45 @@ impl Default for Settings {
     }
 }
 
-type Shared = Rc<Cell<Settings>>;
-/// A function that returns a reference to one field of the `cjson` settings.
-type Field<T> = fn(&mut Settings) -> &mut T;
+/// How deep values may nest, whatever the settings say: the limit of Lua's stack in Redis.
+const DEPTH_MAX: i64 = 2600;
+/// The largest value of a setting.
+const SETTING_MAX: i64 = i32::MAX as i64;
+
+/// A function of the library. Its changes of the settings take effect only if it succeeds.
+type Method<R> = fn(&Call<'_>, &mut Settings) -> mlua::Result<R>;
 
 /// Creates the Lua table `cjson`, whose functions use the settings in `shared`.
-pub(crate) fn cjson(lua: &Lua, shared: &Shared) -> mlua::Result<Table> {
+pub(crate) fn cjson(lua: &Lua, shared: &Rc<Cell<Settings>>) -> mlua::Result<Table> {
     let table = lua.create_table()?;
-    let settings = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        one_argument(lua, &args, "encode")?;
-        let nil = Value::Nil;
-        encode::encode(lua, &settings.get(), args.front().unwrap_or(&nil))
+    let add = |name, run: Method<Value>| define_method(lua, &table, shared, name, run);
+    add("encode", |call, settings| {
+        encode::encode(call.lua, settings, only_argument(call)?).map(Value::String)
     })?;
-    table.raw_set("encode", run)?;
-    let settings = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        one_argument(lua, &args, "decode")?;
-        let text = numbers::string(lua, &args, 0, "decode")?;
-        decode::decode(lua, &settings.get(), &text)
+    add("decode", |call, settings| {
+        only_argument(call)?;
+        decode::decode(call.lua, settings, &call.string(0)?)
     })?;
-    table.raw_set("decode", run)?;
-    sparse(lua, &table, shared)?;
-    let depths = 1..=i64::from(i32::MAX);
-    let field: Field<i64> = |settings| &mut settings.encode_depth_max;
-    integer(
-        lua,
-        &table,
-        shared,
-        "encode_max_depth",
-        depths.clone(),
-        field,
-    )?;
-    let field: Field<i64> = |settings| &mut settings.decode_depth_max;
-    integer(lua, &table, shared, "decode_max_depth", depths, field)?;
-    let field: Field<i64> = |settings| &mut settings.precision;
-    integer(
-        lua,
-        &table,
-        shared,
-        "encode_number_precision",
-        1..=14,
-        field,
-    )?;
-    let field: Field<bool> = |settings| &mut settings.keep_buffer;
-    switch(lua, &table, shared, "encode_keep_buffer", field)?;
-    let field: Field<bool> = |settings| &mut settings.decode_invalid;
-    switch(lua, &table, shared, "decode_invalid_numbers", field)?;
-    invalid_numbers(lua, &table, shared)?;
-    table.raw_set(
-        "new",
-        lua.create_function(|lua, ()| cjson(lua, &Shared::default()))?,
-    )?;
+    define_method(lua, &table, shared, "encode_sparse_array", sparse)?;
+    add("encode_max_depth", |call, it| {
+        integer(call, SETTING_MAX, &mut it.encode_depth_max)
+    })?;
+    add("decode_max_depth", |call, it| {
+        integer(call, SETTING_MAX, &mut it.decode_depth_max)
+    })?;
+    add("encode_number_precision", |call, it| {
+        integer(call, 14, &mut it.precision)
+    })?;
+    add("encode_keep_buffer", |call, it| {
+        switch(call, &mut it.keep_buffer)
+    })?;
+    add("decode_invalid_numbers", |call, it| {
+        switch(call, &mut it.decode_invalid)
+    })?;
+    add("encode_invalid_numbers", invalid_numbers)?;
+    define(lua, &table, "new", |call| {
+        cjson(call.lua, &Rc::default()).map(Value::Table)
+    })?;
     table.raw_set("null", null())?;
     table.raw_set("_NAME", "cjson")?;
     table.raw_set("_VERSION", "2.1.0")?;
@@ -111,154 +98,93 @@ fn null() -> Value {
     Value::LightUserData(LightUserData(std::ptr::null_mut()))
 }
 
-fn one_argument(lua: &Lua, args: &MultiValue, function: &str) -> mlua::Result<()> {
-    if args.len() == 1 {
-        return Ok(());
-    }
-    Err(raise::bad_argument(lua, 1, function, "expected 1 argument"))
+/// Like [`define`], for a function that uses the settings in `shared`.
+fn define_method<R: IntoLuaMulti + 'static>(
+    lua: &Lua,
+    table: &Table,
+    shared: &Rc<Cell<Settings>>,
+    name: &'static str,
+    run: Method<R>,
+) -> mlua::Result<()> {
+    let shared = Rc::clone(shared);
+    let function = lua.create_function(move |lua, args: MultiValue| {
+        let mut settings = shared.get();
+        run(&Call::new(lua, &args, name), &mut settings).inspect(|_| shared.set(settings))
+    })?;
+    table.raw_set(name, function)
 }
 
-fn at_most(lua: &Lua, args: &MultiValue, most: usize, function: &str) -> mlua::Result<()> {
-    if args.len() <= most {
-        return Ok(());
+fn only_argument<'c>(call: &Call<'c>) -> mlua::Result<&'c Value> {
+    let only = call.args.front().filter(|_| call.args.len() == 1);
+    only.ok_or_else(|| call.bad(1, "expected 1 argument"))
+}
+
+fn at_most(call: &Call<'_>, most: usize) -> mlua::Result<()> {
+    match call.args.len() <= most {
+        true => Ok(()),
+        false => Err(call.bad(most + 1, "found too many arguments")),
     }
-    let complaint = "found too many arguments";
-    Err(raise::bad_argument(lua, most + 1, function, complaint))
 }
 
 /// Argument `index` as an integer in `range`, if it is given.
 fn in_range(
-    lua: &Lua,
-    args: &MultiValue,
+    call: &Call<'_>,
     index: usize,
-    function: &str,
-    range: &std::ops::RangeInclusive<i64>,
+    range: RangeInclusive<i64>,
 ) -> mlua::Result<Option<i64>> {
-    if matches!(args.get(index), None | Some(Value::Nil)) {
-        return Ok(None);
+    let value = call.optional(index)?.map(truncated);
+    if value.is_none_or(|value| range.contains(&value)) {
+        return Ok(value);
     }
-    let value = truncated(numbers::argument(lua, args, index, function)?);
-    if range.contains(&value) {
-        return Ok(Some(value));
-    }
-    let (low, high) = (range.start(), range.end());
-    let complaint = format!("expected integer between {low} and {high}");
+    let (low, high) = range.into_inner();
     // Redis always names the first argument in this message.
-    Err(raise::bad_argument(lua, 1, function, &complaint))
+    Err(call.bad(1, &format!("expected integer between {low} and {high}")))
 }
 
-/// Parses the optional argument `index` as one of `words`, and returns its position there. `false` means 0, `true`
-/// means 1.
-fn choice(
-    lua: &Lua,
-    args: &MultiValue,
-    index: usize,
-    function: &str,
-    words: &[&str],
-) -> mlua::Result<Option<usize>> {
-    let given = match args.get(index) {
-        None | Some(Value::Nil) => return Ok(None),
+/// The position in `words` of the first argument, if it is given. `false` means 0, `true` means 1.
+fn choice(call: &Call<'_>, words: &[&str]) -> mlua::Result<Option<usize>> {
+    let given = match call.given(0) {
+        None => return Ok(None),
         Some(Value::Boolean(value)) => return Ok(Some(usize::from(*value))),
-        Some(_) => numbers::string(lua, args, index, function)?,
+        Some(_) => call.string(0)?,
     };
     if let Some(found) = words.iter().position(|word| word.as_bytes() == &*given) {
         return Ok(Some(found));
     }
     let given = String::from_utf8_lossy(&given);
-    let complaint = format!("invalid option '{given}'");
-    Err(raise::bad_argument(lua, index + 1, function, &complaint))
+    Err(call.bad(1, &format!("invalid option '{given}'")))
 }
 
-fn integer(
-    lua: &Lua,
-    table: &Table,
-    shared: &Shared,
-    name: &'static str,
-    range: std::ops::RangeInclusive<i64>,
-    field: Field<i64>,
-) -> mlua::Result<()> {
-    let shared = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        at_most(lua, &args, 1, name)?;
-        let mut settings = shared.get();
-        if let Some(value) = in_range(lua, &args, 0, name, &range)? {
-            *field(&mut settings) = value;
-            shared.set(settings);
-        }
-        Ok(*field(&mut settings))
-    })?;
-    table.raw_set(name, run)
+/// Sets `setting` to the argument, if there is one, which must be from 1 to `most`. Returns the setting.
+fn integer(call: &Call<'_>, most: i64, setting: &mut i64) -> mlua::Result<Value> {
+    at_most(call, 1)?;
+    *setting = in_range(call, 0, 1..=most)?.unwrap_or(*setting);
+    Ok(Value::Integer(*setting))
 }
 
-fn switch(
-    lua: &Lua,
-    table: &Table,
-    shared: &Shared,
-    name: &'static str,
-    field: Field<bool>,
-) -> mlua::Result<()> {
-    let shared = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        at_most(lua, &args, 1, name)?;
-        let mut settings = shared.get();
-        if let Some(value) = choice(lua, &args, 0, name, &["off", "on"])? {
-            *field(&mut settings) = value == 1;
-            shared.set(settings);
-        }
-        Ok(*field(&mut settings))
-    })?;
-    table.raw_set(name, run)
+/// Like [`integer`], for a setting that is on or off.
+fn switch(call: &Call<'_>, setting: &mut bool) -> mlua::Result<Value> {
+    at_most(call, 1)?;
+    *setting = choice(call, &["off", "on"])?.map_or(*setting, |at| at == 1);
+    Ok(Value::Boolean(*setting))
 }
 
-fn invalid_numbers(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
-    const NAME: &str = "encode_invalid_numbers";
-    let shared = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        at_most(lua, &args, 1, NAME)?;
-        let mut settings = shared.get();
-        let kinds = [Invalid::Refused, Invalid::Written, Invalid::Null];
-        if let Some(value) = choice(lua, &args, 0, NAME, &["off", "on", "null"])? {
-            settings.encode_invalid = kinds[value];
-            shared.set(settings);
-        }
-        Ok(match settings.encode_invalid {
-            Invalid::Refused => Value::Boolean(false),
-            Invalid::Written => Value::Boolean(true),
-            Invalid::Null => Value::String(lua.create_string("null")?),
-        })
-    })?;
-    table.raw_set(NAME, run)
+fn invalid_numbers(call: &Call<'_>, settings: &mut Settings) -> mlua::Result<Value> {
+    at_most(call, 1)?;
+    if let Some(at) = choice(call, &["off", "on", "null"])? {
+        settings.encode_invalid = [Invalid::Refused, Invalid::Written, Invalid::Null][at];
+    }
+    Ok(match settings.encode_invalid {
+        Invalid::Refused => Value::Boolean(false),
+        Invalid::Written => Value::Boolean(true),
+        Invalid::Null => Value::String(call.lua.create_string("null")?),
+    })
 }
 
-fn sparse(lua: &Lua, table: &Table, shared: &Shared) -> mlua::Result<()> {
-    const NAME: &str = "encode_sparse_array";
-    let shared = Rc::clone(shared);
-    let run = lua.create_function(move |lua, args: MultiValue| {
-        at_most(lua, &args, 3, NAME)?;
-        let range = 0..=i64::from(i32::MAX);
-        let mut settings = shared.get();
-        if let Some(value) = choice(lua, &args, 0, NAME, &["off", "on"])? {
-            settings.convert_sparse = value == 1;
-        }
-        if let Some(value) = in_range(lua, &args, 1, NAME, &range)? {
-            settings.sparse_ratio = value;
-        }
-        if let Some(value) = in_range(lua, &args, 2, NAME, &range)? {
-            settings.sparse_safe = value;
-        }
-        shared.set(settings);
-        let Settings {
-            convert_sparse,
-            sparse_ratio,
-            sparse_safe,
-            ..
-        } = settings;
-        Ok((convert_sparse, sparse_ratio, sparse_safe))
-    })?;
-    table.raw_set(NAME, run)
-}
-
-/// Converts a Lua number to a double. `None` for any other value.
-fn as_number(value: &Value) -> Option<f64> {
-    double(value)
+fn sparse(call: &Call<'_>, it: &mut Settings) -> mlua::Result<(bool, i64, i64)> {
+    at_most(call, 3)?;
+    it.convert_sparse = choice(call, &["off", "on"])?.map_or(it.convert_sparse, |at| at == 1);
+    it.sparse_ratio = in_range(call, 1, 0..=SETTING_MAX)?.unwrap_or(it.sparse_ratio);
+    it.sparse_safe = in_range(call, 2, 0..=SETTING_MAX)?.unwrap_or(it.sparse_safe);
+    Ok((it.convert_sparse, it.sparse_ratio, it.sparse_safe))
 }

@@ -7,7 +7,7 @@ mod pattern;
 #[cfg(test)]
 mod tests;
 
-use super::numbers;
+use crate::call::{Call, check_output, define};
 use crate::convert::truncated;
 use crate::lua_vm::MEMORY_BYTES_MAX;
 use crate::{pace, raise};
@@ -27,24 +27,24 @@ pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
     let table = lua.create_table()?;
     let run = lua.create_function(|_, pattern: LuaString| Ok(quick_len(&pattern.as_bytes())))?;
     table.raw_set("quick_len", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| find(lua, &args))?;
-    table.raw_set("find", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| first_match(lua, &args))?;
-    table.raw_set("match", run)?;
-    let run = lua.create_function(|lua, args: MultiValue| substitute(lua, &args))?;
-    table.raw_set("gsub", run)?;
+    define(lua, &table, "find", find)?;
+    define(lua, &table, "match", first_match)?;
+    define(lua, &table, "gsub", substitute)?;
     table.raw_set("next_match", lua.create_function(next_match)?)?;
-    let run = lua.create_function(|lua, args: MultiValue| limit(lua, &args))?;
-    table.raw_set("gsub_limit", run)?;
+    define(lua, &table, "gsub_limit", |call| {
+        limit(&Call {
+            name: "gsub",
+            ..*call
+        })
+    })?;
     let run = lua.create_function(|lua, text: String| Err::<(), _>(raise::text(lua, &text)))?;
     table.raw_set("refuse", run)?;
     Ok(table)
 }
 
 /// `string.rep`.
-pub(super) fn repeat(lua: &Lua, args: &MultiValue) -> mlua::Result<LuaString> {
-    let text = numbers::string(lua, args, 0, "rep")?;
-    let times = as_count(numbers::argument(lua, args, 1, "rep")?);
+pub(super) fn repeat(call: &Call<'_>) -> mlua::Result<LuaString> {
+    let (lua, text, times) = (call.lua, call.string(0)?, as_count(call.number(1)?));
     let len = text.len().saturating_mul(times);
     if len > MEMORY_BYTES_MAX.saturating_sub(lua.used_memory()) {
         return Err(mlua::Error::MemoryError(String::new()));
@@ -80,8 +80,8 @@ fn as_count(number: f64) -> usize {
 }
 
 /// The offset at which `find` and `match` begin in a text of `len` bytes, from their third argument (`init`).
-fn beginning(lua: &Lua, args: &MultiValue, len: usize, function: &str) -> mlua::Result<usize> {
-    let position = numbers::optional(lua, args, 2, function)?.map_or(1, truncated);
+fn beginning(call: &Call<'_>, len: usize) -> mlua::Result<usize> {
+    let position = call.optional(2)?.map_or(1, truncated);
     let distance = usize::try_from(position.unsigned_abs()).unwrap_or(usize::MAX);
     Ok(match position {
         ..0 => len.saturating_sub(distance),
@@ -90,11 +90,10 @@ fn beginning(lua: &Lua, args: &MultiValue, len: usize, function: &str) -> mlua::
 }
 
 /// The maximum number of replacements of `gsub`: its optional fourth argument.
-fn limit(lua: &Lua, args: &MultiValue) -> mlua::Result<usize> {
-    Ok(numbers::optional(lua, args, 3, "gsub")?.map_or(usize::MAX, as_count))
+fn limit(call: &Call<'_>) -> mlua::Result<usize> {
+    Ok(call.optional(3)?.map_or(usize::MAX, as_count))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a position in a string")]
 const fn number(position: usize) -> Value {
     Value::Number(position as f64)
 }
@@ -125,12 +124,11 @@ fn nothing() -> MultiValue {
 }
 
 /// `string.find`.
-fn find(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
-    let text = numbers::string(lua, args, 0, "find")?;
-    let pattern = numbers::string(lua, args, 1, "find")?;
-    let from = beginning(lua, args, text.len(), "find")?;
+fn find(call: &Call<'_>) -> mlua::Result<MultiValue> {
+    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let from = beginning(call, text.len())?;
     let mut signs = pattern.iter().take_while(|byte| **byte != 0);
-    let is_plain = !matches!(args.get(3), None | Some(Value::Nil | Value::Boolean(false)))
+    let is_plain = !matches!(call.given(3), None | Some(Value::Boolean(false)))
         || !signs.any(|byte| b"^$*+?.([%-".contains(byte));
     if is_plain {
         let found = memchr::memmem::find(&text[from..], &pattern).map(|at| from + at);
@@ -146,10 +144,9 @@ fn find(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
 }
 
 /// `string.match`.
-fn first_match(lua: &Lua, args: &MultiValue) -> mlua::Result<MultiValue> {
-    let text = numbers::string(lua, args, 0, "match")?;
-    let pattern = numbers::string(lua, args, 1, "match")?;
-    let from = beginning(lua, args, text.len(), "match")?;
+fn first_match(call: &Call<'_>) -> mlua::Result<MultiValue> {
+    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let from = beginning(call, text.len())?;
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     match matcher.search(from)? {
         Some(found) => with_captures(lua, &[], &matcher, &found, 1),
@@ -176,13 +173,11 @@ fn next_match(
 }
 
 /// `string.gsub`, if the replacement is a string.
-fn substitute(lua: &Lua, args: &MultiValue) -> mlua::Result<(LuaString, usize)> {
-    let text = numbers::string(lua, args, 0, "gsub")?;
-    let pattern = numbers::string(lua, args, 1, "gsub")?;
-    let limit = limit(lua, args)?;
-    let Ok(replacement) = numbers::string(lua, args, 2, "gsub") else {
-        let complaint = "string/function/table expected";
-        return Err(raise::bad_argument(lua, 3, "gsub", complaint));
+fn substitute(call: &Call<'_>) -> mlua::Result<(LuaString, usize)> {
+    let (lua, text, pattern) = (call.lua, call.string(0)?, call.string(1)?);
+    let limit = limit(call)?;
+    let Ok(replacement) = call.string(2) else {
+        return Err(call.bad(3, "string/function/table expected"));
     };
     let mut matcher = Matcher::new(lua, &text, &pattern, true);
     let mut out = Vec::with_capacity(text.len());
@@ -205,7 +200,7 @@ fn substitute(lua: &Lua, args: &MultiValue) -> mlua::Result<(LuaString, usize)> 
                 }
                 Some(escaped) => out.push(escaped),
             }
-            numbers::check_output(lua, &out)?;
+            check_output(lua, &out)?;
             matcher.count(1 + out.len() - before)?;
         }
         matcher.count(1)?;

@@ -32,7 +32,7 @@ pub(super) fn match_bytes(depth: usize) -> usize {
 /// The reason why an evaluation ends early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
-    /// The receiver of the matches needs no more of them.
+    /// The receiver of the matches has asked to stop. This is not an error.
     Satisfied,
     TooManySteps,
     TooMuchMemory,
@@ -75,7 +75,6 @@ impl<'a, N: Node<'a>> Budget<N> {
         }
     }
 
-    /// Counts `steps` more steps.
     pub(super) fn spend(&mut self, steps: usize) -> Result<(), Stop> {
         self.steps = self.steps.saturating_add(steps);
         if self.steps <= self.max_steps {
@@ -92,10 +91,9 @@ impl<'a, N: Node<'a>> Budget<N> {
 
     /// Counts the steps for a lookup or a count that passes `children` children of a container.
     pub(super) fn scan(&mut self, children: usize) -> Result<(), Stop> {
-        self.spend(if children <= MAX_SCANNED {
-            2 + children / 4
-        } else {
-            8
+        self.spend(match children {
+            ..=MAX_SCANNED => 2 + children / 4,
+            _ => 8,
         })
     }
 
@@ -125,16 +123,13 @@ impl<'a, N: Node<'a>> Budget<N> {
 
     /// Raises the limits by the size of `node` with its name and its descendants.
     fn allow_for(&mut self, name: &[u8], node: N, depth: usize) {
-        let text = name.len()
-            + if let View::String(text) = node.view() {
-                text.len()
-            } else {
-                0
-            };
+        let text = match node.view() {
+            View::String(text) => name.len() + text.len(),
+            _ => name.len(),
+        };
+        let bytes = COPIES * (match_bytes(depth) + text);
         self.max_steps = self.max_steps.saturating_add(STEPS_PER_UNIT * (1 + text));
-        self.max_bytes = self
-            .max_bytes
-            .saturating_add(COPIES * (match_bytes(depth) + text));
+        self.max_bytes = self.max_bytes.saturating_add(bytes);
         for (name, child) in node.children() {
             self.allow_for(name, child, depth + 1);
         }

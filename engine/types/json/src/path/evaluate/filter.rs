@@ -40,10 +40,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         (left, relation, right): &(Expression, Relation, Expression),
         current: N,
     ) -> Result<bool, Stop> {
-        let (left, right) = (
-            self.evaluate(left, current)?,
-            self.evaluate(right, current)?,
-        );
+        let left = self.evaluate(left, current)?;
+        let right = self.evaluate(right, current)?;
         match relation {
             Relation::In | Relation::NotIn => {
                 let list = right.into_elements(&mut self.budget)?.unwrap_or_default();
@@ -60,9 +58,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
                 }))
             }
             Relation::Empty => {
-                let is_empty = left
-                    .length(&mut self.budget)?
-                    .map(|size| View::Bool(size == 0));
+                let length = left.length(&mut self.budget)?;
+                let is_empty = length.map(|size| View::Bool(size == 0));
                 Ok(is_empty.is_some() && is_empty == right.single().map(Item::view))
             }
             _ => match (left.as_slice(), right.as_slice()) {
@@ -89,9 +86,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             return Ok(false);
         };
         if relation != Relation::SubsetOf {
-            return Ok(
-                self.any_pair(&left, Relation::Equal, &right)? == (relation == Relation::AnyOf)
-            );
+            let found = self.any_pair(&left, Relation::Equal, &right)?;
+            return Ok(found == (relation == Relation::AnyOf));
         }
         for item in left.chunks(1) {
             if !self.any_pair(item, Relation::Equal, &right)? {

@@ -54,21 +54,15 @@ impl<'a, N: Node<'a>> Evaluator<N> {
                     None => None,
                 }
             }
-            Function::Unary(function) => input
-                .number()
-                .map(|number| Item::Number(function.apply(number))),
+            Function::Unary(function) => input.number().map(|it| Item::Number(function.apply(it))),
             Function::Binary(operator) => {
                 let operands = input.number().zip(self.number_argument(call, current)?);
-                operands
-                    .and_then(|(left, right)| operator.apply(left, right))
-                    .map(Item::Number)
+                operands.and_then(|(left, right)| operator.apply(left, right).map(Item::Number))
             }
             Function::Aggregate(function) => {
                 let elements = input.into_elements(&mut self.budget)?.unwrap_or_default();
                 let numbers: Option<Vec<Number>> = elements.iter().map(Item::number).collect();
-                numbers
-                    .and_then(|numbers| function.apply(&numbers))
-                    .map(Item::Number)
+                numbers.and_then(|numbers| function.apply(&numbers).map(Item::Number))
             }
         };
         Ok(item.map_or(Items::Nothing, Items::One))
@@ -106,11 +100,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
     /// Returns the names of the members of all objects in `input`.
     fn keys<'p>(&mut self, input: &Items<'p, N>) -> Result<Items<'p, N>, Stop> {
         let mut names = Vec::new();
-        for object in input
-            .as_slice()
-            .iter()
-            .filter(|item| matches!(item.view(), View::Object))
-        {
+        let items = input.as_slice().iter();
+        for object in items.filter(|item| item.view() == View::Object) {
             for (name, _) in object.children() {
                 self.budget.spend(4)?;
                 self.budget.hold(VALUE_BYTES + name.len())?;

@@ -147,7 +147,6 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         }
     }
 
-    /// Returns a deep copy.
     pub(super) fn copy(&self, budget: &mut Budget<N>) -> Result<Value, Stop> {
         budget.hold(VALUE_BYTES)?;
         Ok(match self.view() {
@@ -159,11 +158,8 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
                 Value::String(text.to_vec())
             }
             View::Array => {
-                let mut elements = Vec::new();
-                for (_, child) in self.children() {
-                    elements.push(child.copy(budget)?);
-                }
-                Value::Array(elements)
+                let elements = self.children().map(|(_, child)| child.copy(budget));
+                Value::Array(elements.collect::<Result<_, _>>()?)
             }
             View::Object => {
                 let mut members = Vec::new();

@@ -19,7 +19,6 @@ use super::{PathError, Visit};
 /// limits the stack. A filter that starts again at `$` can exceed the depth of the document.
 const MAX_DEPTH: usize = 300;
 
-/// Calls `visit` for each match of `query`.
 pub(super) fn select<'a, N: Node<'a>>(
     query: &Query,
     root: N,
@@ -45,7 +44,6 @@ enum Sink<'s, 'p, N> {
     Collect(&'s mut Vec<Item<'p, N>>),
 }
 
-/// The state of one evaluation.
 struct Evaluator<N> {
     root: N,
     /// The location of the current value. The queries of a filter add their levels at the end.
@@ -70,11 +68,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             Term::Test(test) => return Ok(vec![Value::Bool(self.test(test, self.root)?)]),
             Term::Values(expression) => self.evaluate(expression, self.root)?,
         };
-        let mut values = Vec::new();
-        for item in items.as_slice() {
-            values.push(item.copy(&mut self.budget)?);
-        }
-        Ok(values)
+        let items = items.as_slice().iter();
+        items.map(|item| item.copy(&mut self.budget)).collect()
     }
 
     /// Returns the matches of a query in an expression. `current` is the value of `@`.
@@ -149,9 +144,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         match sink {
             Sink::Visit(visit) => {
                 self.budget.hold(match_bytes(self.location.len()))?;
-                visit(node, &self.location)
-                    .continue_value()
-                    .ok_or(Stop::Satisfied)
+                let flow = visit(node, &self.location);
+                flow.continue_value().ok_or(Stop::Satisfied)
             }
             Sink::First => Err(Stop::Satisfied),
             Sink::Collect(items) => {
@@ -174,9 +168,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             (Step::Index(index), View::Array) => {
                 let length = node.child_count();
                 self.budget.scan(length)?;
-                Ok(index
-                    .position(length)
-                    .and_then(|position| Some((position, node.element(position)?))))
+                let position = index.position(length);
+                Ok(position.and_then(|position| Some((position, node.element(position)?))))
             }
             _ => Ok(None),
         }
@@ -244,12 +237,8 @@ impl<'a, N: Node<'a>> Evaluator<N> {
         if positions.end / 32 < count {
             self.budget.spend(positions.end)?;
             let elements = node.children().map(|child| child.1).enumerate();
-            selected.extend(
-                elements
-                    .take(positions.end)
-                    .skip(positions.start)
-                    .step_by(stride),
-            );
+            let elements = elements.take(positions.end).skip(positions.start);
+            selected.extend(elements.step_by(stride));
         } else {
             for position in positions.step_by(stride) {
                 self.budget.scan(length)?;

@@ -1,6 +1,6 @@
 //! Parses filters and computed paths, with one function for each level of operator precedence.
 
-use super::Parser;
+use super::{Parser, starts_with_call};
 use crate::path::PathError;
 use crate::path::node::Value;
 use crate::path::syntax::{
@@ -138,16 +138,13 @@ impl Parser<'_> {
         };
         let left = self.as_expression(left)?;
         let right = self.addition()?;
-        let operands = (left, relation, self.as_expression(right)?);
-        Ok(Term::Test(Test::Relation(Box::new(operands))))
+        Ok(Term::relation(left, relation, self.as_expression(right)?))
     }
 
     /// Reads `a + b - ...`.
     pub(super) fn addition(&mut self) -> Result<Term, PathError> {
-        self.arithmetic(
-            &[("+", Binary::Add), ("-", Binary::Subtract)],
-            Self::product,
-        )
+        let operators = [("+", Binary::Add), ("-", Binary::Subtract)];
+        self.arithmetic(&operators, Self::product)
     }
 
     /// Reads `a * b / c % ...`.
@@ -220,20 +217,10 @@ impl Parser<'_> {
             self.scanner.expect(")", "expected an operator or ')'")?;
             return Ok(term);
         }
-        if self
-            .scanner
-            .rest()
-            .iter()
-            .find(|byte| !byte.is_ascii_alphabetic())
-            == Some(&b'(')
-        {
+        if starts_with_call(self.scanner.rest()) {
             return self.call(None);
         }
-        let source = Source::Literal(self.literal()?);
-        Ok(Term::Values(Expression {
-            source,
-            calls: Vec::new(),
-        }))
+        Ok(Term::of(Source::Literal(self.literal()?)))
     }
 
     /// Reads `name(arguments)`. In a method call, `receiver` is the first argument.
@@ -253,9 +240,7 @@ impl Parser<'_> {
             let Ok([left, right]) = <[Expression; 2]>::try_from(arguments) else {
                 return error("wrong number of arguments");
             };
-            return Ok(Term::Test(Test::Relation(Box::new((
-                left, relation, right,
-            )))));
+            return Ok(Term::relation(left, relation, right));
         }
         let Some(function) = function_named(name) else {
             return error("unknown function");
@@ -285,10 +270,9 @@ impl Parser<'_> {
         arguments: Vec<Expression>,
     ) -> Result<Term, PathError> {
         let mut expression = self.as_expression(first)?;
-        expression
-            .calls
-            .reserve_exact(usize::from(expression.calls.is_empty()));
-        expression.calls.push(Call {
+        let calls = &mut expression.calls;
+        calls.reserve_exact(usize::from(calls.is_empty()));
+        calls.push(Call {
             function,
             arguments,
         });
@@ -306,9 +290,8 @@ impl Parser<'_> {
     /// Reads a JSON value, whose strings may have single quotes.
     fn literal(&mut self) -> Result<Value, PathError> {
         let next = self.scanner.peek();
-        let unexpected = self
-            .scanner
-            .error("expected a query, a literal or a function");
+        let problem = "expected a query, a literal or a function";
+        let unexpected = self.scanner.error(problem);
         match next {
             Some(b'\'' | b'"') => self.scanner.string().map(Value::String),
             Some(b'-' | b'0'..=b'9') => self.scanner.number().map(Value::Number),

@@ -7,7 +7,7 @@ use scanner::Scanner;
 
 use super::PathError;
 use super::step::Index;
-use super::syntax::{Expression, Query, Segment, Selector, Slice, Source, Term};
+use super::syntax::{Query, Segment, Selector, Slice, Source, Term};
 
 /// The longest path that gets a syntax tree, in bytes. A tree is up to 100 times larger than its text.
 const MAX_LENGTH: usize = 256 * 1024;
@@ -47,11 +47,14 @@ pub(super) fn parse(text: &str) -> Result<(Term, bool), PathError> {
     }
 }
 
-/// A recursive descent parser for one path.
+/// Returns true if `text` starts with letters and an opening parenthesis, such as `length(`.
+fn starts_with_call(text: &[u8]) -> bool {
+    text.iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b'(')
+}
+
 struct Parser<'p> {
     scanner: Scanner<'p>,
     is_legacy: bool,
-    /// The current depth of recursion.
     nesting: usize,
     /// True inside a filter, where `@` is allowed.
     is_in_filter: bool,
@@ -72,12 +75,11 @@ impl<'p> Parser<'p> {
 
     fn whole_path(&mut self) -> Result<Term, PathError> {
         let term = self.addition()?;
-        match self.scanner.peek() {
-            None => Ok(term),
-            Some(_) => Err(self
-                .scanner
-                .error("expected '.', '[' or the end of the path")),
+        if self.scanner.peek().is_some() {
+            let problem = "expected '.', '[' or the end of the path";
+            return Err(self.scanner.error(problem));
         }
+        Ok(term)
     }
 
     /// Calls `parse` one level deeper. Each recursion of the parser goes through this function.
@@ -138,18 +140,12 @@ impl<'p> Parser<'p> {
             is_static,
             segments,
         });
-        Ok(Term::Values(Expression {
-            source,
-            calls: Vec::new(),
-        }))
+        Ok(Term::of(source))
     }
 
     /// Returns true if a method call such as `.length(` comes next.
     fn is_at_method(&self) -> bool {
-        let [b'.', rest @ ..] = self.scanner.rest() else {
-            return false;
-        };
-        rest.iter().find(|byte| !byte.is_ascii_alphabetic()) == Some(&b'(')
+        matches!(self.scanner.rest(), [b'.', rest @ ..] if starts_with_call(rest))
     }
 
     /// Reads the part of a segment after its dots: a name, `*`, or selectors in brackets.
@@ -205,22 +201,15 @@ impl<'p> Parser<'p> {
         let start = self.scanner.integer()?;
         if self.scanner.accept(":") {
             let end = self.scanner.integer()?;
-            let step = if self.scanner.accept(":") {
-                self.scanner.integer()?
-            } else {
-                None
+            let step = match self.scanner.accept(":") {
+                true => self.scanner.integer()?.unwrap_or(1),
+                false => 1,
             };
-            return Ok(Selector::Slice(Slice {
-                start,
-                end,
-                step: step.unwrap_or(1),
-            }));
+            return Ok(Selector::Slice(Slice { start, end, step }));
         }
         let problem = "expected a string, an index, a slice, '*' or '?'";
         let value = start.ok_or(self.scanner.error(problem))?;
-        Ok(Selector::Index(Index {
-            value,
-            clamps: self.is_legacy,
-        }))
+        let clamps = self.is_legacy;
+        Ok(Selector::Index(Index { value, clamps }))
     }
 }

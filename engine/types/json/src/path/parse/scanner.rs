@@ -15,15 +15,11 @@ impl<'p> Scanner<'p> {
         Self { text, position: 0 }
     }
 
-    /// Returns a syntax error at the current position.
     pub(super) fn error(&self, problem: &'static str) -> PathError {
-        PathError::Syntax {
-            position: self.position,
-            problem,
-        }
+        let position = self.position;
+        PathError::Syntax { position, problem }
     }
 
-    /// Returns the text that has not been read.
     pub(super) fn rest(&self) -> &'p [u8] {
         &self.text.as_bytes()[self.position..]
     }
@@ -49,14 +45,10 @@ impl<'p> Scanner<'p> {
 
     /// Skips white space and reads `sign`, or returns the error `problem`.
     pub(super) fn expect(&mut self, sign: &str, problem: &'static str) -> Result<(), PathError> {
-        if self.accept(sign) {
-            Ok(())
-        } else {
-            Err(self.error(problem))
-        }
+        self.accept(sign).then_some(()).ok_or(self.error(problem))
     }
 
-    fn take_while(&mut self, belongs: fn(u8) -> bool) -> &'p [u8] {
+    fn take_while(&mut self, belongs: impl Fn(u8) -> bool) -> &'p [u8] {
         let rest = self.rest();
         let length = rest.iter().take_while(|&&byte| belongs(byte)).count();
         self.position += length;
@@ -130,14 +122,8 @@ impl<'p> Scanner<'p> {
         self.position += 1;
         let mut string = Vec::new();
         loop {
-            let rest = self.rest();
-            let length = rest
-                .iter()
-                .take_while(|&&byte| byte != quote && byte != b'\\')
-                .count();
-            string.extend_from_slice(&rest[..length]);
-            self.position += length;
-            match rest.get(length) {
+            string.extend_from_slice(self.take_while(|byte| byte != quote && byte != b'\\'));
+            match self.rest().first() {
                 None => return Err(self.error("expected a closing quote")),
                 Some(b'\\') => {
                     let character = self.escape().ok_or(self.error("invalid escape"))?;
@@ -162,11 +148,10 @@ impl<'p> Scanner<'p> {
             sign @ (b'/' | b'\\' | b'\'' | b'"') => char::from(sign),
             _ => {
                 let first = self.utf16_unit()?;
-                let is_high_surrogate = (0xD800..0xDC00).contains(&first);
-                let second = if is_high_surrogate {
-                    self.utf16_unit()?
-                } else {
-                    0
+                let second = match first {
+                    // A high surrogate is the first of two units.
+                    0xD800..0xDC00 => self.utf16_unit()?,
+                    _ => 0,
                 };
                 return char::decode_utf16([first, second]).next()?.ok();
             }

@@ -15,7 +15,7 @@ fn count(document: &Value, path: &str) -> Result<usize, &'static str> {
             return Ok(path.compute(document)?.len());
         }
         let mut count = 0;
-        path.select(document, &mut |_, _| {
+        path.select_in(document, &mut |_, _| {
             count += 1;
             ControlFlow::Continue(())
         })?;

@@ -22,7 +22,7 @@ fn run(document: &Value, path: &str) -> Result<Vec<Value>, PathError> {
     let path = Path::parse(path)?;
     let mut values = path.compute(document)?;
     if !path.is_computed() {
-        path.select(document, &mut |value, location| {
+        path.select_in(document, &mut |value, location| {
             let mut located = document;
             for &position in location {
                 located = located.children().nth(position).unwrap().1;
@@ -130,10 +130,12 @@ fn only_a_path_without_segments_is_the_root() {
 #[test]
 fn the_visitor_can_stop_the_search() {
     let (document, mut visits) = (json("[[1, 2], [3]]"), 0);
-    let selected = Path::parse("$..*").unwrap().select(&document, &mut |_, _| {
-        visits += 1;
-        ControlFlow::Break(())
-    });
+    let selected = Path::parse("$..*")
+        .unwrap()
+        .select_in(&document, &mut |_, _| {
+            visits += 1;
+            ControlFlow::Break(())
+        });
     assert_eq!((selected, visits), (Ok(()), 1));
 }
 
@@ -141,7 +143,7 @@ fn the_visitor_can_stop_the_search() {
 fn a_computed_path_has_no_locations() {
     let selected = Path::parse("$.a + 1")
         .unwrap()
-        .select(&Value::Null, &mut |_, _| ControlFlow::Continue(()));
+        .select_in(&Value::Null, &mut |_, _| ControlFlow::Continue(()));
     assert_eq!(selected, Err(PathError::Computed));
 }
 

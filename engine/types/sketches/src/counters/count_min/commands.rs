@@ -2,15 +2,16 @@
 
 use super::{CountMin, Sum};
 use crate::counters::reserved::{
-    Reserved, depth, edit, free_key, peek, positive, read, reply_field, source, store,
+    Reserved, depth, edit, free_key, peek, positive, read, source, store,
 };
+use crate::reply_fields;
 use crate::table::Limit;
-use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
+use dovetail_context::module::rows::{CHANGES, CREATES, Family, READS, READS_FAST};
 use dovetail_context::options::is;
-use dovetail_context::rows::{CHANGE, CREATE, FAST_READ, GROW, READ, UPDATE};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::rows::{GROW, READ, UPDATE};
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
 use dovetail_resp::Args;
 
 const EXISTS: CmdError = CmdError::fixed("CMS: key already exists");
@@ -21,36 +22,25 @@ impl Reserved for CountMin {
     const MISSING: CmdError = CmdError::fixed("CMS: key does not exist");
 }
 
-/// The rows of the commands.
+const CMS: Family = Family(Group::CountMin, SINCE);
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("cms.initbydim", 4, init_by_dimensions)
-        .of(Group::CountMin, SINCE, "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    CMS.row("cms.initbydim", 4, init_by_dimensions, CREATES, "O(1)")
         .doc(
             "key width depth",
             "Creates a count-min sketch of the given size.",
         ),
-    Spec::new("cms.initbyprob", 4, init_by_probability)
-        .of(Group::CountMin, SINCE, "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    CMS.row("cms.initbyprob", 4, init_by_probability, CREATES, "O(1)")
         .doc(
             "key error probability",
             "Creates a count-min sketch whose estimates exceed the error only with the given probability.",
         ),
-    Spec::new("cms.incrby", -4, increment)
-        .of(Group::CountMin, SINCE, PER_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(CHANGE)])
+    CMS.row("cms.incrby", -4, increment, CHANGES, PER_ITEM)
         .doc(
             "key item increment [item increment ...]",
             "Increases the counts of items in a count-min sketch, and returns their new estimates.",
         ),
-    Spec::new("cms.query", -3, query)
-        .of(Group::CountMin, SINCE, PER_ITEM)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    CMS.row("cms.query", -3, query, READS, PER_ITEM)
         .doc(
             "key item [item ...]",
             "Estimates the counts of items in a count-min sketch.",
@@ -67,10 +57,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "destination numkeys source [source ...] [WEIGHTS weight [weight ...]]",
             "Replaces the counts of a count-min sketch by the weighted sum of several sketches.",
         ),
-    Spec::new("cms.info", 2, info)
-        .of(Group::CountMin, SINCE, "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    CMS.row("cms.info", 2, info, READS_FAST, "O(1)")
         .doc(
             "key",
             "Returns the width, the depth and the total count of a count-min sketch.",
@@ -109,7 +96,7 @@ fn init_by_probability(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: for each item its new estimate, or an error if the estimate has reached its maximum.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     edit(ctx, args, "cms.incrby", |sketch: &mut CountMin, reply| {
         let pairs = (2..args.len()).step_by(2);
@@ -134,7 +121,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |sketch: &CountMin, args, reply| {
+    read(ctx, args, &|sketch: &CountMin, reply| {
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.integer(sketch.estimate(item).into());
@@ -180,11 +167,11 @@ fn source_count(args: &Args<'_>) -> Result<usize, CmdError> {
 }
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |sketch: &CountMin, _, reply| {
-        reply.map(3);
-        reply_field(reply, "width", sketch.counters.width());
-        reply_field(reply, "depth", sketch.counters.depth());
-        reply_field(reply, "count", sketch.total);
+    read(ctx, args, &|sketch: &CountMin, reply| {
+        let (width, depth) = sketch.shape();
+        let fields = [("width", width), ("depth", depth), ("count", sketch.total)];
+        reply.map(fields.len());
+        reply_fields(reply, &fields);
         Ok(())
     })
 }

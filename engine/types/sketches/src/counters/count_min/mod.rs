@@ -14,7 +14,6 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("CMSk-TYPE");
 
-/// The type of count-min sketches.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=0,
@@ -22,7 +21,6 @@ pub(crate) static TYPE: ModuleType = ModuleType {
     unpack: None,
 };
 
-/// A count-min sketch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct CountMin {
     /// Each cell is a little-endian `u32` that stops at its maximum.
@@ -43,7 +41,6 @@ impl CountMin {
         Ok(Self { counters, total })
     }
 
-    /// The width and the depth.
     fn shape(&self) -> (u64, u64) {
         (self.counters.width(), self.counters.depth())
     }

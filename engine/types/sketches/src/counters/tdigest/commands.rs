@@ -2,15 +2,17 @@
 
 use super::estimate::whole;
 use super::{Centroid, Digest, Overflow};
-use crate::counters::reserved::{Reserved, edit, peek, read, reply_field, source, store};
+use crate::counters::reserved::{Reserved, edit, peek, read, source, store};
+use crate::reply_fields;
 use crate::table::{Limit, TooLarge};
-use crate::wrong_arity;
+use Estimate::{Double, Integer};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
+use dovetail_context::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
 use dovetail_context::options::is;
-use dovetail_context::rows::{CHANGE, CREATE, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_resp::{Args, Reply};
+use dovetail_context::rows::{CHANGE, GROW, READ};
+use dovetail_context::{CmdError, Ctx, Group, Keys, Outcome, Spec};
+use dovetail_resp::Args;
 
 const SINCE: &str = "2.4.0";
 const PER_ESTIMATE: &str = "O(C) for each estimate, where C is the compression";
@@ -27,27 +29,21 @@ impl From<Overflow> for CmdError {
     }
 }
 
-/// The rows of the commands.
+const TD: Family = Family(Group::Tdigest, SINCE);
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("tdigest.create", -2, create)
-        .of(Group::Tdigest, SINCE, "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    TD.row("tdigest.create", -2, create, CREATES, "O(1)")
         .doc("key [COMPRESSION compression]", "Creates a t-digest."),
-    Spec::new("tdigest.reset", 2, reset)
-        .of(Group::Tdigest, SINCE, "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+    TD.row("tdigest.reset", 2, reset, UPDATES, "O(1)")
         .doc("key", "Removes all values from a t-digest."),
-    Spec::new("tdigest.add", -3, add)
-        .of(
-            Group::Tdigest,
-            SINCE,
-            "O(C+N*log(C)) for N values and the compression C",
-        )
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc("key value [value ...]", "Adds values to a t-digest."),
+    TD.row(
+        "tdigest.add",
+        -3,
+        add,
+        INSERTS,
+        "O(C+N*log(C)) for N values and the compression C",
+    )
+    .doc("key value [value ...]", "Adds values to a t-digest."),
     Spec::new("tdigest.merge", -4, merge)
         .of(
             Group::Tdigest,
@@ -60,80 +56,59 @@ pub(crate) const SPECS: &[Spec] = &[
             "destination numkeys source [source ...] [COMPRESSION compression] [OVERRIDE]",
             "Adds the values of several t-digests to a t-digest, and creates it if necessary.",
         ),
-    Spec::new("tdigest.min", 2, min)
-        .of(Group::Tdigest, SINCE, "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    TD.row("tdigest.min", 2, min, READS_FAST, "O(1)")
         .doc("key", "Returns the lowest value of a t-digest."),
-    Spec::new("tdigest.max", 2, max)
-        .of(Group::Tdigest, SINCE, "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    TD.row("tdigest.max", 2, max, READS_FAST, "O(1)")
         .doc("key", "Returns the highest value of a t-digest."),
-    Spec::new("tdigest.quantile", -3, quantile)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TD.row("tdigest.quantile", -3, quantile, READS, PER_ESTIMATE)
         .doc(
             "key quantile [quantile ...]",
             "Estimates the values of a t-digest at quantiles.",
         ),
-    Spec::new("tdigest.cdf", -3, cdf)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key value [value ...]",
-            "Estimates the fraction of a t-digest that lies below each value.",
-        ),
-    Spec::new("tdigest.rank", -3, rank)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key value [value ...]",
-            "Estimates how many values of a t-digest lie below each value.",
-        ),
-    Spec::new("tdigest.revrank", -3, reverse_rank)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TD.row("tdigest.cdf", -3, cdf, READS, PER_ESTIMATE).doc(
+        "key value [value ...]",
+        "Estimates the fraction of a t-digest that lies below each value.",
+    ),
+    TD.row("tdigest.rank", -3, rank, READS, PER_ESTIMATE).doc(
+        "key value [value ...]",
+        "Estimates how many values of a t-digest lie below each value.",
+    ),
+    TD.row("tdigest.revrank", -3, reverse_rank, READS, PER_ESTIMATE)
         .doc(
             "key value [value ...]",
             "Estimates how many values of a t-digest lie above each value.",
         ),
-    Spec::new("tdigest.byrank", -3, by_rank)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TD.row("tdigest.byrank", -3, by_rank, READS, PER_ESTIMATE)
         .doc(
             "key rank [rank ...]",
             "Estimates the values of a t-digest at ranks, counted from the lowest value.",
         ),
-    Spec::new("tdigest.byrevrank", -3, by_reverse_rank)
-        .of(Group::Tdigest, SINCE, PER_ESTIMATE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key rank [rank ...]",
-            "Estimates the values of a t-digest at ranks, counted from the highest value.",
-        ),
-    Spec::new("tdigest.trimmed_mean", 4, trimmed_mean)
-        .of(Group::Tdigest, SINCE, "O(C) for the compression C")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key low high",
-            "Estimates the mean of the values of a t-digest between two quantiles.",
-        ),
-    Spec::new("tdigest.info", 2, info)
-        .of(Group::Tdigest, SINCE, "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc(
-            "key",
-            "Returns the compression, the size and the number of values of a t-digest.",
-        ),
+    TD.row(
+        "tdigest.byrevrank",
+        -3,
+        by_reverse_rank,
+        READS,
+        PER_ESTIMATE,
+    )
+    .doc(
+        "key rank [rank ...]",
+        "Estimates the values of a t-digest at ranks, counted from the highest value.",
+    ),
+    TD.row(
+        "tdigest.trimmed_mean",
+        4,
+        trimmed_mean,
+        READS,
+        "O(C) for the compression C",
+    )
+    .doc(
+        "key low high",
+        "Estimates the mean of the values of a t-digest between two quantiles.",
+    ),
+    TD.row("tdigest.info", 2, info, READS_FAST, "O(1)").doc(
+        "key",
+        "Returns the compression, the size and the number of values of a t-digest.",
+    ),
 ];
 
 /// The error reply with `text` after the prefix that all errors of t-digests have.
@@ -147,7 +122,6 @@ fn number(word: &[u8], invalid: &str) -> Result<f64, CmdError> {
     parse_score(word).ok_or_else(|| error(invalid))
 }
 
-/// Parses the value of the option COMPRESSION.
 fn compression(word: &[u8], limit: Limit) -> Result<u32, CmdError> {
     let number = parse_i64(word).ok_or_else(|| error("error parsing compression parameter"))?;
     if number <= 0 {
@@ -162,7 +136,7 @@ fn compression(word: &[u8], limit: Limit) -> Result<u32, CmdError> {
 
 fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 2 | 4) {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let key = ctx.key(args.get(1));
     if peek::<Digest>(ctx, &key)?.is_some() {
@@ -173,12 +147,8 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Some(word) if is(word, "compression") => compression(args.get(3), Limit::of(ctx))?,
         Some(_) => return Err(error(WRONG_KEYWORD)),
     };
-    store(
-        ctx,
-        &key,
-        Box::new(Digest::new(compression)),
-        "tdigest.create",
-    );
+    let digest = Box::new(Digest::new(compression));
+    store(ctx, &key, digest, "tdigest.create");
     Ok(())
 }
 
@@ -206,56 +176,37 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// The arguments of TDIGEST.MERGE.
-#[derive(Clone, Copy, Debug)]
-struct Merge {
-    /// The number of source keys.
-    sources: usize,
-    compression: Option<u32>,
-    /// OVERRIDE: the values and the compression of the destination are dropped.
-    overrides: bool,
-}
-
-impl Merge {
-    /// Reads the arguments. Like Redis, it ignores unknown words if a known option is present.
-    fn read(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
-        let arity = || wrong_arity(ctx);
-        let sources = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
-        if sources <= 0 {
-            return Err(error("numkeys needs to be a positive integer"));
-        }
-        let sources = usize::try_from(sources).ok();
-        let sources = sources
-            .filter(|it| *it <= args.len() - 3)
-            .ok_or_else(arity)?;
-        let find = |option| (3 + sources..args.len()).find(|word| is(args.get(*word), option));
-        let compression = find("compression")
-            .map(|word| compression(args.try_get(word + 1).ok_or_else(arity)?, Limit::of(ctx)))
-            .transpose()?;
-        let overrides = find("override").is_some();
-        if args.len() > 3 + sources && compression.is_none() && !overrides {
-            return Err(error(WRONG_KEYWORD));
-        }
-        Ok(Self {
-            sources,
-            compression,
-            overrides,
-        })
-    }
-}
-
+/// Like Redis, it ignores unknown words if a known option is present. With OVERRIDE, the values and the compression of
+/// the destination are dropped.
+///
 /// Effects: the destination loses its expiry time, as in Redis.
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     peek::<Digest>(ctx, &key)?;
-    let merge = Merge::read(ctx, args)?;
-    let sources = args.iter_from(3).take(merge.sources);
+    let count = parse_i64(args.get(2)).ok_or_else(|| error("error parsing numkeys"))?;
+    if count <= 0 {
+        return Err(error("numkeys needs to be a positive integer"));
+    }
+    let arity = || ctx.arity_error();
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    if count > args.len() - 3 {
+        return Err(arity());
+    }
+    let find = |option| (3 + count..args.len()).find(|word| is(args.get(*word), option));
+    let compression = find("compression")
+        .map(|word| compression(args.try_get(word + 1).ok_or_else(arity)?, Limit::of(ctx)))
+        .transpose()?;
+    let overrides = find("override").is_some();
+    if args.len() > 3 + count && compression.is_none() && !overrides {
+        return Err(error(WRONG_KEYWORD));
+    }
+    let sources = args.iter_from(3).take(count);
     let mut highest = 0;
     for name in sources.clone() {
         highest = highest.max(source::<Digest>(ctx, name)?.compression);
     }
-    let old = peek::<Digest>(ctx, &key)?.filter(|_| !merge.overrides);
-    let compression = merge.compression.or(old.map(|old| old.compression));
+    let old = peek::<Digest>(ctx, &key)?.filter(|_| !overrides);
+    let compression = compression.or(old.map(|old| old.compression));
     let mut merged = Digest::new(compression.unwrap_or(highest));
     if let Some(old) = old {
         merged.add(&old.centroids)?;
@@ -269,35 +220,46 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn min(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, _, reply| {
+    read(ctx, args, &|digest: &Digest, reply| {
         reply.double(digest.by_rank(0.0));
         Ok(())
     })
 }
 
 fn max(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, _, reply| {
+    read(ctx, args, &|digest: &Digest, reply| {
         reply.double(digest.by_reverse_rank(0.0));
         Ok(())
     })
 }
 
-/// Checks all words after the key with `parse`. Then replies with an array, to which `answer` adds an element for each.
+/// The method of a digest that answers a command for one number of the request.
+#[derive(Clone, Copy)]
+enum Estimate {
+    Double(fn(&Digest, f64) -> f64),
+    Integer(fn(&Digest, f64) -> i64),
+}
+
+/// Checks all words after the key with `parse`. Then replies with an array that has an `estimate` for each word.
 fn answer_each(
+    ctx: &mut Ctx<'_>,
     args: &Args<'_>,
-    reply: &mut Reply<'_>,
     parse: fn(&[u8]) -> Result<f64, CmdError>,
-    answer: &dyn Fn(f64, &mut Reply<'_>),
+    estimate: Estimate,
 ) -> Outcome {
-    // The first number is kept apart, so that a request with only one needs no allocation.
-    let first = parse(args.get(2))?;
-    let others: Vec<f64> = args.iter_from(3).map(parse).collect::<Result<_, _>>()?;
-    reply.array(1 + others.len());
-    answer(first, reply);
-    for number in others {
-        answer(number, reply);
-    }
-    Ok(())
+    read(ctx, args, &|digest: &Digest, reply| {
+        // The first number is kept apart, so that a request with only one needs no allocation.
+        let first = parse(args.get(2))?;
+        let others: Vec<f64> = args.iter_from(3).map(parse).collect::<Result<_, _>>()?;
+        reply.array(1 + others.len());
+        for number in [first].into_iter().chain(others) {
+            match estimate {
+                Double(method) => reply.double(method(digest, number)),
+                Integer(method) => reply.integer(method(digest, number)),
+            }
+        }
+        Ok(())
+    })
 }
 
 fn parse_quantile(word: &[u8]) -> Result<f64, CmdError> {
@@ -321,56 +283,32 @@ fn parse_rank(word: &[u8]) -> Result<f64, CmdError> {
 }
 
 fn quantile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        answer_each(args, reply, parse_quantile, &|q, reply| {
-            reply.double(digest.quantile(q));
-        })
-    })
+    answer_each(ctx, args, parse_quantile, Double(Digest::quantile))
 }
 
 fn cdf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        let parse = |word: &[u8]| number(word, "error parsing cdf");
-        answer_each(args, reply, parse, &|value, reply| {
-            reply.double(digest.cdf(value));
-        })
-    })
+    let parse = |word: &[u8]| number(word, "error parsing cdf");
+    answer_each(ctx, args, parse, Double(Digest::cdf))
 }
 
 fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        answer_each(args, reply, parse_value, &|value, reply| {
-            reply.integer(digest.rank(value));
-        })
-    })
+    answer_each(ctx, args, parse_value, Integer(Digest::rank))
 }
 
 fn reverse_rank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        answer_each(args, reply, parse_value, &|value, reply| {
-            reply.integer(digest.reverse_rank(value));
-        })
-    })
+    answer_each(ctx, args, parse_value, Integer(Digest::reverse_rank))
 }
 
 fn by_rank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        answer_each(args, reply, parse_rank, &|rank, reply| {
-            reply.double(digest.by_rank(rank));
-        })
-    })
+    answer_each(ctx, args, parse_rank, Double(Digest::by_rank))
 }
 
 fn by_reverse_rank(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
-        answer_each(args, reply, parse_rank, &|rank, reply| {
-            reply.double(digest.by_reverse_rank(rank));
-        })
-    })
+    answer_each(ctx, args, parse_rank, Double(Digest::by_reverse_rank))
 }
 
 fn trimmed_mean(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, args, reply| {
+    read(ctx, args, &|digest: &Digest, reply| {
         let low = number(args.get(2), "error parsing low_cut_percentile")?;
         let high = number(args.get(3), "error parsing high_cut_percentile")?;
         if ![low, high].iter().all(|cut| (0.0..=1.0).contains(cut)) {
@@ -388,9 +326,10 @@ fn trimmed_mean(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies: the fields of Redis. Nothing is ever unmerged, and `Memory usage` is what Redis would need.
+/// Replies: the same fields as Redis. The `Unmerged` ones are 0, because each write merges its values at once.
+/// `Memory usage` is what Redis would need.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |digest: &Digest, _, reply| {
+    read(ctx, args, &|digest: &Digest, reply| {
         let weight = whole(digest.weight).cast_unsigned();
         let fields = [
             ("Compression", digest.compression.into()),
@@ -404,9 +343,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("Memory usage", digest.redis_bytes()),
         ];
         reply.map(fields.len());
-        for (name, number) in fields {
-            reply_field(reply, name, number);
-        }
+        reply_fields(reply, &fields);
         Ok(())
     })
 }

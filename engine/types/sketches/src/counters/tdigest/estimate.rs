@@ -5,7 +5,7 @@
 
 use super::{Centroid, Digest};
 
-/// Half a value for a centroid that is an exact value, else 0: the weight on one side of it that is not spread out.
+/// The weight on each side of `centroid` that lies exactly at its mean: 0.5 if the centroid is a single value, else 0.
 fn exact_half(centroid: Centroid) -> f64 {
     if centroid.weight == 1.0 { 0.5 } else { 0.0 }
 }

@@ -2,7 +2,7 @@
 //!
 //! Redis collects new values in a buffer, and merges them into the centroids when a client reads or the digest is
 //! saved. Its later estimates therefore depend on reads and saves. Here every write ends with that merge, so a digest
-//! is always in the form that is saved and read. It is the digest that Redis has if a client reads after each write.
+//! is always in the form that is saved and read. Redis has the same digest if a client reads after each write.
 
 mod commands;
 mod estimate;
@@ -46,7 +46,6 @@ impl Centroid {
     }
 }
 
-/// A t-digest.
 #[derive(Clone, Debug, PartialEq)]
 struct Digest {
     /// A higher compression gives more centroids, and better estimates.

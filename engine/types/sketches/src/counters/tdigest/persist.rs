@@ -11,7 +11,6 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("TDIS-TYPE");
 
-/// The type of t-digests.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=0,
@@ -25,7 +24,6 @@ fn is_whole(number: f64, low: f64, high: f64) -> bool {
 }
 
 impl Digest {
-    /// Reads a digest from its items.
     pub(super) fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
         let compression = items.double()?;
         if !is_whole(compression, 1.0, u32::MAX.into()) {

@@ -1,22 +1,19 @@
 //! The commands of top-k sketches: TOPK.RESERVE, ADD, INCRBY, QUERY, COUNT, LIST and INFO.
 
 use super::TopK;
-use crate::counters::reserved::{
-    Reserved, depth, edit, free_key, positive, read, reply_field, store,
-};
+use crate::counters::reserved::{Reserved, depth, edit, free_key, positive, read, store};
+use crate::reply_fields;
 use crate::table::Limit;
-use crate::wrong_arity;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
+use dovetail_context::module::rows::{CHANGES, CREATES, Family, READS, READS_FAST};
 use dovetail_context::options::is;
-use dovetail_context::rows::{CHANGE, CREATE, FAST_READ, GROW, READ};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
-const SINCE: &str = "2.0.0";
 const PER_ITEM: &str = "O(K+D) for each item, where K is the number of top items and D the depth";
 const INCREMENT_MAX: u32 = 100_000;
-/// The error for a wrong increment. The blanks are those of Redis.
+/// The error for a wrong increment. Redis has the same run of spaces in it.
 const BAD_INCREMENT: &[u8] =
     b"TopK: increment must be an integer greater or equal to 0                            \
     and smaller or equal to 100,000";
@@ -25,63 +22,43 @@ impl Reserved for TopK {
     const MISSING: CmdError = CmdError::fixed("TopK: key does not exist");
 }
 
-/// The rows of the commands.
+const TOPK: Family = Family(Group::TopK, "2.0.0");
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("topk.reserve", -3, reserve)
-        .of(Group::TopK, SINCE, "O(K) for K top items")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    TOPK.row("topk.reserve", -3, reserve, CREATES, "O(K) for K top items")
         .doc("key topk [width depth decay]", "Creates a top-k sketch."),
-    Spec::new("topk.add", -3, add)
-        .of(Group::TopK, SINCE, PER_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(CHANGE)])
+    TOPK.row("topk.add", -3, add, CHANGES, PER_ITEM)
         .doc(
             "key item [item ...]",
             "Counts items in a top-k sketch, and returns the items that they expel from the top.",
         ),
-    Spec::new("topk.incrby", -4, increment)
-        .of(Group::TopK, SINCE, PER_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(CHANGE)])
+    TOPK.row("topk.incrby", -4, increment, CHANGES, PER_ITEM)
         .doc(
             "key item increment [item increment ...]",
             "Increases the counts of items in a top-k sketch, and returns the items that they expel from the top.",
         ),
-    Spec::new("topk.query", -3, query)
-        .of(Group::TopK, SINCE, "O(K) for each item, where K is the number of top items")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TOPK.row("topk.query", -3, query, READS, "O(K) for each item, where K is the number of top items")
         .doc(
             "key item [item ...]",
             "Returns whether items are among the top items of a top-k sketch.",
         ),
-    Spec::new("topk.count", -3, count)
-        .of(Group::TopK, SINCE, PER_ITEM)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TOPK.row("topk.count", -3, count, READS, PER_ITEM)
         .doc(
             "key item [item ...]",
             "Estimates the counts of items in a top-k sketch.",
         ),
-    Spec::new("topk.list", -2, list)
-        .of(Group::TopK, SINCE, "O(K*log(K)) for K top items")
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    TOPK.row("topk.list", -2, list, READS, "O(K*log(K)) for K top items")
         .doc(
             "key [WITHCOUNT]",
             "Returns the top items of a top-k sketch, the most frequent first.",
         ),
-    Spec::new("topk.info", 2, info)
-        .of(Group::TopK, SINCE, "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    TOPK.row("topk.info", 2, info, READS_FAST, "O(1)")
         .doc("key", "Returns the parameters of a top-k sketch."),
 ];
 
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !matches!(args.len(), 3 | 6) {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let key = free_key(ctx, args, CmdError::fixed("TopK: key already exists"))?;
     let k = positive(args.get(2), "TopK: invalid k")?;
@@ -119,7 +96,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Redis: a replica of Redis would differ otherwise.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     edit(ctx, args, "topk.incrby", |sketch, reply| {
         let pairs = (2..args.len()).step_by(2);
@@ -141,7 +118,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |sketch: &TopK, args, reply| {
+    read(ctx, args, &|sketch: &TopK, reply| {
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.boolean(sketch.contains(item));
@@ -151,7 +128,7 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |sketch: &TopK, args, reply| {
+    read(ctx, args, &|sketch: &TopK, reply| {
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.integer(sketch.estimate(item).into());
@@ -162,12 +139,12 @@ fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     if args.try_get(2).is_some_and(|word| !is(word, "withcount")) {
         return Err(CmdError::fixed("WITHCOUNT keyword expected"));
     }
-    read(ctx, args, |sketch: &TopK, args, reply| {
+    read(ctx, args, &|sketch: &TopK, reply| {
         let (slots, with_count) = (sketch.ranking(), args.len() == 3);
         reply.array(slots.len() * (1 + usize::from(with_count)));
         for slot in slots {
@@ -181,11 +158,11 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(ctx, args, |sketch: &TopK, _, reply| {
+    read(ctx, args, &|sketch: &TopK, reply| {
+        let (k, cells) = (sketch.heap.len() as u64, &sketch.cells);
+        let (width, depth) = (cells.width(), cells.depth());
         reply.map(4);
-        reply_field(reply, "k", sketch.heap.len() as u64);
-        reply_field(reply, "width", sketch.cells.width());
-        reply_field(reply, "depth", sketch.cells.depth());
+        reply_fields(reply, &[("k", k), ("width", width), ("depth", depth)]);
         reply.simple("decay");
         reply.double(sketch.decay.base);
         Ok(())

@@ -16,7 +16,6 @@ pub(super) struct Decay {
     pub(super) draws: u32,
 }
 
-/// The result of [`Decay::apply`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decayed {
     /// The cell keeps its item, with this count.

@@ -19,7 +19,6 @@ use decay::{Decay, Decayed};
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::ValueType;
 
-/// A top-k sketch.
 #[derive(Clone, Debug, PartialEq)]
 struct TopK {
     /// Each cell holds a [`Tally`].
@@ -60,13 +59,11 @@ struct Slot {
 }
 
 impl Slot {
-    /// The item; empty for an unused slot.
     fn item(&self) -> &[u8] {
         self.item.as_deref().unwrap_or_default()
     }
 }
 
-/// The result of [`TopK::add`].
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Added {
     has_changed: bool,
@@ -141,8 +138,8 @@ impl TopK {
         (highest, has_changed || self.decay.draws != draws)
     }
 
-    /// Moves the slot at `start` down the heap, and returns its new index. It passes a child with an equal count only
-    /// in its first step. Redis does the same, and the order decides which of two equal items is expelled.
+    /// Moves the slot at `start` down the heap, and returns its new index. The slot swaps with a child that has an equal
+    /// count only in the first step. This follows Redis, because the order decides which of two equal items is expelled.
     fn sink(&mut self, start: usize) -> usize {
         let count_at = |heap: &[Slot], at: usize| heap.get(at).map(|slot| slot.tally.count);
         let (mut at, own) = (start, self.heap[start].tally.count);

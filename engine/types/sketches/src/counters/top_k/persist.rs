@@ -13,7 +13,6 @@ use dovetail_seam::value_type::{
 
 const NAME: TypeName = TypeName::new("TopK-TYPE");
 
-/// The type of top-k sketches.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=0,
@@ -34,13 +33,12 @@ const RECORDS: usize = 1;
 /// The first number of a [`Position`] in the first item; each further item adds 1. The second number is the next byte.
 const ITEMS: usize = 2;
 
-/// The `u32` with the number `index` in a record.
+/// Reads field number `index` of a record of the heap.
 fn field(record: &[u8; RECORD_BYTES], index: usize) -> u32 {
     u32::from_le_bytes(record.as_chunks().0[index])
 }
 
 impl TopK {
-    /// Reads a sketch from its items.
     pub(super) fn load(items: &mut ItemReader) -> Result<Self, Damaged> {
         let (k, width, depth): (u32, _, _) = (items.number()?, items.number()?, items.number()?);
         let base = items.double()?;

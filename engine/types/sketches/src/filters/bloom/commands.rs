@@ -9,11 +9,10 @@ use crate::filters::chunks::{self, Loading, Misplaced};
 use crate::filters::stored::{Open, put, store, whole};
 use crate::filters::tables::TABLES_MAX;
 use crate::filters::{EXISTS, read_any, read_existing};
-use crate::wrong_arity;
 use dovetail_base::number::parse_i64;
 use dovetail_config::BloomFormat;
-use dovetail_context::rows::{CREATE, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_context::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
+use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::module::{boxed, boxed_mut, packed};
 use dovetail_resp::{Args, Reply};
@@ -24,74 +23,39 @@ const EACH_ITEM: &str =
 const EACH_TABLE: &str = "O(N) where N is the number of tables of the filter";
 const EACH_BYTE: &str = "O(N) where N is the number of bytes";
 
-/// The rows of the commands.
+const BF: Family = Family(Group::Bloom, "1.0.0");
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("bf.reserve", -4, reserve)
-        .of(Group::Bloom, "1.0.0", "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    BF.row("bf.reserve", -4, reserve, CREATES, "O(1)")
         .doc("key error_rate capacity [EXPANSION expansion] [NONSCALING]", "Creates an empty Bloom filter."),
-    Spec::new("bf.add", 3, add)
-        .of(Group::Bloom, "1.0.0", ONE_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
+    BF.row("bf.add", 3, add, INSERTS, ONE_ITEM)
         .doc("key item", "Adds an item to a Bloom filter, and creates the filter if necessary."),
-    Spec::new("bf.madd", -3, madd)
-        .of(Group::Bloom, "1.0.0", EACH_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
+    BF.row("bf.madd", -3, madd, INSERTS, EACH_ITEM)
         .doc("key item [item ...]", "Adds items to a Bloom filter, and creates the filter if necessary."),
-    Spec::new("bf.insert", -2, insert)
-        .of(Group::Bloom, "1.0.0", EACH_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
+    BF.row("bf.insert", -2, insert, INSERTS, EACH_ITEM)
         .doc(
             "key [CAPACITY capacity] [ERROR error] [EXPANSION expansion] [NOCREATE] [NONSCALING] [SEED seed] \
              [TIGHTENING ratio] [VALIDATESCALETO capacity] ITEMS item [item ...]",
             "Adds items to a Bloom filter, and creates the filter with the given options if necessary.",
         ),
-    Spec::new("bf.exists", 3, exists)
-        .of(Group::Bloom, "1.0.0", ONE_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    BF.row("bf.exists", 3, exists, READS_FAST, ONE_ITEM)
         .doc("key item", "Tells whether an item may have been added to a Bloom filter."),
-    Spec::new("bf.mexists", -3, mexists)
-        .of(Group::Bloom, "1.0.0", EACH_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    BF.row("bf.mexists", -3, mexists, READS_FAST, EACH_ITEM)
         .doc("key item [item ...]", "Tells for each item whether it may have been added to a Bloom filter."),
-    Spec::new("bf.card", 2, card)
-        .of(Group::Bloom, "2.4.4", EACH_TABLE)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    BF.since("2.4.4").row("bf.card", 2, card, READS_FAST, EACH_TABLE)
         .doc("key", "Returns the number of items that a Bloom filter has accepted as new."),
-    Spec::new("bf.info", -2, info)
-        .of(Group::Bloom, "1.0.0", EACH_TABLE)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    BF.row("bf.info", -2, info, READS_FAST, EACH_TABLE)
         .doc(
             "key [CAPACITY | SIZE | FILTERS | ITEMS | EXPANSION | ERROR | TIGHTENING | MAXSCALEDCAPACITY]",
             "Returns the capacity, size and other figures of a Bloom filter.",
         ),
-    Spec::new("bf.debug", 2, debug)
-        .of(Group::Bloom, "1.0.0", EACH_TABLE)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+    BF.row("bf.debug", 2, debug, READS_FAST, EACH_TABLE)
         .doc("key", "Describes each table of a Bloom filter."),
-    Spec::new("bf.scandump", 3, scandump)
-        .of(Group::Bloom, "1.0.0", EACH_BYTE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
+    BF.row("bf.scandump", 3, scandump, READS, EACH_BYTE)
         .doc("key iterator", "Returns the next chunk of a Bloom filter, for BF.LOADCHUNK."),
-    Spec::new("bf.loadchunk", 4, loadchunk)
-        .of(Group::Bloom, "1.0.0", EACH_BYTE)
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
+    BF.row("bf.loadchunk", 4, loadchunk, UPDATES, EACH_BYTE)
         .doc("key iterator data", "Restores one chunk of a Bloom filter from BF.SCANDUMP."),
-    Spec::new("bf.load", 3, load)
-        .of(Group::Bloom, "1.0.0", EACH_BYTE)
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    BF.row("bf.load", 3, load, CREATES, EACH_BYTE)
         .doc("key data", "Restores a Bloom filter in Valkey's format, as its append-only file holds it."),
 ];
 
@@ -104,15 +68,21 @@ fn reply_flag(reply: &mut Reply<'_>, flag: bool, as_valkey: bool) {
     }
 }
 
+/// Fails if `key` exists: with the error `exists` if it holds a Bloom filter, and with WRONGTYPE otherwise.
+fn check_missing(ctx: &mut Ctx<'_>, key: &Key<'_>, exists: CmdError) -> Outcome {
+    match ctx.keyspace.db(ctx.db).edit(key) {
+        Some(entry) => Err(Lookup::of(entry.as_ref()).map_or(CmdError::WrongType, |_| exists)),
+        None => Ok(()),
+    }
+}
+
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 7 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let request = Request::of_reserve(args)?;
     let key = ctx.key(args.get(1));
-    if let Some(entry) = ctx.keyspace.db(ctx.db).edit(&key) {
-        return Err(Lookup::of(entry.as_ref()).map_or(CmdError::WrongType, |_| EXISTS));
-    }
+    check_missing(ctx, &key, EXISTS)?;
     request.create(ctx, &key)?;
     ctx.reply.ok();
     Ok(())
@@ -151,10 +121,8 @@ fn add_to_existing(
     is_new: bool,
 ) -> Result<bool, CmdError> {
     let as_valkey = acts_as_valkey(ctx);
-    let (redis_bounds, valkey_bounds) = (
-        bounds(ctx, BloomFormat::Redis),
-        bounds(ctx, BloomFormat::Valkey),
-    );
+    let redis_bounds = bounds(ctx, BloomFormat::Redis);
+    let valkey_bounds = bounds(ctx, BloomFormat::Valkey);
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
@@ -214,11 +182,8 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_any(ctx, args, |entry, reply| {
         let filter = entry.and_then(Lookup::of);
         for item in args.iter_from(2) {
-            reply_flag(
-                reply,
-                filter.is_some_and(|filter| filter.contains(item)),
-                as_valkey,
-            );
+            let is_found = filter.is_some_and(|filter| filter.contains(item));
+            reply_flag(reply, is_found, as_valkey);
         }
     });
     Ok(())
@@ -268,10 +233,8 @@ fn loadchunk(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn load(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    if let Some(entry) = ctx.keyspace.db(ctx.db).edit(&key) {
-        let busy = CmdError::fixed("BUSYKEY Target key name already exists.");
-        return Err(Lookup::of(entry.as_ref()).map_or(CmdError::WrongType, |_| busy));
-    }
+    let busy = CmdError::fixed("BUSYKEY Target key name already exists.");
+    check_missing(ctx, &key, busy)?;
     let filter = ValkeyBloom::decode(args.get(2));
     let filter = filter.map_err(|_| CmdError::fixed("ERR bloom object decoding failed"))?;
     if filter.tables.bytes() > bounds(ctx, BloomFormat::Valkey).bytes.0 {

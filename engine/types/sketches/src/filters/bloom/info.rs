@@ -8,7 +8,6 @@ use crate::filters::read_existing;
 use crate::filters::stored::{Filter, whole};
 use crate::filters::tables::{Bounds, TABLES_MAX};
 use crate::table::Limit;
-use crate::wrong_arity;
 use dovetail_context::collections::read;
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Outcome};
@@ -16,10 +15,9 @@ use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::module::boxed;
 use dovetail_resp::{Args, Reply};
 
-/// The bytes that the field Size counts for a filter and for each link, besides the tables. They are those of Redis.
+/// The bytes that BF.INFO adds to the field Size: once for the filter, and once for each link. Redis adds the same.
 const OVERHEAD: (u64, u64) = (32, 64);
 
-/// The facts about a filter of either format.
 struct Facts {
     items: u64,
     /// `None` for a filter that does not grow.
@@ -31,7 +29,6 @@ struct Facts {
     growth: Option<Growth>,
 }
 
-/// The value of a field of BF.INFO.
 enum Field {
     Integer(u64),
     Double(f64),
@@ -42,17 +39,14 @@ impl Facts {
     fn of(entry: Entry<'_>) -> Result<Self, CmdError> {
         if let Some(filter) = boxed::<ValkeyBloom>(entry) {
             let sizes = filter.tables.iter().map(|table| table.len() as u64);
+            let bits = |bytes| (bytes - HEADER_BYTES as u64) * 8;
             let links = filter.links.iter().zip(sizes);
+            let counts = filter.links.iter().map(|link| link.items);
             return Ok(Self {
-                items: filter
-                    .links
-                    .iter()
-                    .fold(0, |sum, link| link.items.saturating_add(sum)),
+                items: counts.fold(0, u64::saturating_add),
                 expansion: Some(filter.growth.expansion).filter(|factor| *factor > 0),
                 hash_width: 64,
-                links: links
-                    .map(|(link, bytes)| (*link, bytes, (bytes - HEADER_BYTES as u64) * 8))
-                    .collect(),
+                links: links.map(|(it, bytes)| (*it, bytes, bits(bytes))).collect(),
                 growth: Some(filter.growth),
             });
         }
@@ -71,43 +65,27 @@ impl Facts {
 
     /// The fields of BF.INFO, each with the keyword that selects it and its name in the reply.
     fn fields(&self, bounds: Bounds) -> Vec<(&'static str, &'static str, Field)> {
+        use Field::{Double, Integer, Null};
         let (mut capacity, mut size) = (0_u64, OVERHEAD.0);
         for (link, bytes, _) in &self.links {
             capacity = capacity.saturating_add(link.capacity);
             size += OVERHEAD.1 + bytes;
         }
-        let expansion = self
-            .expansion
-            .map_or(Field::Null, |factor| Field::Integer(factor.into()));
+        let expansion = self.expansion.map_or(Null, |it| Integer(it.into()));
+        let tables = self.links.len() as u64;
         let mut fields = vec![
-            ("capacity", "Capacity", Field::Integer(capacity)),
-            ("size", "Size", Field::Integer(size)),
-            (
-                "filters",
-                "Number of filters",
-                Field::Integer(self.links.len() as u64),
-            ),
-            (
-                "items",
-                "Number of items inserted",
-                Field::Integer(self.items),
-            ),
+            ("capacity", "Capacity", Integer(capacity)),
+            ("size", "Size", Integer(size)),
+            ("filters", "Number of filters", Integer(tables)),
+            ("items", "Number of items inserted", Integer(self.items)),
             ("expansion", "Expansion rate", expansion),
         ];
         if let Some(growth) = self.growth {
-            fields.push(("error", "Error rate", Field::Double(growth.error)));
+            fields.push(("error", "Error rate", Double(growth.error)));
             if self.expansion.is_some() {
                 let (most, _) = growth.capacity_max(self.links[0].0.capacity, bounds);
-                fields.push((
-                    "tightening",
-                    "Tightening ratio",
-                    Field::Double(growth.tightening),
-                ));
-                fields.push((
-                    "maxscaledcapacity",
-                    "Max scaled capacity",
-                    Field::Integer(most),
-                ));
+                fields.push(("tightening", "Tightening ratio", Double(growth.tightening)));
+                fields.push(("maxscaledcapacity", "Max scaled capacity", Integer(most)));
             }
         }
         fields
@@ -126,21 +104,17 @@ impl Field {
 
 /// Replies: the number of items; 0 for a missing key.
 pub(super) fn card(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    read(
-        ctx,
-        args,
-        |reply| reply.integer(0),
-        |entry, reply| {
-            reply.unsigned(Facts::of(entry)?.items);
-            Ok(())
-        },
-    )
+    let found = |entry: Entry<'_>, reply: &mut Reply<'_>| {
+        reply.unsigned(Facts::of(entry)?.items);
+        Ok(())
+    };
+    read(ctx, args, |reply| reply.integer(0), found)
 }
 
 /// Replies: all fields with their names, or one field. Redis and Valkey wrap them differently.
 pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let as_valkey = acts_as_valkey(ctx);
     let bounds = Bounds {
@@ -178,21 +152,12 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: a line with the number of items, and a line for each link.
 pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
-        let Facts {
-            items,
-            hash_width,
-            links,
-            ..
-        } = Facts::of(entry)?;
-        reply.array(1 + links.len());
-        reply.bulk(format!("size:{items}").as_bytes());
-        for (link, bytes, bits) in links {
-            let Link {
-                capacity,
-                items,
-                hashes,
-                ..
-            } = link;
+        let facts = Facts::of(entry)?;
+        reply.array(1 + facts.links.len());
+        reply.bulk(format!("size:{}", facts.items).as_bytes());
+        for (link, bytes, bits) in facts.links {
+            let (capacity, items) = (link.capacity, link.items);
+            let (hashes, hash_width) = (link.hashes, facts.hash_width);
             let ratio = six_digits(link.error);
             let line = format!(
                 "bytes:{bytes} bits:{bits} hashes:{hashes} hashwidth:{hash_width} \

@@ -1,4 +1,4 @@
-//! One link in the chain of a Bloom filter: the numbers that describe a table, and testing and setting its bits.
+//! A *link* describes one of the tables of a Bloom filter, and tests and sets the bits of an item in that table.
 
 use crate::filters::fields::require;
 use dovetail_memory::prefetch;
@@ -22,10 +22,9 @@ struct Modulus {
 
 impl Modulus {
     fn new(divisor: u64) -> Self {
-        let reciprocal = u64::MAX / divisor;
         Self {
             divisor,
-            reciprocal,
+            reciprocal: u64::MAX / divisor,
         }
     }
 
@@ -55,32 +54,28 @@ pub(super) struct Link {
 }
 
 impl Link {
-    /// Describes an empty table of `bytes` bytes, of which the first `bits` bits are used.
+    /// Describes a table of `bytes` bytes that holds `items`, and uses its first `bits` bits.
     pub(super) fn new(
         capacity: u64,
+        items: u64,
         error: f64,
         hashes: u32,
         bits: u64,
         bytes: u64,
     ) -> Result<Self, Damaged> {
-        require(
-            (1..=HASHES_MAX).contains(&hashes),
-            "the number of hashes is out of range",
-        )?;
-        require(
-            bits > 0 && bits.div_ceil(8) <= bytes,
-            "a table has the wrong size",
-        )?;
+        let is_in_range = (1..=HASHES_MAX).contains(&hashes);
+        require(is_in_range, "the number of hashes is out of range")?;
+        let fits = bits > 0 && bits.div_ceil(8) <= bytes;
+        require(fits, "a table has the wrong size")?;
         Ok(Self {
             capacity,
-            items: 0,
+            items,
             error,
             hashes,
             modulus: Modulus::new(bits),
         })
     }
 
-    /// Whether the table holds as many items as it was made for.
     pub(super) fn is_full(&self) -> bool {
         self.items >= self.capacity
     }

@@ -16,7 +16,6 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("MBbloom--");
 const VERSION: u16 = 4;
 
-/// The type of Bloom filters in the format of Redis.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=VERSION,
@@ -70,33 +69,12 @@ pub(super) struct RedisLink {
     exponent: u8,
 }
 
-/// The numbers of a link as a snapshot or a header has them, before they are checked.
-struct Unchecked {
-    capacity: u64,
-    items: u64,
-    error: f64,
-    hashes: u32,
-    bits: u64,
-    bits_per_item: f64,
-    exponent: u8,
-}
-
-impl Unchecked {
-    /// Checks that the numbers describe a table of `bytes` bytes.
-    #[inline]
-    fn check(self, bytes: u64) -> Result<RedisLink, Damaged> {
-        let used = match self.exponent {
-            0 => self.bits,
-            exponent => 1_u64.checked_shl(exponent.into()).unwrap_or(0),
-        };
-        let mut link = Link::new(self.capacity, self.error, self.hashes, used, bytes)?;
-        link.items = self.items;
-        Ok(RedisLink {
-            link,
-            bits: self.bits,
-            bits_per_item: self.bits_per_item,
-            exponent: self.exponent,
-        })
+/// The number of bits in use of a table with these [`RedisLink::bits`] and this [`RedisLink::exponent`].
+#[inline]
+fn used_bits(bits: u64, exponent: u8) -> u64 {
+    match exponent {
+        0 => bits,
+        _ => 1_u64.checked_shl(exponent.into()).unwrap_or(0),
     }
 }
 
@@ -121,32 +99,31 @@ impl RedisLink {
             capacity = capacity.saturating_add((spare_bits / bits_per_item) as u64);
         }
         let bits = bits.checked_next_multiple_of(64).ok_or(Refused::TooLarge)?;
-        let numbers = Unchecked {
-            capacity,
-            items: 0,
-            error,
-            hashes: (LN_2 * bits_per_item).ceil() as u32,
+        let (hashes, exponent) = ((LN_2 * bits_per_item).ceil() as u32, exponent as u8);
+        let used = used_bits(bits, exponent);
+        let link = Link::new(capacity, 0, error, hashes, used, bits / 8);
+        Ok(Self {
+            link: link.map_err(|_| Refused::TooManyTables)?,
             bits,
             bits_per_item,
-            exponent: exponent as u8,
-        };
-        numbers.check(bits / 8).map_err(|_| Refused::TooManyTables)
+            exponent,
+        })
     }
 
     /// Reads a link from a header. Also returns the size of its table.
     #[inline]
     fn read(fields: &mut Fields<'_>) -> Result<(Self, u64), Damaged> {
-        let bytes = fields.u64()?;
-        let numbers = Unchecked {
-            bits: fields.u64()?,
-            items: fields.u64()?,
-            error: fields.f64()?,
-            bits_per_item: fields.f64()?,
-            hashes: fields.u32()?,
-            capacity: fields.u64()?,
-            exponent: fields.u8()?,
+        let (bytes, bits, items) = (fields.u64()?, fields.u64()?, fields.u64()?);
+        let (error, bits_per_item) = (fields.f64()?, fields.f64()?);
+        let (hashes, capacity, exponent) = (fields.u32()?, fields.u64()?, fields.u8()?);
+        let used = used_bits(bits, exponent);
+        let link = Self {
+            link: Link::new(capacity, items, error, hashes, used, bytes)?,
+            bits,
+            bits_per_item,
+            exponent,
         };
-        Ok((numbers.check(bytes)?, bytes))
+        Ok((link, bytes))
     }
 
     /// Appends the link to a header. `bytes` is the size of its table.
@@ -173,21 +150,18 @@ impl RedisLink {
             0 => ((capacity as f64 * bits_per_item) as u64, 0),
             _ => (items.unsigned()?, items.number()?),
         };
-        let table = items.text()?;
-        let numbers = Unchecked {
-            capacity,
-            items: items.unsigned()?,
-            error,
-            hashes,
+        let (table, count) = (items.text()?, items.unsigned()?);
+        let used = used_bits(bits, exponent);
+        let link = Self {
+            link: Link::new(capacity, count, error, hashes, used, table.len() as u64)?,
             bits,
             bits_per_item,
             exponent,
         };
-        Ok((numbers.check(table.len() as u64)?, table))
+        Ok((link, table))
     }
 }
 
-/// A Bloom filter in the format of Redis.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct RedisBloom {
     /// The number of items in all links.
@@ -202,7 +176,6 @@ pub(super) struct RedisBloom {
 }
 
 impl RedisBloom {
-    /// Creates an empty filter.
     pub(super) fn new(shape: Shape, bounds: Bounds) -> Result<Self, Refused> {
         // The rates of all links add up. Each has half the rate of the one before, so the first has half of the total.
         let (error, scaling) = match shape.is_scaling {
@@ -246,14 +219,12 @@ impl RedisBloom {
 
     /// The number of bits of the hash function.
     pub(super) fn hash_width(&self) -> u32 {
-        if self.options & WIDE_HASH != 0 {
-            64
-        } else {
-            32
+        match self.options & WIDE_HASH {
+            0 => 32,
+            _ => 64,
         }
     }
 
-    /// Whether `item` may have been added.
     pub(super) fn contains(&self, item: &[u8]) -> bool {
         self.is_in_first(self.links.len(), hashes_of(item, self.options))
     }
@@ -274,20 +245,14 @@ impl RedisBloom {
             return Ok(false);
         }
         if is_full {
-            let Link {
-                capacity, error, ..
-            } = self.links[newest].link;
+            let full = self.links[newest].link;
             let expansion = self.expansion().ok_or(Refused::Full)?;
-            self.add_link(
-                capacity.saturating_mul(expansion.into()),
-                error / 2.0,
-                bounds,
-            )?;
+            let capacity = full.capacity.saturating_mul(expansion.into());
+            self.add_link(capacity, full.error / 2.0, bounds)?;
             newest += 1;
         }
-        let is_new = self.links[newest]
-            .link
-            .insert(&mut self.tables[newest], hash);
+        let link = &mut self.links[newest].link;
+        let is_new = link.insert(&mut self.tables[newest], hash);
         self.items = self.items.wrapping_add(is_new.into());
         Ok(is_new)
     }
@@ -316,10 +281,8 @@ fn read_packed(bytes: &[u8]) -> (u64, u32, Link) {
 /// Like [`RedisBloom::contains`], for a packed filter.
 pub(super) fn packed_contains(bytes: &[u8], item: &[u8]) -> bool {
     let (_, options, link) = read_packed(bytes);
-    link.contains(
-        &bytes[RedisBloom::PACKED_HEADER_BYTES..],
-        hashes_of(item, options),
-    )
+    let table = &bytes[RedisBloom::PACKED_HEADER_BYTES..];
+    link.contains(table, hashes_of(item, options))
 }
 
 impl Open<'_, RedisBloom> {
@@ -443,10 +406,8 @@ impl ModuleValue for RedisBloom {
 
     /// Only the newest table is prefetched: it is the largest, and the only one that gets new items.
     fn prefetch(&self, item: &[u8]) {
-        if let (Some(newest), Some(table)) = (self.links.last(), self.tables.last()) {
-            newest
-                .link
-                .prefetch(table, || hashes_of(item, self.options));
+        if let (Some(it), Some(table)) = (self.links.last(), self.tables.last()) {
+            it.link.prefetch(table, || hashes_of(item, self.options));
         }
     }
 }

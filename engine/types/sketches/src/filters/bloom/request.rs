@@ -6,7 +6,6 @@ use super::valkey::{FIXED_SEED, Growth, Seed, ValkeyBloom};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
 use crate::filters::{BAD_CAPACITY, NOT_FOUND, UNKNOWN_ARGUMENT, stored};
 use crate::table::TooLarge;
-use crate::wrong_arity;
 use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_config::BloomFormat;
 use dovetail_context::options::is;
@@ -104,12 +103,12 @@ impl Request {
     /// So this accepts the same abbreviations.
     pub(super) fn of_insert(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Self, usize), CmdError> {
         if args.len() < 4 && !acts_as_valkey(ctx) {
-            return Err(wrong_arity(ctx));
+            return Err(ctx.arity_error());
         }
         let (mut request, mut options) = (Self::default(), Options::from(args, 2));
         let (mut is_in_range, mut has_items) = (true, false);
         while let Some(word) = options.next() {
-            let mut value = || options.next().ok_or_else(|| wrong_arity(ctx));
+            let mut value = || options.next().ok_or_else(|| ctx.arity_error());
             let letter = |index: usize| word.get(index).map_or(0, u8::to_ascii_lowercase);
             match (letter(0), letter(1), letter(2)) {
                 (b'i', ..) => {
@@ -146,7 +145,7 @@ impl Request {
         }
         // Only Valkey creates a filter without items.
         if !has_items && request.format(ctx) == BloomFormat::Redis {
-            return Err(wrong_arity(ctx));
+            return Err(ctx.arity_error());
         }
         if !is_in_range {
             return Err(CmdError::fixed("Bad argument received"));
@@ -155,8 +154,8 @@ impl Request {
         Ok((request, options.position()))
     }
 
-    /// The format of the new filter. `bf-format` does not apply to commands from the log or the primary: they name a
-    /// seed for each filter in Valkey's format.
+    /// The format of the new filter. `bf-format` does not apply to commands from the log or the primary. Those commands
+    /// have the option SEED whenever they create a filter in Valkey's format.
     fn format(&self, ctx: &Ctx<'_>) -> BloomFormat {
         let needs_valkey =
             self.seed.is_some() || self.tightening.is_some() || self.scale_to.is_some();
@@ -192,18 +191,17 @@ impl Request {
             return Ok(());
         };
         let (shape, bounds) = (self.shape(ctx), bounds(ctx, BloomFormat::Valkey));
-        Err(CmdError::fixed(
-            match self.growth(ctx).capacity_max(shape.capacity, bounds) {
-                _ if !shape.is_scaling => {
-                    "ERR cannot use NONSCALING and VALIDATESCALETO options together"
-                }
-                (possible, _) if possible >= wanted => return Ok(()),
-                (_, Refused::TooLarge) => {
-                    "ERR provided VALIDATESCALETO causes bloom object to exceed memory limit"
-                }
-                _ => "ERR provided VALIDATESCALETO causes false positive to degrade to 0",
-            },
-        ))
+        let text = match self.growth(ctx).capacity_max(shape.capacity, bounds) {
+            _ if !shape.is_scaling => {
+                "ERR cannot use NONSCALING and VALIDATESCALETO options together"
+            }
+            (possible, _) if possible >= wanted => return Ok(()),
+            (_, Refused::TooLarge) => {
+                "ERR provided VALIDATESCALETO causes bloom object to exceed memory limit"
+            }
+            _ => "ERR provided VALIDATESCALETO causes false positive to degrade to 0",
+        };
+        Err(CmdError::fixed(text))
     }
 
     /// Creates the filter at `key`, which does not exist, and propagates its creation.
@@ -229,7 +227,6 @@ impl Request {
     }
 }
 
-/// Reads the value of the option TIGHTENING.
 fn tightening(word: &[u8]) -> Result<f64, CmdError> {
     let ratio = parse_double(word).ok_or(CmdError::fixed("ERR bad tightening ratio"))?;
     fraction(ratio).ok_or(CmdError::fixed("ERR (0 < tightening ratio range < 1)"))
@@ -240,14 +237,10 @@ fn propagate_valkey(ctx: &mut Ctx<'_>, key: &Key<'_>, capacity: u64, growth: Gro
     if !ctx.propagation.is_recording() {
         return;
     }
-    let Growth {
-        expansion,
-        error,
-        tightening,
-    } = growth;
-    let scaling = match expansion {
+    let (error, tightening) = (growth.error, growth.tightening);
+    let scaling = match growth.expansion {
         0 => "NONSCALING".to_owned(),
-        _ => format!("EXPANSION {expansion}"),
+        expansion => format!("EXPANSION {expansion}"),
     };
     let options = format!("CAPACITY {capacity} ERROR {error} TIGHTENING {tightening} {scaling}");
     let mut words = vec![&b"BF.INSERT"[..], key.bytes, b"SEED", seed];

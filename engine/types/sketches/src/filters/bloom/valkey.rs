@@ -20,7 +20,6 @@ const NAME: TypeName = TypeName::new("bloomfltr");
 /// The version of the items in snapshots, of the header of a table, and of the argument of BF.LOAD.
 const VERSION: u8 = 1;
 
-/// The type of Bloom filters in the format of Valkey.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: VERSION as u16..=VERSION as u16,
@@ -37,7 +36,6 @@ pub(super) const FIXED_SEED: Seed = [
     0x1d, 0x89, 0x8a, 0x73, 0x3e, 0x98, 0x88, 0x87, 0x30, 0x7f, 0x97, 0xcd, 0x28, 0x07, 0x33, 0x83,
 ];
 
-/// The length of the header of a table.
 pub(super) const HEADER_BYTES: usize = 45;
 /// The largest prime of 64 bits. All hashes of an item but the first two are reduced by it.
 const PRIME: u64 = 0xffff_ffff_ffff_ffc5;
@@ -70,7 +68,6 @@ pub(super) struct Growth {
 }
 
 impl Growth {
-    /// The growth of a new filter.
     pub(super) fn of(shape: Shape, tightening: f64) -> Self {
         Self {
             expansion: if shape.is_scaling { shape.expansion } else { 0 },
@@ -81,10 +78,8 @@ impl Growth {
 
     /// The rate of false positives of the link with this index.
     fn error_of(self, index: usize) -> f64 {
-        self.error
-            * self
-                .tightening
-                .powi(i32::try_from(index).unwrap_or(i32::MAX))
+        let exponent = i32::try_from(index).unwrap_or(i32::MAX);
+        self.error * self.tightening.powi(exponent)
     }
 
     /// Computes the link with this index for `capacity` items. Also returns the size of its table without the header.
@@ -99,12 +94,10 @@ impl Growth {
             return Err(Refused::TooManyTables);
         }
         let bytes = (capacity as f64 * error.ln() / (-8.0 * (LN_2 * LN_2))).ceil() as u64;
-        let bits = bytes
-            .checked_mul(8)
-            .filter(|_| i64::try_from(capacity).is_ok());
-        let bits = bits.ok_or(Refused::TooLarge)?;
+        i64::try_from(capacity).map_err(|_| Refused::TooLarge)?;
+        let bits = bytes.checked_mul(8).ok_or(Refused::TooLarge)?;
         let hashes = ((bits as f64 / capacity as f64 * LN_2).round() as u32).max(1);
-        let link = Link::new(capacity, error, hashes, bits, bytes);
+        let link = Link::new(capacity, 0, error, hashes, bits, bytes);
         Ok((link.map_err(|_| Refused::TooManyTables)?, bytes))
     }
 
@@ -128,12 +121,11 @@ impl Growth {
     }
 }
 
-/// A Bloom filter in the format of Valkey.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct ValkeyBloom {
     pub(super) growth: Growth,
     seed: Seed,
-    /// Whether the seed was chosen at random. It is only saved again.
+    /// Whether the seed was chosen at random. The flag has no effect here, but the saved form has it.
     is_seed_random: bool,
     /// One link for each table. There is at least one, and all but the newest are full.
     pub(super) links: Vec<Link>,
@@ -162,10 +154,8 @@ impl ValkeyBloom {
     /// Begins a filter that is being loaded. [`Self::push_loaded`] then adds each of its `links`.
     fn without_links(growth: Growth, is_seed_random: u64, links: u64) -> Result<Self, Damaged> {
         let is_fraction = |number| 0.0 < number && number < 1.0;
-        require(
-            is_fraction(growth.error) && is_fraction(growth.tightening),
-            "a rate is out of range",
-        )?;
+        let are_fractions = is_fraction(growth.error) && is_fraction(growth.tightening);
+        require(are_fractions, "a rate is out of range")?;
         require(is_seed_random <= 1, "a flag is neither 0 nor 1")?;
         require(links > 0, "a filter has no table")?;
         Ok(Self {
@@ -183,21 +173,14 @@ impl ValkeyBloom {
         require(fields.u8()? == VERSION, "a table has an unknown version")?;
         let (bytes, hashes, seed) = (fields.u64()?, fields.u32()?, fields.array()?);
         require(bytes == fields.0.len() as u64, "a table has the wrong size")?;
-        let is_capacity = capacity > 0 && i64::try_from(capacity).is_ok();
-        require(
-            is_capacity && items <= capacity,
-            "a number of items is out of range",
-        )?;
-        if let Some(before) = self.links.last() {
-            require(
-                before.is_full(),
-                "a table that is not the newest is not full",
-            )?;
+        let is_in_range = capacity > 0 && i64::try_from(capacity).is_ok() && items <= capacity;
+        require(is_in_range, "a number of items is out of range")?;
+        if let Some(is_full) = self.links.last().map(Link::is_full) {
+            require(is_full, "a table that is not the newest is not full")?;
             require(seed == self.seed, "the tables have different seeds")?;
         }
         let error = self.growth.error_of(self.links.len());
-        let mut link = Link::new(capacity, error, hashes, bytes * 8, bytes)?;
-        link.items = items;
+        let link = Link::new(capacity, items, error, hashes, bytes * 8, bytes)?;
         self.seed = seed;
         self.links.push(link);
         self.tables.push(table);
@@ -214,10 +197,9 @@ impl ValkeyBloom {
         let mut filter = Self::without_links(growth, items.unsigned()?, links)?;
         for number in 1..=links {
             let (table, capacity) = (items.text()?, items.unsigned()?);
-            let count = if number == links {
-                items.unsigned()?
-            } else {
-                capacity
+            let count = match number == links {
+                true => items.unsigned()?,
+                false => capacity,
             };
             filter.push_loaded(table, capacity, count)?;
         }
@@ -264,7 +246,6 @@ impl ValkeyBloom {
         data
     }
 
-    /// Whether `item` may have been added.
     pub(super) fn contains(&self, item: &[u8]) -> bool {
         self.is_in_first(self.links.len(), hashes_of(item, &self.seed))
     }
@@ -286,14 +267,11 @@ impl ValkeyBloom {
             return Ok(false);
         }
         if is_full {
-            if self.growth.expansion == 0 {
+            let (capacity, expansion) = (self.links[newest].capacity, self.growth.expansion);
+            if expansion == 0 {
                 return Err(Refused::Full);
             }
-            let capacity = self.links[newest].capacity;
-            self.add_link(
-                capacity.saturating_mul(self.growth.expansion.into()),
-                bounds,
-            )?;
+            self.add_link(capacity.saturating_mul(expansion.into()), bounds)?;
             newest += 1;
         }
         Ok(self.links[newest].insert(&mut self.tables[newest][HEADER_BYTES..], hash))

@@ -6,7 +6,7 @@ use std::ops::Range;
 /// The content of a slot without a fingerprint.
 pub(super) const FREE: u8 = 0;
 
-/// An item as a filter knows it.
+/// The fingerprint and the hash of an item. A filter stores only the fingerprint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Item {
     /// The byte that stands for the item in a slot. It is never [`FREE`].

@@ -7,11 +7,12 @@ use crate::filters::chunks::{self, HEADER, Loading};
 use crate::filters::stored::{self, Filter, Open, store, whole};
 use crate::filters::tables::{Bounds, Refused, TABLES_MAX, TOO_MANY_TABLES};
 use crate::filters::{BAD_CAPACITY, EXISTS, NOT_FOUND, UNKNOWN_ARGUMENT, read_any, read_existing};
+use crate::reply_fields;
 use crate::table::{Limit, TooLarge};
-use crate::wrong_arity;
 use dovetail_base::number::parse_i64;
+use dovetail_context::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
 use dovetail_context::options::is;
-use dovetail_context::rows::{CREATE, DELETE, FAST_READ, FAST_WRITE, GROW, INSERT, READ, UPDATE};
+use dovetail_context::rows::{DELETE, FAST_WRITE, UPDATE};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::module::{boxed, packed};
@@ -19,7 +20,7 @@ use dovetail_resp::Args;
 use std::ops::RangeInclusive;
 
 const INVALID_POSITION: CmdError = CmdError::fixed("Invalid position");
-/// The bytes that CF.INFO counts for a filter and for each table, besides the slots. They are those of Redis.
+/// The bytes that CF.INFO adds to the field Size: once for the filter, and once for each table. Redis adds the same.
 const OVERHEAD: (u64, u64) = (40, 16);
 
 const ONE_ITEM: &str = "O(N) where N is the number of tables of the filter";
@@ -27,89 +28,113 @@ const EACH_ITEM: &str = "O(N) for each item, where N is the number of tables of 
 const EACH_BYTE: &str = "O(N) where N is the number of bytes";
 const INSERT_SYNTAX: &str = "key [CAPACITY capacity] [NOCREATE] ITEMS item [item ...]";
 
-/// The rows of the commands.
+const CF: Family = Family(Group::Cuckoo, "1.0.0");
+
 pub(crate) const SPECS: &[Spec] = &[
-    Spec::new("cf.reserve", -3, reserve)
-        .of(Group::Cuckoo, "1.0.0", "O(1)")
-        .flags(GROW)
-        .keys(&[Keys::first(CREATE)])
+    CF.row("cf.reserve", -3, reserve, CREATES, "O(1)").doc(
+        "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]",
+        "Creates an empty cuckoo filter.",
+    ),
+    CF.row(
+        "cf.add",
+        3,
+        |ctx, args| add(ctx, args, Copies::Any),
+        INSERTS,
+        ONE_ITEM,
+    )
+    .doc(
+        "key item",
+        "Adds a copy of an item to a cuckoo filter, and creates the filter if necessary.",
+    ),
+    CF.row(
+        "cf.addnx",
+        3,
+        |ctx, args| add(ctx, args, Copies::One),
+        INSERTS,
+        ONE_ITEM,
+    )
+    .doc(
+        "key item",
+        "Adds an item to a cuckoo filter, unless the filter may have it already.",
+    ),
+    CF.row(
+        "cf.insert",
+        -4,
+        |ctx, args| insert(ctx, args, Copies::Any),
+        INSERTS,
+        EACH_ITEM,
+    )
+    .doc(
+        INSERT_SYNTAX,
+        "Adds a copy of each item to a cuckoo filter, and creates the filter if necessary.",
+    ),
+    CF.row(
+        "cf.insertnx",
+        -4,
+        |ctx, args| insert(ctx, args, Copies::One),
+        INSERTS,
+        EACH_ITEM,
+    )
+    .doc(
+        INSERT_SYNTAX,
+        "Adds each item to a cuckoo filter, unless the filter may have it already.",
+    ),
+    CF.row("cf.exists", 3, exists, READS_FAST, ONE_ITEM).doc(
+        "key item",
+        "Tells whether an item may be in a cuckoo filter.",
+    ),
+    CF.row("cf.mexists", -3, mexists, READS_FAST, EACH_ITEM)
         .doc(
-            "key capacity [BUCKETSIZE bucketsize] [MAXITERATIONS maxiterations] [EXPANSION expansion]",
-            "Creates an empty cuckoo filter.",
+            "key item [item ...]",
+            "Tells for each item whether it may be in a cuckoo filter.",
         ),
-    Spec::new("cf.add", 3, |ctx, args| add(ctx, args, Copies::Any))
-        .of(Group::Cuckoo, "1.0.0", ONE_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc("key item", "Adds a copy of an item to a cuckoo filter, and creates the filter if necessary."),
-    Spec::new("cf.addnx", 3, |ctx, args| add(ctx, args, Copies::One))
-        .of(Group::Cuckoo, "1.0.0", ONE_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc("key item", "Adds an item to a cuckoo filter, unless the filter may have it already."),
-    Spec::new("cf.insert", -4, |ctx, args| insert(ctx, args, Copies::Any))
-        .of(Group::Cuckoo, "1.0.0", EACH_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc(INSERT_SYNTAX, "Adds a copy of each item to a cuckoo filter, and creates the filter if necessary."),
-    Spec::new("cf.insertnx", -4, |ctx, args| insert(ctx, args, Copies::One))
-        .of(Group::Cuckoo, "1.0.0", EACH_ITEM)
-        .flags(GROW)
-        .keys(&[Keys::first(INSERT)])
-        .doc(INSERT_SYNTAX, "Adds each item to a cuckoo filter, unless the filter may have it already."),
-    Spec::new("cf.exists", 3, exists)
-        .of(Group::Cuckoo, "1.0.0", ONE_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc("key item", "Tells whether an item may be in a cuckoo filter."),
-    Spec::new("cf.mexists", -3, mexists)
-        .of(Group::Cuckoo, "1.0.0", EACH_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc("key item [item ...]", "Tells for each item whether it may be in a cuckoo filter."),
-    Spec::new("cf.count", 3, count)
-        .of(Group::Cuckoo, "1.0.0", ONE_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc("key item", "Estimates how many copies of an item a cuckoo filter has."),
+    CF.row("cf.count", 3, count, READS_FAST, ONE_ITEM).doc(
+        "key item",
+        "Estimates how many copies of an item a cuckoo filter has.",
+    ),
     Spec::new("cf.del", 3, del)
-        .of(Group::Cuckoo, "1.0.0", "O(N) for N tables; after many deletions it compacts the filter")
+        .of(
+            Group::Cuckoo,
+            "1.0.0",
+            "O(N) for N tables; after many deletions it compacts the filter",
+        )
         .flags(FAST_WRITE)
         .keys(&[Keys::first(DELETE)])
-        .doc("key item", "Deletes one copy of an item from a cuckoo filter."),
+        .doc(
+            "key item",
+            "Deletes one copy of an item from a cuckoo filter.",
+        ),
     Spec::new("cf.compact", 2, compact)
         .of(Group::Cuckoo, "1.0.0", "O(N*M) for N slots in M tables")
         .flags(Flags::WRITE)
         .keys(&[Keys::first(UPDATE)])
-        .doc("key", "Moves the items of a cuckoo filter into its older tables, and frees empty tables."),
-    Spec::new("cf.info", 2, info)
-        .of(Group::Cuckoo, "1.0.0", ONE_ITEM)
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
-        .doc("key", "Returns the size, the counters and the parameters of a cuckoo filter."),
-    Spec::new("cf.debug", 2, debug)
-        .of(Group::Cuckoo, "1.0.0", "O(1)")
-        .flags(FAST_READ)
-        .keys(&[Keys::first(READ)])
+        .doc(
+            "key",
+            "Moves the items of a cuckoo filter into its older tables, and frees empty tables.",
+        ),
+    CF.row("cf.info", 2, info, READS_FAST, ONE_ITEM).doc(
+        "key",
+        "Returns the size, the counters and the parameters of a cuckoo filter.",
+    ),
+    CF.row("cf.debug", 2, debug, READS_FAST, "O(1)")
         .doc("key", "Describes a cuckoo filter in one line."),
-    Spec::new("cf.scandump", 3, scandump)
-        .of(Group::Cuckoo, "1.0.0", EACH_BYTE)
-        .flags(Flags::READONLY)
-        .keys(&[Keys::first(READ)])
-        .doc("key iterator", "Returns the next chunk of a cuckoo filter, for CF.LOADCHUNK."),
-    Spec::new("cf.loadchunk", 4, loadchunk)
-        .of(Group::Cuckoo, "1.0.0", EACH_BYTE)
-        .flags(GROW)
-        .keys(&[Keys::first(UPDATE)])
-        .doc("key iterator data", "Restores one chunk of a cuckoo filter from CF.SCANDUMP."),
+    CF.row("cf.scandump", 3, scandump, READS, EACH_BYTE).doc(
+        "key iterator",
+        "Returns the next chunk of a cuckoo filter, for CF.LOADCHUNK.",
+    ),
+    CF.row("cf.loadchunk", 4, loadchunk, UPDATES, EACH_BYTE)
+        .doc(
+            "key iterator data",
+            "Restores one chunk of a cuckoo filter from CF.SCANDUMP.",
+        ),
 ];
 
 /// How many copies of an item a command allows in the filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copies {
-    /// It always adds another copy.
+    /// CF.ADD and CF.INSERT always add another copy.
     Any,
-    /// It adds the item only if the filter does not have it.
+    /// CF.ADDNX and CF.INSERTNX add the item only if the filter does not have it.
     One,
 }
 
@@ -132,10 +157,9 @@ fn shape_of(ctx: &Ctx<'_>, capacity: i64, option: ReadOption<'_>) -> Result<Shap
         buckets: buckets.unsigned_abs().next_power_of_two(),
         bucket_size,
         moves_max,
-        expansion: if expansion == 0 {
-            0
-        } else {
-            expansion.next_power_of_two()
+        expansion: match expansion {
+            0 => 0,
+            _ => expansion.next_power_of_two(),
         },
     })
 }
@@ -152,7 +176,7 @@ fn create(ctx: &mut Ctx<'_>, key: &Key<'_>, shape: Shape) -> Outcome {
     Ok(())
 }
 
-/// The number of tables that no command of a client can exceed.
+/// The most tables that a client can give a filter, even with many items in one command.
 fn tables_limit(ctx: &Ctx<'_>) -> usize {
     TABLES_MAX.max(ctx.config.sketches.cf_max_expansions.into())
 }
@@ -168,7 +192,7 @@ fn check_missing(ctx: &mut Ctx<'_>, key: &Key<'_>) -> Outcome {
 /// Like Redis, it ignores unknown options, and uses the first of two equal ones.
 fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
     let capacity = parse_i64(args.get(2)).ok_or(BAD_CAPACITY)?;
     let shape = shape_of(ctx, capacity, &|name, range| {
@@ -207,25 +231,18 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
             Some(b'i') => break,
             Some(b'n') => may_create = false,
             Some(b'c') => {
-                let capacity = options.next().ok_or_else(|| wrong_arity(ctx))?;
-                shape = Some(default_shape(
-                    ctx,
-                    parse_i64(capacity).ok_or(BAD_CAPACITY)?,
-                )?);
+                let capacity = options.next().ok_or_else(|| ctx.arity_error())?;
+                let capacity = parse_i64(capacity).ok_or(BAD_CAPACITY)?;
+                shape = Some(default_shape(ctx, capacity)?);
             }
             _ => return Err(UNKNOWN_ARGUMENT),
         }
     }
     if options.left() == 0 {
-        return Err(wrong_arity(ctx));
+        return Err(ctx.arity_error());
     }
-    add_or_create(
-        ctx,
-        &Items::from(args, options.position()),
-        copies,
-        shape,
-        may_create,
-    )
+    let items = Items::from(args, options.position());
+    add_or_create(ctx, &items, copies, shape, may_create)
 }
 
 /// Adds `items` to their filter. If it does not exist, creates it first, with `shape` or else the default shape.
@@ -272,11 +289,11 @@ fn add_to_existing(
     let added = items.add(&mut ctx.reply, &mut |item, reply| {
         let item = Item::of(item);
         let is_known = copies == Copies::One && filter.contains(item);
-        let code = match if is_known {
-            Ok(())
-        } else {
-            filter.add(item, bounds)
-        } {
+        let result = match is_known {
+            true => Ok(()),
+            false => filter.add(item, bounds),
+        };
+        let code = match result {
             Ok(()) => i64::from(!is_known),
             Err(Refused::Full) if items.is_array => -1,
             Err(Refused::Full) => return Err(CmdError::fixed("Filter is full")),
@@ -293,10 +310,9 @@ fn add_to_existing(
     if added.has_changed {
         let replacement = filter.close();
         store(ctx, key, replacement, "cuckoo.add");
-        let name: &[u8] = if copies == Copies::One {
-            b"CF.INSERTNX"
-        } else {
-            b"CF.INSERT"
+        let name: &[u8] = match copies {
+            Copies::One => b"CF.INSERTNX",
+            Copies::Any => b"CF.INSERT",
         };
         items.propagate(ctx, &[name, key.bytes, b"ITEMS"], added, is_new);
     }
@@ -363,19 +379,16 @@ fn edit(
 
 /// Replies: whether the filter had the item.
 fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let is_found = edit(ctx, args, "cuckoo.del", &|filter| {
-        filter.remove(Item::of(args.get(2)))
-    });
-    ctx.reply
-        .boolean(is_found.ok_or(CmdError::fixed("Not found"))?);
+    let item = Item::of(args.get(2));
+    let is_found = edit(ctx, args, "cuckoo.del", &|filter| filter.remove(item));
+    let is_found = is_found.ok_or(CmdError::fixed("Not found"))?;
+    ctx.reply.boolean(is_found);
     Ok(())
 }
 
 fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    edit(ctx, args, "cuckoo.compact", &|filter| {
-        filter.whole().compact(true)
-    })
-    .ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
+    let done = edit(ctx, args, "cuckoo.compact", &|it| it.whole().compact(true));
+    done.ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
     ctx.reply.ok();
     Ok(())
 }
@@ -384,11 +397,9 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_existing(ctx, args, &mut |entry, reply| {
         let filter = whole::<Cuckoo>(entry)?;
         let (shape, tables) = (filter.shape, filter.tables().len() as u64);
+        let size = OVERHEAD.0 + OVERHEAD.1 * tables + filter.tables().bytes();
         let fields = [
-            (
-                "Size",
-                OVERHEAD.0 + OVERHEAD.1 * tables + filter.tables().bytes(),
-            ),
+            ("Size", size),
             ("Number of buckets", shape.buckets),
             ("Number of filters", tables),
             ("Number of items inserted", filter.items),
@@ -398,10 +409,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("Max iterations", shape.moves_max.into()),
         ];
         reply.map(fields.len());
-        for (name, number) in fields {
-            reply.simple(name);
-            reply.integer(number.cast_signed());
-        }
+        reply_fields(reply, &fields);
         Ok(())
     })
 }

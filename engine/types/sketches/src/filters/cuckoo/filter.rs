@@ -15,7 +15,6 @@ use dovetail_seam::value_type::{
 const NAME: TypeName = TypeName::new("MBbloomCF");
 const VERSION: u16 = 4;
 
-/// The type of cuckoo filters.
 pub(crate) static TYPE: ModuleType = ModuleType {
     name: NAME,
     versions: 0..=VERSION,
@@ -52,38 +51,30 @@ impl Shape {
     /// The number of bytes of the table with this index; `None` if no such table can exist.
     fn table_bytes(self, index: usize) -> Option<u64> {
         let factor = u64::from(self.expansion).checked_pow(u32::try_from(index).ok()?)?;
-        let bytes = self
-            .buckets
-            .checked_mul(factor)?
-            .checked_mul(self.bucket_size.into())?;
+        let buckets = self.buckets.checked_mul(factor)?;
+        let bytes = buckets.checked_mul(self.bucket_size.into())?;
         (bytes > 0).then_some(bytes)
     }
 
     /// Checks a shape from outside, for a filter with this number of `tables`. Returns the sizes of the tables.
     fn check(self, tables: u64) -> Result<Vec<u64>, Damaged> {
-        require(
-            self.buckets.is_power_of_two(),
-            "the number of buckets is no power of two",
-        )?;
-        require(
-            self.expansion.count_ones() <= 1,
-            "the expansion is no power of two",
-        )?;
-        require(
-            (1..=255).contains(&self.bucket_size),
-            "the size of buckets is out of range",
-        )?;
-        let tables = usize::try_from(tables).unwrap_or(0);
-        require(
-            (1..=FORMAT_TABLES_MAX).contains(&tables),
-            "the number of tables is out of range",
-        )?;
+        if !self.buckets.is_power_of_two() {
+            return Err(Damaged("the number of buckets is no power of two"));
+        }
+        if self.expansion.count_ones() > 1 {
+            return Err(Damaged("the expansion is no power of two"));
+        }
+        if !(1..=255).contains(&self.bucket_size) {
+            return Err(Damaged("the size of buckets is out of range"));
+        }
+        let Ok(tables @ 1..=FORMAT_TABLES_MAX) = usize::try_from(tables) else {
+            return Err(Damaged("the number of tables is out of range"));
+        };
         let sizes: Option<_> = (0..tables).map(|index| self.table_bytes(index)).collect();
         sizes.ok_or(Damaged("a table has the wrong size"))
     }
 }
 
-/// A cuckoo filter.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Cuckoo {
     pub(super) shape: Shape,
@@ -96,7 +87,6 @@ pub(super) struct Cuckoo {
 }
 
 impl Cuckoo {
-    /// Creates an empty filter.
     pub(super) fn new(shape: Shape, limit: Limit) -> Result<Self, TooLarge> {
         Self::without_tables(shape, 0, 0)
             .with_tables(&[shape.table_bytes(0).ok_or(TooLarge)?], limit)
@@ -131,29 +121,24 @@ impl Cuckoo {
     fn load(version: u16, items: &mut ItemReader) -> Result<Self, Damaged> {
         let (tables, buckets, count) = (items.unsigned()?, items.unsigned()?, items.unsigned()?);
         require(tables <= items.left() as u64, "a table is missing")?;
-        let (deletes, bucket_size, moves_max, expansion) = match version {
-            VERSION => (
-                items.unsigned()?,
-                items.number()?,
-                items.number()?,
-                items.number()?,
-            ),
-            _ => (0, 2, 20, 1),
-        };
-        let shape = Shape {
+        // Versions before 4 store neither these parameters nor the number of deletions.
+        let mut shape = Shape {
             buckets,
-            bucket_size,
-            moves_max,
-            expansion,
+            bucket_size: 2,
+            moves_max: 20,
+            expansion: 1,
         };
+        let mut deletes = 0;
+        if version == VERSION {
+            (deletes, shape.bucket_size) = (items.unsigned()?, items.number()?);
+            (shape.moves_max, shape.expansion) = (items.number()?, items.number()?);
+        }
         let mut filter = Self::without_tables(shape, count, deletes);
         for (index, bytes) in shape.check(tables)?.into_iter().enumerate() {
             let has_buckets = version < VERSION || items.unsigned()? == shape.layout(index).count;
             let table = items.text()?;
-            require(
-                has_buckets && table.len() as u64 == bytes,
-                "a table has the wrong size",
-            )?;
+            let is_right = has_buckets && table.len() as u64 == bytes;
+            require(is_right, "a table has the wrong size")?;
             filter.tables.push(table);
         }
         Ok(filter)
@@ -165,14 +150,12 @@ impl Cuckoo {
         tables.map(move |(index, table)| self.shape.layout(index).count(table, item))
     }
 
-    /// Adds a copy of `item`.
     pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
         let (shape, newest) = (self.shape, self.tables.len() - 1);
         let mut tables = self.tables.iter_mut().enumerate().rev();
+        let layout = shape.layout(newest);
         let has_place = tables.any(|(index, table)| shape.layout(index).insert(table, item))
-            || shape
-                .layout(newest)
-                .displace(&mut self.tables[newest], item, shape.moves_max);
+            || layout.displace(&mut self.tables[newest], item, shape.moves_max);
         if !has_place {
             if shape.expansion == 0 {
                 return Err(Refused::Full);
@@ -181,9 +164,8 @@ impl Cuckoo {
                 tables: bounds.tables.min(FORMAT_TABLES_MAX),
                 ..bounds
             };
-            let table = self
-                .tables
-                .grow(shape.table_bytes(newest + 1).ok_or(TooLarge)?, bounds)?;
+            let bytes = shape.table_bytes(newest + 1).ok_or(TooLarge)?;
+            let table = self.tables.grow(bytes, bounds)?;
             shape.layout(newest + 1).insert(table, item);
         }
         self.items = self.items.wrapping_add(1);
@@ -247,7 +229,6 @@ impl Cuckoo {
     }
 }
 
-/// Reads the header of a packed filter.
 #[inline]
 fn read_packed(header: &[u8]) -> Cuckoo {
     Cuckoo::read(header).expect("a packed header is valid").0
@@ -260,7 +241,6 @@ pub(super) fn packed_count(bytes: &[u8], item: Item) -> usize {
 }
 
 impl Open<'_, Cuckoo> {
-    /// The number of tables.
     pub(super) fn table_count(&mut self) -> usize {
         match self {
             Self::Packed(_) => 1,
@@ -268,7 +248,6 @@ impl Open<'_, Cuckoo> {
         }
     }
 
-    /// Whether the filter may have `item`.
     pub(super) fn contains(&mut self, item: Item) -> bool {
         match self {
             Self::Packed(bytes) => packed_count(bytes, item) > 0,
@@ -280,15 +259,10 @@ impl Open<'_, Cuckoo> {
     pub(super) fn add(&mut self, item: Item, bounds: Bounds) -> Result<(), Refused> {
         if let Self::Packed(bytes) = self {
             let (header, table) = bytes.split_at_mut(Cuckoo::PACKED_HEADER_BYTES);
-            let Cuckoo {
-                shape,
-                items,
-                deletes,
-                ..
-            } = read_packed(header);
-            let layout = shape.layout(0);
-            if layout.insert(table, item) || layout.displace(table, item, shape.moves_max) {
-                write_counters(header, items.wrapping_add(1), deletes);
+            let old = read_packed(header);
+            let layout = old.shape.layout(0);
+            if layout.insert(table, item) || layout.displace(table, item, old.shape.moves_max) {
+                write_counters(header, old.items.wrapping_add(1), old.deletes);
                 return Ok(());
             }
         }
@@ -301,15 +275,11 @@ impl Open<'_, Cuckoo> {
             return self.whole().remove(item);
         };
         let (header, table) = bytes.split_at_mut(Cuckoo::PACKED_HEADER_BYTES);
-        let Cuckoo {
-            shape,
-            items,
-            deletes,
-            ..
-        } = read_packed(header);
-        let is_found = shape.layout(0).remove(table, item);
+        let old = read_packed(header);
+        let is_found = old.shape.layout(0).remove(table, item);
         if is_found {
-            write_counters(header, items.wrapping_sub(1), deletes.wrapping_add(1));
+            let (items, deletes) = (old.items.wrapping_sub(1), old.deletes.wrapping_add(1));
+            write_counters(header, items, deletes);
         }
         is_found
     }
@@ -328,12 +298,8 @@ impl Filter for Cuckoo {
 
     fn header(&self) -> Vec<u8> {
         let (shape, mut header) = (self.shape, Vec::with_capacity(Self::PACKED_HEADER_BYTES));
-        for number in [
-            self.items,
-            shape.buckets,
-            self.deletes,
-            self.tables.len() as u64,
-        ] {
+        let tables = self.tables.len() as u64;
+        for number in [self.items, shape.buckets, self.deletes, tables] {
             header.extend_from_slice(&number.to_le_bytes());
         }
         for number in [shape.bucket_size, shape.moves_max, shape.expansion] {
@@ -382,14 +348,9 @@ impl ModuleValue for Cuckoo {
     }
 
     fn save(&self, from: Position, out: &mut dyn ItemWriter) -> Option<Position> {
-        let shape = self.shape;
+        let (shape, tables) = (self.shape, self.tables.len() as u64);
         if from == Position::START {
-            for number in [
-                self.tables.len() as u64,
-                shape.buckets,
-                self.items,
-                self.deletes,
-            ] {
+            for number in [tables, shape.buckets, self.items, self.deletes] {
                 out.unsigned(number);
             }
             for number in [shape.bucket_size, shape.moves_max, shape.expansion] {

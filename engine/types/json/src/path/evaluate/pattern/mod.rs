@@ -22,13 +22,11 @@ const MAX_KEPT: usize = 16;
 /// A function that counts steps, and fails if there are too many.
 type Spend<'s> = &'s mut dyn FnMut(usize) -> Result<(), Stop>;
 
-/// The patterns that one evaluation has compiled.
 #[derive(Default)]
 pub(super) struct Patterns {
     kept: Vec<Pattern>,
 }
 
-/// A compiled pattern.
 struct Pattern {
     source: Vec<u8>,
     usage: PatternUse,

@@ -202,22 +202,18 @@ impl<'s> Translator<'s> {
 
     /// Writes a class, or a part of the open class, with the given ranges and the class items `more`.
     fn class(&mut self, categories: &[&str], negated: bool, more: &str) {
-        let (open, close) = if self.is_in_class {
-            ("", "")
-        } else {
-            ("[", "]")
-        };
-        self.output.push_str(open);
+        let is_own_class = !self.is_in_class;
+        self.output.extend(is_own_class.then_some('['));
         self.ranges(categories, negated);
-        self.output.extend([more, close]);
+        self.output.push_str(more);
+        self.output.extend(is_own_class.then_some(']'));
     }
 
     /// Writes the ranges of the characters that are in one of `categories`, or else in none of them.
     fn ranges(&mut self, categories: &[&str], negated: bool) {
-        let runs: &[Run] = if self.for_ascii {
-            &ASCII_RUNS
-        } else {
-            &ALL_RUNS
+        let runs: &[Run] = match self.for_ascii {
+            true => &ASCII_RUNS,
+            false => &ALL_RUNS,
         };
         self.steps += runs.len() * (1 + categories.len());
         let is_member =

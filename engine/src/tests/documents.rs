@@ -1,8 +1,8 @@
 //! Tests of the generated documentation.
 
-use crate::FAMILIES;
+use dovetail_commands::FAMILIES;
 use dovetail_context::docs::syntax::{self, Argument};
-use dovetail_context::docs::{arguments_of, write_all};
+use dovetail_context::docs::{arguments_of, render_markdown, write_all};
 use dovetail_context::{CommandId, CommandTable};
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
@@ -168,4 +168,13 @@ fn skip_value(text: &[u8]) -> usize {
         at += skip_value(&text[at..]);
     }
     at
+}
+
+#[test]
+fn the_command_reference_is_up_to_date() {
+    let table = CommandTable::with_modules(FAMILIES, crate::MODULES);
+    assert!(
+        include_str!("../../../docs/commands.md") == render_markdown(&table),
+        "docs/commands.md is out of date: run `cargo x docs`"
+    );
 }

@@ -1,6 +1,6 @@
 //! An empty poller to copy: it serves one client that exists only in memory.
 //!
-//!     cargo run -p dovetail-backends --example poller
+//!     cargo run -p dovetail-server --example poller
 //!
 //! To add a poller, copy this file to `backends/src/poller/<name>.rs`, replace the client in memory by system
 //! calls, and add a row to `POLLERS`. The comments say what each method must do. The conformance suite tests

@@ -1,6 +1,6 @@
 //! Checks that hold for every command in the table.
 
-use crate::FAMILIES;
+use dovetail_commands::FAMILIES;
 use dovetail_context::keys::legacy_range;
 use dovetail_context::spec::{Find, Flags};
 use dovetail_context::table::Row;
@@ -21,7 +21,7 @@ fn every_command_is_found_in_any_case() {
 
 #[test]
 fn every_public_command_is_here_or_known_to_be_missing() {
-    const PUBLIC: &str = include_str!("../../../../xtask/data/commands.txt");
+    const PUBLIC: &str = include_str!("../../../xtask/data/commands.txt");
     let table = CommandTable::new(FAMILIES);
     for line in PUBLIC.lines().filter(|line| !line.starts_with('#')) {
         let end = line.find(['|', ' ']).unwrap();
@@ -33,7 +33,7 @@ fn every_public_command_is_here_or_known_to_be_missing() {
 
 #[test]
 fn commands_that_are_left_out_on_purpose_are_known() {
-    const LATER: &str = include_str!("../../../../xtask/data/later_commands.txt");
+    const LATER: &str = include_str!("../../../xtask/data/later_commands.txt");
     let table = CommandTable::new(FAMILIES);
     for line in LATER.lines().filter(|line| !line.starts_with('#')) {
         let words: Vec<&str> = line.split(' ').collect();

@@ -1,4 +1,0 @@
-//! Tests of the table of all commands.
-
-mod documents;
-mod table;

@@ -1,0 +1,74 @@
+//! How a request spreads its work over several turns of the event loop.
+
+use crate::matching::SLICE;
+use dovetail_context::{CmdError, Ctx, Outcome, module};
+use dovetail_resp::Args;
+use dovetail_seam::index::Steps;
+use std::any::Any;
+
+/// Why a request has no result at the end of this turn.
+pub(super) enum Stop {
+    /// The steps of this turn are used up.
+    UsedUp,
+    /// The handler has already called `Ctx::wait`, for example for cold values or for other nodes.
+    Waits,
+    Failed(CmdError),
+}
+
+/// The result of one turn of work. `?` passes a pause up to the handler, as it does an error.
+pub(super) type Turn<T = ()> = Result<T, Stop>;
+
+/// The progress that a [`Part`] keeps from one turn to the next.
+pub(super) type Kept = Option<Box<dyn Any>>;
+
+/// Does one turn of a query on this node. It writes to the reply only when it returns `Ok`.
+pub(super) type Part = fn(&mut Ctx<'_>, &Args<'_>, &mut Kept) -> Turn;
+
+impl From<CmdError> for Stop {
+    fn from(error: CmdError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<String> for Stop {
+    fn from(text: String) -> Self {
+        Self::Failed(CmdError::text(text))
+    }
+}
+
+impl Stop {
+    /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
+    pub(super) fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
+        match self {
+            Self::UsedUp => module::suspend(ctx, progress),
+            Self::Waits => module::keep(ctx, progress),
+            Self::Failed(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Runs or continues `part` as the handler of a request.
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: Part) -> Outcome {
+    let mut kept: Kept = module::resume(ctx).flatten();
+    part(ctx, args, &mut kept).or_else(|stop| stop.outcome(ctx, kept))
+}
+
+/// Ends a turn whose steps are used up. In the next turn, [`resumed`] returns `progress`.
+pub(super) fn pause<T>(kept: &mut Kept, progress: impl Any) -> Turn<T> {
+    *kept = Some(Box::new(progress));
+    Err(Stop::UsedUp)
+}
+
+/// Takes the progress of the previous turn. `None` in the first turn.
+pub(super) fn resumed<T: Any>(kept: &mut Kept) -> Option<T> {
+    kept.take()?.downcast().ok().map(|it| *it)
+}
+
+/// The steps of this turn. A request that cannot be suspended, as in a script, has no limit.
+pub(super) fn steps(ctx: &mut Ctx<'_>) -> Steps {
+    match module::may_suspend(ctx) {
+        true => SLICE,
+        false => Steps::ALL,
+    }
+}

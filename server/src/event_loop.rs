@@ -1,0 +1,107 @@
+//! The event loop of a server or a sentinel: its poller, its sockets, and what the loop needs from the process.
+
+use crate::listeners::Listeners;
+use crate::log::Log;
+use crate::tls::{OutgoingFailures, ServerTls};
+use crate::watchdog::Heartbeat;
+use anyhow::{Result, anyhow};
+use dovetail_backends::poller::choose::Chosen;
+use dovetail_backends::poller::{ListenSocket, PollerEntry, Sockets, choose, run_machine};
+use dovetail_backends::sys::clock;
+use dovetail_base::{ListenerId, Now};
+use dovetail_config::Config;
+use dovetail_seam::host::LoopHost;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Machine;
+use dovetail_seam::poller::SystemError;
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// An event loop that does not run yet.
+#[derive(Debug)]
+pub(crate) struct EventLoop {
+    pub(crate) poller: Chosen,
+    pub(crate) sockets: Sockets,
+    pub(crate) host: ServerLoopHost,
+}
+
+impl EventLoop {
+    /// Chooses the poller, unless one is `given`, and reads the TLS certificates. Opens no listener yet.
+    pub(crate) fn new(
+        config: &Config,
+        log: &Log,
+        given: Option<&'static PollerEntry>,
+        outgoing: OutgoingFailures,
+    ) -> Result<Self> {
+        let poller = match given {
+            Some(entry) => Chosen {
+                entry,
+                unavailable: None,
+            },
+            None => choose(config.network.poller.word())
+                .map_err(|why| anyhow!("Can't start the poller: {why}"))?,
+        };
+        let tls = ServerTls::start(&config.tls, log, outgoing)
+            .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
+        Ok(Self {
+            poller,
+            sockets: Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls)),
+            host: ServerLoopHost {
+                heartbeat: Heartbeat::default(),
+                log: log.clone(),
+                listeners: Rc::default(),
+                tls,
+            },
+        })
+    }
+
+    pub(crate) fn listen(&self, config: &Config) -> Result<()> {
+        *self.host.listeners.borrow_mut() = Listeners::open(config, &self.host.log)?;
+        Ok(())
+    }
+
+    /// Runs `machine` until it stops, and then removes the file of the unix socket. The poller reserves memory for
+    /// `expected` connections. Fails if the poller fails, or if the sockets are lost in a switch to another poller.
+    pub(crate) fn run(mut self, machine: &mut dyn Machine, expected: usize) -> Result<()> {
+        let first = self.poller.entry;
+        let ended = run_machine(first, self.sockets, expected, machine, &mut self.host);
+        self.host.listeners.borrow_mut().remove_files();
+        Ok(ended?)
+    }
+}
+
+/// Gives the event loop access to the process, such as its clock, listeners and certificates.
+#[derive(Debug)]
+pub(crate) struct ServerLoopHost {
+    /// Tells the watchdog that the event loop is not blocked.
+    pub(crate) heartbeat: Heartbeat,
+    pub(crate) log: Log,
+    pub(crate) listeners: Rc<RefCell<Listeners>>,
+    pub(crate) tls: Arc<ServerTls>,
+}
+
+impl LoopHost<ListenSocket> for ServerLoopHost {
+    fn now(&mut self) -> Now {
+        self.heartbeat.beat();
+        clock::now()
+    }
+
+    fn needs_encryption(&self) -> bool {
+        self.tls.is_on()
+    }
+
+    fn take_new_listeners(&mut self) -> Vec<(ListenerId, ListenSocket)> {
+        self.listeners.borrow_mut().take_new_sockets()
+    }
+
+    fn on_finished(&mut self) {
+        self.listeners.borrow().refuse_connections();
+    }
+
+    fn on_listen_failed(&mut self, listener: ListenerId, fault: SystemError) {
+        self.listeners.borrow_mut().remove(listener);
+        let line = format!("Closed a listening socket that the poller can't use: {fault}");
+        self.log.line(log_event::LISTEN_FAILED, &line);
+    }
+}
