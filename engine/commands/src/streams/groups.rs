@@ -2,6 +2,7 @@
 
 use super::{edit, edit_group, find, id, note_change, row};
 use crate::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
+use dovetail_base::number::Digits;
 use dovetail_context::collections::notify_write;
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
@@ -97,14 +98,20 @@ impl GroupOptions {
         Ok(parsed)
     }
 
-    /// The value of ENTRIESREAD, limited to the number of entries ever added. A value from the log or the primary is
-    /// not limited, so that a replica stores the same number.
-    fn read_of(&self, ctx: &Ctx<'_>, stream: Option<&Stream>) -> Option<u64> {
-        let most = match ctx.replays_records() {
-            true => u64::MAX,
-            false => stream.map_or(0, Stream::entries_added),
-        };
-        self.entries_read.map(|read| read.min(most))
+    /// The value of ENTRIESREAD, limited to `added`, the number of entries ever added. The log and the replicas get the
+    /// limited value, and store it unchanged: a primary of Redis 7.0 has no such limit.
+    fn read_of(&self, ctx: &mut Ctx<'_>, args: &Args<'_>, added: u64) -> Option<u64> {
+        let read = self.entries_read?;
+        if read <= added || ctx.replays_records() {
+            return Some(read);
+        }
+        let limited = Digits::of_u64(added);
+        let mut words: Vec<&[u8]> = vec![b"XGROUP"];
+        words.extend(args.iter_from(1).take(4));
+        words.extend(self.makes_stream.then_some(b"MKSTREAM".as_slice()));
+        words.extend([b"ENTRIESREAD", limited.as_bytes()]);
+        ctx.propagate_as(&words);
+        Some(added)
     }
 }
 
@@ -134,11 +141,13 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     check_words(ctx, args)?;
     let is_taken = stream.is_some_and(|stream| stream.groups().get(name).is_some());
-    let group = stream::Group::new(group_id(args.get(4), stream)?, options.read_of(ctx, stream));
+    let last = group_id(args.get(4), stream)?;
     if is_taken {
         return refuse("BUSYGROUP Consumer Group name already exists");
     }
-    if stream.is_none() {
+    let added = stream.map(Stream::entries_added);
+    let group = stream::Group::new(last, options.read_of(ctx, args, added.unwrap_or(0)));
+    if added.is_none() {
         let stream = Box::new(Value::Stream(Box::default()));
         let db = ctx.keyspace.db(ctx.db);
         let stored = db.put(&key, TAG_STREAM, NewBody::Object(stream), Deadline::Clear);
@@ -161,7 +170,8 @@ fn set_id(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         b"+" => StreamId::MAX,
         word => group_id(word, Some(stream))?,
     };
-    let read = options.read_of(ctx, Some(stream));
+    let added = stream.entries_added();
+    let read = options.read_of(ctx, args, added);
     edit_group(ctx, (&key, name), |group| {
         (group.last_delivered, group.entries_read) = (last, read);
     });
