@@ -26,7 +26,7 @@ struct Finding {
     /// The line, counted from 1. 0 stands for the whole file.
     line: usize,
     rule: &'static str,
-    /// What is wrong, and how to mend it if that is not obvious.
+    /// The message that `cargo x tidy` prints: it names the fault, and the remedy if the rule does not suggest one.
     what: String,
 }
 
