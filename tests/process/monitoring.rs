@@ -207,6 +207,24 @@ fn readiness_tells_loading_from_ready(setup: &Setup) -> Result<()> {
     })
 }
 
+fn a_server_is_not_ready_until_its_loaded_indexes_are_built(setup: &Setup) -> Result<()> {
+    const FILL: &str = "for n = 1, 1000 do redis.call('HSET', n, 'n', n) end";
+    let (server, port) = start(&setup.launch())?;
+    let (mut client, mut visitor) = (server.client()?, Visitor::connect(port)?);
+    client.call(&["EVAL", FILL, "0"])?;
+    client.expect("FT.CREATE i SCHEMA n TAG", "+OK\r\n")?;
+    ensure!(visitor.get("/readyz")?.1 == "ready\n");
+    // Without memory, the scan after the load cannot begin.
+    client.expect("CONFIG SET maxmemory 1", "+OK\r\n")?;
+    client.expect("DEBUG RELOAD", "+OK\r\n")?;
+    let (head, word) = visitor.get("/readyz")?;
+    ensure!(head.starts_with("HTTP/1.1 503 ") && word == "indexing\n");
+    client.expect("CONFIG SET maxmemory 0", "+OK\r\n")?;
+    client.expect("FT.SEARCH i * LIMIT 0 0", "*1\r\n:1000\r\n")?;
+    ensure!(visitor.get("/readyz")?.1 == "ready\n");
+    Ok(())
+}
+
 /// The samples of a metric, with their labels: `name{label="text"} 1`.
 fn has_sample(metrics: &str, name: &str, labels: &[&str]) -> bool {
     metrics.lines().any(|line| {
@@ -318,4 +336,5 @@ each_poller!(
     the_port_can_be_opened_and_closed_at_runtime,
     clients_are_served_while_visitors_misbehave,
     readiness_tells_loading_from_ready,
+    a_server_is_not_ready_until_its_loaded_indexes_are_built,
 );

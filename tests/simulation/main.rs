@@ -3,6 +3,7 @@
 //! The tests in this file run a server with simulated sockets, which split reads and writes at random. Time
 //! advances only when the event loop reads the clock.
 
+mod building;
 mod clusters;
 mod log;
 mod recovery;

@@ -49,6 +49,22 @@ fn after_a_snapshot_has_met_a_damaged_value_only_deletions_are_accepted() {
 }
 
 #[test]
+fn a_search_fails_while_one_of_its_documents_cannot_be_read() {
+    let mut rig = Rig::new("");
+    for number in 0..5 {
+        rig.ask(&format!("HSET k{number} text {}", value(number)));
+    }
+    rig.spill_all();
+    rig.cold.damage(value(3).as_bytes());
+    rig.ask("FT.CREATE i SCHEMA n TAG");
+    let error = rig.ask("FT.SEARCH i * LIMIT 0 0").text();
+    assert!(error.starts_with("IOERR the value of the key 'k3'"));
+    rig.ask("DEL k3");
+    let found = rig.ask("FT.SEARCH i * LIMIT 0 0");
+    assert_eq!(found, Value::Array(vec![Value::Integer(4)]));
+}
+
+#[test]
 fn deletions_are_refused_if_the_snapshot_has_failed_for_another_reason() {
     for way in WAYS {
         let mut rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-by {way}"));

@@ -44,6 +44,11 @@ pub trait ModuleState: Any + Debug {
         None
     }
 
+    /// False while the state is built again from loaded keys, so that its commands wait or fail. `/readyz` shows it.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
     /// When [`Self::work`] has something to do, in monotonic time: `Micros(0)` for at once, or [`Micros::NEVER`].
     fn due(&self) -> Micros;
 

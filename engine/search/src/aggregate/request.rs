@@ -105,6 +105,10 @@ impl<'a> Request<'a> {
         Ok(request)
     }
 
+    pub(crate) const fn timeout_ms(&self) -> Option<u64> {
+        self.matching.timeout_ms
+    }
+
     /// Reads what follows `word`. Returns false if it is unknown.
     fn read_word(
         &mut self,

@@ -8,7 +8,7 @@ use dovetail_base::Micros;
 use dovetail_context::Ctx;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// How long a removed index or alias is not copied back from another shard. Otherwise a query could undo a removal that
@@ -101,8 +101,6 @@ fn items_of<'w>(words: impl Iterator<Item = &'w [u8]>) -> Option<ItemReader> {
 pub(crate) struct Copies {
     /// The names of removed indexes and aliases, each with the end of its refusal, the earliest first.
     removed: VecDeque<(Micros, Vec<u8>)>,
-    /// The copied and the loaded indexes whose first scan may still run.
-    pub(super) scanning: BTreeSet<Vec<u8>>,
 }
 
 impl Copies {
@@ -112,19 +110,10 @@ impl Copies {
             self.removed.pop_front();
         }
         self.removed.push_back((now.plus(REFUSAL), name.to_vec()));
-        self.scanning.remove(name);
     }
 
     fn refuses(&self, name: &[u8], now: Micros) -> bool {
         self.removed.iter().any(|it| it.0 > now && it.1 == name)
-    }
-
-    /// Whether `index` was copied or loaded, and its first scan is still running.
-    pub(crate) fn is_incomplete(&mut self, index: &Index) -> bool {
-        if index.scanned().is_none() {
-            self.scanning.remove(&index.schema().name);
-        }
-        self.scanning.contains(&index.schema().name)
     }
 }
 
@@ -190,7 +179,7 @@ impl Catalog {
             }
             copy.schema.commands(&mut |words| ctx.propagate_as(words));
             self.define(ctx.keyspace, copy.schema, true);
-            self.copies.scanning.insert(name.clone());
+            self.mark_rebuild(&name);
         }
         for alias in copy.aliases {
             if !self.aliases.contains_key(&alias) && !self.copies.refuses(&alias, now) {

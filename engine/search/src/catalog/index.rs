@@ -10,11 +10,13 @@ use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
 use dovetail_base::Micros;
+use dovetail_context::CmdError;
 use dovetail_context::cold::with_value;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::{Rc, Weak};
 
 /// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
@@ -32,6 +34,8 @@ struct Scan {
     seen: usize,
     /// How often the indexes of fields have worked since the last step of the scan.
     waits: u8,
+    /// See `Catalog::mark_rebuild`.
+    is_rebuild: bool,
 }
 
 /// The documents of a schema. Once it [is dropped](Self::is_dropped), nothing else may be asked of it.
@@ -46,6 +50,8 @@ pub(crate) struct Index {
     scan: Option<Scan>,
     /// Whether a scan was ever begun. Without one (SKIPINITIALSCAN), older keys may be missing from the index.
     was_scanned: bool,
+    /// The keys whose cold values could not be read. They may be documents.
+    unread: BTreeSet<Vec<u8>>,
     watchers: Vec<Weak<RefCell<DocSet>>>,
     failures: Failures,
     uses: u64,
@@ -70,6 +76,11 @@ impl Index {
 
     pub(crate) const fn is_dropped(&self) -> bool {
         self.is_dropped
+    }
+
+    /// Whether it has all its documents. No query may begin before that.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.scan.is_none() && self.unread.is_empty()
     }
 
     /// All documents that are not hidden.
@@ -213,6 +224,7 @@ impl Index {
             text: members.open_text(),
             scan: None,
             was_scanned: false,
+            unread: BTreeSet::new(),
             watchers: Vec::new(),
             failures: Failures::default(),
             uses: 0,
@@ -255,7 +267,7 @@ impl Index {
         entry: Option<Entry<'_>>,
         buffers: &mut Buffers,
     ) {
-        if self.take(keyspace, key, entry, buffers, false) {
+        if matches!(self.take(keyspace, key, entry, buffers, false), Ok(true)) {
             self.keep_alive(keyspace.now().monotonic);
         }
     }
@@ -277,7 +289,7 @@ impl Index {
     }
 
     /// Indexes a key, or removes its document. Returns whether the key is a document now. A scan sets `keeps_order`, so
-    /// that a known document keeps its sequence.
+    /// that a known document keeps its sequence. After an error, the key is in `unread`.
     fn take(
         &mut self,
         keyspace: &Keyspace,
@@ -285,7 +297,7 @@ impl Index {
         entry: Option<Entry<'_>>,
         buffers: &mut Buffers,
         keeps_order: bool,
-    ) -> bool {
+    ) -> Result<bool, CmdError> {
         let key_type = self.schema.key_type;
         let put = |entry: Entry<'_>| {
             let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
@@ -293,17 +305,22 @@ impl Index {
         };
         let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
         let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
-        let is_document = outcome.unwrap_or_else(|error| {
-            (self.failures).note(&String::from_utf8_lossy(&error.line()), key);
-            false
-        });
-        if !is_document && let Some(doc) = self.documents.doc_of(key) {
+        if let Err(error) = &outcome {
+            if self.unread.insert(key.to_vec()) {
+                (self.failures).note(&String::from_utf8_lossy(&error.line()), key);
+            }
+        } else {
+            self.unread.remove(key);
+        }
+        if !matches!(outcome, Ok(true))
+            && let Some(doc) = self.documents.doc_of(key)
+        {
             self.tell_watchers(doc);
             self.text.remove(doc);
             self.fields.iter_mut().for_each(|state| state.remove(doc));
             self.documents.remove(doc);
         }
-        is_document
+        outcome
     }
 
     /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
@@ -393,7 +410,38 @@ impl Index {
 
     /// Starts to take all keys again. The documents stay in the meantime.
     pub(super) fn begin_scan(&mut self) {
-        (self.scan, self.was_scanned) = (Some(Scan::default()), true);
+        self.scan = Some(Scan {
+            is_rebuild: self.is_rebuilding(),
+            ..Scan::default()
+        });
+        self.was_scanned = true;
+    }
+
+    pub(super) const fn mark_rebuild(&mut self) {
+        if let Some(scan) = &mut self.scan {
+            scan.is_rebuild = true;
+        }
+    }
+
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.scan.is_some_and(|scan| scan.is_rebuild)
+    }
+
+    /// Does a step towards a whole index: it continues the scan, or tries again to read a value.
+    pub(super) fn build(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        steps: Steps,
+    ) -> Result<(), CmdError> {
+        if self.scan.is_some() {
+            self.work(keyspace, buffers, steps);
+        } else if let Some(key) = self.unread.first().cloned() {
+            let store = keyspace.peek_db(DB).store();
+            let entry = store.find(keyspace.key(&key).hash, &key);
+            self.take(keyspace, &key, entry, buffers, true)?;
+        }
+        Ok(())
     }
 
     /// Continues the scan.
@@ -403,7 +451,7 @@ impl Index {
             scan.cursor = store.scan(scan.cursor, &mut |entry| {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
-                    self.take(keyspace, entry.key(), Some(entry), buffers, true);
+                    let _is_noted = self.take(keyspace, entry.key(), Some(entry), buffers, true);
                     steps.spend(DOCUMENT_STEPS);
                 }
             });

@@ -39,8 +39,8 @@ pub(crate) use source::{KEY_STEPS, Source, load_steps};
 use crate::schema::{Members, Schema};
 use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_context::Ctx;
 use dovetail_context::module::{self, ModuleState};
+use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{EventClasses, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_seam::index::{IndexType, Progress, Steps};
@@ -56,6 +56,8 @@ use std::rc::Rc;
 const DB: DbIndex = DbIndex(0);
 /// The work of one step in the background.
 const STEP: Steps = Steps(2000);
+/// How many such steps a request that waits for an index does in a turn.
+const STEPS_OF_REQUEST: usize = 10;
 /// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
 /// How often temporary indexes are looked at, even if none is about to expire: the server may have changed its role.
@@ -138,6 +140,44 @@ impl Catalog {
         enqueue(&mut self.busy, &shared, &mut index);
     }
 
+    /// Notes that the scan of an index, if one runs, is not the result of a client's command: clients have used the
+    /// index before, here or on another server.
+    pub(crate) fn mark_rebuild(&self, name: &[u8]) {
+        if let Some(index) = self.resolve(name) {
+            index.borrow_mut().mark_rebuild();
+        }
+    }
+
+    /// Does a slice of the work that an index needs until it [is whole](Index::is_whole). Fails if that work cannot go
+    /// on.
+    pub(crate) fn build_some(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &SharedIndex,
+    ) -> Result<Progress, CmdError> {
+        let mut index = shared.borrow_mut();
+        if !self.room.is_left(ctx) && index.scanned().is_some() {
+            return match self.room.holds_up_scans(ctx.now.monotonic) {
+                true => Err(CmdError::fixed(
+                    "OOM the index cannot be built within 'maxmemory'",
+                )),
+                false => Ok(Progress::More),
+            };
+        }
+        let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
+        let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
+        enqueue(&mut self.busy, shared, &mut index);
+        outcome.map(|()| match index.is_whole() {
+            true => Progress::Done,
+            false => Progress::More,
+        })
+    }
+
+    /// Ends the scan of an index in one piece, for a change from the primary or the AOF, which can neither wait nor fail.
+    pub(crate) fn finish_scan(&mut self, keyspace: &Keyspace, shared: &SharedIndex) {
+        (shared.borrow_mut()).scan(keyspace, &mut self.buffers, Steps::ALL);
+    }
+
     /// Drops an index with its aliases, and with `deletes` also its documents. Calls `propagate` with the commands that
     /// do the same.
     pub(crate) fn drop_index(
@@ -194,9 +234,12 @@ impl Catalog {
     /// Drops one temporary index that was idle for too long.
     fn expire(&mut self, ctx: &mut Ctx<'_>) {
         let now = ctx.now.monotonic;
-        if ctx.keeps_expired() {
+        for index in self.indexes.values() {
             // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
-            (self.indexes.values()).for_each(|index| index.borrow_mut().keep_alive(now));
+            // An index that ended during its scan would leave some of its documents behind.
+            if ctx.keeps_expired() || index.borrow().scanned().is_some() {
+                index.borrow_mut().keep_alive(now);
+            }
         }
         let times = (self.indexes.iter()).map(|(name, it)| (it.borrow().expires_at(), name));
         match times.min() {
@@ -287,6 +330,10 @@ impl ModuleState for Catalog {
     fn handover(&self) -> Option<Vec<Vec<u8>>> {
         let has_any = !self.indexes.is_empty() || !self.dictionaries.is_empty();
         has_any.then(|| [vec![b"FT._SHARDCOPY".to_vec()], self.handover_words()].concat())
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.indexes.values().any(|it| it.borrow().is_rebuilding())
     }
 
     fn due(&self) -> Micros {

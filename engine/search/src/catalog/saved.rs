@@ -99,10 +99,11 @@ impl Catalog {
         })?;
         check_end(items)?;
         for Definition { schema, aliases } in indexes {
-            let aliases = aliases.into_iter().map(|it| (it, schema.name.clone()));
-            self.aliases.extend(aliases);
-            self.copies.scanning.insert(schema.name.clone());
+            let name = schema.name.clone();
+            (self.aliases).extend(aliases.into_iter().map(|it| (it, name.clone())));
+            // As in Redis, also after SKIPINITIALSCAN: a snapshot does not say which keys were documents.
             self.define(keyspace, schema, true);
+            self.mark_rebuild(&name);
         }
         Ok(())
     }

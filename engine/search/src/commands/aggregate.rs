@@ -1,9 +1,10 @@
 //! FT.AGGREGATE, and FT.CURSOR, which reads its further rows.
 
 use super::batches::{self, Wish};
+use super::building;
 use super::cluster::{self, Lookup, Round};
 use super::common::{self, SINCE};
-use super::turns::{self, Stop, Turn};
+use super::turns::{self, Kept, Stop, Turn};
 use crate::aggregate::{Aggregation, Page, Request, Side};
 use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
 use dovetail_base::Micros;
@@ -52,6 +53,18 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// Waits until the index that word 1 names is built. The query is the word at `from`.
+    pub(super) fn await_index(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        from: usize,
+        kept: &mut Kept,
+    ) -> Turn {
+        building::await_index(ctx, args.get(1), kept, |_| {
+            Request::read(args, from, usize::MAX).ok()?.timeout_ms()
+        })
+    }
+
     /// Begins an aggregation of the index that word 1 names. The query is the word at `from`.
     pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
@@ -207,7 +220,11 @@ fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     if !is_spread {
-        return Running::start(ctx, args, 2)?.run(ctx);
+        let mut kept: Kept = module::resume(ctx).flatten();
+        return match Running::await_index(ctx, args, 2, &mut kept) {
+            Ok(()) => Running::start(ctx, args, 2)?.run(ctx),
+            Err(stop) => stop.outcome(ctx, kept),
+        };
     }
     let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
     let index = match lookup.advance(ctx) {

@@ -119,6 +119,7 @@ fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError
 /// `AGGREGATE index token loads query ...`: the first batch.
 pub(super) fn first_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
     let id = cursor_id(ctx, args, 0)?;
+    Running::await_index(ctx, args, 4, kept)?;
     if let Some(running) = resumed(kept) {
         return work(ctx, running, id, kept);
     }

@@ -4,7 +4,7 @@
 //! before.
 
 use super::common::{self, SINCE, UNKNOWN_INDEX};
-use super::{cluster, spelling};
+use super::{building, cluster, spelling};
 use crate::catalog::Catalog;
 use crate::schema::{Field, Schema};
 use dovetail_base::DbIndex;
@@ -116,6 +116,9 @@ fn unchanged(ctx: &mut Ctx<'_>, error: CmdError) -> Outcome {
 fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
     let words = [command.as_bytes()].into_iter().chain(args.iter_from(1));
     ctx.propagate_as(&words.collect::<Vec<_>>());
+    if ctx.persist.load.is_some() {
+        state::<Catalog>(ctx).borrow().mark_rebuild(args.get(1));
+    }
     common::definitions_changed(ctx);
     ctx.reply.ok();
     Ok(())
@@ -204,6 +207,12 @@ fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
         suspend(ctx, ());
         return Ok(());
+    }
+    if deletes && ctx.replays_records() {
+        catalog.borrow_mut().finish_scan(ctx.keyspace, &index);
+    } else if deletes && !may_suspend(ctx) {
+        let built = building::await_index(ctx, &name, &mut None, |_| None);
+        built.or_else(|stop| stop.outcome(ctx, ()))?;
     }
     (catalog.borrow_mut()).drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
     common::definitions_changed(ctx);

@@ -13,11 +13,13 @@
 //! | `suggest` | SUG* |
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
 //! | `figures` | the counters of INFO |
+//! | `building` | how a request waits until its index is built |
 //! | `turns` | how a request spreads its work over several turns |
 //! | `common` | what the handlers share |
 
 mod aggregate;
 mod batches;
+mod building;
 mod cluster;
 mod common;
 mod define;

@@ -56,6 +56,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
         write(ctx, &job.search, &[], is_limited(args));
         return Ok(());
     }
+    Running::await_index(ctx, args, query_at, kept)?;
     let mut running = resumed(kept).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
     let progress = match running.aggregation.paging {
         Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor")),

@@ -1,5 +1,6 @@
 //! The commands for spelling: FT.SPELLCHECK, and those for its dictionaries.
 
+use super::building::{await_index, has_begun};
 use super::cluster::{self, Answers, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
 use super::turns::{self, Kept, Turn, pause, resumed};
@@ -394,9 +395,12 @@ pub(super) fn check_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) ->
 
 /// Does a slice of the check with the documents of this node, and returns it when it is done.
 fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check> {
+    // The name may stand for another index than in the last turn, so each turn looks whether it is built.
+    let mut earlier = if has_begun(kept) { kept.take() } else { None };
+    await_index(ctx, args.get(1), kept, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
     let (index, options) = (shared.borrow(), Options::read(args)?);
-    let mut check = match resumed::<(SharedIndex, Check)>(kept) {
+    let mut check = match resumed::<(SharedIndex, Check)>(&mut earlier) {
         Some((earlier, check)) if Rc::ptr_eq(&earlier, &shared) => check,
         _ => {
             let state = module::state::<Catalog>(ctx);

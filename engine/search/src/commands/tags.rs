@@ -1,5 +1,6 @@
 //! FT.TAGVALS, which collects the tags of a field in slices.
 
+use super::building::await_index;
 use super::cluster;
 use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
 use super::turns::{self, Kept, Turn, pause, resumed};
@@ -71,6 +72,7 @@ pub(super) fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `TAGVALS index field`: the tags on this node.
 pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    await_index(ctx, args.get(1), kept, |_| None)?;
     let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
     if walk.collect_some(turns::steps(ctx))? == Progress::More {
         return pause(kept, walk);

@@ -26,6 +26,8 @@ const TANH_FACTOR_DEFAULT: u64 = 4;
 /// The options of a request that concern its query.
 #[derive(Debug, Default)]
 pub(crate) struct Request<'a> {
+    /// TIMEOUT: how long the request waits for its index.
+    pub(crate) timeout_ms: Option<u64>,
     is_verbatim: bool,
     keeps_stop_words: bool,
     /// INFIELDS; empty for all.
@@ -73,7 +75,8 @@ impl<'a> Request<'a> {
             self.set_parameters(&read_list(words, "PARAMS")?)?;
         } else if words.take("timeout") {
             let timeout = words.next().ok_or("Need argument for TIMEOUT")?;
-            parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
+            let timeout = parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
+            self.timeout_ms = Some(timeout);
         } else if words.take("verbatim") {
             self.is_verbatim = true;
         } else if words.take("nostopwords") {

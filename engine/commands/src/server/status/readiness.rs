@@ -28,5 +28,8 @@ pub(super) fn obstacle(ctx: &Ctx<'_>) -> Option<&'static str> {
     if (ctx.cluster.as_ref()).is_some_and(|bus| !bus.present_view().is_ok) {
         return Some("cluster");
     }
+    if !ctx.modules.iter().all(|state| state.borrow().is_ready()) {
+        return Some("indexing");
+    }
     ctx.scripts.busy.is_some().then_some("busy")
 }

@@ -2,7 +2,7 @@
 
 use super::super::common::SINCE;
 use super::super::turns::{self, Kept, Part, Stop, Turn};
-use super::super::{batches, inspect, search, spelling, tags};
+use super::super::{batches, building, inspect, search, spelling, tags};
 use super::lookup;
 use crate::catalog::Catalog;
 use dovetail_base::number::parse_u64;
@@ -18,8 +18,6 @@ pub(super) const INTERNAL: Categories = Categories::ADMIN.union(Categories::DANG
 pub(super) const OTHER_SLOTS: &str = "TRYAGAIN the nodes do not agree yet on who has which slots";
 /// The answer of a shard that lacks the index.
 pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
-/// The answer of a shard whose index waits for memory.
-const NO_ROOM: &str = "OOM a shard cannot build the index within 'maxmemory'";
 
 pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
     .of(Group::Search, SINCE, "That of the query")
@@ -84,20 +82,12 @@ pub(super) fn slice(ctx: &mut Ctx<'_>, slots: u64, args: &Args<'_>, kept: &mut K
     if slots != shards::own_slots(ctx) || ctx.replication.is_replica() {
         return Err(CmdError::fixed(OTHER_SLOTS).into());
     }
-    if needs_index && kept.is_none() {
+    if needs_index && !building::has_begun(kept) {
         let catalog = state::<Catalog>(ctx);
         let index = catalog.borrow().resolve(args.get(1));
         // The coordinator has resolved any alias.
         let index = index.filter(|it| it.borrow().schema().name == args.get(1));
-        let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
-        // A query waits for the first scan of the index. INFO does not wait, because it shows how far that scan has
-        // come.
-        if !is(args.get(0), "INFO") && catalog.borrow_mut().copies.is_incomplete(&index.borrow()) {
-            return match catalog.borrow().room.holds_up_scans(ctx.now.monotonic) {
-                true => Err(CmdError::fixed(NO_ROOM).into()),
-                false => Err(Stop::UsedUp),
-            };
-        }
+        index.ok_or(CmdError::fixed(NO_INDEX))?;
     }
     match follow_slots(ctx) {
         Progress::More => Err(Stop::UsedUp),

@@ -14,6 +14,7 @@ mod options;
 mod page;
 mod ranking;
 
+use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::turns::{self, Kept, Stop, Turn, resumed};
@@ -93,6 +94,10 @@ impl Job {
         of_client: Option<Protocol>,
         kept: &mut Kept,
     ) -> Turn<Self> {
+        await_index(ctx, args.get(1), kept, |ctx| {
+            let options = Options::read(args, query_at, &ctx.config.search).ok()?;
+            options.request.timeout_ms
+        })?;
         let mut job = match resumed(kept) {
             Some(job) => job,
             None => Self::begin(ctx, args, query_at, of_client)?,

@@ -128,6 +128,7 @@ function changes(before, now) {
 
 const STATES = {
   loading: "The server is loading its data and refuses most commands",
+  indexing: "The server is building its search indexes, and queries wait",
   syncing: "This replica is receiving the data of its primary",
   connecting: "This replica has no connection to its primary, and no data from it",
   cluster: "This node of a cluster serves no keys",
