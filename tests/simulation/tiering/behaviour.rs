@@ -25,8 +25,20 @@ pub(super) struct Rig {
 impl Rig {
     /// A server with room for about 60 values.
     pub(super) fn new(lines: &str) -> Self {
-        let (disks, lines) = (Disks::tiered(1), format!("maxmemory 300kb\n{lines}\n"));
-        let mut node = Node::start(&disks, &lines, 1, Micros::from_secs(1));
+        Self::start(Disks::tiered(1), lines, Micros::from_secs(1))
+    }
+
+    /// The next server on the same disks, after this one has exited.
+    pub(super) fn restarted(mut self, lines: &str) -> Self {
+        let node = &mut self.node;
+        node.until("the server exits", |node| node.engine.is_finished());
+        let (disks, now) = (node.disks.clone(), node.now);
+        self.node.kill();
+        Self::start(disks, lines, now)
+    }
+
+    fn start(disks: Disks, lines: &str, now: Micros) -> Self {
+        let mut node = Node::start(&disks, &format!("maxmemory 300kb\n{lines}\n"), 1, now);
         Self {
             conn: node.connect(),
             node,

@@ -93,3 +93,17 @@ fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
     }
     rig.node.until("the server sleeps", |node| node.is_idle());
 }
+
+#[test]
+fn the_server_resumes_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
+    for before in ["PING", "BGSAVE", "BGREWRITEAOF"] {
+        let lines = "appendonly yes\nsnapshot-by slices\nrdb-key-save-delay 1000000";
+        let mut rig = Rig::with_cold_keys(lines);
+        rig.send(&[before, "DEL k0", "SET k1 new", "SHUTDOWN"]);
+        let mut rig = rig.restarted(lines);
+        let log = rig.node.process.take_lines();
+        assert!(log.iter().any(|it| it.1.starts_with("Resuming")), "{log:?}");
+        assert_eq!(rig.ask("DBSIZE"), Value::Integer(9), "{before}");
+        rig.expect_values(2..10);
+    }
+}

@@ -1,7 +1,7 @@
 //! The resume file, with which a restart after a clean shutdown does not read the cold values again.
 //!
 //! Shape: the file has a head and a snapshot. The snapshot has the hot keys with their values, and the cold keys with
-//! their handles. The head identifies the program and the stored files (the snapshot or the log), and its checksum is
+//! their handles. The head identifies the program and the stored files (the snapshot or the log), and its checksum gives
 //! the stamp under which the store keeps the cold values. `docs/formats/resume.md` has the format.
 //! Invariant: the file never holds the only copy of any data. If there is any doubt that it is valid, the stored files
 //! are loaded instead.
@@ -137,7 +137,8 @@ impl Persist {
             },
             handles: HandleSet(head[HEAD_NUMBERS * 8..].to_vec()),
         };
-        Ok(Some((found, checksum(&head))))
+        let stamp = stamp_of(&head, found.handles.count());
+        Ok(Some((found, stamp)))
     }
 
     /// A number that identifies the files that a start would load, and the directives that decide how. Also returns
@@ -201,12 +202,21 @@ impl Persist {
         });
         let kept = written.map_err(|error| error.to_string()).and_then(|_| {
             let tier = context.keyspace.tier();
-            let kept = tier.map_or(Ok(()), |tier| tier.store().keep(checksum(&head)));
+            let kept = tier.map_or(Ok(()), |tier| {
+                let stamp = stamp_of(&head, tier.sizes().values);
+                tier.store().keep(stamp)
+            });
             kept.map_err(|error| error.0)
         });
         // If the file cannot be removed, the next start finds that the store has no values for it.
         kept.inspect_err(|_| drop(disk.remove(&save.target)))
     }
+}
+
+/// The stamp of a store with this number of values. A store whose values differ from those in `head` gets a stamp that
+/// the next start does not ask for, so that start loads the stored files.
+fn stamp_of(head: &[u8], values: u64) -> u64 {
+    checksum(head) ^ values
 }
 
 /// The names of the resume file, which lies beside the snapshot.
@@ -237,8 +247,7 @@ fn write_contents(
         },
         // Only this program reads the file, so it has the format that loses least.
         format: Format::Redis812,
-        cold: None,
-        ..context.snapshot_options()
+        ..context.options_without_cold_values()
     };
     let mut writer = Writer::new(sink, options.encoding);
     write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;

@@ -68,7 +68,16 @@ impl std::fmt::Debug for SaveContext<'_> {
 }
 
 impl SaveContext<'_> {
+    /// The options of a snapshot that begins now, with all values.
     pub(super) fn snapshot_options(&mut self) -> SnapshotOptions {
+        SnapshotOptions {
+            cold: ColdSnapshot::begin(self.keyspace).map(Rc::new),
+            ..self.options_without_cold_values()
+        }
+    }
+
+    /// Unlike [`Self::snapshot_options`], this does not change the store for cold values.
+    pub(super) fn options_without_cold_values(&mut self) -> SnapshotOptions {
         let this = &self.config.persistence;
         SnapshotOptions {
             encoding: WriteOptions {
@@ -87,7 +96,7 @@ impl SaveContext<'_> {
             timestamps: this.aof_timestamp_enabled,
             key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
             position: self.position,
-            cold: ColdSnapshot::begin(self.keyspace).map(Rc::new),
+            cold: None,
             format: self.keyspace.snapshot_format(this.rdb_format.into()),
             parts: SnapshotParts::ALL,
             module_blocks: match this.rdb_save_module_data {
