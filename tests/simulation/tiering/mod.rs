@@ -17,6 +17,7 @@ mod behaviour;
 mod clients;
 mod contents;
 mod damage;
+mod evicting;
 mod life;
 mod no_room;
 mod node;

@@ -300,10 +300,15 @@ impl AccessTracker {
 
     /// The key's LFU counter, reduced for the time since its last use (`lfu-decay-time`).
     pub(super) fn frequency(&self, entry: &impl AccessFields) -> u16 {
+        (entry.mark() & COUNTER_MASK).saturating_sub(self.decay(entry))
+    }
+
+    /// How many periods of `lfu-decay-time` have passed since the last use of the key.
+    #[inline]
+    fn decay(&self, entry: &impl AccessFields) -> u16 {
         let minutes = idle_secs(entry.clock(), self.now_secs()) / 60;
         let falls = minutes.checked_div(u64::from(self.decay_minutes.get()));
-        let falls = u16::try_from(falls.unwrap_or(0)).unwrap_or(u16::MAX);
-        (entry.mark() & COUNTER_MASK).saturating_sub(falls)
+        u16::try_from(falls.unwrap_or(0)).unwrap_or(u16::MAX)
     }
 
     /// Returns the LFU `counter` after one more hit. As in Redis, the higher it is, the less likely it is to grow.
@@ -347,6 +352,30 @@ impl AccessTracker {
         #[expect(clippy::cast_precision_loss, reason = "53 bits")]
         let whole = (self.bits() >> 11) as f64;
         whole / (1_u64 << 53) as f64
+    }
+
+    /// The priority of a key for eviction if the least recently used key goes first: the highest rank is evicted.
+    pub(super) fn rank_by_recency(&self, entry: &impl AccessFields) -> u64 {
+        let since = self.now().saturating_sub(self.last_access(entry));
+        match self.touch.get() {
+            // Only the age and the hits are known. Their ratio is the mean time between two uses.
+            Touch::Age => (since + 1) >> ((entry.mark() & HITS_MASK) / 4),
+            _ => since,
+        }
+    }
+
+    /// Like [`Self::rank_by_recency`], if the key with the fewest hits goes first. Recency breaks ties, and decides
+    /// alone if the marks count no hits.
+    pub(super) fn rank_by_frequency(&self, entry: &impl AccessFields) -> u64 {
+        const RECENCY_BITS: u32 = 48;
+        let hits = match self.touch.get() {
+            Touch::Frequency => self.frequency(entry),
+            // A policy lowers only the counts of the values that it can spill. All others must fall with time.
+            Touch::Count { most } => (entry.mark() & most).saturating_sub(self.decay(entry)),
+            _ => 0,
+        };
+        let recency = self.rank_by_recency(entry).min((1 << RECENCY_BITS) - 1);
+        u64::from(!hits) << RECENCY_BITS | recency
     }
 
     /// The time of the last use, in units of 1/65,536 s.

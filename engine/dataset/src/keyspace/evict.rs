@@ -2,10 +2,10 @@
 //!
 //! Not here: the policy of one database (`evictor`).
 
-use super::Db;
 use super::access::refreshed_clock;
 use super::common::Common;
 use super::evictor::NEWCOMERS_AT_ONCE;
+use super::{Db, Entry};
 use crate::value::Value;
 use dovetail_base::DbIndex;
 use dovetail_config::{MaxmemoryPolicy, Memory, TieredPolicy};
@@ -18,8 +18,10 @@ use std::rc::Rc;
 /// In each turn, at least 1/128 of the queued new keys are registered with the eviction policy, so that the queue
 /// cannot grow without end.
 const NEWCOMERS_SHARE: usize = 128;
-/// The largest number of random keys of a database among which [`Eviction::evict_idle`] chooses.
-const IDLE_SAMPLES_MAX: u32 = 32;
+/// The fewest and the most random keys of a database among which [`Eviction::evict_idle`] chooses. It keeps no pool of
+/// candidates, so it needs more samples than a policy.
+const IDLE_SAMPLES_MIN: u32 = 16;
+const IDLE_SAMPLES_MAX: u32 = 64;
 
 /// When the eviction policy is replaced, its state is freed later instead of at once if it has more bytes than this.
 const POLICY_LARGE_BYTES: usize = 256 << 10;
@@ -300,45 +302,49 @@ impl Eviction {
         }
     }
 
-    /// Like [`Self::evict`], while the policy chooses values to spill. Evicts the idlest of some random keys that
-    /// `maxmemory-policy` allows, or the one that expires first under `volatile-ttl`. With `prefers_hot`, it evicts a
-    /// key with a cold value only if the sample has no other.
+    /// Like [`Self::evict`], while the policy chooses values to spill and so knows only the hot ones. Evicts the key that
+    /// `maxmemory-policy` values least among some random ones, hot or cold; under `volatile-ttl`, the next to expire.
     pub(super) fn evict_idle(
         &mut self,
         dbs: &mut [Db],
         steps: &mut u32,
-        prefers_hot: bool,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
         let Some((scope, name)) = parse_policy(self.configured) else {
             return Evicted::Nothing;
         };
-        let samples = match self.policy {
-            _ if prefers_hot => IDLE_SAMPLES_MAX,
-            Some(policy) => policy.settings.samples.min(IDLE_SAMPLES_MAX),
-            None => 1,
+        let samples = match name {
+            "random" | "ttl" => 1,
+            _ => (self.policy.map_or(0, |it| it.settings.samples))
+                .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
         };
         let (access, mut best, mut has_keys) = (&self.common.access, None, false);
-        for (index, db) in (0..).map(DbIndex).zip(dbs.iter()) {
-            let store = db.store();
+        let rank_of = |entry: &Entry<'_>| match name {
+            "random" => access.bits(),
+            "ttl" => !entry.deadline().unwrap_or(u64::MAX),
+            "lru" | "lrm" | "exact-lru" => access.rank_by_recency(entry),
+            _ => access.rank_by_frequency(entry),
+        };
+        for (index, db) in (0..).map(DbIndex).zip(dbs.iter_mut()) {
+            let store = &mut db.store;
             if store.is_empty() || (scope == Scope::Volatile && store.with_deadline() == 0) {
                 continue;
             }
             has_keys = true;
-            *steps = steps.saturating_sub(samples);
-            for entry in (0..samples).filter_map(|_| match scope {
-                Scope::AllKeys => store.sample(access.bits()),
-                Scope::Volatile => store.sample_with_deadline(access.bits()),
-            }) {
-                let time = match name {
-                    "ttl" => entry.deadline().unwrap_or(u64::MAX),
-                    _ => access.last_access(&entry),
+            for _ in 0..samples {
+                let entry = match (scope, name) {
+                    (_, "ttl") => store.nearest_deadline(steps),
+                    (Scope::AllKeys, _) => store.sample(access.bits()),
+                    (Scope::Volatile, _) => store.sample_with_deadline(access.bits()),
                 };
-                let rank = (prefers_hot && entry.is_cold(), time);
-                if best.is_none_or(|(known, _, _)| rank < known) {
+                let Some(entry) = entry else { continue };
+                // Of two equal keys the cold one goes, because the policy has preferred the other one before.
+                let rank = (rank_of(&entry), entry.is_cold());
+                if best.is_none_or(|(known, _, _)| rank > known) {
                     best = Some((rank, index, db.hasher.hash(entry.key())));
                 }
             }
+            *steps = steps.saturating_sub(samples);
         }
         let Some((_, index, hash)) = best else {
             *steps = 0;

@@ -122,7 +122,7 @@ impl Keyspace {
     }
 
     /// Evicts the best candidate of all databases, within about `steps` steps. With a tier, the policy chooses the values
-    /// to spill instead, and this evicts a key that has been idle for long.
+    /// to spill instead, and this evicts by `maxmemory-policy` among all keys.
     pub fn evict(&mut self, steps: &mut u32) -> Evicted {
         let is_noted = self.needs_removals(EventClasses::EVICTED);
         let on_evicted = |db, key: &[u8]| {
@@ -139,10 +139,7 @@ impl Keyspace {
                     !matches!(tier.refusal(), Some(Refusal::Failed(_))),
                     "a failure of the disk costs a key"
                 );
-                // Removing a cold value helps only if that makes room in the store for a hot one.
-                let frees_store = tier.refusal() == Some(Refusal::Full) && !tier.is_scanning();
-                self.eviction
-                    .evict_idle(&mut self.dbs, steps, !frees_store, on_evicted)
+                self.eviction.evict_idle(&mut self.dbs, steps, on_evicted)
             }
         }
     }

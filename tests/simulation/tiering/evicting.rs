@@ -1,0 +1,83 @@
+//! When keys must go although values can be cold, `maxmemory-policy` chooses them.
+
+use super::behaviour::Rig;
+use dovetail_base::Micros;
+use dovetail_tests::Value;
+
+/// The number of counters, and of the values that are written in one round.
+const COUNTERS: usize = 10;
+const WRITES: usize = 100;
+
+fn ask_all(rig: &mut Rig, commands: impl Iterator<Item = String>) -> Vec<Value> {
+    let conn = rig.node.connect();
+    let replies = rig.node.ask_all(conn, &commands.collect::<Vec<_>>());
+    rig.node.close(conn);
+    replies
+}
+
+/// Lets counters be incremented all the time, while values that are never read make the server evict 500 keys.
+/// Returns how often a counter was evicted.
+fn lost_counters(lines: &str) -> usize {
+    let mut rig = Rig::new(lines);
+    let increments = || (0..5 * COUNTERS).map(|it| format!("INCR n{}", it % COUNTERS));
+    let mut lost = 0;
+    for round in 0..100 {
+        let counts = ask_all(&mut rig, increments());
+        lost += counts.iter().filter(|it| it.integer() == Some(1)).count();
+        if rig.figure("evicted_keys") >= 500 {
+            return lost - COUNTERS;
+        }
+        let ttls = (0..COUNTERS).map(|it| format!("EXPIRE n{it} 2000000"));
+        let sets = (0..WRITES).map(|it| format!("SET k{round}:{it} {:0200} EX 1000000", 0));
+        ask_all(&mut rig, ttls.chain(sets));
+        rig.node.advance(rig.node.now.plus(Micros::from_millis(50)));
+    }
+    panic!("too few keys are evicted: {lines}");
+}
+
+#[test]
+fn each_policy_evicts_unused_cold_keys_before_busy_hot_ones() {
+    let policies = [
+        "allkeys-lru",
+        "allkeys-lrm",
+        "allkeys-lfu",
+        "allkeys-hyperbolic",
+        "allkeys-exact-lru",
+        "allkeys-sieve",
+        "allkeys-s3fifo",
+        "allkeys-wtinylfu",
+        "volatile-lru",
+        "volatile-lfu",
+        "volatile-ttl",
+    ];
+    for policy in policies {
+        // Either the keys fill the memory, or the values fill the store.
+        for limit in ["maxmemory 200kb", "maxmemory 250kb\ntiered-max-disk 100kb"] {
+            let lines = format!("maxmemory-policy {policy}\n{limit}");
+            assert_eq!(lost_counters(&lines), 0, "{lines}");
+        }
+    }
+}
+
+#[test]
+fn lfu_keeps_a_much_used_cold_key_longer_than_newer_keys() {
+    let mut rig = Rig::new("maxmemory-policy allkeys-lfu\ntiered-max-disk 500kb\nlfu-log-factor 0");
+    rig.fill(0..5);
+    ask_all(&mut rig, (0..100).map(|it| format!("TOUCH k{}", it % 5)));
+    rig.spill_all();
+    rig.pass(Micros::from_secs(2));
+    rig.fill(5..400);
+    rig.expect_values(0..5);
+}
+
+#[test]
+fn volatile_ttl_evicts_exactly_the_keys_that_expire_first() {
+    let mut rig = Rig::new("maxmemory-policy volatile-ttl\ntiered-max-disk 500kb");
+    for number in 0..300 {
+        rig.fill(number..number + 1);
+        rig.ask(&format!("EXPIRE k{number} {}", 1_000 + number));
+    }
+    let evicted = usize::try_from(rig.figure("evicted_keys")).expect("few keys");
+    assert!(evicted > 100, "{evicted} keys are evicted");
+    rig.expect_values(evicted..300);
+}
