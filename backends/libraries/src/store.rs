@@ -257,6 +257,10 @@ impl ColdStore for Store {
         }
     }
 
+    fn value_bytes(&self, handle: Handle) -> u64 {
+        self.table.get(handle).map_or(0, |place| place.len.into())
+    }
+
     fn start_read(&mut self, handle: Handle) {
         let _entered = self.account.enter();
         match self.table.get(handle) {

@@ -65,6 +65,10 @@ impl ColdStore for InMemory {
         }
     }
 
+    fn value_bytes(&self, handle: Handle) -> u64 {
+        self.get(handle).map_or(0, |value| value.len() as u64)
+    }
+
     fn start_read(&mut self, handle: Handle) {
         self.reads.push(handle);
     }

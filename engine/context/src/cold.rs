@@ -99,7 +99,6 @@ pub fn spill_if_full(ctx: &mut Ctx<'_>, key: &Key<'_>) {
         && ctx.excess_memory() > 0
         && let Some(mut tiering) = Tiering::of(ctx.keyspace)
         && tiering.spill_key(ctx.db, key) == Spilled::Refused(Refusal::Busy)
-    {
-        tier.store().wait_until_ready();
-    }
+        && tier.wait_until_ready()
+    {}
 }

@@ -126,6 +126,10 @@ pub trait ColdStore: fmt::Debug {
     /// Forgets a value. Its space is reclaimed later.
     fn remove(&mut self, handle: Handle);
 
+    /// The bytes that a value adds to [`ColdSizes::live_bytes`]; a sixteenth more is allowed. It must not wait for the
+    /// disk. The engine limits the memory for reads with it.
+    fn value_bytes(&self, handle: Handle) -> u64;
+
     /// Asks for a value. The read begins in one of the next calls of [`Self::turn`], and many run at the same time.
     /// The engine has one read at most for each value.
     fn start_read(&mut self, handle: Handle);

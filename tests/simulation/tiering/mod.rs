@@ -23,6 +23,7 @@ mod no_room;
 mod node;
 mod regressions;
 mod replica;
+mod retained;
 mod run;
 mod search;
 mod workload;

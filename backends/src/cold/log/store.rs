@@ -317,6 +317,11 @@ impl ColdStore for LogStore {
         }
     }
 
+    fn value_bytes(&self, handle: Handle) -> u64 {
+        let place = self.contents.places.get(handle);
+        place.map_or(0, |place| place.rounded_size() as u64)
+    }
+
     fn start_read(&mut self, handle: Handle) {
         self.reads.ask(handle);
     }

@@ -465,6 +465,7 @@ impl Keyspace {
         let removed = db.len();
         if let Some(store) = db.take_contents(Rc::clone(&self.pages)) {
             self.flushed.add(store);
+            self.tier.iter().for_each(|tier| tier.note_flush());
             self.eviction.install(self.eviction.policy, db);
         }
         self.common.count_changes(removed as u64);

@@ -63,7 +63,10 @@ impl Loader {
                 done = load_slice(world, &mut loading);
                 if let Some(tier) = world.keyspace.tier() {
                     tier.turn(world.now.monotonic);
-                    tier.store().wait_until_ready();
+                    if !tier.wait_until_ready() {
+                        // The running save keeps the former values in the store, and gets no turn before this load ends.
+                        super::cancel_obsolete_save(world);
+                    }
                 }
             }
             if let Err(why) = done {

@@ -6,7 +6,8 @@
 //! was added since the last eviction. A command is refused only if no key may be evicted.
 //!
 //! With a store for cold values, the same steps spill values instead. Keys are then evicted only if the store is at its
-//! limit, or if no value is left to spill. While the disk is behind, commands that need memory wait for it.
+//! limit, or if no value is left to spill. While the disk is behind, or a snapshot keeps the store full, commands that
+//! need memory wait.
 
 use super::freeing::free_discarded;
 use crate::messages::pass_on_changes;
@@ -134,7 +135,12 @@ impl Eviction {
         };
         let grows = flags.intersects(Flags::DENYOOM);
         self.is_out_of_memory = room == Room::NothingToEvict && !ctx.ignores_maxmemory();
-        self.waits_for_store = room == Room::StoreIsBusy && grows;
+        // A running script can wait for the disk, but not for the end of a snapshot. Only scripts have SKIP_MONITOR.
+        let must_wait_now = || {
+            let tier = ctx.keyspace.tier();
+            flags.intersects(Flags::SKIP_MONITOR) && tier.is_some_and(|it| it.waits_for_snapshot())
+        };
+        self.waits_for_store = room == Room::StoreIsBusy && (grows || must_wait_now());
         (self.is_out_of_memory && grows).then(|| out_of_memory(ctx))
     }
 
@@ -157,6 +163,7 @@ impl Eviction {
             && ctx.excess_memory() > tolerance(limit)
             && self.limit == limit
             && let Some(tier) = ctx.keyspace.tier()
+            && !tier.waits_for_snapshot()
         {
             let begun = (ctx.stopwatch)();
             tier.store().wait_until_ready();

@@ -10,7 +10,7 @@ use super::send_changes::drop_replica;
 use crate::durability::{check_save, report_fork, start_save};
 use crate::world::World;
 use bytes::Bytes;
-use dovetail_base::ConnId;
+use dovetail_base::{ConnId, Micros};
 use dovetail_context::roles::{self, replica_address};
 use dovetail_dataset::rdb::Format;
 use dovetail_durability::FinishedSave;
@@ -25,6 +25,8 @@ use dovetail_seam::persistence::{Save, SaveKind};
 const WINDOW_BYTES: usize = 2 << 20;
 /// Bytes of a snapshot's file that are read at a time.
 const PIECE_BYTES: u64 = 256 << 10;
+/// A diskless snapshot is given up when it has held back writes for this long.
+const WRITES_HELD_MAX: Micros = Micros::from_secs(2);
 
 /// Makes and sends the snapshots that replicas need.
 #[derive(Debug, Default)]
@@ -33,6 +35,10 @@ pub(super) struct Snapshots {
     eof_mark: Option<ReplicationId>,
     /// The child that writes a snapshot into a file only because replicas need it.
     file_child: Option<u64>,
+    /// Since when writes wait because the diskless snapshot keeps the store for cold values full.
+    holds_writes_since: Option<Micros>,
+    /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
+    prefers_file: bool,
     /// Sends replicas the deadlines of elements that their snapshot has left out.
     pub(super) deadlines: Deadlines,
     /// Some replica has got the maximum bytes of a snapshot for one turn, and more are ready.
@@ -128,8 +134,9 @@ impl Snapshots {
         };
         // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
         let is_complete = format == file_format && parts == SnapshotParts::ALL;
-        let is_sent = (settings.repl_diskless_sync || !is_complete)
+        let is_sent = ((settings.repl_diskless_sync && !self.prefers_file) || !is_complete)
             && waiting.iter().all(|row| row.supports_eof);
+        self.prefers_file &= is_sent;
         let done = match is_sent {
             true => self.start_diskless_snapshot(world, format, parts),
             false => start_save(&mut world.ctx(), SaveKind::Snapshot),
@@ -189,6 +196,7 @@ impl Snapshots {
         report_fork(&mut ctx);
         drop(ctx);
         self.eof_mark = Some(id);
+        self.holds_writes_since = None;
         if world.keyspace.snapshot_format(format) != format {
             self.deadlines.begin_walk();
         }
@@ -205,6 +213,7 @@ impl Snapshots {
         }
         if self.eof_mark.is_some() {
             self.forward_child_output(world);
+            self.give_up_if_writes_wait(world);
         }
         let copying: Vec<_> = (world.replication.replicas.iter())
             .filter_map(|row| match row.stage {
@@ -216,6 +225,30 @@ impl Snapshots {
             if world.has_output_room(id, WINDOW_BYTES) {
                 self.send_file_piece(world, id, copying);
             }
+        }
+    }
+
+    /// Drops the receivers of the diskless snapshot if writes wait for its end. It runs at the pace of the slowest
+    /// replica, so that could take any time.
+    fn give_up_if_writes_wait(&mut self, world: &mut World) {
+        let tier = world.keyspace.tier();
+        if !tier.is_some_and(|it| it.waits_for_snapshot()) || world.ctx().excess_memory() == 0 {
+            self.holds_writes_since = None;
+            return;
+        }
+        let now = world.now.monotonic;
+        if now.minus(*self.holds_writes_since.get_or_insert(now)) < WRITES_HELD_MAX {
+            return;
+        }
+        self.holds_writes_since = None;
+        for id in diskless_receivers(world) {
+            self.prefers_file = true;
+            let line = format!(
+                "Disconnecting replica {}: the cold values that its snapshot keeps have filled the store, and writes \
+                 wait. The next full resync uses a file. More space for tiering avoids this",
+                replica_name(world, id)
+            );
+            drop_replica(world, id, &line);
         }
     }
 

@@ -28,6 +28,8 @@ pub(crate) fn values_of_any_length_are_read_exactly(member: ColdStoreEntry) {
     let lengths = (1..70).chain((7..18).flat_map(near));
     for len in lengths.chain([MB - 1, MB, MB + 1, 9 * MB, 1]) {
         let handle = rig.put(len);
+        let bytes = usize::try_from(rig.store.value_bytes(handle)).unwrap();
+        assert!((len..len + len / 16 + 64).contains(&bytes), "{len}");
         rig.read_now(handle);
         rig.start_read(handle);
         rig.finish_reads();

@@ -3,7 +3,7 @@
 //! To *spill* a value is to move it to the store, which makes it *cold*. To *fetch* it is to make it *hot* again. A
 //! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
-//! snapshot, and `bytes` is the form of a value in the store.
+//! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store.
 //! Invariants: 1. spilling and fetching are not changes: no client, log or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
@@ -12,6 +12,7 @@
 mod bytes;
 mod fetch;
 mod loading;
+mod retained;
 mod snapshot;
 mod spill;
 
@@ -27,8 +28,9 @@ use crate::value::restore::Limits;
 use dovetail_base::map::{Map, map};
 use dovetail_base::{DbIndex, Micros};
 use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
-use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle, Refusal};
+use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
 use fetch::Read;
+use retained::Retained;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -69,6 +71,9 @@ pub struct Tier {
     min_bytes: usize,
     /// The handles that records have lost. Their values are still in the store.
     dropped: Dropped,
+    /// `tiered-max-disk`.
+    max_disk: Cell<u64>,
+    retained: Cell<Retained>,
     /// The reads that have begun and have not been taken.
     reads: RefCell<Map<Handle, Read>>,
     /// Set while a [`ColdSnapshot`] scans the store.
@@ -119,6 +124,8 @@ impl Tier {
             store: RefCell::new(store),
             min_bytes,
             dropped: Dropped::default(),
+            max_disk: Cell::default(),
+            retained: Cell::default(),
             reads: RefCell::new(map(0)),
             is_scanning: Cell::default(),
             is_debug_child: Cell::default(),
@@ -148,7 +155,8 @@ impl Tier {
     /// Applies the configuration: the rules for encodings, and `tiered-max-disk`.
     pub(super) fn configure(&self, limits: Limits, max_disk: u64) {
         *self.limits.borrow_mut() = bytes::keeping_large(limits);
-        self.store().set_limit(max_disk);
+        self.max_disk.set(max_disk);
+        self.apply_limit();
     }
 
     /// The store, for the calls that concern no single value. It must not be kept across another call of the tier.
@@ -182,9 +190,9 @@ impl Tier {
         self.store.borrow().sizes()
     }
 
-    /// The reason why the store takes no value now, if there is one.
-    pub fn refusal(&self) -> Option<Refusal> {
-        self.store.borrow().refusal()
+    /// About the bytes that the value with `handle` has in the store.
+    pub fn value_bytes(&self, handle: Handle) -> u64 {
+        self.store.borrow().value_bytes(handle)
     }
 
     /// The bytes in the buffers of the store and of the tier, which do not count towards `maxmemory`.
@@ -194,7 +202,7 @@ impl Tier {
     }
 
     /// Whether a snapshot scans the store. Removed values free no space in it until then.
-    pub fn is_scanning(&self) -> bool {
+    fn is_scanning(&self) -> bool {
         self.is_scanning.get()
     }
 
@@ -229,10 +237,14 @@ impl Tier {
         if has_more { now } else { due }
     }
 
-    /// Removes up to `most` values that no record needs from the store. Returns whether more can be removed now.
+    /// Removes up to `most` values that no record needs from the store, or retains them while a snapshot runs. Returns
+    /// whether more are left.
     fn remove_dropped(&self, most: usize) -> bool {
+        if self.is_scanning() {
+            return self.retain_dropped(most);
+        }
         let dropped = &mut *self.dropped.borrow_mut();
-        if dropped.is_empty() || self.is_scanning() {
+        if dropped.is_empty() {
             return false;
         }
         let (mut reads, mut store) = (self.reads.borrow_mut(), self.store());

@@ -205,6 +205,8 @@ impl Drop for ColdSnapshot {
         self.end_scan();
         if self.noted.is_some() {
             self.tier.is_scanning.set(false);
+            self.tier.retained.take();
+            self.tier.apply_limit();
         }
     }
 }

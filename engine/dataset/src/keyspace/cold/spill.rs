@@ -260,7 +260,7 @@ pub(super) fn spill_at(
 fn write(tier: &Tier, entry: Entry<'_>) -> Result<u32, Spilled> {
     // Ask first: encoding a large collection takes long.
     while let Some(refusal) = tier.refusal() {
-        let has_dropped = !tier.dropped.borrow().is_empty() && !tier.is_scanning();
+        let has_dropped = tier.dropped.borrow().len() > tier.retained.get().values;
         if refusal != Refusal::Full || !has_dropped {
             return Err(Spilled::Refused(refusal));
         }
