@@ -136,7 +136,7 @@ impl ServerHost {
         if maxclients <= self.applied.limits.maxclients {
             return Ok(());
         }
-        process::raise_descriptors(maxclients).map_err(|possible| {
+        process::raise_descriptors(config).map_err(|possible| {
             HostError(format!(
                 "The operating system is not able to handle the specified number of clients, \
                  try with {possible}"

@@ -12,6 +12,9 @@ use std::path::PathBuf;
 
 /// Descriptors reserved for listeners, files, the poller, and operators (`maxclients-reserved`); clients get the others.
 pub(crate) const RESERVED_DESCRIPTORS: u16 = 32;
+/// The store `log` has about this many files, and one more for each of these bytes of a large `tiered-max-disk`.
+const STORE_FILES: u64 = 256;
+const STORE_FILE_BYTES: u64 = 64 << 20;
 /// The pid file of a daemon, if the configuration names no other.
 const DEFAULT_PID_FILE: &str = "/var/run/dovetail.pid";
 /// The timer slack in nanoseconds. The kernel's default of 50 us is too coarse for the event loop's short sleeps.
@@ -56,7 +59,7 @@ impl Drop for PidFile {
 /// # Errors
 /// When the limit is too low even for the reserved descriptors.
 pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> {
-    let wanted = u64::from(config.limits.maxclients) + u64::from(RESERVED_DESCRIPTORS);
+    let wanted = wanted_descriptors(config);
     let (before, _) = system::descriptor_limit()?;
     let granted = system::raise_descriptor_limit(wanted)?;
     if granted >= wanted {
@@ -76,7 +79,10 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
         );
     }
     let requested = config.limits.maxclients;
-    config.limits.maxclients = clients_within(granted);
+    if requested <= clients_within(granted, config) {
+        return Ok(());
+    }
+    config.limits.maxclients = clients_within(granted, config);
     let possible = config.limits.maxclients;
     for line in [
         format!(
@@ -101,11 +107,11 @@ pub(crate) fn reserve_descriptors(config: &mut Config, log: &Log) -> Result<()> 
 ///
 /// # Errors
 /// When the system allows too few descriptors; the error is the highest possible `maxclients`.
-pub(crate) fn raise_descriptors(maxclients: u32) -> Result<(), u32> {
-    let wanted = u64::from(maxclients) + u64::from(RESERVED_DESCRIPTORS);
+pub(crate) fn raise_descriptors(config: &Config) -> Result<(), u32> {
+    let wanted = wanted_descriptors(config);
     match system::raise_descriptor_limit(wanted) {
-        Ok(granted) if granted >= wanted => Ok(()),
-        Ok(granted) => Err(clients_within(granted)),
+        Ok(granted) if clients_within(granted, config) >= config.limits.maxclients => Ok(()),
+        Ok(granted) => Err(clients_within(granted, config)),
         Err(_) => Err(0),
     }
 }
@@ -115,8 +121,24 @@ pub(crate) fn descriptors_in_use() -> usize {
     fs::read_dir("/proc/self/fd").map_or(0, Iterator::count)
 }
 
-fn clients_within(descriptors: u64) -> u32 {
-    u32::try_from(descriptors.saturating_sub(u64::from(RESERVED_DESCRIPTORS))).unwrap_or(u32::MAX)
+/// The descriptors for the files of the store for cold values.
+fn store_descriptors(config: &Config) -> u64 {
+    match config.tiered.store.as_bytes() {
+        b"log" => STORE_FILES + config.tiered.max_disk / STORE_FILE_BYTES,
+        _ => 0,
+    }
+}
+
+fn wanted_descriptors(config: &Config) -> u64 {
+    let own = u64::from(RESERVED_DESCRIPTORS) + store_descriptors(config);
+    u64::from(config.limits.maxclients) + own
+}
+
+/// How many clients may connect if the process has these descriptors. The store gets half of them at most.
+fn clients_within(descriptors: u64, config: &Config) -> u32 {
+    let free = descriptors.saturating_sub(u64::from(RESERVED_DESCRIPTORS));
+    let clients = free - store_descriptors(config).min(free / 2);
+    u32::try_from(clients).unwrap_or(u32::MAX)
 }
 
 /// Sets the timer slack of this thread, and disables transparent huge pages if configured.
@@ -210,8 +232,19 @@ mod tests {
 
     #[test]
     fn clients_get_the_descriptors_that_are_not_reserved() {
-        assert_eq!(clients_within(500), 468);
-        assert_eq!(clients_within(31), 0);
-        assert_eq!(clients_within(u64::MAX), u32::MAX);
+        let config = Config::default();
+        assert_eq!(clients_within(500, &config), 468);
+        assert_eq!(clients_within(31, &config), 0);
+        assert_eq!(clients_within(u64::MAX, &config), u32::MAX);
+    }
+
+    #[test]
+    fn clients_leave_descriptors_for_the_files_of_cold_values() {
+        let mut config = Config::default();
+        config.tiered.store = "log".into();
+        assert_eq!(clients_within(1024, &config), 1024 - 32 - 256);
+        assert_eq!(clients_within(132, &config), 50);
+        config.tiered.max_disk = 64 << 30;
+        assert_eq!(clients_within(4096, &config), 4096 - 32 - 256 - 1024);
     }
 }

@@ -3,7 +3,7 @@
 //! The executor fetches the values of all named keys before the handler runs, so most handlers do not need this module.
 
 use super::{CmdError, Ctx, Wait};
-use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_dataset::keyspace::cold::{Share, Spilled, Tiering};
 use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
 use dovetail_seam::cold::{ColdError, Refusal};
 use std::rc::Rc;
@@ -12,10 +12,8 @@ use std::rc::Rc;
 const KEY_SHOWN_MAX: usize = 128;
 /// A request does not wait in [`await_values`] if it has waited for cold values this many times already.
 const WAITS_MAX: u8 = 4;
-/// The values that one call of [`await_values`] fetches should fit into `maxmemory` divided by this.
-const MEMORY_SHARE: u64 = 16;
 /// One call of [`await_values`] fetches at most this many values.
-const READS_MAX: u64 = 16_384;
+const READS_MAX: usize = 16_384;
 
 /// The error for a command that needs the value of `key`, which cannot be read.
 #[must_use]
@@ -69,16 +67,10 @@ pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> 
     if !may_wait || ctx.session().cold_waits() >= WAITS_MAX {
         return false;
     }
-    let sizes = tier.sizes();
-    let mean_bytes = (sizes.live_bytes / sizes.values.max(1)).max(1);
-    let most = match ctx.config.memory.maxmemory.bytes {
-        0 => READS_MAX,
-        limit => (limit / MEMORY_SHARE / mean_bytes).clamp(1, READS_MAX),
-    };
     let db = ctx.keyspace.peek_db(ctx.db);
     let handles = names.filter_map(|name| db.cold_handle(&ctx.keyspace.key(&name)));
-    let (mut last, mut has_started) = (None, false);
-    for (_, handle) in (0..most).zip(handles) {
+    let (mut share, mut last, mut has_started) = (Share::default(), None, false);
+    for handle in (handles.take(READS_MAX)).take_while(|handle| share.take(&tier, *handle)) {
         has_started |= tier.start_fetch(ctx.db, handle);
         last = Some(handle);
     }

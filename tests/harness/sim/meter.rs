@@ -20,6 +20,8 @@ pub struct Meter {
     account: Account,
     /// The reading of the account that counts as 0 bytes.
     zero: Cell<usize>,
+    /// The highest result of [`Self::used`] since [`Self::take_peak`].
+    peak: Cell<u64>,
     _ballast: Vec<u8>,
 }
 
@@ -34,6 +36,7 @@ impl Default for Meter {
         Self {
             account,
             zero: Cell::new(account.used()),
+            peak: Cell::default(),
             _ballast: ballast,
         }
     }
@@ -58,7 +61,14 @@ impl Meter {
     /// The bytes in use.
     #[must_use]
     pub fn used(&self) -> u64 {
-        self.account.used().saturating_sub(self.zero.get()) as u64
+        let used = self.account.used().saturating_sub(self.zero.get()) as u64;
+        self.peak.set(self.peak.get().max(used));
+        used
+    }
+
+    /// The most bytes that [`Self::used`] has shown since the last call. A server asks for them before it spills.
+    pub fn take_peak(&self) -> u64 {
+        self.peak.take()
     }
 }
 

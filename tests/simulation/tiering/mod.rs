@@ -18,6 +18,7 @@ mod clients;
 mod contents;
 mod damage;
 mod evicting;
+mod fetching;
 mod life;
 mod no_room;
 mod node;

@@ -27,7 +27,7 @@ impl Keyspace {
         let dbs = self.dbs.iter_mut().chain(&mut self.async_load);
         self.eviction.configure(&config.memory, tiered, dbs);
         if let Some(tier) = &self.tier {
-            tier.configure(self.limits(&config.encodings), config.tiered.max_disk);
+            tier.configure(self.limits(&config.encodings), config);
             // A value that was too long for the store may fit now.
             for db in &mut self.dbs {
                 db.store.uncheck_all();

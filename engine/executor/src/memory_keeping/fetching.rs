@@ -3,6 +3,8 @@
 //! The request of a client waits while the store reads its values, and other clients are served. Then it runs from its
 //! beginning, and may find that another value has become cold. After a few such waits, and for commands that cannot
 //! wait (those of scripts, for example), the values are read at once while all clients wait.
+//! A script or a transaction may need only some of its keys, and never all at once. So it waits for a [`Share`] of
+//! `maxmemory` at most, and each of its commands fetches the rest that it needs.
 //! Invariant: nothing is spilled between the last check of a command's keys and its handler.
 
 use super::Eviction;
@@ -16,9 +18,9 @@ use dovetail_context::keys::{find_key, resolved_flags};
 use dovetail_context::options::db_index;
 use dovetail_context::spec::Traits;
 use dovetail_context::table::Row;
-use dovetail_context::{CmdError, CommandId, Ctx, KeyFlags};
+use dovetail_context::{CmdError, CommandId, Ctx, Group, KeyFlags};
 use dovetail_dataset::keyspace::Key;
-use dovetail_dataset::keyspace::cold::{Tier, Tiering};
+use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering};
 use dovetail_monitoring::jobs::Job;
 use dovetail_resp::Args;
 use dovetail_seam::cold::{ColdError, Handle, Refusal};
@@ -29,6 +31,8 @@ use std::rc::Rc;
 const WAITS_MAX: u8 = 3;
 /// No reads are started for later requests of a pipeline while this many are running.
 const READS_AHEAD_MAX: usize = 1024;
+/// The cold values of one command may take half of `maxmemory`, or this many bytes if that is more.
+const DEMAND_BYTES_MIN: u64 = 4 << 20;
 /// With `tiered-spill-all`, a collection with more elements is spilled at the end of the turn, not before each command.
 const SPILLED_ELEMENTS_MAX: usize = 200;
 /// The shortest time between two lines in the server's log about failed reads.
@@ -41,7 +45,7 @@ pub(crate) enum Values {
     Hot,
     /// The request must wait. [`Fetching::take_ready`] names the client when it can run again.
     Awaited,
-    /// A value cannot be read. This is the reply.
+    /// A value cannot be read, or the values do not fit into memory together. This is the reply.
     Unreadable(CmdError),
 }
 
@@ -57,7 +61,7 @@ pub(crate) struct Fetching {
 }
 
 impl Fetching {
-    /// Starts to fetch the cold values of a client's request; for EXEC, also those of the queued commands. Call it
+    /// Starts to fetch the cold values of a client's request; for EXEC, also some of the queued commands. Call it
     /// after the check of `maxmemory`, and only if there is a tier.
     #[inline]
     pub(crate) fn ask(
@@ -107,14 +111,27 @@ impl Fetching {
         if ctx.config.tiered.spill_all && waits == 0 {
             spill_keys(ctx, command, args);
         }
+        let needed = match needed_values(ctx, command, args) {
+            Ok(needed) => needed,
+            Err(error) => return Values::Unreadable(error),
+        };
         let (mut last, mut has_started, mut failure) = (None, false, None);
-        each_cold_of_request(ctx, command, args, &mut |db, key, handle| {
+        let mut fetch = |db, key: &[u8], handle| {
             if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
-                failure = Some(unreadable(key.bytes, error));
+                failure = Some(unreadable(key, error));
             } else if waits < WAITS_MAX {
                 has_started |= tier.start_fetch(db, handle);
             }
             last = Some(handle);
+        };
+        for (word, handle) in needed {
+            fetch(ctx.db, args.get(word), handle);
+        }
+        let mut share = Share::default();
+        each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
+            if share.take(&tier, handle) {
+                fetch(db, key.bytes, handle);
+            }
         });
         ctx.observed.tiered.misses += u64::from(has_started && waits == 0);
         if let Some(handle) = last.filter(|_| failure.is_none() && waits < WAITS_MAX) {
@@ -179,7 +196,7 @@ const REMEDY: &str =
 /// it only if there is a tier.
 ///
 /// # Errors
-/// When a value cannot be read.
+/// When a value cannot be read, or the values do not fit into memory together.
 #[inline(never)]
 pub(crate) fn fetch_now(
     ctx: &mut Ctx<'_>,
@@ -191,18 +208,75 @@ pub(crate) fn fetch_now(
     if ctx.config.tiered.spill_all {
         spill_keys(ctx, command, args);
     }
-    let mut cold = Vec::new();
-    each_cold(ctx, ctx.db, command, args, &mut |word, _, _| {
-        cold.push(word)
-    });
-    for word in cold {
-        let begun = (ctx.stopwatch)();
+    // A decoded collection may take several times the bytes that it has in the store.
+    let mut demand = Demand::default();
+    for (word, _) in needed_values(ctx, command, args)? {
+        let (begun, used) = ((ctx.stopwatch)(), ctx.host.used_memory());
         let fetched = make_hot(ctx, args.get(word));
         let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
         ctx.observed.tiered.add_blocking_read(nanos);
         fetched?;
+        let bytes = ctx.host.used_memory().saturating_sub(used);
+        demand.add(ctx, bytes)?;
     }
     Ok(())
+}
+
+/// The memory for the cold values of one command. The largest does not count, so that any single value can be used.
+#[derive(Debug, Default)]
+struct Demand {
+    largest: u64,
+    others: u64,
+}
+
+impl Demand {
+    /// Adds a value.
+    ///
+    /// # Errors
+    /// When the values take too much of `maxmemory`. A change that was accepted once is never refused.
+    fn add(&mut self, ctx: &Ctx<'_>, bytes: u64) -> Result<(), CmdError> {
+        self.others += bytes.min(self.largest);
+        self.largest = bytes.max(self.largest);
+        let limit = ctx.config.memory.maxmemory.bytes;
+        if limit == 0 || self.others <= (limit / 2).max(DEMAND_BYTES_MIN) || ctx.replays_records() {
+            return Ok(());
+        }
+        Err(CmdError::fixed(
+            "OOM the cold values of this command need more than half of 'maxmemory'. Use fewer keys at a time",
+        ))
+    }
+}
+
+/// The cold values that must be hot for the handler of a command, each with the index of its key among the words.
+///
+/// # Errors
+/// When they do not fit into memory together.
+fn needed_values(
+    ctx: &Ctx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<Vec<(usize, Handle)>, CmdError> {
+    let mut needed = Vec::new();
+    if !is_script(ctx, command) {
+        each_cold(ctx, ctx.db, command, args, &mut |word, _, handle| {
+            needed.push((word, handle));
+        });
+    }
+    if let Some(tier) = ctx.keyspace.tier().filter(|_| needed.len() > 1) {
+        // A key may be named more than once.
+        needed.sort_unstable_by_key(|(word, handle)| (*handle, *word));
+        needed.dedup_by_key(|(_, handle)| *handle);
+        needed.sort_unstable();
+        let mut demand = Demand::default();
+        for (_, handle) in &needed {
+            demand.add(ctx, tier.value_bytes(*handle))?;
+        }
+    }
+    Ok(needed)
+}
+
+fn is_script(ctx: &Ctx<'_>, command: CommandId) -> bool {
+    ctx.commands.row(command).spec.group == Group::Scripting
 }
 
 /// Starts to fetch the cold values of a request that will run soon, so that the reads of a pipeline overlap.
@@ -213,24 +287,26 @@ pub(crate) fn fetch_ahead(ctx: &mut Ctx<'_>, command: CommandId, args: &Args<'_>
     {
         let mut has_started = false;
         each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
-            has_started |= tier.start_fetch(ctx.db, handle);
+            has_started |= tier.fetch_ahead(ctx.db, handle);
         });
         ctx.observed.tiered.misses += u64::from(has_started);
     }
 }
 
-/// Calls `visit` for each cold value that a request needs, with the database and the key. For EXEC, these include the
-/// values of the queued commands.
-fn each_cold_of_request(
+/// Calls `visit` for each cold value that the commands inside a request may need, with the database and the key: for
+/// those of the declared keys of a script, and of the commands that EXEC runs.
+fn each_cold_of_unit(
     ctx: &Ctx<'_>,
     command: CommandId,
     args: &Args<'_>,
     visit: &mut dyn FnMut(DbIndex, &Key<'_>, Handle),
 ) {
     let mut db = ctx.db;
-    each_cold(ctx, db, command, args, &mut |_, key, handle| {
-        visit(db, key, handle)
-    });
+    if is_script(ctx, command) {
+        each_cold(ctx, db, command, args, &mut |_, key, handle| {
+            visit(db, key, handle)
+        });
+    }
     for queued in commands_of_exec(ctx, command) {
         let (spec, args) = (ctx.commands.row(queued.command).spec, queued.args.args());
         if spec.traits.intersects(Traits::SELECTS_DATABASE) {

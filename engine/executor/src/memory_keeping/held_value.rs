@@ -84,6 +84,6 @@ pub(crate) fn fetch_soon(keyspace: &Keyspace, db: DbIndex, name: &[u8]) {
     if let Some(tier) = keyspace.tier()
         && let Some(handle) = keyspace.peek_db(db).cold_handle(&keyspace.key(name))
     {
-        tier.start_fetch(db, handle);
+        tier.fetch_ahead(db, handle);
     }
 }

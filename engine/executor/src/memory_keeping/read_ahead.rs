@@ -10,15 +10,13 @@ use dovetail_context::Ctx;
 use dovetail_context::options::db_index;
 use dovetail_context::spec::Traits;
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_dataset::keyspace::cold::{Share, Tier};
 use dovetail_seam::cold::{Handle, Refusal};
 use std::ops::Range;
 use std::rc::Rc;
 
-/// A window ends after the change with which it has this many cold values.
-const READS_PER_WINDOW: u64 = 128;
-/// It ends earlier if so many values of the average size would take more than `maxmemory` divided by this.
-const MEMORY_SHARE: u64 = 32;
+/// A window ends after the change with which it has this many cold values, or with the value that exceeds a [`Share`].
+const READS_PER_WINDOW: usize = 128;
 /// A window has at most this many words, so that their keys are still in the processor's cache when they run.
 const WORDS_PER_WINDOW: usize = 2048;
 
@@ -75,10 +73,7 @@ impl ReadAhead {
         let Some(tier) = ctx.keyspace.tier().filter(|tier| tier.sizes().values > 0) else {
             return;
         };
-        let (sizes, limit) = (tier.sizes(), ctx.config.memory.maxmemory.bytes);
-        let most = (limit / MEMORY_SHARE / (sizes.live_bytes / sizes.values + 1))
-            .clamp(1, READS_PER_WINDOW);
-        let most = if limit == 0 { READS_PER_WINDOW } else { most };
+        let (mut share, mut has_room) = (Share::default(), true);
         let (mut db, mut hashes) = (ctx.db, Vec::new());
         let end = reader.peek_commands(WORDS_PER_WINDOW, &mut |args| {
             let Ok(command) = ctx.commands.resolve_record(args) else {
@@ -92,13 +87,14 @@ impl ReadAhead {
                 db = db_index(ctx, args.get(1)).unwrap_or(db);
             }
             each_cold(ctx, db, command, args, &mut |_, key, handle| {
-                if tier.start_fetch(db, handle) || !self.reads.contains(&handle) {
+                if has_room && (tier.start_fetch(db, handle) || !self.reads.contains(&handle)) {
                     self.reads.push(handle);
                     tier.pin(key.hash);
                     hashes.push(key.hash);
+                    has_room = share.take(tier, handle);
                 }
             });
-            (self.reads.len() as u64) < most
+            has_room && self.reads.len() < READS_PER_WINDOW
         });
         let tier = Rc::clone(tier);
         self.pins = Some(Pins { tier, hashes });

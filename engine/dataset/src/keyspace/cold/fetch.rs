@@ -1,4 +1,7 @@
 //! Brings cold values back into memory: in the background while clients wait for them, or at once.
+//!
+//! Invariant: the values that the store is reading take a *share* of `maxmemory` at most, or are only one. Further reads
+//! are queued here, so the values of one turn can be spilled before more arrive, however many clients ask.
 
 use super::bytes::Decoded;
 use super::{Tier, Tiering};
@@ -7,13 +10,52 @@ use crate::value::Value;
 use dovetail_base::{ConnId, DbIndex};
 use dovetail_memory::Store;
 use dovetail_seam::cold::{ColdError, ColdResult, Handle};
+use std::collections::VecDeque;
 use std::collections::hash_map::Entry as MapEntry;
+
+/// A share is `maxmemory` divided by this, but has at least so many bytes.
+const SHARES: u64 = 16;
+const SHARE_BYTES_MIN: u64 = 128 << 10;
+
+/// Adds up the bytes of values, as long as they fit into a share of `maxmemory`.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Share {
+    bytes: u64,
+}
+
+impl Share {
+    /// Adds the value with `handle` and returns true, if it fits. The first value always fits.
+    pub fn take(&mut self, tier: &Tier, handle: Handle) -> bool {
+        self.take_bytes(tier, tier.value_bytes(handle))
+    }
+
+    fn take_bytes(&mut self, tier: &Tier, bytes: u64) -> bool {
+        let limit = tier.maxmemory.get();
+        let most = (limit / SHARES).max(SHARE_BYTES_MIN);
+        let fits = limit == 0 || self.bytes == 0 || self.bytes + bytes <= most;
+        if fits {
+            self.bytes += bytes;
+        }
+        fits
+    }
+}
+
+/// Lets the store read a share of `maxmemory` at a time.
+#[derive(Debug, Default)]
+pub(super) struct ReadQueue {
+    /// The values that the store is reading.
+    running: Share,
+    /// The reads that the store does not know of yet, with the bytes of their values.
+    waiting: VecDeque<(Handle, u64)>,
+}
 
 /// A read that the store has not finished.
 #[derive(Debug, Default)]
 pub(super) struct Read {
     /// The database in which the key was when the read began.
     db: DbIndex,
+    /// The bytes of the value.
+    bytes: u64,
     /// The first client that waits for the value, and all later ones. Some may have disconnected.
     first: Option<ConnId>,
     others: Vec<ConnId>,
@@ -29,12 +71,34 @@ impl Tier {
         let MapEntry::Vacant(place) = reads.entry(handle) else {
             return false;
         };
+        let bytes = self.value_bytes(handle);
         place.insert(Read {
             db,
+            bytes,
             ..Read::default()
         });
-        self.store().start_read(handle);
+        (self.read_queue.borrow_mut().waiting).push_back((handle, bytes));
+        self.start_queued_reads();
         true
+    }
+
+    /// Like [`Self::start_fetch`], for a value that nothing waits for yet. It does nothing if the read would be queued.
+    pub fn fetch_ahead(&self, db: DbIndex, handle: Handle) -> bool {
+        let queue = self.read_queue.borrow();
+        let mut running = queue.running;
+        let has_room = queue.waiting.is_empty() && running.take(self, handle);
+        drop(queue);
+        has_room && self.start_fetch(db, handle)
+    }
+
+    fn start_queued_reads(&self) {
+        let queue = &mut *self.read_queue.borrow_mut();
+        while let Some(&(handle, bytes)) = queue.waiting.front()
+            && queue.running.take_bytes(self, bytes)
+        {
+            queue.waiting.pop_front();
+            self.store().start_read(handle);
+        }
     }
 
     /// Makes [`Tiering::finish_fetches`] name `conn` when the running read of `handle` has ended.
@@ -84,6 +148,7 @@ impl Tiering<'_> {
                 debug_assert!(false, "the store ends a read that has not begun");
                 return;
             };
+            tier.read_queue.borrow_mut().running.bytes -= read.bytes;
             clients.extend(read.first.into_iter().chain(read.others));
             if read.is_dropped {
                 return tier.dropped.borrow_mut().push(handle.0);
@@ -97,6 +162,7 @@ impl Tiering<'_> {
                 }
             }
         });
+        tier.start_queued_reads();
     }
 
     /// Makes the value of `key` hot if it is cold, even if the key has expired. All clients wait for the disk.

@@ -16,6 +16,7 @@ mod retained;
 mod snapshot;
 mod spill;
 
+pub use fetch::Share;
 pub use loading::{HandleSet, pack_cold_key};
 pub use snapshot::ColdSnapshot;
 pub use spill::Spilled;
@@ -27,9 +28,10 @@ use crate::value::Value;
 use crate::value::restore::Limits;
 use dovetail_base::map::{Map, map};
 use dovetail_base::{DbIndex, Micros};
+use dovetail_config::Config;
 use dovetail_memory::{Dropped, HeapPages, Locator, Lookup, Store};
 use dovetail_seam::cold::{ColdError, ColdResult, ColdSizes, ColdStore, Handle};
-use fetch::Read;
+use fetch::{Read, ReadQueue};
 use retained::Retained;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
@@ -71,11 +73,13 @@ pub struct Tier {
     min_bytes: usize,
     /// The handles that records have lost. Their values are still in the store.
     dropped: Dropped,
-    /// `tiered-max-disk`.
+    /// `maxmemory` and `tiered-max-disk`.
+    maxmemory: Cell<u64>,
     max_disk: Cell<u64>,
     retained: Cell<Retained>,
     /// The reads that have begun and have not been taken.
     reads: RefCell<Map<Handle, Read>>,
+    read_queue: RefCell<ReadQueue>,
     /// Set while a [`ColdSnapshot`] scans the store.
     is_scanning: Cell<bool>,
     /// Set in a process that was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
@@ -124,9 +128,11 @@ impl Tier {
             store: RefCell::new(store),
             min_bytes,
             dropped: Dropped::default(),
+            maxmemory: Cell::default(),
             max_disk: Cell::default(),
             retained: Cell::default(),
             reads: RefCell::new(map(0)),
+            read_queue: RefCell::default(),
             is_scanning: Cell::default(),
             is_debug_child: Cell::default(),
             is_stuck: Cell::default(),
@@ -152,10 +158,11 @@ impl Tier {
         store.allow_cold(self.min_bytes, Rc::clone(&self.dropped));
     }
 
-    /// Applies the configuration: the rules for encodings, and `tiered-max-disk`.
-    pub(super) fn configure(&self, limits: Limits, max_disk: u64) {
+    /// Applies the configuration: the rules for encodings, `maxmemory` and `tiered-max-disk`.
+    pub(super) fn configure(&self, limits: Limits, config: &Config) {
         *self.limits.borrow_mut() = bytes::keeping_large(limits);
-        self.max_disk.set(max_disk);
+        self.maxmemory.set(config.memory.maxmemory.bytes);
+        self.max_disk.set(config.tiered.max_disk);
         self.apply_limit();
     }
 
