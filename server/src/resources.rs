@@ -22,6 +22,8 @@ const MIB: u64 = 1 << 20;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resources {
     allowance: Allowance,
+    /// The limit of `ulimit -v` or `ulimit -d`, beyond which allocations fail.
+    address_space_bytes: Option<u64>,
     machine_bytes: u64,
 }
 
@@ -29,6 +31,7 @@ impl Resources {
     pub(crate) fn now() -> Self {
         Self {
             allowance: Allowance::of_this_process(),
+            address_space_bytes: system::address_space_limit(),
             machine_bytes: system::total_memory_bytes(),
         }
     }
@@ -38,9 +41,10 @@ impl Resources {
         self.limit().is_some()
     }
 
-    /// The memory limit of the container or service in bytes; `None` unless it is below the machine's memory.
+    /// The lowest memory limit of the process in bytes; `None` unless it is below the machine's memory.
     fn limit(&self) -> Option<u64> {
-        let limit = self.allowance.memory_bytes;
+        let limits = [self.allowance.memory_bytes, self.address_space_bytes];
+        let limit = limits.into_iter().flatten().min();
         limit.filter(|limit| *limit < self.machine_bytes)
     }
 
@@ -76,6 +80,9 @@ impl Resources {
     pub(crate) fn report(&self, config: &Config) -> Vec<(LogEvent, String)> {
         let memory = memory_text(self.memory_bytes() / MIB * MIB);
         let source = match self.limit() {
+            limit @ Some(_) if limit == self.address_space_bytes => {
+                "the limit of its address space"
+            }
             Some(_) => "the limit of its control group",
             None => "all that the machine has",
         };
@@ -137,6 +144,7 @@ mod tests {
                 memory_bytes: limit,
                 cpu_percent: Some(150),
             },
+            address_space_bytes: None,
             machine_bytes: 8 << 30,
         }
     }
@@ -168,6 +176,20 @@ mod tests {
         assert_eq!(chosen(None, AUTO, true).0, 4915);
         assert_eq!(chosen(Some(1 << 50), AUTO, true).0, 4915);
         assert_eq!(chosen(Some(1000), AUTO, true).0, 1);
+    }
+
+    #[test]
+    fn clients_get_a_part_of_the_address_space_if_that_is_the_lowest_limit() {
+        let mut resources = resources(Some(4 << 30));
+        resources.address_space_bytes = Some(1 << 30);
+        let mut config = Config::default();
+        resources.choose(&mut config);
+        assert_eq!(config.limits.maxmemory_clients.bytes(0), 256 * MIB);
+        let line = &resources.report(&config)[0].1;
+        assert!(
+            line.contains("1gb of memory (the limit of its address space)"),
+            "{line}"
+        );
     }
 
     #[test]

@@ -345,11 +345,11 @@ double"122.95"
 
 # sizes are limited
 > CMS.INITBYDIM k 100000000 2
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > TOPK.RESERVE k 30000000
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > TOPK.RESERVE k 1 10000000 7 0.9
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > CMS.INITBYDIM k 1 2049
 -CMS: invalid depth, the maximum is 2048
 > TOPK.RESERVE k 1 1 2049 0.9
@@ -357,7 +357,7 @@ double"122.95"
 > CMS.INITBYDIM deep 1 2048
 +OK
 > TDIGEST.CREATE k COMPRESSION 6000000
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > EXISTS k
 :0
 "##;

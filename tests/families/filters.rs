@@ -356,14 +356,14 @@ pub(crate) const BEYOND_REDIS: &str = r##"
 > CONFIG SET proto-max-bulk-len 1mb
 +OK
 > BF.RESERVE k 0.01 1000000
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > CF.RESERVE k 2000000
--ERR table exceeds maximum allowed size (proto-max-bulk-len)
+-ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)
 > EXISTS k
 :0
 > BF.INSERT k CAPACITY 1 EXPANSION 1000000 ITEMS a b c
-2| [:1, -"ERR table exceeds maximum allowed size (proto-max-bulk-len)"]
-3| [#t, -"ERR table exceeds maximum allowed size (proto-max-bulk-len)"]
+2| [:1, -"ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)"]
+3| [#t, -"ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)"]
 > BF.CARD k
 :1
 > CONFIG SET proto-max-bulk-len 512mb

@@ -307,7 +307,7 @@ pub(crate) const OWN_CASES: &str = r##"
 > TS.ADD k 1000002 3
 :1000002
 > TS.RANGE k - + AGGREGATION sum 1 EMPTY
--ERR TSDB: the reply would have more than 1000000 empty buckets; use COUNT or longer buckets
+-ERR the command needs more steps than command-max-steps allows; ask for less in one command
 > TS.RANGE k - + COUNT 2 AGGREGATION sum 1 EMPTY
 2| [[:0, +1], [:1, +0]]
 3| [[:0, double"1"], [:1, double"0"]]

@@ -3,6 +3,8 @@
 
 #![forbid(unsafe_code)]
 
+mod budget;
+
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};

@@ -98,7 +98,7 @@ fn a_filter_that_needs_too_much_work_is_refused(setup: &Setup) -> Result<()> {
     ))?;
     client.expect(
         &format!("VSIM k ELE a FILTER .s\tin[{}]", "'y',".repeat(20_000)),
-        "-ERR the FILTER expression needs too much work\r\n",
+        "-ERR the command needs more steps than command-max-steps allows; ask for less in one command\r\n",
     )
 }
 

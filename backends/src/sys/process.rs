@@ -107,6 +107,22 @@ pub fn descriptor_limit() -> Result<(u64, u64), SystemError> {
     Ok((limit.rlim_cur, limit.rlim_max))
 }
 
+/// The bytes that the process may map: the lower of the soft limits on its address space and on its data. `None` without a limit.
+#[must_use]
+pub fn address_space_limit() -> Option<u64> {
+    let soft_limit = |resource| {
+        let mut limit = libc::rlimit {
+            rlim_cur: 0,
+            rlim_max: 0,
+        };
+        // SAFETY: the pointer refers to a writable structure that outlives the call.
+        let done = unsafe { libc::getrlimit(resource, &raw mut limit) };
+        (done == 0 && limit.rlim_cur != libc::RLIM_INFINITY).then_some(limit.rlim_cur)
+    };
+    let limits = [libc::RLIMIT_AS, libc::RLIMIT_DATA].map(soft_limit);
+    limits.into_iter().flatten().min()
+}
+
 /// Raises the limit of open descriptors to `wanted`, or as far as the process may. Returns the new limit.
 ///
 /// # Errors

@@ -7,6 +7,14 @@
 //! Cost: O(pattern x text) in the worst case, because only the last `*` is retried.
 //! Source: the public description of KEYS. Special cases behave as in Redis.
 
+use crate::budget::{Budget, OverBudget};
+use std::convert::Infallible;
+
+/// Reading this many bytes of a pattern takes one step.
+const BYTES_PER_STEP: u64 = 3;
+/// The budget is asked after this many bytes.
+const UNPAID_MAX: u64 = 4096;
+
 /// Selects whether a glob pattern distinguishes upper and lower case in ASCII letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaseFold {
@@ -29,28 +37,67 @@ impl CaseFold {
 /// Whether `text` as a whole matches `pattern`.
 #[must_use]
 pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
+    let Ok(is_match) = matches_paying(pattern, text, fold, |_| Ok::<_, Infallible>(()));
+    is_match
+}
+
+/// Like [`matches`], for a pattern or a text that a client has chosen.
+///
+/// # Errors
+/// When `budget` has too few steps.
+pub fn matches_within(
+    pattern: &[u8],
+    text: &[u8],
+    fold: CaseFold,
+    budget: &Budget,
+) -> Result<bool, OverBudget> {
+    let mut unpaid = 0;
+    let is_match = matches_paying(pattern, text, fold, |bytes| {
+        unpaid += bytes as u64;
+        if unpaid < UNPAID_MAX {
+            return Ok(());
+        }
+        budget.spend(std::mem::take(&mut unpaid) / BYTES_PER_STEP)
+    })?;
+    budget.spend(unpaid / BYTES_PER_STEP)?;
+    Ok(is_match)
+}
+
+/// Matches, and calls `pay` with the number of bytes of the pattern that it reads.
+#[inline]
+fn matches_paying<E>(
+    pattern: &[u8],
+    text: &[u8],
+    fold: CaseFold,
+    mut pay: impl FnMut(usize) -> Result<(), E>,
+) -> Result<bool, E> {
     if text.is_empty() {
         // As in Redis, even `*` does not match an empty text.
-        return pattern.is_empty();
+        return Ok(pattern.is_empty());
     }
     let (mut p, mut t) = (0, 0);
     // After a mismatch, matching resumes at these offsets: in the pattern after the last `*`, and in the text.
     let mut retry: Option<(usize, usize)> = None;
     loop {
         if pattern.get(p) == Some(&b'*') {
+            pay(1)?;
             p += 1;
             if p == pattern.len() {
-                return true;
+                return Ok(true);
             }
             retry = Some((p, t));
             continue;
         }
         let step = match text.get(t) {
-            None if p == pattern.len() => return true,
+            None if p == pattern.len() => return Ok(true),
             // The text has ended before the pattern. Letting an earlier `*` match more bytes cannot help.
-            None => return false,
+            None => return Ok(false),
             Some(_) if p == pattern.len() => None,
-            Some(&byte) => match_one(&pattern[p..], byte, fold),
+            Some(&byte) => {
+                let (is_match, used) = match_one(&pattern[p..], byte, fold);
+                pay(used)?;
+                is_match.then_some(used)
+            }
         };
         if let Some(used) = step {
             debug_assert!(
@@ -63,7 +110,7 @@ pub fn matches(pattern: &[u8], text: &[u8], fold: CaseFold) -> bool {
             retry = Some((behind_star, tried + 1));
             (p, t) = (behind_star, tried + 1);
         } else {
-            return false;
+            return Ok(false);
         }
     }
 }
@@ -76,22 +123,22 @@ pub fn is_pattern(pattern: &[u8]) -> bool {
         .any(|byte| matches!(byte, b'*' | b'?' | b'['))
 }
 
-/// The length of the first element of `pattern` if it matches `byte`. `pattern` must not be empty or begin
+/// Whether the first element of `pattern` matches `byte`, and its length. `pattern` must not be empty or begin
 /// with `*`.
-fn match_one(pattern: &[u8], byte: u8, fold: CaseFold) -> Option<usize> {
+fn match_one(pattern: &[u8], byte: u8, fold: CaseFold) -> (bool, usize) {
     debug_assert!(
         !matches!(pattern, [] | [b'*', ..]),
         "the pattern begins with an element for one byte"
     );
     match pattern {
-        [b'?', ..] => Some(1),
+        [b'?', ..] => (true, 1),
         [b'[', class @ ..] => {
             let (holds, len) = match_class(class, byte, fold);
-            holds.then_some(1 + len)
+            (holds, 1 + len)
         }
-        [b'\\', literal, ..] => (fold.fold(*literal) == fold.fold(byte)).then_some(2),
-        [literal, ..] => (fold.fold(*literal) == fold.fold(byte)).then_some(1),
-        [] => None,
+        [b'\\', literal, ..] => (fold.fold(*literal) == fold.fold(byte), 2),
+        [literal, ..] => (fold.fold(*literal) == fold.fold(byte), 1),
+        [] => (false, 0),
     }
 }
 

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 pub mod bit_set;
+pub mod budget;
 pub mod crc64;
 pub mod double;
 pub mod endpoint;

@@ -3,12 +3,13 @@
 use crate::rows::{ANY_STATE, CLIENTS_ONLY, container, help};
 use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
-use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::glob::CaseFold;
 use dovetail_base::map;
 use dovetail_cluster::message::Published;
 use dovetail_connections::Subscriptions;
 use dovetail_context::ctx::Publication;
 use dovetail_context::modes::{self, set_of, subscribed_names, update_subscribed};
+use dovetail_context::scan::NameFilter;
 use dovetail_context::spec::{Categories, Channels, Handler, Traits};
 use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_messages::pubsub::Topic;
@@ -164,7 +165,9 @@ fn send(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
         Topic::Pattern,
         "a pattern receives, it is not a channel"
     );
-    let receivers = ctx.pubsub.receivers(topic, args.get(1));
+    let receivers = ctx
+        .pubsub
+        .receivers(topic, args.get(1), &ctx.budget(args))?;
     if receivers > 0 {
         let (channel, message) = (args.keep(1), args.keep(2));
         ctx.effects().publish.push(Publication {
@@ -268,10 +271,10 @@ fn list(ctx: &mut Ctx<'_>, topic: Topic, args: &Args<'_>) -> Outcome {
     }
     let pattern = args.try_get(2);
     let names = ctx.pubsub.names(topic);
-    let matches = |name: &&&Bytes| {
-        pattern.is_none_or(|pattern| glob::matches(pattern, name, CaseFold::Sensitive))
-    };
-    let found: Vec<&&Bytes> = names.iter().filter(matches).collect();
+    let budget = ctx.budget(args);
+    let filter = NameFilter::new(pattern, CaseFold::Sensitive, &budget);
+    let found: Vec<&&Bytes> = names.iter().filter(|name| filter.accepts(name)).collect();
+    filter.finish()?;
     debug_assert!(
         (found.iter()).all(|name| !ctx.pubsub.subscribers(topic, name).is_empty()),
         "a channel without subscribers does not exist"

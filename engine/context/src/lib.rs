@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+pub mod budget;
 pub mod carried;
 pub mod client_info;
 pub mod cold;

@@ -36,7 +36,7 @@ pub fn transient_bytes(
         tier.buffer_memory() + bytes_in_transit(clients, replication)
     });
     let bytes = clients.transient_memory() + records + persist.save_memory() + cold;
-    (bytes + clients.unfinished.memory.get()) as u64 + keyspace.flushed_memory()
+    bytes as u64 + clients.unfinished.pool.bytes() + keyspace.flushed_memory()
 }
 
 /// The bytes of the snapshots that are being sent to replicas, and of the changes that were received from the primary

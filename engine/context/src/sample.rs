@@ -10,6 +10,8 @@ use dovetail_resp::{Args, Reply};
 
 /// The minimum size of an element in a reply: that of an empty bulk string.
 const ELEMENT_BYTES_MIN: u64 = 6;
+/// The steps for drawing one element and writing it.
+const DRAW_STEPS: u64 = 4;
 
 /// The arguments of SRANDMEMBER, ZRANDMEMBER or HRANDFIELD.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,6 +83,8 @@ impl SampleRequest {
         };
         if self.count.is_some_and(|count| count < 0) {
             self.check_size(&ctx.reply)?;
+            let draws = self.count.map_or(0, i64::unsigned_abs);
+            ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
         }
         let sampler = Sampler {
             wanted: self,

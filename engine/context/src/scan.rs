@@ -2,11 +2,13 @@
 
 use super::options::is;
 use super::{CmdError, Options};
+use crate::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use crate::refuse;
 use dovetail_base::double::after_space;
-use dovetail_base::glob::{CaseFold, matches};
+use dovetail_base::glob::{CaseFold, matches_within};
 use dovetail_base::number::{Digits, parse_u64};
 use dovetail_resp::{Args, Reply};
+use std::cell::Cell;
 
 /// The default of COUNT.
 const COUNT_DEFAULT: u64 = 10;
@@ -26,6 +28,52 @@ pub enum ScanCommand {
     Members,
     /// ZSCAN, which takes NOSCORES.
     Scores,
+}
+
+/// Matches one pattern against many names, within the budget of the command.
+#[derive(Debug)]
+pub struct NameFilter<'a> {
+    /// `None` accepts all names.
+    pattern: Option<&'a [u8]>,
+    fold: CaseFold,
+    budget: &'a Budget,
+    refusal: Cell<Option<OverBudget>>,
+}
+
+impl<'a> NameFilter<'a> {
+    /// A filter that accepts the names which match `pattern`, or all without one.
+    #[must_use]
+    pub const fn new(pattern: Option<&'a [u8]>, fold: CaseFold, budget: &'a Budget) -> Self {
+        Self {
+            pattern,
+            fold,
+            budget,
+            refusal: Cell::new(None),
+        }
+    }
+
+    /// Whether `name` matches. After the budget is used up, no name does, and [`Self::finish`] fails.
+    #[must_use]
+    pub fn accepts(&self, name: &[u8]) -> bool {
+        let Some(pattern) = self.pattern else {
+            return true;
+        };
+        if self.refusal.get().is_some() {
+            return false;
+        }
+        self.budget.add_input(ELEMENT_BYTES + name.len() as u64);
+        let is_match = matches_within(pattern, name, self.fold, self.budget);
+        self.refusal.set(is_match.err());
+        is_match == Ok(true)
+    }
+
+    /// Checks that all answers of [`Self::accepts`] were right.
+    ///
+    /// # Errors
+    /// When the command is over its budget.
+    pub fn finish(&self) -> Result<(), OverBudget> {
+        self.refusal.get().map_or(Ok(()), Err)
+    }
 }
 
 /// The options of a scan.
@@ -86,11 +134,10 @@ impl<'a> ScanOptions<'a> {
         Ok(found)
     }
 
-    /// Whether `name` matches the MATCH pattern; true if there is no pattern.
+    /// The filter for the MATCH pattern.
     #[must_use]
-    pub fn includes(&self, name: &[u8]) -> bool {
-        self.pattern
-            .is_none_or(|pattern| matches(pattern, name, CaseFold::Sensitive))
+    pub const fn filter(&self, budget: &'a Budget) -> NameFilter<'a> {
+        NameFilter::new(self.pattern, CaseFold::Sensitive, budget)
     }
 
     /// Calls `step` from `cursor` on until enough elements are visited, and returns the cursor for the reply. Each

@@ -59,7 +59,7 @@ bit_set! {
 
 bit_set! {
     /// Special properties of a few commands, for the executor. COMMAND does not report these.
-    Traits: u16 {
+    Traits: u32 {
         /// Runs the commands that MULTI has queued, so the executor's checks apply to those commands: EXEC.
         RUNS_QUEUE = 0, "runs_queue";
         /// Selects the database for the commands after it.
@@ -92,6 +92,9 @@ bit_set! {
         IGNORES_VALUES = 14, "ignores_values";
         /// Does nothing but delete keys, so it may run while a damaged cold value fails the snapshots: DEL, FLUSHDB.
         ONLY_DELETES = 15, "only_deletes";
+        /// A read whose reply the executor does not limit: it shows each stored element at most once, as that of LRANGE does, or
+        /// the handler takes it from its budget.
+        BOUNDS_OWN_REPLY = 16, "bounds_own_reply";
     }
 }
 

@@ -1,6 +1,6 @@
 //! Shared code of the string and bitmap commands that edit a string in place.
 
-use super::{CmdError, Ctx};
+use super::{CmdError, Ctx, Outcome};
 use bytes::Bytes;
 use dovetail_dataset::keyspace::{Deadline, Entry, Key, Stored};
 use dovetail_dataset::value::string::{
@@ -54,6 +54,21 @@ impl LengthLimit {
         };
         fits.then_some(len).ok_or(CmdError::StringTooLong)
     }
+}
+
+/// Checks that the command may pad the string at `key` to `len` bytes.
+///
+/// # Errors
+/// See [`Ctx::afford_growth`].
+#[inline]
+pub fn afford_length(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
+    if len <= INLINE_BYTES_MAX || len as u64 <= ctx.limits().memory {
+        return Ok(());
+    }
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+    let old = entry.map(text_of).transpose()?;
+    let old_len = old.map_or(0, |text| text.as_bytes().len());
+    ctx.afford_growth(len.saturating_sub(old_len) as u64)
 }
 
 /// Stores `offset` zero bytes followed by `value` at a key that does not exist.

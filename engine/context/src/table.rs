@@ -4,7 +4,7 @@
 //! over lower-case names.
 
 use super::options::is;
-use super::spec::{Flags, Spec};
+use super::spec::{Flags, Spec, Traits};
 use super::{Module, is_not_yet_here};
 use dovetail_acl::{Catalog, CommandFacts};
 use dovetail_base::nearest::nearest;
@@ -41,6 +41,8 @@ pub struct Row {
     pub element_word: u16,
     /// The declared flags, and those that follow from the key specifications.
     pub flags: Flags,
+    /// Whether the executor limits the reply by the budget of the command.
+    pub limits_reply: bool,
 }
 
 /// Why no command was found for a request.
@@ -77,6 +79,15 @@ const EMPTY: Slot = Slot {
     len: 0,
     row: FREE,
 };
+
+/// Whether a command is a read that can be asked for a reply much larger than its input. A fast command needs repeated arguments
+/// for that. The reply of a write cannot be taken back, so its handler checks before it changes anything.
+const fn limits_reply(spec: &Spec) -> bool {
+    let is_constant = spec.flags.intersects(Flags::FAST) && spec.arity > 0;
+    spec.flags.intersects(Flags::READONLY)
+        && !is_constant
+        && !spec.traits.intersects(Traits::BOUNDS_OWN_REPLY)
+}
 
 impl CommandTable {
     /// A table of the commands of these families, with their original names.
@@ -156,6 +167,7 @@ impl CommandTable {
             only_key: super::keys::only_key(spec).unwrap_or(0),
             element_word: super::keys::element_word(spec),
             flags: super::keys::implied_flags(spec),
+            limits_reply: limits_reply(spec),
         });
         id
     }

@@ -2,6 +2,7 @@
 
 mod acl;
 mod broken_links;
+mod budget;
 mod clients;
 mod cluster_commands;
 mod cluster_replicas;

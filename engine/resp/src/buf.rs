@@ -54,6 +54,12 @@ impl ReplyBuf {
         }
     }
 
+    /// Takes back a reply that began at `mark`, also one that was cut, and sets the size limit to `bytes`.
+    pub fn take_back(&mut self, mark: Mark, bytes: usize) {
+        self.truncate(mark);
+        self.most = bytes;
+    }
+
     /// The size limit of the buffer, in bytes.
     #[must_use]
     pub fn most(&self) -> usize {
@@ -345,6 +351,14 @@ impl ReplyBuf {
 pub struct Mark {
     bytes: usize,
     splices: usize,
+}
+
+impl Mark {
+    /// The bytes before the mark that count towards the limit of the buffer.
+    #[must_use]
+    pub const fn copied_bytes(self) -> usize {
+        self.bytes
+    }
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_context::collections::read;
 use dovetail_context::options::{choice, is, parse_as};
 use dovetail_context::spec::Traits;
-use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
+use dovetail_context::string_edits::{LengthLimit, afford_length, create_padded, text_of};
 use dovetail_context::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
@@ -84,6 +84,7 @@ fn write_fields(
     extent: Extent,
 ) -> Outcome {
     let key = ctx.key(args.get(1));
+    afford_length(ctx, &key, extent.written_bytes)?;
     let db = ctx.keyspace.db(ctx.db);
     let is_written = if let Some(mut entry) = db.edit(&key) {
         let is_longer = extent.written_bytes > text_of(entry.as_ref())?.as_bytes().len();

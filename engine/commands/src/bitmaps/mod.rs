@@ -12,7 +12,7 @@ use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
 use dovetail_context::collections::{notify_write, read_number};
 use dovetail_context::spec::Handler;
-use dovetail_context::string_edits::{LengthLimit, create_padded, text_of};
+use dovetail_context::string_edits::{LengthLimit, afford_length, create_padded, text_of};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
@@ -54,6 +54,7 @@ fn setbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (at, mask) = (offset / 8, 0x80_u8 >> (offset % 8));
     let new = if bit { mask } else { 0 };
     let key = ctx.key(args.get(1));
+    afford_length(ctx, &key, at + 1)?;
     let db = ctx.keyspace.db(ctx.db);
     let (old, stored) = match db.edit(&key) {
         Some(mut entry) => {

@@ -110,6 +110,7 @@ enum Combined {
 /// Effects: an empty result removes the destination. Notifies `set` or `del`.
 fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let operator = Operator::read(args)?;
+    ctx.afford_each_key(args, args.iter_from(3))?;
     let mut short = [0; INLINE_BYTES_MAX];
     let combined = combine_all(ctx, args, operator, &mut short);
     if let Ok(None) = combined {

@@ -55,6 +55,8 @@ fn next_slot(view: &ClusterView, from: u16) -> Option<u16> {
 pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let view = bus(ctx)?.newest_view();
     let options = ScanOptions::read(args, 2, ScanCommand::Slots)?;
+    let budget = ctx.budget(args);
+    let filter = options.filter(&budget);
     let only = options.slot.map(slot).transpose()?;
     let start = ctx.reply.position();
     let name = ctx.identity.run_id.get(..NAME_LETTERS).unwrap_or("here");
@@ -85,7 +87,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {
             seen += 1;
             let has_type = |kind| is(kind, type_name_of(entry).as_str());
-            let is_wanted = options.includes(entry.key()) && options.kind.is_none_or(has_type);
+            let is_wanted = filter.accepts(entry.key()) && options.kind.is_none_or(has_type);
             // The index of the slot still lists expired keys; `peek` filters them out.
             if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
                 ctx.reply.bulk(entry.key());
@@ -105,6 +107,7 @@ pub(super) fn cluster_scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         true => "0".to_owned(),
         false => place.write(),
     };
+    filter.finish()?;
     reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), shown);
     Ok(())
 }

@@ -26,6 +26,7 @@ const RECORD_MEMBERS: usize = 10_000;
 
 const fn reader(name: &'static str, arity: i16, since: &'static str, run: Handler) -> Spec {
     row(name, arity, since, Flags::READONLY, run)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }

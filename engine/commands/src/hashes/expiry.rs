@@ -13,6 +13,7 @@ use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
 use dovetail_context::{Ctx, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
+use dovetail_dataset::value::with_text;
 use dovetail_resp::Args;
 
 const COST: &str = "O(N) where N is the number of fields named";
@@ -162,8 +163,17 @@ fn hgetdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead) -> Outcome {
     let fields = elements_at(FIELDS, args, at)?;
     let key = ctx.key(args.get(1));
-    let is_there = ctx.keyspace.peek_db(ctx.db).peek(&key).is_some();
-    if after == AfterRead::Keep || !is_there {
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
+    if let Some(entry) = entry
+        && fields.len() > 1
+    {
+        // A request can repeat a field, and the reply of a write cannot be taken back.
+        let hash = super::hash_of(entry)?;
+        let values = fields.clone().filter_map(|field| hash.get(field));
+        let bytes = values.map(|value| with_text(value, <[u8]>::len) as u64);
+        ctx.afford(args, 0, bytes.sum())?;
+    }
+    if after == AfterRead::Keep || entry.is_none() {
         return reply_fields(ctx, args, fields);
     }
     let (after, at) = match after {

@@ -11,6 +11,7 @@ use dovetail_resp::{Args, Reply};
 
 const fn lister(name: &'static str, run: Handler) -> Spec {
     row(name, 2, "2.0.0", Flags::READONLY, run)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(N) where N is the size of the hash")
         .keys(const { &[Keys::first(READ)] })
         .tips(UNORDERED)
@@ -70,10 +71,10 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
     lister("hkeys", |ctx, args| reply_all(ctx, args, Halves::Fields))
         .doc("key", "Returns all fields of a hash.")
-        .traits(Traits::LISTS_UNORDERED),
+        .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
     lister("hvals", |ctx, args| reply_all(ctx, args, Halves::Values))
         .doc("key", "Returns the values of all fields of a hash.")
-        .traits(Traits::LISTS_UNORDERED),
+        .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY)),
     lister("hgetall", |ctx, args| reply_all(ctx, args, Halves::Both))
         .doc("key", "Returns all fields of a hash with their values."),
 ];

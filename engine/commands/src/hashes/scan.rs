@@ -36,12 +36,14 @@ pub(crate) const SPECS: &[Spec] = &[
 /// compact form is returned in one call.
 fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor = parse_cursor(args.get(2))?;
+    let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let hash = hash_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Fields)?;
+        let filter = options.filter(&budget);
         let (start, mut shown) = (reply.position(), 0);
         let mut show = |field: Item<'_>, value: Item<'_>| {
-            if with_text(field, |field| options.includes(field)) {
+            if with_text(field, |field| filter.accepts(field)) {
                 reply_item(reply, field);
                 shown += 1;
                 if !options.names_only {
@@ -69,6 +71,7 @@ fn hscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             options.names_only || shown % 2 == 0,
             "a field in the reply has no value"
         );
+        filter.finish()?;
         reply_scan(reply, start, next, shown);
         Ok(())
     })

@@ -9,6 +9,7 @@ use dovetail_connections::computation::{STEP_BYTES, Steps};
 use dovetail_context::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_context::expire::{Unit, to_unix_ms};
 use dovetail_context::options::integer;
+use dovetail_context::spec::Traits;
 use dovetail_context::{
     Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
 };
@@ -37,6 +38,7 @@ const RESTORE: Spec = row("restore", -4, "2.6.0", GROW, restore)
 
 pub(crate) const SPECS: &[Spec] = &[
     row("dump", 2, "2.6.0", Flags::READONLY, dump)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(N) where N is the size of the value in bytes")
         .keys(&[Keys::first(READ)])
         .tips(VARIES)

@@ -2,8 +2,9 @@
 
 use super::row;
 use crate::rows::SPECIAL;
-use dovetail_base::glob::{CaseFold, is_pattern, matches};
+use dovetail_base::glob::{CaseFold, is_pattern};
 use dovetail_context::options::is;
+use dovetail_context::scan::NameFilter;
 use dovetail_context::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
 use dovetail_context::spec::Traits;
 use dovetail_context::{Categories, Ctx, Flags, Outcome, Spec};
@@ -15,7 +16,7 @@ pub(crate) const SPECS: &[Spec] = &[
     row("keys", 2, "1.0.0", Flags::READONLY, keys)
         .cost("O(N) where N is the number of keys in the database")
         .categories(Categories::DANGEROUS)
-        .traits(Traits::LISTS_UNORDERED)
+        .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY))
         .tips(&["request_policy:all_shards", "nondeterministic_output_order"])
         .doc("pattern", "Returns all keys that match a pattern."),
     row("randomkey", 1, "1.0.0", Flags::READONLY, randomkey)
@@ -52,13 +53,18 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         return Ok(());
     }
-    let takes_all = pattern == b"*";
+    let budget = ctx.budget(args);
+    let filter = NameFilter::new(
+        Some(pattern).filter(|it| *it != b"*"),
+        CaseFold::Sensitive,
+        &budget,
+    );
+    let mark = ctx.reply.buf.mark();
     let start = ctx.reply.position();
     let (mut count, mut cursor) = (0, 0);
     loop {
         cursor = db.scan(cursor, &mut |entry| {
-            let is_wanted = takes_all || matches(pattern, entry.key(), CaseFold::Sensitive);
-            if is_wanted && !ctx.keyspace.is_hidden(entry.key()) {
+            if filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key()) {
                 ctx.reply.bulk(entry.key());
                 count += 1;
             }
@@ -67,6 +73,9 @@ fn keys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             break;
         }
     }
+    filter
+        .finish()
+        .inspect_err(|_| ctx.reply.buf.truncate(mark))?;
     debug_assert!(count <= db.len(), "KEYS returns a key twice");
     ctx.reply.array_since(start, count);
     Ok(())
@@ -109,19 +118,22 @@ fn randomkey(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
 fn scan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor = parse_cursor(args.get(1))?;
     let options = ScanOptions::read(args, 2, ScanCommand::Keys)?;
+    let budget = ctx.budget(args);
+    let filter = options.filter(&budget);
     let db = ctx.keyspace.peek_db(ctx.db);
     let start = ctx.reply.position();
     let mut shown = 0;
     let cursor = options.walk(cursor, STEPS_MIN, |cursor, seen| {
         db.scan(cursor, &mut |entry| {
             *seen += 1;
-            let is_wanted = options.includes(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
+            let is_wanted = filter.accepts(entry.key()) && !ctx.keyspace.is_hidden(entry.key());
             if is_wanted && is_of_kind(db, entry, options.kind) {
                 ctx.reply.bulk(entry.key());
                 shown += 1;
             }
         })
     });
+    filter.finish()?;
     reply_scan(&mut ctx.reply, start, cursor, shown);
     Ok(())
 }

@@ -5,6 +5,7 @@ use super::{notify_key_miss, row};
 use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
+use dovetail_context::budget::Budget;
 use dovetail_context::cold::{await_values, with_value};
 use dovetail_context::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
@@ -177,6 +178,10 @@ fn slot_of_all(pattern: &[u8]) -> Option<u16> {
 fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome {
     request.check_slots(ctx, args.get(1))?;
     request.check_rights(ctx, args)?;
+    let budget = Budget::new(ctx.limits());
+    if request.by.is_some() || !request.gets.is_empty() {
+        budget.add_input(ctx.input_with_unnamed_keys(args));
+    }
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).read(&key);
     let sorted = match entry {
@@ -185,11 +190,12 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             // reads it.
             let orders_sets = request.store.is_some() || ctx.scripts.is_running;
             let elements = elements_of(entry, request, orders_sets)?;
+            afford_lookups(&budget, &elements, request.by.as_slice())?;
             if must_wait(ctx, &elements, request.by.as_slice()) {
                 return Ok(());
             }
             let count = elements.len();
-            let sorted = order(ctx, elements, request)?;
+            let sorted = order(ctx, &budget, elements, request)?;
             debug_assert_eq!(sorted.len(), count, "sorting loses no element");
             sorted
         }
@@ -200,20 +206,21 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
     };
     let range = request.range(sorted.len());
     let wanted = &sorted[range];
+    afford_lookups(&budget, wanted, &request.gets)?;
     if must_wait(ctx, wanted, &request.gets) {
         return Ok(());
     }
     match request.store {
         None => {
             let start = ctx.reply.buf.mark();
-            answer(ctx, wanted, request).inspect_err(|_| ctx.reply.buf.truncate(start))?;
+            answer(ctx, &budget, wanted, request).inspect_err(|_| ctx.reply.buf.truncate(start))?;
         }
         Some(target) => {
             // Propagate the result if SORT may have skipped expired elements: the log and the replicas still have
             // them.
             let is_result_recorded = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
-            let found = found_for(ctx, wanted, request)?;
+            let found = found_for(ctx, &budget, wanted, request)?;
             if is_result_recorded {
                 propagate_stored(ctx, "RPUSH", &ctx.key(target), found.iter());
             }
@@ -221,6 +228,18 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         }
     }
     Ok(())
+}
+
+/// Takes from `budget` the steps for making the name of a key from each of `patterns` and `elements`, and for looking it up.
+fn afford_lookups(budget: &Budget, elements: &[Element], patterns: &[&[u8]]) -> Outcome {
+    const LOOKUP_STEPS: usize = 8;
+    if patterns.is_empty() {
+        return Ok(());
+    }
+    let per_element: usize = patterns.iter().map(|it| LOOKUP_STEPS + it.len() / 8).sum();
+    let element_steps: usize = elements.iter().map(|it| it.len() / 32).sum();
+    let steps = per_element.saturating_mul(elements.len());
+    Ok(budget.spend(steps.saturating_add(element_steps.saturating_mul(patterns.len())) as u64)?)
 }
 
 /// Starts to fetch the cold values of the keys that `patterns` name for `elements`. Returns true if the request must
@@ -276,6 +295,7 @@ fn elements_of(
 /// Sorts the elements. Without ALPHA, it is an error if a value to sort by is not a number.
 fn order(
     ctx: &Ctx<'_>,
+    budget: &Budget,
     elements: Vec<Element>,
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
@@ -283,7 +303,7 @@ fn order(
         return Ok(elements);
     }
     let weight = |element: &Element| match request.by {
-        Some(by) => look_up(ctx, by, element),
+        Some(by) => look_up(ctx, budget, by, element),
         None => Ok(Some(element.clone())),
     };
     let directed = |order: Ordering| match request.descending {
@@ -332,9 +352,19 @@ fn key_and_field<'p>(pattern: &'p [u8], element: &[u8]) -> Option<(Vec<u8>, Opti
 }
 
 /// The string or the field that `pattern` names for `element`; see [`key_and_field`]. `#` is the element itself.
-fn look_up(ctx: &Ctx<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Element>, CmdError> {
+fn look_up(
+    ctx: &Ctx<'_>,
+    budget: &Budget,
+    pattern: &[u8],
+    element: &[u8],
+) -> Result<Option<Element>, CmdError> {
+    let copy = |text: &[u8]| {
+        budget
+            .reserve(text.len() as u64)
+            .map(|()| Element::from(text))
+    };
     if pattern == b"#" {
-        return Ok(Some(element.into()));
+        return Ok(Some(copy(element)?));
     }
     let Some((name, field)) = key_and_field(pattern, element) else {
         return Ok(None);
@@ -342,16 +372,22 @@ fn look_up(ctx: &Ctx<'_>, pattern: &[u8], element: &[u8]) -> Result<Option<Eleme
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).find(&ctx.keyspace.key(&name)) else {
         return Ok(None);
     };
-    with_value(ctx.keyspace, entry, |entry| match field {
+    let copied = with_value(ctx.keyspace, entry, |entry| match field {
         Some(field) => {
             let value = HashRef::of(entry)?.get(field)?;
-            Some(with_text(value, |text| text.into()))
+            Some(with_text(value, copy))
         }
-        None => StringRef::of(entry).map(|text| text.as_bytes().into()),
-    })
+        None => StringRef::of(entry).map(|text| copy(text.as_bytes())),
+    })?;
+    Ok(copied.transpose()?)
 }
 
-fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) -> Outcome {
+fn answer(
+    ctx: &mut Ctx<'_>,
+    budget: &Budget,
+    wanted: &[Element],
+    request: &SortOptions<'_>,
+) -> Outcome {
     let per_element = request.gets.len().max(1);
     ctx.reply.array(wanted.len() * per_element);
     for element in wanted {
@@ -362,7 +398,7 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) -> O
             ctx.reply.bulk(element);
         }
         for pattern in &request.gets {
-            let text = look_up(ctx, pattern, element)?;
+            let text = look_up(ctx, budget, pattern, element)?;
             ctx.reply.bulk_or_null(text);
         }
     }
@@ -376,6 +412,7 @@ fn answer(ctx: &mut Ctx<'_>, wanted: &[Element], request: &SortOptions<'_>) -> O
 /// read.
 fn found_for(
     ctx: &Ctx<'_>,
+    budget: &Budget,
     wanted: &[Element],
     request: &SortOptions<'_>,
 ) -> Result<Vec<Element>, CmdError> {
@@ -385,7 +422,7 @@ fn found_for(
     let (mut found, mut bytes) = (Vec::new(), 0);
     for element in wanted {
         for pattern in &request.gets {
-            let text = look_up(ctx, pattern, element)?.unwrap_or_default();
+            let text = look_up(ctx, budget, pattern, element)?.unwrap_or_default();
             bytes += size_of::<Element>() + text.len();
             if request.gets.len() > 1 && bytes > ctx.reply.buf.most() {
                 return Err(CmdError::RESULT_TOO_LARGE);

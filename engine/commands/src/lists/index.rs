@@ -7,6 +7,7 @@ use dovetail_context::collections::{
     reply_item,
 };
 use dovetail_context::options::{choice, integer, integer_within, is, parse_as};
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::item_of;
@@ -22,6 +23,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .keys(&[Keys::first(READ)])
         .doc("key index", "Returns the element at an index of a list."),
     row("lrange", 4, "1.0.0", Flags::READONLY, lrange)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost(
             "O(S+N) where S is the distance to the nearer end and N the number of elements \
              returned",

@@ -6,10 +6,11 @@
 use super::{ANY_READ, ANY_USE, Access, Kind, RUNS, error_line, key_count, kill_running};
 use crate::common::{compression, is_flush_mode};
 use crate::rows::{ALL_SHARDS, PER_SHARD, UNORDERED, container, help};
-use dovetail_base::glob::{self, CaseFold};
+use dovetail_base::glob::CaseFold;
 use dovetail_context::collections::propagate_list;
 use dovetail_context::error::UNREADABLE_FOOTER;
 use dovetail_context::options::is;
+use dovetail_context::scan::NameFilter;
 use dovetail_context::spec::{Handler, Traits};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, refuse};
 use dovetail_dataset::rdb::dump::{
@@ -150,11 +151,11 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             return Err(CmdError::quoting("ERR Unknown argument ", word, ""));
         }
     }
-    let is_wanted = |library: &&Library| {
-        pattern.is_none_or(|pattern| glob::matches(pattern, &library.name, CaseFold::Insensitive))
-    };
+    let budget = ctx.budget(args);
+    let filter = NameFilter::new(pattern, CaseFold::Insensitive, &budget);
     let libraries = ctx.scripts.functions.libraries();
-    let libraries: Vec<&Library> = libraries.filter(is_wanted).collect();
+    let libraries: Vec<&Library> = libraries.filter(|it| filter.accepts(&it.name)).collect();
+    filter.finish()?;
     let reply = &mut ctx.reply;
     reply.array(libraries.len());
     for library in libraries {

@@ -72,8 +72,19 @@ fn command_docs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let find = |name| commands.find_full(name);
         args.iter_from(2).filter_map(find).collect()
     };
+    afford_descriptions(ctx, args, &rows)?;
     docs::write_all(&mut ctx.reply, commands, &rows);
     Ok(())
+}
+
+/// Checks that the command may describe `rows` with their subcommands. It may always describe as many as the table has.
+fn afford_descriptions(ctx: &Ctx<'_>, args: &Args<'_>, rows: &[CommandId]) -> Outcome {
+    /// The steps for the description or the documentation of one command.
+    const ROW_STEPS: usize = 500;
+    let with_subcommands = |id: &CommandId| 1 + ctx.commands.row(*id).subcommands.len();
+    let described: usize = rows.iter().map(with_subcommands).sum();
+    let repeated = described.saturating_sub(ctx.commands.rows().count());
+    ctx.afford(args, (repeated * ROW_STEPS) as u64, 0)
 }
 
 fn getkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -108,9 +119,18 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
         return Ok(());
     }
-    ctx.reply.array(args.len() - 2);
-    for name in args.iter_from(2) {
-        match ctx.commands.find_full(name) {
+    let found: Vec<_> = args
+        .iter_from(2)
+        .map(|name| ctx.commands.find_full(name))
+        .collect();
+    afford_descriptions(
+        ctx,
+        args,
+        &found.iter().flatten().copied().collect::<Vec<_>>(),
+    )?;
+    ctx.reply.array(found.len());
+    for id in found {
+        match id {
             Some(id) => describe(&mut ctx.reply, ctx.commands, id),
             None => ctx.reply.null(),
         }
@@ -125,6 +145,9 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         5 if is(args.get(2), "filterby") => choice(args.get(3), FILTERS).ok_or(CmdError::Syntax)?,
         _ => return Err(CmdError::Syntax),
     };
+    // The names of commands are short, so a pattern is read a few times for each.
+    let row_count = ctx.commands.rows().count();
+    ctx.afford(args, (row_count * what.len()) as u64 * 4, 0)?;
     let rows = ctx.commands.rows().map(|(_, row)| row);
     let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, what));
     let names: Vec<&str> = rows.map(|row| &*row.full_name).collect();

@@ -9,8 +9,8 @@ use dovetail_context::options::is;
 use dovetail_context::spec::{Handler, Traits};
 use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
-use dovetail_dataset::value::{Value, string};
-use dovetail_memory::{Body, heap_bytes};
+use dovetail_dataset::value::{Value, object_in_memory, string};
+use dovetail_memory::heap_bytes;
 use dovetail_resp::{Args, Reply};
 
 const fn sub(name: &'static str, cost: &'static str, run: Handler) -> Spec {
@@ -428,14 +428,6 @@ fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     let bytes = entry.footprint() + behind + share(table, db.len()) + deadline;
     debug_assert!(bytes > entry.key().len(), "the key alone needs more");
     bytes
-}
-
-/// The value of `entry` if it has an allocation of its own; `None` if it is inside the record, or cold.
-fn object_in_memory(entry: Entry<'_>) -> Option<&Value> {
-    match (!entry.is_cold()).then(|| entry.body())? {
-        Body::Object(value) => Some(value),
-        Body::Int(_) | Body::Bytes(_) => None,
-    }
 }
 
 /// The capacity of the long string at the key `word`; see [`string::capacity`].

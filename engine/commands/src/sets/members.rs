@@ -43,7 +43,7 @@ pub(crate) const SPECS: &[Spec] = &[
         .cost("O(N) where N is the size of the set")
         .keys(&[Keys::first(READ)])
         .doc("key", "Returns all members of a set.")
-        .traits(Traits::LISTS_UNORDERED)
+        .traits(Traits::LISTS_UNORDERED.union(Traits::BOUNDS_OWN_REPLY))
         .tips(UNORDERED),
 ];
 

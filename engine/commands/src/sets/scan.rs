@@ -46,12 +46,14 @@ pub(crate) const SPECS: &[Spec] = &[
 /// returned in one call.
 fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor = parse_cursor(args.get(2))?;
+    let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let set = set_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Members)?;
+        let filter = options.filter(&budget);
         let (start, mut shown) = (reply.position(), 0);
         let mut show = |member: Item<'_>| {
-            if with_text(member, |member| options.includes(member)) {
+            if with_text(member, |member| filter.accepts(member)) {
                 reply_item(reply, member);
                 shown += 1;
             }
@@ -74,6 +76,7 @@ fn sscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
                 0
             }
         };
+        filter.finish()?;
         reply_scan(reply, start, next, shown);
         Ok(())
     })

@@ -85,6 +85,7 @@ fn reply_count(
         }
     }
     notify_key_misses(ctx, args, 2..2 + keys);
+    ctx.afford_each_key(args, args.iter_from(2).take(keys))?;
     let sets = sets_at(ctx.keyspace, ctx.db, args, 2..2 + keys)?;
     count(ctx, &sets, &mut counter);
     ctx.reply.unsigned(counter.count);

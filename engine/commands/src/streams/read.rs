@@ -7,6 +7,7 @@ use dovetail_context::collections::{read, read_number};
 use dovetail_context::ctx::WakeOn;
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
+use dovetail_context::spec::Traits;
 use dovetail_context::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
 };
@@ -16,6 +17,7 @@ use dovetail_resp::{Args, OwnedArgs, Reply};
 
 const fn range_reader(name: &'static str, run: Handler) -> Spec {
     row(name, -4, "5.0.0", Flags::READONLY, run)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(log S + N) for N entries of a stream of S")
         .keys(const { &[Keys::first(READ)] })
         .history(&[("6.2.0", "Exclusive ranges.")])
@@ -35,7 +37,7 @@ pub(crate) const SPECS: &[Spec] = &[
     ),
     Spec::new("xread", -4, xread)
         .of(Group::Stream, "5.0.0", "O(N) for N entries")
-        .flags(Flags::READONLY.union(Flags::BLOCKING))
+        .flags(Flags::READONLY.union(Flags::BLOCKING)).traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[stream_keys(1)])
         .doc(
             "[COUNT count] [MAXCOUNT count] [MAXSIZE bytes] [BLOCK milliseconds] STREAMS key [key ...] \

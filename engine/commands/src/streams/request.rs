@@ -67,6 +67,7 @@ impl<'a> ReadRequest<'a> {
         if request.count != usize::MAX && request.max_count < request.count {
             return refuse("ERR MAXCOUNT must be greater than or equal to COUNT");
         }
+        ctx.afford_each_key(args, request.keys.clone().map(|word| args.get(word)))?;
         Ok(request)
     }
 

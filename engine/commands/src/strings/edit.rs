@@ -5,7 +5,10 @@ use crate::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
 use dovetail_context::collections::{read, read_number};
 use dovetail_context::options::integer;
 use dovetail_context::spec::Handler;
-use dovetail_context::string_edits::{LengthLimit, clip, create_padded, is_reversed};
+use dovetail_context::spec::Traits;
+use dovetail_context::string_edits::{
+    LengthLimit, afford_length, clip, create_padded, is_reversed,
+};
 use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Stored};
 use dovetail_dataset::value::Value;
@@ -15,6 +18,7 @@ use dovetail_resp::{Args, Reply};
 
 const fn part_reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
     row(name, 4, since, Flags::READONLY, run)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost("O(N) where N is the length of the part")
         .keys(const { &[Keys::first(READ)] })
         .doc(
@@ -80,6 +84,11 @@ fn setrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let value = args.get(3);
     let key = ctx.key(args.get(1));
     let limit = LengthLimit::of(ctx);
+    if !value.is_empty()
+        && let Ok(end) = limit.check_sum(offset, value.len())
+    {
+        afford_length(ctx, &key, end)?;
+    }
     let db = ctx.keyspace.db(ctx.db);
     let (len, stored) = match db.edit(&key) {
         Some(mut entry) => {

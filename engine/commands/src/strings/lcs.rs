@@ -47,7 +47,7 @@ fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let db = ctx.keyspace.peek_db(ctx.db);
     let entries = [db.read(&keys[0]), db.read(&keys[1])];
     let is_missing = entries.map(|entry| entry.is_none());
-    let answer = compute(ctx.config.limits.proto_max_bulk_len, args, entries);
+    let answer = compute(ctx, args, entries);
     for (key, is_missing) in keys.iter().zip(is_missing) {
         if is_missing {
             notify_key_miss(ctx, key);
@@ -66,7 +66,7 @@ fn lcs(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Checks keys, options and memory, and computes the result.
 fn compute(
-    limit: u64,
+    ctx: &Ctx<'_>,
     args: &Args<'_>,
     entries: [Option<Entry<'_>>; 2],
 ) -> Result<(LcsRequest, Common), CmdError> {
@@ -79,7 +79,7 @@ fn compute(
     };
     let request = read_options(args)?;
     let pairs = (a.len() as u64 + 1).saturating_mul(b.len() as u64 + 1);
-    if pairs.saturating_mul(PAIR_BYTES) > limit {
+    if pairs.saturating_mul(PAIR_BYTES) > ctx.config.limits.proto_max_bulk_len {
         return refuse(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         );
@@ -88,6 +88,14 @@ fn compute(
         true => Detail::Length,
         false => Detail::Runs,
     };
+    // A word has 64 cells of the table. Each different byte of `a` has a row of masks.
+    let words = a.len() as u64 * b.len().div_ceil(64) as u64;
+    let rows = a.len().min(256) + if detail == Detail::Runs { a.len() } else { 0 };
+    ctx.afford(
+        args,
+        words / 4,
+        8 * rows as u64 * b.len().div_ceil(64) as u64,
+    )?;
     Ok((request, common(&a, &b, detail)))
 }
 
@@ -151,32 +159,28 @@ struct Common {
     runs: Vec<Run>,
 }
 
+/// Computes 64 cells of the table at a time, as in Crochemore and others, "A fast and practical bit-vector algorithm for the
+/// longest common subsequence problem" (2001).
 fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
     let row_words = b.len().div_ceil(64);
     let kept_rows = if detail == Detail::Runs { a.len() } else { 0 };
     // One bit for each cell of the table. Where the bytes differ, a set bit means: walk back in `a`, not in `b`.
-    let mut directions = vec![0_u64; row_words * kept_rows];
-    // `lengths[j]` is the LCS length of the bytes of `a` so far and the first j bytes of `b`.
-    let mut lengths = vec![0_u32; b.len() + 1];
-    for (row, byte_a) in a.iter().enumerate() {
-        // The LCS length in the previous row and the previous column.
-        let mut diagonal = 0;
-        let mut left = 0;
-        for (column, byte_b) in b.iter().enumerate() {
-            let above = lengths[column + 1];
-            let here = if byte_a == byte_b {
-                diagonal + 1
-            } else {
-                above.max(left)
-            };
-            if detail == Detail::Runs && above > left {
-                directions[row * row_words + column / 64] |= 1 << (column % 64);
-            }
-            (diagonal, left) = (above, here);
-            lengths[column + 1] = here;
+    let mut directions = Vec::with_capacity(row_words * kept_rows);
+    let masks = masks_of(a, b);
+    // A bit is clear where the LCS length of the bytes of `a` so far grows with that byte of `b`.
+    let mut row = vec![u64::MAX; row_words];
+    for byte in a {
+        let mut carry = false;
+        for (word, mask) in row.iter_mut().zip(&masks[usize::from(*byte)]) {
+            let sum;
+            (sum, carry) = word.carrying_add(*word & mask, carry);
+            *word = sum | (*word & !mask);
+        }
+        if detail == Detail::Runs {
+            directions.extend(row.iter().map(|word| !word));
         }
     }
-    let len = lengths[b.len()] as usize;
+    let len: usize = row.iter().map(|word| word.count_zeros() as usize).sum();
     debug_assert!(
         len <= a.len().min(b.len()),
         "a common subsequence is longer than a string"
@@ -189,6 +193,20 @@ fn common(a: &[u8], b: &[u8], detail: Detail) -> Common {
         walk_back(a, b, &directions, &mut found);
     }
     found
+}
+
+/// For each byte that `a` has, a bit for each position at which `b` has it. Empty for other bytes.
+fn masks_of(a: &[u8], b: &[u8]) -> Vec<Vec<u64>> {
+    let mut masks = vec![Vec::new(); 256];
+    for byte in a {
+        masks[usize::from(*byte)].resize(b.len().div_ceil(64), 0);
+    }
+    for (column, byte) in b.iter().enumerate() {
+        if let Some(word) = masks[usize::from(*byte)].get_mut(column / 64) {
+            *word |= 1 << (column % 64);
+        }
+    }
+    masks
 }
 
 /// Collects the `found.len` bytes of the subsequence and their runs, starting at the end.

@@ -254,6 +254,7 @@ impl Combination {
             }
         }
         request.read_options(args, form)?;
+        ctx.afford_each_key(args, request.keys.clone().map(|word| args.get(word)))?;
         Ok(request)
     }
 

@@ -6,6 +6,7 @@ use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_context::collections::{notify_key_miss, range_of, read};
 use dovetail_context::options::{integer, is};
 use dovetail_context::spec::Handler;
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
@@ -18,6 +19,7 @@ const COST: &str =
 
 const fn reader(name: &'static str, since: &'static str, run: Handler) -> Spec {
     row(name, -4, since, Flags::READONLY, run)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .cost(COST)
         .keys(const { &[Keys::first(READ)] })
 }

@@ -97,14 +97,16 @@ fn choose(zset: ZsetRef<'_>, wanted: usize, rng: &mut Rng, mut show: impl FnMut(
 /// NOSCORES is given. A member that exists during the whole scan is returned at least once.
 fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let cursor = parse_cursor(args.get(2))?;
+    let budget = ctx.budget(args);
     read(ctx, args, reply_empty_scan, |entry, reply| {
         let zset = zset_of(entry)?;
         let options = ScanOptions::read(args, 3, ScanCommand::Scores)?;
+        let filter = options.filter(&budget);
         let (start, mut shown) = (reply.position(), 0);
         let next = options.walk(cursor, 1, |cursor, seen| {
             zset.scan(cursor, &mut |member, score| {
                 *seen += 1;
-                if !with_text(member, |member| options.includes(member)) {
+                if !with_text(member, |member| filter.accepts(member)) {
                     return;
                 }
                 reply_item(reply, member);
@@ -123,6 +125,7 @@ fn zscan(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             options.names_only || shown % 2 == 0,
             "a member in the reply has no score"
         );
+        filter.finish()?;
         reply_scan(reply, start, next, shown);
         Ok(())
     })

@@ -358,6 +358,15 @@ fn pairs_in(pack: Listpack<'_>) -> usize {
     len / 2
 }
 
+/// The value of `entry` if it has an allocation of its own; `None` if it is inside the record, or cold.
+#[must_use]
+pub fn object_in_memory(entry: EntryRef<'_, Value>) -> Option<&Value> {
+    match (!entry.is_cold()).then(|| entry.body())? {
+        Body::Object(value) => Some(value),
+        Body::Int(_) | Body::Bytes(_) => None,
+    }
+}
+
 /// The number of elements, members or fields of the value of `entry`; `None` for a string or a stream.
 #[must_use]
 pub fn elements_of(entry: EntryRef<'_, Value>) -> Option<usize> {

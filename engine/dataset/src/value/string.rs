@@ -173,6 +173,17 @@ pub fn edit<R>(
     change: impl FnOnce(&mut [u8]) -> R,
 ) -> R {
     debug_assert_eq!(kind_of(entry.as_ref()), Kind::String, "{CHECKED}");
+    if len > DOUBLING_BYTES_MAX
+        && let Some(old) = StringRef::of(entry.as_ref())
+        && old.as_bytes().len() < len / 2
+    {
+        // Most of the string is padding. The system provides zeroed pages when they are first used, so other clients do not wait.
+        let mut bytes = BytesMut::zeroed(len);
+        bytes[..old.as_bytes().len()].copy_from_slice(old.as_bytes());
+        let result = change(&mut bytes);
+        entry.set(TAG_STRING_EDITED, body_of_shared(bytes.freeze()));
+        return result;
+    }
     let old = match entry.body() {
         Body::Object(Value::String(bytes)) => {
             let more = len.saturating_sub(bytes.len());

@@ -20,6 +20,7 @@ mod postpone;
 mod record;
 mod refuse;
 mod replay;
+mod reply_limit;
 mod request;
 mod role;
 mod script;
@@ -50,6 +51,7 @@ use dovetail_resp::{Args, Reply};
 use dovetail_seam::machine::Outbox;
 use dovetail_seam::outbound::OutboundConnections;
 use record::{begin_record, end_record, expire_elements_before};
+use reply_limit::run_with_reply_limit;
 use script::ScriptEnd;
 
 /// Whether the next request of the same connection may run now.
@@ -156,7 +158,8 @@ impl Runner<'_> {
     #[inline(always)]
     fn execute(&mut self, command: CommandId, args: &Args<'_>) -> Flow {
         let ctx = &mut self.ctx;
-        let spec = ctx.commands.row(command).spec;
+        let row = ctx.commands.row(command);
+        let spec = row.spec;
         debug_assert!(
             spec.accepts(args),
             "{} reads words that the request does not have",
@@ -173,7 +176,11 @@ impl Runner<'_> {
         if ctx.keyspace.has_expired_elements() {
             expire_elements_before(ctx, command, args);
         }
-        let mut result = (spec.run)(ctx, args);
+        let mut result = if row.limits_reply {
+            run_with_reply_limit(ctx, spec.run, args)
+        } else {
+            (spec.run)(ctx, args)
+        };
         if ctx.effects.run_script {
             match self.run_script(command, args, start.began_ns) {
                 ScriptEnd::Over(outcome) => result = outcome,

@@ -24,6 +24,7 @@ use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::{ConnId, DbIndex, Now};
 use dovetail_connections::SessionFlags;
+use dovetail_context::budget::request_input;
 use dovetail_context::spec::{Flags, Traits};
 use dovetail_context::{CmdError, CommandId, Ctx, Outcome};
 use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
@@ -292,6 +293,8 @@ impl Runner<'_> {
         }
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
         vm.buffers().result.borrow_mut().limit(room);
+        let budget = (self.ctx.limits().memory).saturating_add(request_input(args));
+        vm.buffers().budget_bytes.set(usize::try_from(budget).ok());
         let with = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
         let mut running = RunningScript {
             vm,
@@ -393,6 +396,11 @@ impl Runner<'_> {
         if let Err(error) = &called {
             reply_with_error(&mut nested.ctx, error);
             buffers.is_refused.set(true);
+        }
+        if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
+            // The script may hold the largest value that it reads.
+            let input = usize::try_from(nested.ctx.input(&words.args())).unwrap_or(usize::MAX);
+            (buffers.budget_bytes).update(|bytes| bytes.map(|bytes| bytes.max(input)));
         }
         let Ctx {
             db,

@@ -1,40 +1,25 @@
-//! The memory of the rows of queries. It does not count towards `maxmemory`, so it has a limit of its own.
+//! The memory of the rows of queries. All queries take it from one pooled budget.
 
 use super::Catalog;
 use bytes::Bytes;
+use dovetail_context::budget::Budget;
 use dovetail_context::module::state;
 use dovetail_context::{CmdError, Ctx, Outcome};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::rc::Rc;
 
-/// All queries together may use `maxmemory / SHARE` bytes, but at least `SHARE_MIN`.
-const SHARE: u64 = 10;
-const SHARE_MIN: usize = 8 << 20;
-/// A query of at most this many bytes may exceed the common limit by half, so that large queries cannot lock it out.
-const SMALL: usize = 1 << 20;
+/// A query with more bytes than this is large.
+const SMALL: u64 = 1 << 20;
 
 const FULL: CmdError = CmdError::fixed(
-    "ERR the rows of all queries and cursors need more than a tenth of maxmemory; \
-     ask for fewer rows, groups or fields, use or delete cursors, or raise maxmemory",
+    "ERR the rows of all queries and cursors need more memory than command-max-memory allows; \
+     ask for fewer rows, groups or fields, use or delete cursors, or raise the limit",
 );
-
-/// Bytes that are a part of the total until they are dropped.
-#[derive(Debug)]
-struct Counted {
-    total: Rc<Cell<usize>>,
-    bytes: usize,
-}
-
-impl Drop for Counted {
-    fn drop(&mut self) {
-        self.total.set(self.total.get() - self.bytes);
-    }
-}
 
 /// Shared pieces of replies. A connection does not count them, because it takes them for values of the dataset. So they
 /// are counted here until they are sent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Pieces(Rc<RefCell<Vec<(Bytes, Counted)>>>);
+pub(super) struct Pieces(Rc<RefCell<Vec<(Bytes, Budget)>>>);
 
 impl Pieces {
     pub(super) fn is_empty(&self) -> bool {
@@ -50,68 +35,61 @@ impl Pieces {
 /// The memory of one query.
 #[derive(Debug)]
 pub(crate) struct Claim {
-    own: Counted,
+    budget: Budget,
     /// The bytes that this query has added to `pieces`.
-    shared: usize,
+    shared: u64,
     pieces: Pieces,
-    /// The limit of the total, if there is one.
-    most: Option<usize>,
+    has_maxmemory: bool,
 }
 
 impl Claim {
     /// A claim of no bytes.
     pub(crate) fn new(ctx: &Ctx<'_>) -> Self {
-        let maxmemory = ctx.config.memory.maxmemory.bytes;
-        let share = usize::try_from(maxmemory / SHARE).unwrap_or(usize::MAX);
-        let total = Rc::clone(&ctx.clients.unfinished.memory);
         Self {
-            own: Counted { total, bytes: 0 },
+            budget: ctx.pooled_budget(),
             shared: 0,
             pieces: state::<Catalog>(ctx).borrow().cursors.pieces.clone(),
-            most: (maxmemory > 0).then(|| share.max(SHARE_MIN)),
+            has_maxmemory: ctx.config.memory.maxmemory.bytes > 0,
         }
     }
 
     /// The bytes that it has now, without pieces of replies.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.own.bytes
+    pub(crate) fn bytes(&self) -> usize {
+        usize::try_from(self.budget.memory()).unwrap_or(usize::MAX)
     }
 
-    /// Whether there is a limit, and the query is not [`SMALL`].
-    pub(crate) const fn is_large(&self) -> bool {
-        self.most.is_some() && self.own.bytes + self.shared > SMALL
+    /// Whether memory is scarce, and the query is not [`SMALL`].
+    pub(crate) fn is_large(&self) -> bool {
+        self.has_maxmemory && self.budget.memory() + self.shared > SMALL
     }
 
     /// Sets the memory of the query to `bytes`. Only growth can fail.
     pub(crate) fn resize(&mut self, bytes: usize) -> Outcome {
-        let before = std::mem::replace(&mut self.own.bytes, bytes);
-        self.own.total.set(self.own.total.get() - before + bytes);
-        let Some(most) = self.most.filter(|_| bytes > before) else {
+        let Some(more) = bytes.checked_sub(self.bytes()).filter(|more| *more > 0) else {
+            self.release(self.bytes() - bytes);
             return Ok(());
         };
-        let most = most + if self.is_large() { 0 } else { most / 2 };
-        if self.own.total.get() > most {
+        // The query counts its steps itself, to end its slices.
+        if self.budget.hold(more as u64).is_err() {
             self.pieces.free_sent();
+            self.budget.hold(more as u64).map_err(|_| FULL)?;
         }
-        (self.own.total.get() <= most).then_some(()).ok_or(FULL)
+        Ok(())
     }
 
     /// Reduces the memory of the query by `bytes`.
     pub(crate) fn release(&mut self, bytes: usize) {
-        let bytes = bytes.min(self.own.bytes);
-        self.own.bytes -= bytes;
-        self.own.total.set(self.own.total.get() - bytes);
+        self.budget.release(bytes as u64);
     }
 
     /// Turns rows into a piece of a reply.
     pub(crate) fn piece_of(&mut self, rows: Vec<u8>) -> Result<Bytes, CmdError> {
-        let (bytes, piece) = (rows.capacity(), Bytes::from(rows));
-        if self.most.is_some() {
-            self.resize(self.own.bytes + bytes)?;
-            self.own.bytes -= bytes;
-            self.shared += bytes;
-            let total = Rc::clone(&self.own.total);
-            let counted = (piece.clone(), Counted { total, bytes });
+        let bytes = rows.capacity();
+        let piece = Bytes::from(rows);
+        if self.has_maxmemory {
+            self.resize(self.bytes() + bytes)?;
+            self.shared += bytes as u64;
+            let counted = (piece.clone(), self.budget.split_off(bytes as u64));
             self.pieces.0.borrow_mut().push(counted);
         }
         Ok(piece)

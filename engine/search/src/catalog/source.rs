@@ -7,6 +7,7 @@ use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::with_text;
 use dovetail_indexes::vectors::encode;
+use dovetail_json::path::PathBudget;
 use dovetail_json::path::{Node as _, Number, View};
 use dovetail_json::{ValueRef, document_of, print};
 use dovetail_seam::index::VectorSettings;
@@ -226,7 +227,7 @@ const fn float(number: Number) -> f64 {
 fn select<'e>(root: ValueRef<'e>, path: &[u8]) -> Result<Vec<ValueRef<'e>>, String> {
     let mut matches = Vec::new();
     let path = json_path(path).ok_or("Invalid JSONPath")?;
-    let selected = path.select(root, &mut |node, _| {
+    let selected = path.select(root, &PathBudget::default(), &mut |node, _| {
         matches.push(node);
         ControlFlow::Continue(())
     });

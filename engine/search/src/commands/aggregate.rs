@@ -11,6 +11,7 @@ use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_context::module::{self, state};
 use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::Args;
 use dovetail_seam::index::Progress;
@@ -21,6 +22,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.aggregate", -2, aggregate)
         .of(Group::Search, SINCE, "O(N) for N matching documents; O(N log(N)) if all are sorted or returned")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "index query [VERBATIM] [ADDSCORES] [SCORER scorer] [LOAD <* | count field [AS name] ...> | \
              GROUPBY count [property ...] [REDUCE function count [argument ...] [AS name] ...] | \
@@ -32,6 +34,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.cursor", -4, cursor)
         .of(Group::Search, SINCE, "O(N) for N returned rows")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "<READ index cursor [COUNT rows] | DEL index cursor>",
             "Returns the next rows of an aggregation, or deletes its cursor.",

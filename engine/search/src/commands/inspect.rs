@@ -14,6 +14,7 @@ use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
 use dovetail_context::module::state;
 use dovetail_context::options::is;
 use dovetail_context::rows::{UNORDERED, VARIES};
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 
@@ -34,6 +35,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.tagvals", 3, super::tags::tag_values)
         .of(Group::Search, SINCE, "O(N) for N different tags")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc("index field", "Returns the different tags in a field."),
     Spec::new("ft.config", -3, config)
         .of(Group::Search, SINCE, "O(1)")

@@ -8,6 +8,7 @@ use super::turns::{Kept, Turn, pause, resumed};
 use crate::matching::{Search, begin_profile, named};
 use dovetail_context::options::is;
 use dovetail_context::rows::VARIES;
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::index::Progress;
@@ -19,6 +20,7 @@ pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
         "That of the search or the aggregation",
     )
     .flags(Flags::READONLY)
+    .traits(Traits::BOUNDS_OWN_REPLY)
     .tips(VARIES)
     .doc(
         "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]",

@@ -5,12 +5,11 @@
 //! Invariant: only the request that has left a progress gets it.
 
 use dovetail_base::ConnId;
+use dovetail_base::budget::Pool;
 use dovetail_cluster::NodeId;
 use dovetail_resp::Value;
 use std::any::Any;
-use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
 
 /// A node that was asked, with its reply or the reason why there is none.
 pub type Answer = (NodeId, Result<Value, String>);
@@ -29,9 +28,8 @@ pub struct Progress {
 /// The requests that have begun their work and not ended it.
 #[derive(Debug, Default)]
 pub struct Unfinished {
-    /// The bytes that handlers say they hold for such requests. They do not count towards `maxmemory`, so the handlers
-    /// must limit them.
-    pub memory: Rc<Cell<usize>>,
+    /// The memory that handlers hold for such requests. It does not count towards `maxmemory`.
+    pub pool: Pool,
     progress: BTreeMap<ConnId, Progress>,
     /// The answers that no handler has taken yet, each with the number of its request.
     answers: BTreeMap<ConnId, (u64, Vec<Answer>)>,

@@ -7,9 +7,13 @@
 
 use bytes::Bytes;
 use dovetail_base::ConnId;
+use dovetail_base::budget::{Budget, OverBudget};
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map::{Map, map};
 use std::collections::BTreeMap;
+
+/// The names of channels are seldom longer.
+const USUAL_CHANNEL_BYTES: usize = 256;
 
 /// The kinds of subscriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,17 +142,24 @@ impl Pubsub {
     }
 
     /// Number of receivers of a message to `channel`.
-    #[must_use]
-    pub fn receivers(&self, topic: Topic, channel: &[u8]) -> usize {
-        let direct = self.subscribers(topic, channel).len();
-        let matched: usize = match topic {
-            Topic::Channel => self
-                .matching(channel)
-                .map(|(_, subscribers)| subscribers.len())
-                .sum(),
-            Topic::Pattern | Topic::Shard => 0,
-        };
-        direct + matched
+    ///
+    /// # Errors
+    /// When matching the patterns takes too many steps.
+    pub fn receivers(
+        &self,
+        topic: Topic,
+        channel: &[u8],
+        budget: &Budget,
+    ) -> Result<usize, OverBudget> {
+        let mut receivers = self.subscribers(topic, channel).len();
+        for pattern in self.order.values().filter(|_| topic == Topic::Channel) {
+            // Each pattern may pass a channel name of a usual length once.
+            budget.add_input((pattern.len() + channel.len().min(USUAL_CHANNEL_BYTES)) as u64);
+            if glob::matches_within(pattern, channel, CaseFold::Sensitive, budget)? {
+                receivers += self.subscribers(Topic::Pattern, pattern).len();
+            }
+        }
+        Ok(receivers)
     }
 
     /// All channels or patterns of this kind that have subscribers, sorted.
@@ -205,6 +216,7 @@ impl Pubsub {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use dovetail_base::budget::Limits;
 
     const fn conn(slot: u32) -> ConnId {
         ConnId {
@@ -230,7 +242,10 @@ mod tests {
             matching,
             [("*".into(), 2), ("ne*".into(), 1), ("n*".into(), 1)]
         );
-        assert_eq!(pubsub.receivers(Topic::Channel, b"news"), 4);
+        assert_eq!(
+            pubsub.receivers(Topic::Channel, b"news", &Budget::new(Limits::NONE)),
+            Ok(4)
+        );
     }
 
     #[test]

@@ -89,7 +89,10 @@ impl<'a> Api<'a> {
         for value in args {
             match value {
                 Value::String(text) => {
-                    if !words.push(&text.as_bytes()) {
+                    // A call can repeat one string many times.
+                    let bytes = text.as_bytes();
+                    if words.bytes() + bytes.len() > self.link.memory_limit() || !words.push(&bytes)
+                    {
                         return Err(raise::text(lua, "not enough memory"));
                     }
                 }
@@ -137,7 +140,7 @@ impl<'a> Api<'a> {
     ) -> mlua::Result<Value> {
         self.remove_memory_limit(lua)?;
         let answer = (self.store_words(lua, args)).and_then(|()| self.ask(lua, on_error));
-        lua.set_memory_limit(super::lua_vm::MEMORY_BYTES_MAX)?;
+        lua.set_memory_limit(self.link.memory_limit())?;
         settle(lua, answer, on_error)
     }
 

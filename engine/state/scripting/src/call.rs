@@ -1,11 +1,12 @@
 //! How the Rust functions that scripts can call are defined, and how they read their arguments.
 
+use super::lua_vm::memory_left;
 use super::raise;
 use dovetail_base::general::format_general;
 use mlua::{BorrowedBytes, IntoLuaMulti, Lua, MultiValue, Table, Value};
 
-/// The longest output of a library function, in bytes.
-const OUTPUT_BYTES_MAX: usize = 1 << 29;
+/// An output of a library function up to this many bytes needs no check.
+const SHORT_OUTPUT_BYTES: usize = 64 << 10;
 
 /// One call of a Rust function by a script.
 pub(super) struct Call<'c> {
@@ -79,7 +80,8 @@ impl<'c> Call<'c> {
 
 /// Returns an error if `out` is too long. Without this limit, encoding a table that contains itself would never end.
 pub(super) fn check_output(lua: &Lua, out: &[u8]) -> mlua::Result<()> {
-    if out.len() > OUTPUT_BYTES_MAX {
+    // The output is then copied into a string of Lua.
+    if out.len() > SHORT_OUTPUT_BYTES && out.len() > memory_left(lua)? / 2 {
         return Err(raise::text(lua, "not enough memory"));
     }
     Ok(())

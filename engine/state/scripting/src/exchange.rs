@@ -273,6 +273,8 @@ pub struct SharedBuffers {
     pub change_targets: Cell<ChangeTargets>,
     /// Memory of the VM in bytes.
     pub memory: Cell<usize>,
+    /// The bytes that the budget of its command allows the next script; `None` for no limit but that of the VM.
+    pub budget_bytes: Cell<Option<usize>>,
     /// The executor has refused the last command that the script called. Only the debugger clears this.
     pub is_refused: Cell<bool>,
     /// The output of the debugger that has not been sent to the client yet.

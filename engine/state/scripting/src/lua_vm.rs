@@ -28,6 +28,9 @@ use std::rc::Rc;
 const STACK_BYTES: usize = 16 << 20;
 /// The memory limit for all scripts together, in bytes.
 pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
+/// A script may take this many times its budget. Lua collects garbage only when its memory has doubled, and not when an
+/// allocation fails; and its values take more bytes than their text.
+const HEAP_FACTOR: usize = 4;
 /// The error when a VM cannot be created, or has ended.
 pub(super) const NO_VM: &str = "ERR not enough memory for a Lua VM";
 /// How many more bytes a Lua function may allocate when a hook calls it.
@@ -124,9 +127,27 @@ pub(super) struct EngineLink<'a> {
     /// How many instructions run between two yields to the executor (ticks). `None` in the debugger, which has its
     /// own hook.
     interval: Cell<Option<u32>>,
+    /// The bytes that were in use after the last full garbage collection, such as those of compiled scripts.
+    live_bytes: Cell<usize>,
 }
 
 impl EngineLink<'_> {
+    /// The memory limit of the VM while the present script runs.
+    pub(super) fn memory_limit(&self) -> usize {
+        let budget = self.buffers.budget_bytes.get().unwrap_or(usize::MAX);
+        let bytes = budget.saturating_add(self.live_bytes.get());
+        bytes.saturating_mul(HEAP_FACTOR).min(MEMORY_BYTES_MAX)
+    }
+
+    /// Collects garbage if the VM is near its limit. Lua would wait until memory use has doubled.
+    fn collect_if_near_limit(&self, lua: &Lua) -> mlua::Result<()> {
+        if lua.used_memory() > self.memory_limit() / HEAP_FACTOR {
+            lua.gc_collect()?;
+            self.live_bytes.set(lua.used_memory());
+        }
+        Ok(())
+    }
+
     /// Yields to the executor and returns its answer. An error when the script must end.
     pub(super) fn suspend(&self, lua: &Lua, step: Yield) -> mlua::Result<Resume> {
         match self.yielder.suspend(step) {
@@ -205,13 +226,22 @@ fn install_hook(lua: &Lua, killed: &Rc<Cell<bool>>, every: u32) -> mlua::Result<
     })
 }
 
+/// The bytes that the running script may still allocate.
+pub(super) fn memory_left(lua: &Lua) -> mlua::Result<usize> {
+    // The limit can only be read by replacing it.
+    let limit = lua.set_memory_limit(0)?;
+    lua.set_memory_limit(limit)?;
+    let limit = if limit == 0 { MEMORY_BYTES_MAX } else { limit };
+    Ok(limit.saturating_sub(lua.used_memory()))
+}
+
 /// Calls the function `name` of the Lua registry from a hook. The memory limit stays on, so that a Lua error cannot
 /// jump out of the hook, but it is set to leave some spare memory for the call.
 pub(super) fn call_from_hook(lua: &Lua, name: &str, args: impl IntoLuaMulti) -> mlua::Result<()> {
-    lua.set_memory_limit(lua.used_memory() + SPARE_BYTES)?;
+    let limit = lua.set_memory_limit(lua.used_memory() + SPARE_BYTES)?;
     let function = lua.named_registry_value::<Function>(name);
     let done = function.and_then(|function| function.call(args));
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    lua.set_memory_limit(if limit == 0 { MEMORY_BYTES_MAX } else { limit })?;
     done
 }
 
@@ -283,6 +313,7 @@ fn run_vm(
         killed: Rc::new(Cell::new(false)),
         kill_reason: Cell::default(),
         interval: Cell::default(),
+        live_bytes: Cell::default(),
     };
     let api = Api::new(&lua, &link)?;
     let compiled = CompiledScripts::new(&lua, &api)?;
@@ -303,7 +334,9 @@ fn run_vm(
             scope.create_function(move |lua, (ok, value, reusable): (bool, Value, bool)| {
                 compiled.reusable.set(reusable);
                 let next = compiled.finish_and_wait(lua, ok, value);
-                lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+                // Compiled scripts or a lower budget may have brought the limit near.
+                link.collect_if_near_limit(lua)?;
+                lua.set_memory_limit(link.memory_limit())?;
                 next
             })?;
         native.raw_set("next_script", next_script)?;
@@ -402,11 +435,7 @@ impl<'a> CompiledScripts<'a> {
             false => Yield::Ready,
         };
         drop(value);
-        if lua.used_memory() > MEMORY_BYTES_MAX / 4 {
-            // Collect garbage now: Lua's collector waits until memory use has doubled, which may exceed the memory
-            // limit.
-            lua.gc_collect()?;
-        }
+        link.collect_if_near_limit(lua)?;
         self.wait_for_run(lua, step)
     }
 
@@ -415,6 +444,9 @@ impl<'a> CompiledScripts<'a> {
         let (api, link) = (self.api, self.api.link);
         if ok {
             let mut result = link.buffers.result.borrow_mut();
+            // A table can hold one string many times.
+            let most = result.most().min(link.memory_limit());
+            result.limit(most);
             let mut reply = Reply {
                 buf: &mut result,
                 protocol: self.protocol.get(),

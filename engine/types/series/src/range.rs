@@ -3,12 +3,13 @@
 use crate::aggregate::{Accumulator, Aggregation, Aggregator, Bucket, interpolate};
 use crate::chunk::Sample;
 use crate::samples::{Order, Samples, Visit};
+use dovetail_context::budget::{Budget, OverBudget};
 use std::ops::ControlFlow;
 
 /// The latest timestamp that a client can name.
 pub(crate) const TIME_MAX: u64 = i64::MAX.cast_unsigned();
-/// The most empty buckets in the reply of one command. Without this limit, a few samples could give billions of rows.
-pub(crate) const EMPTY_BUCKETS_MAX: u64 = 1_000_000;
+/// The bytes of memory for one row, in its list and in the reply.
+const ROW_BYTES: u64 = 48;
 
 /// The options FILTER_BY_TS and FILTER_BY_VALUE.
 #[derive(Debug, Default)]
@@ -134,14 +135,16 @@ pub(crate) struct Bucketing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TooLarge {
     Rows,
-    EmptyBuckets,
+    OverBudget(OverBudget),
 }
 
-/// How many more rows the queries of one command may collect.
+/// What the queries of one command may still collect.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct Room<'b> {
+    /// The rows that the client may get.
     pub(crate) rows: usize,
-    pub(crate) empty_buckets: u64,
+    /// Empty buckets are taken from it: a few samples can give billions of them. Any other row has a sample.
+    pub(crate) budget: &'b Budget,
 }
 
 /// The arguments of TS.RANGE and similar commands.
@@ -179,13 +182,13 @@ impl Query {
     pub(crate) fn rows(
         &self,
         series: Visible<'_>,
-        budget: &mut Budget,
+        room: &mut Room<'_>,
     ) -> Result<Vec<Sample>, TooLarge> {
         let mut rows = Rows {
             query: self,
             rows: Vec::new(),
             count: self.count,
-            budget,
+            room,
             error: None,
         };
         let series = self.filtered(series);
@@ -209,26 +212,26 @@ impl Query {
 }
 
 /// Collects the result of a query. Its methods break when the result is complete or too large.
-struct Rows<'r> {
+struct Rows<'r, 'b> {
     query: &'r Query,
     rows: Vec<Sample>,
     /// The most rows to collect.
     count: usize,
-    budget: &'r mut Budget,
+    room: &'r mut Room<'b>,
     error: Option<TooLarge>,
 }
 
-impl Rows<'_> {
+impl Rows<'_, '_> {
     fn fail(&mut self, error: TooLarge) -> ControlFlow<()> {
         self.error = Some(error);
         ControlFlow::Break(())
     }
 
     fn push(&mut self, row: Sample) -> ControlFlow<()> {
-        if self.budget.rows == 0 {
+        if self.room.rows == 0 {
             return self.fail(TooLarge::Rows);
         }
-        self.budget.rows -= 1;
+        self.room.rows -= 1;
         self.rows.push(row);
         match self.rows.len() < self.count {
             true => ControlFlow::Continue(()),
@@ -257,10 +260,9 @@ impl Rows<'_> {
         let last = aggregation.bucket_of(until - 1);
         let all = (last.start - first.start).div_ceil(aggregation.duration) + 1;
         let wanted = all.min((self.count - self.rows.len()) as u64);
-        let Some(left) = self.budget.empty_buckets.checked_sub(wanted) else {
-            return self.fail(TooLarge::EmptyBuckets);
-        };
-        self.budget.empty_buckets = left;
+        if let Err(over) = self.room.budget.reserve(wanted.saturating_mul(ROW_BYTES)) {
+            return self.fail(TooLarge::OverBudget(over));
+        }
         let mut bucket = match order {
             Order::OldestFirst => first,
             Order::NewestFirst => last,
@@ -374,7 +376,7 @@ struct Line {
 }
 
 impl Line {
-    fn add(&mut self, sample: Sample, rows: &mut Rows<'_>) -> ControlFlow<()> {
+    fn add(&mut self, sample: Sample, rows: &mut Rows<'_, '_>) -> ControlFlow<()> {
         if self.open.is_none_or(|open| sample.time > open.0.last) {
             self.close(Some(sample), rows)?;
             let bucket = self.bucketing.aggregation.bucket_of(sample.time);
@@ -389,7 +391,7 @@ impl Line {
     }
 
     /// Adds the rows of the open bucket, and of the empty buckets up to the sample `next`.
-    fn close(&self, next: Option<Sample>, rows: &mut Rows<'_>) -> ControlFlow<()> {
+    fn close(&self, next: Option<Sample>, rows: &mut Rows<'_, '_>) -> ControlFlow<()> {
         let mut gap_start = self.from;
         if let Some((bucket, accumulator)) = self.open {
             let value = accumulator.result(next.map(|next| (next, bucket.end().min(self.to))));

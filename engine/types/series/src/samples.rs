@@ -117,6 +117,16 @@ impl Samples {
         start..end.max(start)
     }
 
+    /// The number of samples in the chunks that reach into the times from `from` to `to`, or follow next.
+    pub(crate) fn len_around(&self, from: u64, to: u64) -> usize {
+        let between = self.chunks_between(from, to);
+        let end = between.end.max(between.start + 1).min(self.chunks.len());
+        self.chunks
+            .range(between.start.min(end)..end)
+            .map(Chunk::len)
+            .sum()
+    }
+
     /// Appends a sample that is later than all others. Returns whether it has begun a new chunk.
     pub(crate) fn push(&mut self, sample: Sample) -> bool {
         if let Some(chunk) = self.chunks.back_mut() {

@@ -16,6 +16,11 @@ use dovetail_seam::value_type::{
 };
 use std::ops::ControlFlow;
 
+/// The steps for passing a sample to one rule.
+const RULE_STEPS: u64 = 8;
+/// The bytes of a sample that is not compressed.
+const SAMPLE_BYTES: u64 = 16;
+
 /// The option IGNORE: a sample is dropped if it is at most this far from the newest one, in time and in value.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct Ignore {
@@ -81,6 +86,27 @@ impl Series {
     /// Whether a sample at `time` is later than all others.
     pub(crate) fn is_after_newest(&self, time: u64) -> bool {
         self.samples.newest().is_none_or(|it| it.time < time)
+    }
+
+    /// The steps that appending a sample takes.
+    pub(crate) fn append_steps(&self) -> u64 {
+        self.rules.len() as u64 * RULE_STEPS
+    }
+
+    /// The steps that a change at `time`, among the stored samples, takes: its chunk is decoded and encoded, and each rule computes its
+    /// bucket again. The command adds up to `added` samples before that.
+    pub(crate) fn change_steps(&self, time: u64, added: usize) -> u64 {
+        let chunk = self.samples.len_around(time, time) + added;
+        let buckets = self.rules.iter().map(|rule| {
+            let bucket = rule.aggregation.bucket_of(time);
+            self.samples.len_around(bucket.start, bucket.last) + added
+        });
+        (2 * chunk + buckets.sum::<usize>()) as u64 + self.append_steps()
+    }
+
+    /// The bytes of input that the series counts as in the budget of a command.
+    pub(crate) fn input(&self) -> u64 {
+        self.samples.len() as u64 * SAMPLE_BYTES
     }
 
     /// Adds a sample from a client, and passes it to the rules. Returns false if the series is as before.

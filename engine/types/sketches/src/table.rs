@@ -11,7 +11,9 @@ pub(crate) struct TooLarge;
 
 impl From<TooLarge> for CmdError {
     fn from(_: TooLarge) -> Self {
-        Self::fixed("ERR table exceeds maximum allowed size (proto-max-bulk-len)")
+        Self::fixed(
+            "ERR table exceeds maximum allowed size (proto-max-bulk-len, or what maxmemory has free)",
+        )
     }
 }
 
@@ -30,6 +32,11 @@ impl Limit {
             true => Self::NONE,
             false => Self(ctx.config.limits.proto_max_bulk_len),
         }
+    }
+
+    /// The limit for a table that the running command adds to the dataset.
+    pub(crate) fn of_new_table(ctx: &mut Ctx<'_>) -> Self {
+        Self(ctx.growth_limit(Self::of(ctx).0))
     }
 
     /// Checks that `bytes` can be allocated, and returns their number.

@@ -8,6 +8,7 @@ use crate::catalog::Catalog;
 use dovetail_base::number::parse_u64;
 use dovetail_context::module::{self, shards, state};
 use dovetail_context::options::is;
+use dovetail_context::spec::Traits;
 use dovetail_context::{Categories, CmdError, Ctx, Flags, Group, Outcome, Spec, Wait};
 use dovetail_resp::{Args, OwnedArgs};
 use dovetail_seam::index::Progress;
@@ -22,6 +23,7 @@ pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
 pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
     .of(Group::Search, SINCE, "That of the query")
     .flags(Flags::READONLY)
+    .traits(Traits::BOUNDS_OWN_REPLY)
     .categories(INTERNAL)
     .doc(
         "slots subcommand name [argument ...]",

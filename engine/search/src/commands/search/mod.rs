@@ -23,6 +23,7 @@ use crate::matching::Search;
 use crate::query;
 use columns::Columns;
 use dovetail_context::cold::await_values;
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Protocol};
 use dovetail_seam::index::Progress;
@@ -34,6 +35,7 @@ pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.search", -3, search)
         .of(Group::Search, SINCE, "O(N) for N documents that match")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(
             "index query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [EXPLAINSCORE] [WITHPAYLOADS] [WITHSORTKEYS] \
              [FILTER field min max] ... [GEOFILTER field longitude latitude radius unit] ... [INKEYS count key [key ...]] \

@@ -1,9 +1,10 @@
 //! The steps that all JSON commands share: reading arguments, finding a document and the matches of a path.
 
 use super::errors::{GROWS_TOO_MUCH, NOT_INTEGER, NOT_UTF8, WRONG_KEY_TYPE};
+use crate::document::tree::PACKED_MAX;
 use crate::document::{DEPTH_MAX, LOADED_DEPTH_MAX, ValueRef, packed};
 use crate::document_of;
-use crate::path::Path;
+use crate::path::{Path, PathBudget, Step};
 use crate::text::{self, Parsed};
 use dovetail_base::number::parse_i64;
 use dovetail_context::collections::notify_key_miss;
@@ -62,13 +63,41 @@ pub(super) fn parse_json(ctx: &Ctx<'_>, word: &[u8], code: &str) -> Result<Parse
     parsed.map_err(|error| CmdError::text(format!("{code}{error}")))
 }
 
-/// Checks that a command may add `bytes` at each of several `matches`, which multiplies the size of its request.
-pub(super) fn check_growth(ctx: &Ctx<'_>, matches: usize, bytes: usize) -> Outcome {
+/// Returns the budget for all paths of the running command.
+pub(super) fn budget_of(ctx: &Ctx<'_>, args: &Args<'_>) -> PathBudget {
+    PathBudget::new(ctx.budget(args))
+}
+
+/// Checks that a command may add `bytes` to `root` at each of several `matches`, which multiplies the size of its request.
+pub(super) fn check_growth(
+    ctx: &Ctx<'_>,
+    budget: &PathBudget,
+    root: ValueRef<'_>,
+    matches: usize,
+    bytes: usize,
+) -> Outcome {
     if matches > 1 {
         let checked = LengthLimit::of(ctx).check_sum(matches.saturating_mul(bytes), 0);
-        checked.map_err(|_| GROWS_TOO_MUCH)?;
+        budget.reserve(root, checked.map_err(|_| GROWS_TOO_MUCH)?)?;
     }
     Ok(())
+}
+
+/// Takes from `budget` what it costs to write `values` of the document `root` to a reply.
+pub(super) fn afford_reply(
+    budget: &PathBudget,
+    root: ValueRef<'_>,
+    values: &[ValueRef<'_>],
+) -> Outcome {
+    let bytes: usize = values.iter().map(|value| value.memory()).sum();
+    // Text is put together and then copied, and small values take more steps than their bytes.
+    budget.reserve(root, 2 * bytes)?;
+    Ok(budget.spend(root, bytes / 4)?)
+}
+
+/// Returns the steps for counting or searching the children of `value`, of which at most one packed piece is passed.
+pub(super) fn scan_steps(value: ValueRef<'_>) -> usize {
+    value.memory().min(PACKED_MAX) / 4
 }
 
 fn root_of(entry: Option<Entry<'_>>) -> Result<Option<ValueRef<'_>>, CmdError> {
@@ -95,18 +124,26 @@ pub(super) fn read(
     outcome
 }
 
+/// Returns the only match of a static path.
+pub(super) fn follow<'a, 'p>(
+    mut steps: impl Iterator<Item = Step<'p>>,
+    root: ValueRef<'a>,
+) -> Option<ValueRef<'a>> {
+    steps.try_fold(root, |value, step| Some(step.follow(value)?.1))
+}
+
 /// Calls `with` with the matches of `path`, in order. A static path needs no allocation.
 pub(super) fn with_matches(
     path: &Path<'_>,
     root: ValueRef<'_>,
+    budget: &PathBudget,
     with: &mut dyn FnMut(&[ValueRef<'_>]) -> Outcome,
 ) -> Outcome {
-    if let Some(mut steps) = path.steps() {
-        let found = steps.try_fold(root, |value, step| Some(step.follow(value)?.1));
-        return with(found.as_slice());
+    if let Some(steps) = path.steps() {
+        return with(follow(steps, root).as_slice());
     }
     let mut matches = Vec::with_capacity(16);
-    path.select(root, &mut |value, _| {
+    path.select(root, budget, &mut |value, _| {
         matches.push(value);
         ControlFlow::Continue(())
     })?;
@@ -117,13 +154,14 @@ pub(super) fn with_matches(
 pub(super) fn with_values(
     path: &Path<'_>,
     root: ValueRef<'_>,
+    budget: &PathBudget,
     with: &mut dyn FnMut(&[ValueRef<'_>]) -> Outcome,
 ) -> Outcome {
     if !path.is_computed() {
-        return with_matches(path, root, with);
+        return with_matches(path, root, budget, with);
     }
     let mut bytes = Vec::new();
-    for value in &path.compute(root)? {
+    for value in &path.compute(root, budget)? {
         packed::push_node(&mut bytes, value);
     }
     let run = packed::Run::elements(&bytes);

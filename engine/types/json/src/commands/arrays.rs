@@ -1,6 +1,6 @@
 //! The commands that change arrays: `JSON.ARRAPPEND`, `JSON.ARRINSERT`, `JSON.ARRPOP` and `JSON.ARRTRIM`.
 
-use super::access::{DEFAULT_PATH, check_growth, is_legacy, parse_index, parse_json, position_of};
+use super::access::{DEFAULT_PATH, is_legacy, parse_index, parse_json, position_of};
 use super::change::{Match, Targets, commit};
 use super::errors::{FORMAT_NEEDS_RESP3, NO_ARRAY, error};
 use super::replies::{WriteValue, expanded_format, reply_json};
@@ -42,8 +42,9 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
         depth = depth.max(value.depth);
     }
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, args.get(2))?;
-    check_growth(ctx, targets.matches.len(), elements.len())?;
+    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    targets.check_growth(ctx, elements.len())?;
+    targets.afford_lookups()?;
     let plan = targets.plan(|mut found, previous, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
@@ -65,7 +66,8 @@ fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
 pub(super) fn arrtrim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (start, stop) = (parse_index(args.get(3))?, parse_index(args.get(4))?);
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, args.get(2))?;
+    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    targets.afford_lookups()?;
     let plan = targets.plan(|found, previous: Option<&Range<usize>>, edits| {
         let Some(len) = array_len(&found) else {
             return Ok(None);
@@ -104,7 +106,8 @@ pub(super) fn arrpop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(error("Legacy paths are supported only with FORMAT STRINGS"));
     }
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, path)?;
+    let targets = Targets::find(ctx, args, &key, path)?;
+    targets.afford_lookups()?;
     let mut plan = targets.plan(|found, previous: Option<&Popped<'_>>, edits| {
         let gap = previous.map_or(0..0, |it| it.gap.clone());
         Ok(array_len(&found).map(|len| pop(found, len, gap, index, edits)))

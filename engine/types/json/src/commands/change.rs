@@ -2,22 +2,25 @@
 //!
 //! Only planning can fail, so a command changes all its matches or none.
 
-use super::access::{depth_max, parse_path, peek};
+use super::access::{budget_of, check_growth, depth_max, parse_path, peek, scan_steps};
 use super::errors::{NO_KEY, TOO_DEEP};
 use crate::JSON;
 use crate::document::edit::{self, Action, Edit};
 use crate::document::tree::PACKED_MAX;
 use crate::document::{Document, ValueRef};
-use crate::path::Path;
+use crate::path::{Path, PathBudget};
 use dovetail_context::collections::notify_write;
 use dovetail_context::module::changed;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
 use dovetail_dataset::value::module;
-use dovetail_resp::Reply;
+use dovetail_resp::{Args, Reply};
 use dovetail_seam::value_type::ModuleValue;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+
+/// The steps for planning, sorting and applying the edit of one match.
+const EDIT_STEPS: usize = 40;
 
 #[derive(Debug)]
 pub(super) struct Match<'a> {
@@ -54,13 +57,18 @@ impl<'a> Match<'a> {
 }
 
 /// Returns the matches of `path`, in order.
-pub(super) fn locate<'a>(path: &Path<'_>, root: ValueRef<'a>) -> Result<Vec<Match<'a>>, CmdError> {
+pub(super) fn locate<'a>(
+    path: &Path<'_>,
+    root: ValueRef<'a>,
+    budget: &PathBudget,
+) -> Result<Vec<Match<'a>>, CmdError> {
     let mut matches = Vec::new();
-    path.select(root, &mut |value, location| {
+    path.select(root, budget, &mut |value, location| {
         let location = location.to_vec();
         matches.push(Match { value, location });
         ControlFlow::Continue(())
     })?;
+    budget.spend(root, matches.len() * EDIT_STEPS)?;
     Ok(matches)
 }
 
@@ -79,15 +87,38 @@ pub(super) fn keep_outermost(matches: &mut Vec<Match<'_>>) {
 pub(super) struct Targets<'a> {
     pub(super) matches: Vec<Match<'a>>,
     pub(super) is_legacy: bool,
+    root: ValueRef<'a>,
+    budget: PathBudget,
 }
 
 impl<'a> Targets<'a> {
     /// Finds the matches of the path `word` in the document at `key`.
-    pub(super) fn find(ctx: &'a Ctx<'_>, key: &Key<'_>, word: &[u8]) -> Result<Self, CmdError> {
+    pub(super) fn find(
+        ctx: &'a Ctx<'_>,
+        args: &Args<'_>,
+        key: &Key<'_>,
+        word: &[u8],
+    ) -> Result<Self, CmdError> {
         let root = peek(ctx, key)?.ok_or(NO_KEY)?;
         let path = parse_path(word)?;
-        let (matches, is_legacy) = (locate(&path, root)?, path.is_legacy());
-        Ok(Self { matches, is_legacy })
+        let budget = budget_of(ctx, args);
+        Ok(Self {
+            matches: locate(&path, root, &budget)?,
+            is_legacy: path.is_legacy(),
+            root,
+            budget,
+        })
+    }
+
+    /// Checks that the command may add `bytes` at each match.
+    pub(super) fn check_growth(&self, ctx: &Ctx<'_>, bytes: usize) -> Outcome {
+        check_growth(ctx, &self.budget, self.root, self.matches.len(), bytes)
+    }
+
+    /// Takes the steps for passing the packed piece in which each match has its children.
+    pub(super) fn afford_lookups(&self) -> Outcome {
+        let steps = self.matches.iter().map(|it| scan_steps(it.value));
+        Ok(self.budget.spend(self.root, steps.sum())?)
     }
 
     /// Calls `step` for each match, to add its edits and to return its result: `None` for a value of the wrong type.

@@ -1,8 +1,8 @@
 //! The commands that describe values: their type, length, names and memory, and the index of an element.
 
 use super::access::{
-    DEFAULT_PATH, is_legacy, parse_index, parse_json, parse_path, path_word, position_of, read,
-    with_matches,
+    DEFAULT_PATH, budget_of, is_legacy, parse_index, parse_json, parse_path, path_word,
+    position_of, read, scan_steps, with_matches,
 };
 use super::errors::{EXPECTED_STRING, NO_ARRAY, NO_KEY, NO_OBJECT, NO_PATH, error};
 use super::replies::reply_each;
@@ -34,13 +34,16 @@ fn fail(reply: &mut Reply<'_>, failure: &Option<CmdError>) -> Outcome {
 
 /// Replies to a request of the form `COMMAND key [path]`: for all matches of a JSONPath, or for the first match of a
 /// legacy path. `write` replies for one value, or returns false without a reply if the value has the wrong type.
+/// `steps` tells what that costs.
 fn describe(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
     failures: &Failures,
+    steps: fn(ValueRef<'_>) -> usize,
     write: &dyn Fn(&mut Reply<'_>, ValueRef<'_>) -> bool,
 ) -> Outcome {
     let (key, word) = (ctx.key(args.get(1)), path_word(args));
+    let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let Some(root) = root else {
             return match is_legacy(word) {
@@ -49,8 +52,9 @@ fn describe(
             };
         };
         let path = parse_path(word)?;
-        with_matches(&path, root, &mut |values| match values {
+        with_matches(&path, root, &budget, &mut |values| match values {
             _ if !path.is_legacy() => {
+                budget.spend(root, values.iter().map(|value| steps(*value)).sum())?;
                 reply_each(reply, values, &|reply, value| {
                     if !write(reply, value) {
                         reply.null();
@@ -81,7 +85,7 @@ pub(super) fn strlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_match: Some(NO_PATH),
         wrong_type: EXPECTED_STRING,
     };
-    describe(ctx, args, &FAILURES, &|reply, value| {
+    describe(ctx, args, &FAILURES, |_| 1, &|reply, value| {
         let View::String(text) = value.view() else {
             return false;
         };
@@ -97,7 +101,7 @@ pub(super) fn arrlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_match: Some(NO_PATH),
         wrong_type: NO_ARRAY,
     };
-    describe(ctx, args, &FAILURES, &|reply, value| {
+    describe(ctx, args, &FAILURES, scan_steps, &|reply, value| {
         reply_child_count(reply, value, View::Array)
     })
 }
@@ -109,9 +113,18 @@ pub(super) fn objlen(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_match: None,
         wrong_type: error("WRONGTYPE wrong type of path value - expected object"),
     };
-    describe(ctx, args, &FAILURES, &|reply, value| {
+    describe(ctx, args, &FAILURES, scan_steps, &|reply, value| {
         reply_child_count(reply, value, View::Object)
     })
+}
+
+/// Returns the steps for writing the names of `value` to a reply.
+fn listing_steps(value: ValueRef<'_>) -> usize {
+    match (value.view(), value.0) {
+        (View::Object, Form::Large(_)) => 2 * value.child_count(),
+        (View::Object, Form::Packed(bytes)) => bytes.len() / 2,
+        _ => 1,
+    }
 }
 
 pub(super) fn objkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -121,7 +134,7 @@ pub(super) fn objkeys(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         no_match: None,
         wrong_type: NO_OBJECT,
     };
-    describe(ctx, args, &FAILURES, &|reply, value| {
+    describe(ctx, args, &FAILURES, listing_steps, &|reply, value| {
         let is_object = value.view() == View::Object;
         if is_object {
             reply.array(value.child_count());
@@ -157,7 +170,7 @@ pub(super) fn arrindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     // A short path can match one large array many thousand times. Each such array is searched only once.
     let searched = RefCell::new(BTreeMap::new());
-    describe(ctx, args, &FAILURES, &|reply, array| {
+    describe(ctx, args, &FAILURES, scan_steps, &|reply, array| {
         if array.view() != View::Array {
             return false;
         }
@@ -189,6 +202,7 @@ fn reply_type(reply: &mut Reply<'_>, value: ValueRef<'_>) {
 /// Replies: the names of the types. RESP3 has one more array around that reply.
 pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, word) = (ctx.key(args.get(1)), path_word(args));
+    let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: Option<&[ValueRef<'_>]>| {
             if reply.is_resp3() {
@@ -202,7 +216,9 @@ pub(super) fn type_of(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Ok(())
         };
         match (root, parse_path(word)) {
-            (Some(root), Ok(path)) => with_matches(&path, root, &mut |it| answer(Some(it))),
+            (Some(root), Ok(path)) => {
+                with_matches(&path, root, &budget, &mut |it| answer(Some(it)))
+            }
             (Some(_), Err(error)) if !is_legacy(word) => Err(error),
             _ => answer(None),
         }
@@ -222,6 +238,7 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let key = ctx.key(args.try_get(2).ok_or_else(|| ctx.arity_error())?);
     let word = args.try_get(3).unwrap_or(DEFAULT_PATH);
+    let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: &[ValueRef<'_>]| {
             match (is_legacy(word), values) {
@@ -233,7 +250,7 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Ok(())
         };
         match root {
-            Some(root) => with_matches(&parse_path(word)?, root, &mut answer),
+            Some(root) => with_matches(&parse_path(word)?, root, &budget, &mut answer),
             None => answer(&[]),
         }
     })

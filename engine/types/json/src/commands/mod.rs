@@ -17,6 +17,7 @@ mod set;
 
 use dovetail_context::module::rows::{CHANGES_IN_PLACE, DELETES, Family, INSERTS, READS, UPDATES};
 use dovetail_context::rows::{GROW, READ, TAKE, UPDATE};
+use dovetail_context::spec::Traits;
 use dovetail_context::{Flags, Group, Keys, Spec};
 use scalars::{ADD, MULTIPLY, POWER, calculate};
 
@@ -54,12 +55,14 @@ pub(crate) const SPECS: &[Spec] = &[
     JSON.row("json.forget", -2, remove::del, DELETES, MATCHES)
         .doc("key [path]", "Another name for JSON.DEL."),
     JSON.row("json.get", -2, get::get, READS, SIZE)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc("key [INDENT indent] [NEWLINE newline] [SPACE space] [FORMAT format] [path [path ...]]", "Returns the values at one or more paths as JSON text."),
     JSON.since("2.6.0").row("json.merge", -4, set::merge, UPDATES, SIZE)
         .doc("key path value", "Merges a patch into the values at a path, as RFC 7396 describes."),
     Spec::new("json.mget", -3, get::mget)
         .of(Group::Json, "1.0.0", SIZE)
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .keys(&[Keys::range(1, -2, 1, READ)])
         .doc("key [key ...] path", "Returns the values at one path in several documents."),
     Spec::new("json.mset", -4, set::mset)
@@ -78,6 +81,7 @@ pub(crate) const SPECS: &[Spec] = &[
     JSON.row("json.objlen", -2, inspect::objlen, READS, MATCHES)
         .doc("key [path]", "Returns the numbers of members of the objects at a path."),
     JSON.row("json.resp", -2, get::resp, READS, SIZE)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc("key [path]", "Returns the values at a path as nested arrays of the protocol."),
     JSON.row("json.set", -4, set::set, UPDATES, SIZE)
         .doc("key path value [NX | XX] [FORMAT format] [FPHA type]", "Stores a value at a path, or creates a document."),

@@ -1,6 +1,6 @@
 //! The commands that change numbers, booleans and strings.
 
-use super::access::{DEFAULT_PATH, check_growth, parse_json};
+use super::access::{DEFAULT_PATH, parse_json};
 use super::change::{Targets, commit};
 use super::errors::{EXPECTED_STRING, error};
 use super::replies::reply_number;
@@ -55,7 +55,7 @@ pub(super) const POWER: Operation = Operation {
 pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
     const NO_NUMBER: CmdError = error("ERR Path does not exist or does not contains a number");
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, args.get(2))?;
+    let targets = Targets::find(ctx, args, &key, args.get(2))?;
     // As in Redis, an invalid operand is an error only if a number is matched.
     let parsed = parse_json(ctx, args.get(3), "ERR ");
     let operand = parsed.and_then(|it| match packed::view(&it.bytes) {
@@ -105,7 +105,7 @@ fn print_array(numbers: &[Option<Number>], out: &mut Vec<u8>) {
 /// Replies: the new values; as 1 and 0 for a JSONPath, as `true` or `false` for a legacy path.
 pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
-    let plan = Targets::find(ctx, &key, args.get(2))?.plan(|found, previous, edits| {
+    let plan = Targets::find(ctx, args, &key, args.get(2))?.plan(|found, previous, edits| {
         let View::Bool(old) = found.value.view() else {
             return Ok(None);
         };
@@ -130,7 +130,7 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None => (DEFAULT_PATH, args.get(2)),
     };
     let key = ctx.key(args.get(1));
-    let targets = Targets::find(ctx, &key, path)?;
+    let targets = Targets::find(ctx, args, &key, path)?;
     // As in Redis, an invalid argument is an error only if a string is matched.
     let parsed = parse_json(ctx, json, "ERR ");
     let more = match parsed.as_ref().map(|it| packed::view(&it.bytes)) {
@@ -138,7 +138,7 @@ pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         Ok(_) => Err(EXPECTED_STRING),
         Err(error) => Err(error.clone()),
     };
-    check_growth(ctx, targets.matches.len(), json.len())?;
+    targets.check_growth(ctx, json.len())?;
     let plan = targets.plan(|found, previous, edits| {
         let View::String(old) = found.value.view() else {
             return Ok(None);

@@ -1,13 +1,14 @@
 //! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
 
-use super::access::{check_growth, parse_json, parse_path, peek};
+use super::access::{budget_of, check_growth, parse_json, parse_path, peek};
 use super::change::{Match, commit, locate, store};
-use super::errors::{NOT_AT_ROOT, error};
+use super::errors::{GROWS_TOO_MUCH, NOT_AT_ROOT, error};
 use super::patch::{self, Patch};
-use crate::document::edit::{Action, Edit};
-use crate::document::{ValueRef, packed};
-use crate::path::{Node, Path, Step, View};
+use crate::document::edit::{self, Action, Edit};
+use crate::document::{Document, ValueRef, packed};
+use crate::path::{Node, Path, PathBudget, Step, View};
 use crate::text::{self, Narrow, Parsed};
+use dovetail_context::budget::{Budget, Limits};
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_dataset::keyspace::Key;
@@ -54,7 +55,14 @@ pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         fits.ok_or(error("ERR value out of range for the FPHA type"))?;
         value.bytes = rounded;
     }
-    let write = plan_set(ctx, root, args.get(2), &value, condition)?;
+    let write = plan_set(
+        ctx,
+        &budget_of(ctx, args),
+        root,
+        args.get(2),
+        &value,
+        condition,
+    )?;
     let is_done = write.perform(ctx, &key, "json.set");
     if is_done && args.iter_from(4).any(|word| is(word, "fpha")) {
         // Servers before Redis 8.8 do not know the option.
@@ -110,6 +118,7 @@ fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outco
 /// Plans to store `value` at the path `word` of the document `root`, which is `None` if the key does not exist.
 fn plan_set<'v>(
     ctx: &Ctx<'_>,
+    budget: &PathBudget,
     root: Option<ValueRef<'_>>,
     word: &[u8],
     value: &'v Parsed,
@@ -125,12 +134,12 @@ fn plan_set<'v>(
     if path.is_root() && condition != Condition::IfMissing {
         return Ok(Write::Whole(&value.bytes));
     }
-    let matches = locate(&path, root)?;
+    let matches = locate(&path, root, budget)?;
     match (matches.is_empty(), condition) {
         (true, Condition::IfExists) => return Ok(Write::Nothing),
         (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
         (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
-        (false, _) => check_growth(ctx, matches.len(), value.bytes.len())?,
+        (false, _) => check_growth(ctx, budget, root, matches.len(), value.bytes.len())?,
     }
     let mut edits = Vec::with_capacity(matches.len());
     for found in matches {
@@ -184,20 +193,27 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(ctx.arity_error());
     }
+    let budget = budget_of(ctx, args);
     let mut writes = Vec::with_capacity(args.len() / 3);
     for at in (1..args.len()).step_by(3) {
         let (key, word) = (ctx.key(args.get(at)), args.get(at + 1));
         let root = peek(ctx, &key)?;
         let value = parse_json(ctx, args.get(at + 2), "")?;
-        let write = plan_set(ctx, root, word, &value, Condition::Always)?;
+        budget.set_document(key.hash);
+        let write = plan_set(ctx, &budget, root, word, &value, Condition::Always)?;
         if !matches!(write, Write::Nothing) {
             writes.push((at, value));
         }
     }
+    if !ctx.replays_records() {
+        rehearse(ctx, args, &budget, &writes)?;
+    }
+    // The writes are paid for. From here on, running out of budget would leave some of them undone.
+    let paid = PathBudget::new(Budget::new(Limits::NONE));
     let mut performed = vec![args.get(0)];
     for (at, value) in &writes {
         let (key, word) = (ctx.key(args.get(*at)), args.get(at + 1));
-        let plan = |root| plan_set(ctx, root, word, value, Condition::Always);
+        let plan = |root| plan_set(ctx, &paid, root, word, value, Condition::Always);
         if let Ok(write) = peek(ctx, &key).and_then(plan)
             && write.perform(ctx, &key, "json.mset")
         {
@@ -209,6 +225,60 @@ pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.propagate_as(&performed);
     }
     reply_done(ctx, true)
+}
+
+/// Tries the `writes` of `JSON.MSET` on a copy of each document whose cost the check could not see: a path with several matches
+/// follows another write, which may have multiplied them. Each write has the index of its key in `args`.
+fn rehearse(
+    ctx: &Ctx<'_>,
+    args: &Args<'_>,
+    budget: &PathBudget,
+    writes: &[(usize, Parsed)],
+) -> Outcome {
+    let is_query = |at: usize| parse_path(args.get(at + 1)).is_ok_and(|it| it.steps().is_none());
+    if !writes.iter().skip(1).any(|(at, _)| is_query(*at)) {
+        return Ok(());
+    }
+    let mut by_key: Vec<_> = writes.iter().collect();
+    by_key.sort_by_key(|(at, _)| args.get(*at));
+    for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
+        let key = ctx.key(args.get(writes[0].0));
+        if !writes[1..].iter().any(|(at, _)| is_query(*at)) {
+            continue;
+        }
+        // A new key accepts only the path of the root.
+        let Some(root) = peek(ctx, &key)? else {
+            continue;
+        };
+        budget.set_document(key.hash);
+        // The original is measured now, so that the copy cannot raise the limits by growing.
+        budget.allow_for(root);
+        budget.reserve(root, 2 * root.memory())?;
+        let mut copy = Document::new(&root.to_packed());
+        for (at, value) in writes {
+            let word = args.get(at + 1);
+            match plan_set(
+                ctx,
+                budget,
+                Some(copy.root()),
+                word,
+                value,
+                Condition::Always,
+            ) {
+                Ok(Write::Whole(value)) => copy = Document::new(value),
+                Ok(Write::Edits(mut edits)) => {
+                    edit::sort(&mut edits);
+                    copy.apply(&edits);
+                }
+                Err(error) if error.is_over_budget() || error == GROWS_TOO_MUCH => {
+                    return Err(error);
+                }
+                Ok(Write::Nothing) | Err(_) => {}
+            }
+        }
+        budget.release(2 * root.memory());
+    }
+    Ok(())
 }
 
 /// Replies: OK, or null if the parent of the path is missing.
@@ -225,8 +295,9 @@ pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None => create(word, &value)?,
         Some(root) => {
             let path = parse_path(word)?;
-            let matches = locate(&path, root)?;
-            check_growth(ctx, matches.len(), patch::cost(&value.bytes))?;
+            let budget = budget_of(ctx, args);
+            let matches = locate(&path, root, &budget)?;
+            check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
             (matches.iter()).try_for_each(|found| found.check_depth(ctx, value.depth))?;
             match matches.is_empty() {
                 true => add_member(ctx, root, &path, &value)?,

@@ -2,6 +2,7 @@
 
 use super::packed::{self, Run, Shape};
 use super::tree::{Body, Container, Content, Large, Piece};
+use crate::path::PathBudget;
 use crate::path::{Node, Path, PathError, View, Visit};
 
 /// A reference to a value in a document. Its methods for reading are those of [`Node`].
@@ -97,15 +98,15 @@ impl Path<'_> {
     /// and can lie inside another match, so the matches together can be far larger than the document.
     ///
     /// # Errors
-    /// The path is computed, or exceeds a limit; `visit` may have been called before that. The
-    /// result depends only on the path and the content of the document, so replicas get the same.
+    /// The path is computed, or exceeds a limit or `budget`; `visit` may have been called before that.
     pub fn select<'a>(
         &self,
         root: ValueRef<'a>,
+        budget: &PathBudget,
         visit: Visit<'_, ValueRef<'a>>,
     ) -> Result<(), PathError> {
         // This method is not generic, so that other packages do not compile the evaluator again.
-        self.select_in(root, visit)
+        self.select_in(root, budget, visit)
     }
 }
 

@@ -19,6 +19,8 @@ mod tests;
 use std::fmt;
 use std::ops::ControlFlow;
 
+use dovetail_context::budget::OverBudget;
+pub use evaluate::PathBudget;
 pub use node::{Node, Number, Value, View};
 use step::PlainSteps;
 pub use step::{Index, Step};
@@ -36,6 +38,8 @@ pub enum PathError {
     },
     /// The path exceeds a limit. The text completes the sentence "the path ...".
     Limit(&'static str),
+    /// The command is over its budget.
+    OverBudget(OverBudget),
     /// A computed path was given where the locations of matches are needed.
     Computed,
 }
@@ -45,6 +49,7 @@ impl fmt::Display for PathError {
         match self {
             Self::Syntax { position, problem } => write!(out, "Error at position {position}: {problem}"),
             Self::Limit(limit) => write!(out, "ERR the path {limit}"),
+            Self::OverBudget(over) => over.fmt(out),
             Self::Computed => out.write_str(
                 "ERR computed/projection expressions are only supported by JSON.GET/JSON.MGET/JSON.RESP",
             ),
@@ -141,12 +146,18 @@ impl<'p> Path<'p> {
     pub(crate) fn select_in<'a, N: Node<'a>>(
         &self,
         root: N,
+        budget: &PathBudget,
         visit: Visit<'_, N>,
     ) -> Result<(), PathError> {
         let steps = match &self.form {
             Form::Plain(steps) => *steps,
             Form::Tree(term) => {
-                return evaluate::select(term.as_query().ok_or(PathError::Computed)?, root, visit);
+                return evaluate::select(
+                    term.as_query().ok_or(PathError::Computed)?,
+                    root,
+                    budget,
+                    visit,
+                );
             }
         };
         let mut location = Vec::new();
@@ -167,9 +178,13 @@ impl<'p> Path<'p> {
     ///
     /// # Errors
     /// The path exceeds a limit.
-    pub fn compute<'a, N: Node<'a>>(&self, root: N) -> Result<Vec<Value>, PathError> {
+    pub fn compute<'a, N: Node<'a>>(
+        &self,
+        root: N,
+        budget: &PathBudget,
+    ) -> Result<Vec<Value>, PathError> {
         match &self.form {
-            Form::Tree(term) if self.is_computed() => evaluate::compute(term, root),
+            Form::Tree(term) if self.is_computed() => evaluate::compute(term, root, budget),
             _ => Ok(Vec::new()),
         }
     }

@@ -161,6 +161,13 @@ pub(crate) struct Style<'s> {
     pub(crate) space: &'s [u8],
 }
 
+impl Style<'_> {
+    /// Whether there is no white space.
+    pub(crate) fn is_compact(&self) -> bool {
+        self.indent.is_empty() && self.newline.is_empty() && self.space.is_empty()
+    }
+}
+
 /// Prints a reply that is put together from values, in a [`Style`].
 ///
 /// White space and repeated matches can make such a text far larger than the document, so it has a limit.
@@ -181,10 +188,9 @@ pub(crate) struct Printer<'s> {
 impl<'s> Printer<'s> {
     /// Makes a printer that begins no further entry after `limit` bytes.
     pub(crate) fn new(style: Style<'s>, limit: usize) -> Self {
-        let is_compact = style.indent.len() + style.newline.len() + style.space.len() == 0;
         Self {
             out: Vec::with_capacity(256),
-            style: (!is_compact).then_some(style),
+            style: (!style.is_compact()).then_some(style),
             level: 0,
             is_empty: true,
             limit,

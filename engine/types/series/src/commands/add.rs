@@ -13,10 +13,12 @@ use crate::rule::Rule;
 use crate::series::{Ignore, Refused, Series};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_config::DuplicatePolicy;
+use dovetail_context::budget::{Budget, Limits};
 use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::module::{Opaque, boxed};
 use dovetail_resp::Args;
+use std::collections::BTreeMap;
 
 const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
 const NOT_THE_NEWEST: CmdError = CmdError::fixed(
@@ -68,6 +70,7 @@ fn add_sample(
     key: &Key<'_>,
     sample: Sample,
     policy: Option<DuplicatePolicy>,
+    limits: Limits,
 ) -> Result<Option<Added>, CmdError> {
     let default = ctx.config.series.duplicate_policy;
     let mut updates = Vec::new();
@@ -85,6 +88,11 @@ fn add_sample(
             && let Some(time) = series.ignores(sample)
         {
             return Ok((Added { time, ..added }, series.source.is_some()));
+        }
+        if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
+            let budget = Budget::new(limits);
+            budget.add_input(series.input());
+            budget.spend(series.change_steps(sample.time, 0))?;
         }
         let matters = series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
         added.default_policy = (own.is_none() && matters).then_some(default);
@@ -131,11 +139,11 @@ pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (key, sample) = (ctx.key(args.get(1)), parse_sample(ctx, args, 2)?);
     let options: Vec<&[u8]> = args.iter_from(4).collect();
     let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
-    let added = match add_sample(ctx, &key, sample, policy)? {
+    let added = match add_sample(ctx, &key, sample, policy, ctx.limits())? {
         Some(added) => added,
         None => {
             create_for_sample(ctx, &key, &options)?;
-            add_sample(ctx, &key, sample, policy)?.ok_or(NO_KEY)?
+            add_sample(ctx, &key, sample, policy, ctx.limits())?.ok_or(NO_KEY)?
         }
     };
     if ctx.propagation.is_recording() {
@@ -160,13 +168,16 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.replays_records() && (1..args.len()).step_by(3).any(is_carried) {
         return Err(NOT_A_SERIES);
     }
+    afford_samples(ctx, args)?;
     // The samples that the log and the replicas get, each with the index of its key.
     let mut recorded = Vec::new();
     ctx.reply.array(args.len() / 3);
     for at in (1..args.len()).step_by(3) {
         let key = ctx.key(args.get(at));
         let sample = parse_sample(ctx, args, at + 1);
-        match sample.and_then(|sample| add_sample(ctx, &key, sample, None)?.ok_or(NOT_A_SERIES)) {
+        match sample.and_then(|sample| {
+            add_sample(ctx, &key, sample, None, Limits::NONE)?.ok_or(NOT_A_SERIES)
+        }) {
             Ok(added) => {
                 if added.has_changed && ctx.propagation.is_recording() {
                     recorded.push((at, added));
@@ -178,6 +189,42 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     propagate_samples(ctx, args, &recorded);
+    Ok(())
+}
+
+/// Checks that TS.MADD can pay for all its samples. It is refused as a whole, because clients overlook an error inside its reply.
+fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+    /// What the samples before the present one do to a series.
+    struct Pending {
+        newest: Option<u64>,
+        added: usize,
+    }
+    let budget = ctx.budget(args);
+    let mut pending = BTreeMap::new();
+    for at in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(at));
+        let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key);
+        let (Ok(series), Ok(time)) = (series, parse_sample_time(ctx, args.get(at + 1))) else {
+            continue;
+        };
+        let pending = pending.entry(key.hash).or_insert_with(|| {
+            budget.add_input(series.input());
+            Pending {
+                newest: series.samples.newest().map(|it| it.time),
+                added: 0,
+            }
+        });
+        let steps = match pending.newest {
+            // The newest sample is replaced in place.
+            Some(newest) if time < newest || (time == newest && !series.rules.is_empty()) => {
+                series.change_steps(time, pending.added)
+            }
+            _ => series.append_steps(),
+        };
+        budget.spend(steps)?;
+        pending.newest = pending.newest.max(Some(time));
+        pending.added += 1;
+    }
     Ok(())
 }
 
@@ -230,7 +277,7 @@ pub(super) fn increase(
     }
     let value = before.value + sign * step;
     let sample = Sample { time, value };
-    let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last))?;
+    let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), ctx.limits())?;
     let digits = Digits::of_u64(time);
     let (step, time) = (args.get(2), digits.as_bytes());
     ctx.propagate_as(&[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time]);
@@ -252,6 +299,9 @@ pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
              period is not possible",
         ));
     }
+    let budget = ctx.budget(args);
+    budget.add_input(series.input());
+    budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
     let mut updates = Vec::new();
     let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
         it.remove(from, to, &mut updates)

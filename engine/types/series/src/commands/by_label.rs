@@ -3,12 +3,13 @@
 use super::arguments::{Words, after, error, parse_query, position};
 use super::filter::{Filter, Match, check_rights};
 use super::links::Links;
-use super::read::{budget_for, reply_newest, reply_rows, reply_selected};
+use super::read::{reply_newest, reply_rows, reply_selected, room_for};
 use crate::aggregate::{Accumulator, Aggregator};
 use crate::chunk::Sample;
 use crate::labels::{Label, Labels};
 use crate::range::Query;
 use crate::samples::Order;
+use dovetail_context::budget::Budget;
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
@@ -50,6 +51,21 @@ impl<'w> Shown<'w> {
             _ if shows_all => Err(error("cannot accept WITHLABELS and SELECT_LABELS together")),
             len => Ok(Self::Selected(&rest[..len])),
         }
+    }
+
+    /// Takes from `budget` what the selected labels cost: each name is looked for and written once for each series.
+    fn afford(self, matches: &[Match<'_>], budget: &Budget) -> Outcome {
+        let Self::Selected(names @ [_, ..]) = self else {
+            return Ok(());
+        };
+        let name_bytes: usize = names.iter().map(|name| name.len()).sum();
+        for (_, series) in matches {
+            let longest = series.labels.iter().map(|label| label.1.len()).max();
+            let values = names.len() * longest.unwrap_or(0);
+            budget.reserve((name_bytes + values) as u64)?;
+            budget.spend((names.len() * series.labels.len()) as u64)?;
+        }
+        Ok(())
     }
 
     fn reply(self, reply: &mut Reply<'_>, labels: &Labels) {
@@ -111,9 +127,10 @@ fn reply_note(reply: &mut Reply<'_>, name: &str, values: &[&[u8]]) {
 fn read_matches(
     ctx: &mut Ctx<'_>,
     filter: &Filter<'_>,
+    budget: &Budget,
     reply: &dyn Fn(&[Match<'_>], Links<'_>, &mut Reply<'_>) -> Outcome,
 ) -> Outcome {
-    let matches = filter.find(ctx.keyspace, ctx.db);
+    let matches = filter.find(ctx.keyspace, ctx.db, budget)?;
     check_rights(ctx, &matches)?;
     let tracked = ctx.tracking.get(ctx.conn);
     let is_tracked = tracked.is_some_and(|client| client.is_reading());
@@ -131,7 +148,7 @@ fn read_matches(
 /// Replies: the matching keys, in ascending order.
 pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let matches = Filter::parse(&words)?.find(ctx.keyspace, ctx.db);
+    let matches = Filter::parse(&words)?.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
     check_rights(ctx, &matches)?;
     ctx.reply.set(matches.len());
     matches.iter().for_each(|(name, _)| ctx.reply.bulk(name));
@@ -145,7 +162,9 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let shown = Shown::parse(&words[..at])?;
     let has_latest = position(&words[..at], "LATEST").is_some();
     let filter = Filter::parse(&words[at + 1..])?;
-    read_matches(ctx, &filter, &|matches, links, reply| {
+    let budget = ctx.budget(args);
+    read_matches(ctx, &filter, &budget, &|matches, links, reply| {
+        shown.afford(matches, &budget)?;
         begin_pairs(reply, matches.len());
         for (name, series) in matches {
             begin_entry(reply, name, 0);
@@ -180,10 +199,12 @@ pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcom
         // As in Redis, the members of a group are aggregated from their oldest sample on.
         (query.order, query.count) = (Order::OldestFirst, usize::MAX);
     }
-    read_matches(ctx, &filter, &|matches, links, reply| {
-        let mut budget = budget_for(reply);
+    let budget = ctx.budget(args);
+    read_matches(ctx, &filter, &budget, &|matches, links, reply| {
+        shown.afford(matches, &budget)?;
+        let mut room = room_for(reply, &budget);
         let mut rows_of = |(name, series): &Match<'_>| {
-            query.rows(links.visible(name, series, has_latest), &mut budget)
+            query.rows(links.visible(name, series, has_latest), &mut room)
         };
         if let Some(grouping) = grouping {
             let mut groups = BTreeMap::<_, Group<'_>>::new();

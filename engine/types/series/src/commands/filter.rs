@@ -5,12 +5,18 @@ use super::hot_series;
 use crate::series::Series;
 use dovetail_acl::KeyAccess;
 use dovetail_base::DbIndex;
+use dovetail_context::budget::{Budget, OverBudget};
 use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 
 const FORBIDDEN: CmdError = CmdError::fixed(
     "NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter",
 );
+
+/// The bytes of input that a series counts as, without its labels and samples.
+const SERIES_INPUT: u64 = 128;
+/// The steps for reading the next key from the index of labels.
+const INDEX_STEPS: u64 = 4;
 
 /// One filter: `name=value`, `name=(a,b)` or `name=`, or one of them with `!=`.
 #[derive(Debug)]
@@ -82,23 +88,33 @@ impl<'w> Filter<'w> {
     }
 
     /// The matching series of a database, in the order of their keys. Keys in hidden hash slots are left out.
-    pub(super) fn find<'k>(&self, keyspace: &'k Keyspace, index: DbIndex) -> Vec<Match<'k>> {
+    pub(super) fn find<'k>(
+        &self,
+        keyspace: &'k Keyspace,
+        index: DbIndex,
+        budget: &Budget,
+    ) -> Result<Vec<Match<'k>>, OverBudget> {
         let db = keyspace.peek_db(index);
-        let mut names = self.candidates(db);
+        let mut names = self.candidates(db, budget)?;
         names.sort_unstable();
         names.dedup();
-        let matching = |name: &'k [u8]| {
-            let series = hot_series(db, &keyspace.key(name))?;
-            let is_match =
-                self.0.iter().all(|it| it.holds_for(series)) && !keyspace.is_hidden(name);
-            is_match.then_some((name, series))
-        };
-        names.into_iter().filter_map(matching).collect()
+        let mut matches = Vec::new();
+        for name in names {
+            let Some(series) = hot_series(db, &keyspace.key(name)) else {
+                continue;
+            };
+            budget.add_input(series.labels.memory() as u64 + SERIES_INPUT);
+            budget.spend((self.0.len() * series.labels.len()) as u64)?;
+            if self.0.iter().all(|it| it.holds_for(series)) && !keyspace.is_hidden(name) {
+                matches.push((name, series));
+            }
+        }
+        Ok(matches)
     }
 
     /// The keys that the index has for the condition with the fewest keys. The index does not count keys, so this
     /// reads the keys of all conditions in turn until those of one condition end.
-    fn candidates<'k>(&self, db: &'k Db) -> Vec<&'k [u8]> {
+    fn candidates<'k>(&self, db: &'k Db, budget: &Budget) -> Result<Vec<&'k [u8]>, OverBudget> {
         let keys_of = |condition: &'_ Condition<'w>| {
             let (name, values) = (condition.name, condition.required_values()?.to_vec());
             let keys = move |value| db.label_candidates(name, value);
@@ -107,10 +123,15 @@ impl<'w> Filter<'w> {
         let mut all: Vec<_> = self.0.iter().filter_map(keys_of).collect();
         let mut rarest = 0;
         while all.len() > 1 && all[rarest].next().is_some() {
+            // Each round has found one more candidate.
+            if rarest == 0 {
+                budget.add_input(SERIES_INPUT);
+            }
+            budget.spend(INDEX_STEPS)?;
             rarest = (rarest + 1) % all.len();
         }
         let keys = self.0.iter().filter_map(keys_of).nth(rarest);
-        keys.into_iter().flatten().collect()
+        Ok(keys.into_iter().flatten().collect())
     }
 }
 

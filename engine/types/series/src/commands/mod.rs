@@ -14,6 +14,7 @@ use crate::series::Series;
 use dovetail_context::collections::notify_key_miss;
 use dovetail_context::module::rows::{DELETES, Family, INSERTS, READS, UPDATES};
 use dovetail_context::rows::{CHANGE, GROW, UPDATE};
+use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key, Keyspace};
 use dovetail_dataset::value::module::{boxed, boxed_mut};
@@ -97,8 +98,10 @@ pub(crate) const SPECS: &[Spec] = &[
     TS.row("ts.get", -2, read::get, READS, "O(1)")
         .doc("key [LATEST]", "Returns the newest sample of a time series."),
     TS.row("ts.range", -4, |ctx, args| read::range(ctx, args, OldestFirst), READS, RANGE_COST)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the oldest first."),
     TS.since("1.4.0").row("ts.revrange", -4, |ctx, args| read::range(ctx, args, NewestFirst), READS, RANGE_COST)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .doc(RANGE_SYNTAX, "Returns or aggregates the samples in a range of time, the newest first."),
     TS.row("ts.info", -2, info::info, READS, "O(N) for N labels, rules and samples of one chunk")
         .doc("key [DEBUG]", "Returns the settings, labels, rules and size of a time series."),
@@ -118,11 +121,13 @@ pub(crate) const SPECS: &[Spec] = &[
     Spec::new("ts.mrange", -4, |ctx, args| by_label::mrange(ctx, args, OldestFirst))
         .of(Group::TimeSeries, "1.0.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .tips(PER_NODE)
         .doc(MRANGE_SYNTAX, "Like TS.RANGE, for each time series whose labels match all filters."),
     Spec::new("ts.mrevrange", -4, |ctx, args| by_label::mrange(ctx, args, NewestFirst))
         .of(Group::TimeSeries, "1.4.0", "O(K+N) for K series with the rarest label of the filter, and N samples")
         .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
         .tips(PER_NODE)
         .doc(MRANGE_SYNTAX, "Like TS.REVRANGE, for each time series whose labels match all filters."),
 ];

@@ -4,8 +4,9 @@ use super::arguments::{error, parse_query, position};
 use super::read_series;
 use crate::chunk::Sample;
 use crate::number::reply_samples;
-use crate::range::{Budget, EMPTY_BUCKETS_MAX, Query, TooLarge, Visible};
+use crate::range::{Query, Room, TooLarge, Visible};
 use crate::samples::Order;
+use dovetail_context::budget::Budget;
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply};
@@ -15,10 +16,10 @@ use std::ops::ControlFlow;
 const ROW_BYTES_MIN: usize = 12;
 
 /// The limits for the queries of a command that writes to `reply`.
-pub(super) fn budget_for(reply: &Reply<'_>) -> Budget {
-    Budget {
+pub(super) fn room_for<'b>(reply: &Reply<'_>, budget: &'b Budget) -> Room<'b> {
+    Room {
         rows: reply.buf.most() / ROW_BYTES_MIN,
-        empty_buckets: EMPTY_BUCKETS_MAX,
+        budget,
     }
 }
 
@@ -26,9 +27,7 @@ impl From<TooLarge> for CmdError {
     fn from(why: TooLarge) -> Self {
         match why {
             TooLarge::Rows => Self::RESULT_TOO_LARGE,
-            TooLarge::EmptyBuckets => error(&format!(
-                "the reply would have more than {EMPTY_BUCKETS_MAX} empty buckets; use COUNT or longer buckets"
-            )),
+            TooLarge::OverBudget(over) => over.into(),
         }
     }
 }
@@ -81,12 +80,13 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
         Order::NewestFirst => "ts.revrange",
     };
     let words: Vec<&[u8]> = args.iter_from(2).collect();
+    let budget = ctx.budget(args);
     read_series(ctx, args.get(1), &|series, links, reply| {
         let query = parse_query(&words, order, command)?;
         let series = links.visible(args.get(1), series, position(&words, "LATEST").is_some());
         match query.bucketing {
             None => reply_selected(reply, &query, series),
-            Some(_) => reply_rows(reply, &query.rows(series, &mut budget_for(reply))?),
+            Some(_) => reply_rows(reply, &query.rows(series, &mut room_for(reply, &budget))?),
         }
         Ok(())
     })

@@ -42,6 +42,11 @@ impl<const CELL: usize> Grid<CELL> {
     }
 
     /// The number of cells in a row.
+    /// The steps for hashing `item` and visiting its cell in each row.
+    pub(crate) fn item_steps(&self, item: &[u8]) -> u64 {
+        self.depth() * (1 + item.len() as u64 / 32)
+    }
+
     pub(crate) fn width(&self) -> u64 {
         self.width.into()
     }

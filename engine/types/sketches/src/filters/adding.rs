@@ -1,5 +1,6 @@
 //! The steps that all commands which add items share: the reply for each item, and what is propagated.
 
+use dovetail_context::budget::{Budget, Limits};
 use dovetail_context::{CmdError, Ctx};
 use dovetail_resp::{Args, Reply};
 
@@ -46,6 +47,15 @@ impl<'a> Items<'a> {
 
     pub(super) fn key(&self) -> &'a [u8] {
         self.args.get(1)
+    }
+
+    /// The budget for all items. A single item needs none: the shape of a filter limits what it can cost.
+    pub(super) fn budget(&self, ctx: &Ctx<'_>) -> Budget {
+        if self.is_array {
+            ctx.budget(&self.args)
+        } else {
+            Budget::new(Limits::NONE)
+        }
     }
 
     /// Calls `add` with each item. In an array, the first error becomes the last element, as in Redis.

@@ -1,7 +1,9 @@
 //! The tables of a filter: their growth within limits, their memory, and saving them in parts.
 
 use crate::table::{Limit, TooLarge};
+use dovetail_context::budget::value_input;
 use dovetail_context::{CmdError, Ctx};
+use dovetail_dataset::keyspace::Key;
 use dovetail_memory::heap_bytes;
 use dovetail_seam::value_type::{ItemWriter, Position};
 use std::ops::{Deref, DerefMut};
@@ -51,6 +53,20 @@ impl Bounds {
                 bytes: Limit(bytes),
                 tables,
             },
+        }
+    }
+
+    /// Lowers the limits to what the running command may add to the filter at `key`.
+    pub(super) fn within_budget(self, ctx: &mut Ctx<'_>, key: &Key<'_>) -> Self {
+        let growth = ctx.growth_limit(self.bytes.0);
+        if growth == self.bytes.0 {
+            return self;
+        }
+        let filter = ctx.keyspace.peek_db(ctx.db).peek(key);
+        let bytes = growth.saturating_add(filter.map_or(0, value_input));
+        Self {
+            bytes: Limit(bytes.min(self.bytes.0)),
+            ..self
         }
     }
 }

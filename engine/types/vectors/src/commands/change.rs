@@ -7,6 +7,7 @@ use super::arguments::{
 use crate::projection::{ENTRIES_MAX, Projection};
 use crate::set::{DIMENSION_MAX, ELEMENTS_MAX, M_DEFAULT, M_RANGE, Put, VectorSet};
 use crate::vector::{Form, Quantization, Vector};
+use dovetail_context::budget::Budget;
 use dovetail_context::collections::{notify_write, remove_emptied};
 use dovetail_context::options::Options;
 use dovetail_context::{CmdError, Ctx, Outcome, module};
@@ -76,13 +77,14 @@ impl<'a> Addition<'a> {
     }
 
     /// The empty set that these options describe.
-    fn new_set(&self) -> Result<VectorSet, CmdError> {
+    fn new_set(&self, budget: &Budget) -> Result<VectorSet, CmdError> {
         let input = self.components.len();
         if input.saturating_mul(self.reduced.unwrap_or(0)) > ENTRIES_MAX {
             return Err(CmdError::text(format!(
                 "ERR the matrix of REDUCE would have more than {ENTRIES_MAX} entries"
             )));
         }
+        budget.reserve(4 * (input * self.reduced.unwrap_or(0)) as u64)?;
         let form = Form {
             dimension: self.reduced.unwrap_or(input),
             quantization: self.quantization,
@@ -117,7 +119,7 @@ impl<'a> Addition<'a> {
     }
 
     /// Adds or changes the element. A change of only its attributes counts as [`Put::Replaced`].
-    fn apply(&self, set: &mut VectorSet) -> Result<Put, CmdError> {
+    fn apply(&self, set: &mut VectorSet, budget: &Budget) -> Result<Put, CmdError> {
         let vector = self.vector_for(set)?;
         if !is_finite(&vector) && !self.is_replayed {
             return Err(INVALID_VECTOR);
@@ -125,6 +127,10 @@ impl<'a> Addition<'a> {
         if set.len() == ELEMENTS_MAX && set.find(self.name).is_none() {
             return Err(CmdError::fixed("ERR the vector set is full"));
         }
+        // Each candidate is compared with the links that were chosen before it.
+        let candidates = self.ef.max(self.m).min(set.len());
+        let distances = candidates * self.m.min(set.len());
+        budget.spend(distances as u64 * (1 + vector.len() as u64 / 256))?;
         let (node, put) = set.put(self.name, Vector(&vector), self.ef);
         let has_changed = (self.attributes).is_some_and(|it| set.set_attributes(node, it));
         Ok(match put {
@@ -137,17 +143,18 @@ impl<'a> Addition<'a> {
 /// Replies: whether the element is new.
 pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (wanted, key) = (Addition::parse(ctx, args)?, ctx.key(args.get(1)));
+    let budget = ctx.budget(args);
     let db = ctx.keyspace.db(ctx.db);
     if let Some(mut entry) = db.edit(&key) {
-        let put = wanted.apply(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?)?;
+        let put = wanted.apply(boxed_mut(&mut entry).ok_or(CmdError::WrongType)?, &budget)?;
         ctx.reply.boolean(put == Put::Added);
         if put == Put::Unchanged {
             return Ok(());
         }
         module::changed(ctx, &key, "vadd");
     } else {
-        let mut set = wanted.new_set()?;
-        wanted.apply(&mut set)?;
+        let mut set = wanted.new_set(&budget)?;
+        wanted.apply(&mut set, &budget)?;
         let stored = db.put_module(&key, Box::new(set), Deadline::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "vadd");
         ctx.reply.boolean(true);

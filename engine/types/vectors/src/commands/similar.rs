@@ -8,6 +8,7 @@ use super::{empty, read, score};
 use crate::filter::{Expression, Invalid};
 use crate::set::VectorSet;
 use dovetail_base::double::parse_score;
+use dovetail_context::budget::{Budget, OverBudget};
 use dovetail_context::options::Options;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_indexes::vectors::graph::{Filter, Near};
@@ -36,11 +37,12 @@ struct Query<'a> {
 
 /// Replies: the names, the most similar first. As in Redis, the arguments are only checked if the key exists.
 pub(super) fn similar(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let budget = ctx.budget(args);
     read(ctx, args, empty, |set, reply| {
         let mut options = Options::from(args, 2);
         let vector = query_vector(set, &mut options)?;
         let query = Query::parse(options)?;
-        query.reply(set, &query.search(set, &vector)?, reply);
+        query.reply(set, &query.search(set, &vector, &budget)?, reply);
         Ok(())
     })
 }
@@ -103,9 +105,14 @@ impl<'a> Query<'a> {
     }
 
     /// The results, the nearest first.
-    fn search(&self, set: &VectorSet, vector: &[u8]) -> Result<Vec<Near>, CmdError> {
+    fn search(
+        &self,
+        set: &VectorSet,
+        vector: &[u8],
+        budget: &Budget,
+    ) -> Result<Vec<Near>, CmdError> {
         let count = self.count.unwrap_or(COUNT_DEFAULT);
-        let mut matcher = self.filter.as_ref().map(Expression::matcher);
+        let mut matcher = self.filter.as_ref().map(|it| it.matcher(budget));
         let accepts = &mut |node| match &mut matcher {
             Some(matcher) => set.attributes(node).is_some_and(|it| matcher.matches(it)),
             None => true,
@@ -120,9 +127,7 @@ impl<'a> Query<'a> {
                 .search(vector, (count, self.ef.unwrap_or(EF_DEFAULT)), filter)
         };
         if matcher.is_some_and(|it| it.is_exhausted()) {
-            return Err(CmdError::fixed(
-                "ERR the FILTER expression needs too much work",
-            ));
+            return Err(OverBudget::Steps.into());
         }
         if let Some(epsilon) = self.epsilon {
             found.retain(|it| f64::from(it.distance()) / 2.0 <= epsilon);

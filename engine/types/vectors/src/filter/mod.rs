@@ -11,13 +11,14 @@ mod value;
 
 pub(crate) use parse::Invalid;
 
+use dovetail_context::budget::Budget;
 use value::{Operator, Value};
 
-/// The work that the filter of any query may do, in bytes that it reads.
-const WORK_FREE: usize = 1 << 28;
+/// Work is counted in bytes that the filter reads. This many are one step of the budget of the command.
+const WORK_PER_BUDGET_STEP: usize = 16;
 /// Each element adds the work for this many steps that read all its attributes. So a usual filter never runs out of
 /// work, however large the set is.
-const STEPS_PER_ELEMENT: usize = 64;
+const STEPS_PER_ELEMENT: usize = 32;
 /// The work of one step, or of one item of a list, besides the bytes of its texts.
 const STEP_WORK: usize = 16;
 
@@ -45,12 +46,13 @@ impl<'t> Expression<'t> {
         parse::steps(text).map(Self)
     }
 
-    /// A matcher for the elements of one query.
-    pub(crate) fn matcher(&self) -> Matcher<'_> {
+    /// A matcher for the elements of one query, which may use the steps that `budget` has left.
+    pub(crate) fn matcher(&self, budget: &Budget) -> Matcher<'_> {
+        let steps = usize::try_from(budget.steps_left()).unwrap_or(usize::MAX);
         Matcher {
             steps: &self.0,
             stack: Vec::new(),
-            work: Work(WORK_FREE),
+            work: Work(steps.saturating_mul(WORK_PER_BUDGET_STEP)),
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Filters accept what they accept in Redis 8.6, except where a test says otherwise.
 
 use super::*;
+use dovetail_context::budget::{Budget, Limits};
 
 const ATTRIBUTES: &str = r#"{"n":5,"z":0,"s":"abc","e":"","f":"5","g":"5x","t":true,"u":false,"l":[1,"x",2.5],
     "nil":null,"o":{"n":"}"},"ll":[[1],[]],"el":[],"a-b":7,"q":"a\"\\\n","lb":[true,null],"last":-2}"#;
 
 fn matches(filter: &str, attributes: &str) -> bool {
     let expression = Expression::parse(filter.as_bytes()).expect(filter);
-    expression.matcher().matches(attributes.as_bytes())
+    expression
+        .matcher(&Budget::new(Limits::NONE))
+        .matches(attributes.as_bytes())
 }
 
 /// Asserts that each of the filters, which semicolons separate, has the result `expected`.
@@ -131,7 +134,7 @@ fn only_a_long_filter_uses_up_its_work() {
     for (items, is_too_long) in [(10, false), (2000, true)] {
         let filter = format!("1 in [{}1]", "2,".repeat(items));
         let expression = Expression::parse(filter.as_bytes()).unwrap();
-        let mut matcher = expression.matcher();
+        let mut matcher = expression.matcher(&Budget::new(Limits::NONE));
         matcher.work = Work(100_000);
         let found = (0..1000).filter(|_| matcher.matches(b"{}")).count();
         assert_eq!(

@@ -9,7 +9,7 @@ mod tests;
 
 use crate::call::{Call, check_output, define};
 use crate::convert::truncated;
-use crate::lua_vm::MEMORY_BYTES_MAX;
+use crate::lua_vm::memory_left;
 use crate::{pace, raise};
 use mlua::{Lua, LuaString, MultiValue, Table, Value};
 use pattern::{Capture, Matcher};
@@ -46,7 +46,7 @@ pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
 pub(super) fn repeat(call: &Call<'_>) -> mlua::Result<LuaString> {
     let (lua, text, times) = (call.lua, call.string(0)?, as_count(call.number(1)?));
     let len = text.len().saturating_mul(times);
-    if len > MEMORY_BYTES_MAX.saturating_sub(lua.used_memory()) {
+    if len > memory_left(lua)? {
         return Err(mlua::Error::MemoryError(String::new()));
     }
     let repeated = lua.create_string(text.repeat(times))?;

@@ -6,7 +6,7 @@ use super::item::{Item, Items};
 use crate::path::node::{Node, Number, View};
 use crate::path::syntax::{Expression, Relation, Test};
 
-impl<'a, N: Node<'a>> Evaluator<N> {
+impl<'a, N: Node<'a>> Evaluator<'_, N> {
     /// Returns true if `test` holds. `current` is the value of `@`.
     pub(super) fn test(&mut self, test: &Test, current: N) -> Result<bool, Stop> {
         self.budget.spend(1)?;
@@ -17,9 +17,9 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             Test::All(tests) => Ok(!self.any_test_is(false, tests, current)?),
             Test::Any(tests) => self.any_test_is(true, tests, current),
             Test::Relation(operands) => {
-                let bytes_before = self.budget.bytes;
+                let bytes_before = self.budget.bytes();
                 let holds = self.relation(operands, current);
-                self.budget.bytes = bytes_before;
+                self.budget.release(self.budget.bytes() - bytes_before);
                 holds
             }
         }
@@ -132,8 +132,9 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             }
             Relation::Matches(usage) => match (left.view(), right.view()) {
                 (View::String(text), View::String(pattern)) => {
-                    self.patterns
-                        .is_match(pattern, usage, text, &mut |steps| budget.spend(steps))?
+                    self.patterns.is_match(pattern, usage, text, &mut |steps| {
+                        budget.match_pattern(steps)
+                    })?
                 }
                 _ => budget.spend(1).map(|()| false)?,
             },

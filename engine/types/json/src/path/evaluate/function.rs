@@ -7,7 +7,7 @@ use crate::path::node::{Node, Number, View};
 use crate::path::step::Index;
 use crate::path::syntax::{Call, Expression, Function, Source};
 
-impl<'a, N: Node<'a>> Evaluator<N> {
+impl<'a, N: Node<'a>> Evaluator<'_, N> {
     /// Returns the values of `expression`. `current` is the value of `@`.
     pub(super) fn evaluate<'p>(
         &mut self,

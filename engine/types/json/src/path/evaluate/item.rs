@@ -1,6 +1,6 @@
 //! The values that expressions yield, and how they are compared and copied.
 
-use super::budget::{Budget, Stop, VALUE_BYTES};
+use super::budget::{Account, Stop, VALUE_BYTES};
 use crate::path::node::{Node, Number, Value, View};
 
 /// One value of an expression.
@@ -44,7 +44,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
     }
 
     /// Returns the number of children, and counts the steps for that and for one lookup.
-    pub(super) fn child_count(&self, budget: &mut Budget<N>) -> Result<usize, Stop> {
+    pub(super) fn child_count(&self, budget: &mut Account<'_, N>) -> Result<usize, Stop> {
         let count = match self {
             Self::Document(node) => node.child_count(),
             Self::Literal(value) => value.child_count(),
@@ -83,7 +83,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         }
     }
 
-    fn member(&self, name: &[u8], budget: &mut Budget<N>) -> Result<Option<Self>, Stop> {
+    fn member(&self, name: &[u8], budget: &mut Account<'_, N>) -> Result<Option<Self>, Stop> {
         budget.read(name)?;
         Ok(match self {
             Self::Document(node) => {
@@ -100,7 +100,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
     }
 
     /// Compares deeply. The order of members and the types of numbers do not matter.
-    pub(super) fn equals(&self, other: &Self, budget: &mut Budget<N>) -> Result<bool, Stop> {
+    pub(super) fn equals(&self, other: &Self, budget: &mut Account<'_, N>) -> Result<bool, Stop> {
         budget.spend(1)?;
         match (self.view(), other.view()) {
             (View::Null, View::Null) => Ok(true),
@@ -135,7 +135,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
     }
 
     /// Returns true if both are numbers or both are strings, and `self` is the smaller one.
-    pub(super) fn is_less(&self, other: &Self, budget: &mut Budget<N>) -> Result<bool, Stop> {
+    pub(super) fn is_less(&self, other: &Self, budget: &mut Account<'_, N>) -> Result<bool, Stop> {
         budget.spend(1)?;
         match (self.view(), other.view()) {
             (View::Number(left), View::Number(right)) => Ok(left.compare(right).is_lt()),
@@ -147,7 +147,7 @@ impl<'a, 'p, N: Node<'a>> Item<'p, N> {
         }
     }
 
-    pub(super) fn copy(&self, budget: &mut Budget<N>) -> Result<Value, Stop> {
+    pub(super) fn copy(&self, budget: &mut Account<'_, N>) -> Result<Value, Stop> {
         budget.hold(VALUE_BYTES)?;
         Ok(match self.view() {
             View::Null => Value::Null,
@@ -198,7 +198,7 @@ impl<'a, 'p, N: Node<'a>> Items<'p, N> {
     /// Returns the values of a list or the elements of an array, and `None` for anything else.
     pub(super) fn into_elements(
         self,
-        budget: &mut Budget<N>,
+        budget: &mut Account<'_, N>,
     ) -> Result<Option<Vec<Item<'p, N>>>, Stop> {
         match self {
             Self::List(items) => Ok(Some(items)),
@@ -212,7 +212,7 @@ impl<'a, 'p, N: Node<'a>> Items<'p, N> {
     }
 
     /// Returns the number of characters of a string, of children of a container, or of values of a list.
-    pub(super) fn length(&self, budget: &mut Budget<N>) -> Result<Option<usize>, Stop> {
+    pub(super) fn length(&self, budget: &mut Account<'_, N>) -> Result<Option<usize>, Stop> {
         Ok(match self {
             Self::Nothing => None,
             Self::List(items) => Some(items.len()),

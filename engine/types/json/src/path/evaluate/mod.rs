@@ -6,7 +6,8 @@ mod function;
 mod item;
 mod pattern;
 
-use budget::{Budget, Stop, VALUE_BYTES, match_bytes};
+pub use budget::PathBudget;
+use budget::{Account, Stop, VALUE_BYTES, match_bytes};
 use item::{Item, Items};
 use pattern::Patterns;
 
@@ -22,15 +23,20 @@ const MAX_DEPTH: usize = 300;
 pub(super) fn select<'a, N: Node<'a>>(
     query: &Query,
     root: N,
+    budget: &PathBudget,
     visit: Visit<'_, N>,
 ) -> Result<(), PathError> {
-    let walked = Evaluator::new(root).walk(&query.segments, root, &mut Sink::Visit(visit));
+    let walked = Evaluator::new(root, budget).walk(&query.segments, root, &mut Sink::Visit(visit));
     walked.or_else(Stop::into_result)
 }
 
 /// Returns copies of the values that `term` yields.
-pub(super) fn compute<'a, N: Node<'a>>(term: &Term, root: N) -> Result<Vec<Value>, PathError> {
-    let values = Evaluator::new(root).copies(term);
+pub(super) fn compute<'a, N: Node<'a>>(
+    term: &Term,
+    root: N,
+    budget: &PathBudget,
+) -> Result<Vec<Value>, PathError> {
+    let values = Evaluator::new(root, budget).copies(term);
     values.or_else(|stop| stop.into_result().map(|()| Vec::new()))
 }
 
@@ -44,20 +50,20 @@ enum Sink<'s, 'p, N> {
     Collect(&'s mut Vec<Item<'p, N>>),
 }
 
-struct Evaluator<N> {
+struct Evaluator<'b, N> {
     root: N,
     /// The location of the current value. The queries of a filter add their levels at the end.
     location: Vec<usize>,
-    budget: Budget<N>,
+    budget: Account<'b, N>,
     patterns: Patterns,
 }
 
-impl<'a, N: Node<'a>> Evaluator<N> {
-    fn new(root: N) -> Self {
+impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
+    fn new(root: N, budget: &'b PathBudget) -> Self {
         Self {
             root,
             location: Vec::with_capacity(8),
-            budget: Budget::new(root),
+            budget: Account::new(budget, root),
             patterns: Patterns::default(),
         }
     }
@@ -249,7 +255,7 @@ impl<'a, N: Node<'a>> Evaluator<N> {
             selected.reverse();
         }
         let walked = (selected.into_iter()).try_for_each(|child| self.enter(rest, child, sink));
-        self.budget.bytes -= count * VALUE_BYTES;
+        self.budget.release(count * VALUE_BYTES);
         walked
     }
 }

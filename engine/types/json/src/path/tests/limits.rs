@@ -3,19 +3,28 @@
 use std::ops::ControlFlow;
 
 use super::json;
-use crate::path::{Path, PathError, Value};
+use crate::path::{Path, PathBudget, PathError, Value};
+use dovetail_context::budget::{Budget, Limits, OverBudget};
 
-const STEPS: &str = "takes too many steps for this document";
-const MEMORY: &str = "yields too many or too large values for this document";
+const STEPS: &str = OverBudget::Steps.text();
+const MEMORY: &str = OverBudget::Memory.text();
+const LIMITS: Limits = Limits {
+    steps: 2_500_000,
+    memory: 16 << 20,
+};
 
 /// Returns the number of values that `path` yields, or the limit that it exceeds.
 fn count(document: &Value, path: &str) -> Result<usize, &'static str> {
+    count_within(&PathBudget::new(Budget::new(LIMITS)), document, path)
+}
+
+fn count_within(budget: &PathBudget, document: &Value, path: &str) -> Result<usize, &'static str> {
     let counted = Path::parse(path).and_then(|path| {
         if path.is_computed() {
-            return Ok(path.compute(document)?.len());
+            return Ok(path.compute(document, budget)?.len());
         }
         let mut count = 0;
-        path.select_in(document, &mut |_, _| {
+        path.select_in(document, budget, &mut |_, _| {
             count += 1;
             ControlFlow::Continue(())
         })?;
@@ -23,6 +32,7 @@ fn count(document: &Value, path: &str) -> Result<usize, &'static str> {
     });
     counted.map_err(|error| match error {
         PathError::Limit(limit) => limit,
+        PathError::OverBudget(over) => over.text(),
         other => panic!("{other}"),
     })
 }
@@ -134,9 +144,33 @@ fn the_limits_grow_with_the_document() {
 }
 
 #[test]
+fn all_paths_of_a_command_share_its_budget_and_each_document_counts_once() {
+    let budget = PathBudget::new(Budget::new(Limits {
+        steps: 0,
+        memory: 0,
+    }));
+    let document = Value::Array(vec![Value::Null; 100]);
+    let passes = || {
+        (0..1000)
+            .take_while(|_| count_within(&budget, &document, "$[*]").is_ok())
+            .count()
+    };
+    assert!((2..20).contains(&passes()));
+    budget.set_document(1);
+    assert!((2..20).contains(&passes()));
+    budget.set_document(0);
+    assert_eq!(passes(), 0);
+}
+
+#[test]
 fn a_filter_frees_its_values_after_each_test() {
     let document = Value::Array(vec![Value::Null; 1000]);
-    assert_eq!(count(&document, "$[?@ in $]"), Ok(1000));
+    let limits = Limits {
+        memory: 0,
+        ..Limits::NONE
+    };
+    let budget = PathBudget::new(Budget::new(limits));
+    assert_eq!(count_within(&budget, &document, "$[?@ in $]"), Ok(1000));
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod extensions;
 mod limits;
 mod standard;
 
+use super::PathBudget;
 use std::ops::ControlFlow;
 
 use super::{Form, Node, Path, PathError, Step, Value};
@@ -13,16 +14,16 @@ fn json(text: &str) -> Value {
     let path = format!("$.append({text})");
     let values = Path::parse(&path)
         .unwrap()
-        .compute(&Value::Array(Vec::new()));
+        .compute(&Value::Array(Vec::new()), &PathBudget::default());
     values.unwrap().remove(0)
 }
 
 /// Returns the values of a path of any kind, and checks that each match is at its location.
 fn run(document: &Value, path: &str) -> Result<Vec<Value>, PathError> {
     let path = Path::parse(path)?;
-    let mut values = path.compute(document)?;
+    let mut values = path.compute(document, &PathBudget::default())?;
     if !path.is_computed() {
-        path.select_in(document, &mut |value, location| {
+        path.select_in(document, &PathBudget::default(), &mut |value, location| {
             let mut located = document;
             for &position in location {
                 located = located.children().nth(position).unwrap().1;
@@ -130,20 +131,23 @@ fn only_a_path_without_segments_is_the_root() {
 #[test]
 fn the_visitor_can_stop_the_search() {
     let (document, mut visits) = (json("[[1, 2], [3]]"), 0);
-    let selected = Path::parse("$..*")
-        .unwrap()
-        .select_in(&document, &mut |_, _| {
-            visits += 1;
-            ControlFlow::Break(())
-        });
+    let selected =
+        Path::parse("$..*")
+            .unwrap()
+            .select_in(&document, &PathBudget::default(), &mut |_, _| {
+                visits += 1;
+                ControlFlow::Break(())
+            });
     assert_eq!((selected, visits), (Ok(()), 1));
 }
 
 #[test]
 fn a_computed_path_has_no_locations() {
-    let selected = Path::parse("$.a + 1")
-        .unwrap()
-        .select_in(&Value::Null, &mut |_, _| ControlFlow::Continue(()));
+    let selected = Path::parse("$.a + 1").unwrap().select_in(
+        &Value::Null,
+        &PathBudget::default(),
+        &mut |_, _| ControlFlow::Continue(()),
+    );
     assert_eq!(selected, Err(PathError::Computed));
 }
 

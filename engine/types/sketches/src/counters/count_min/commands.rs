@@ -68,7 +68,7 @@ fn init_by_dimensions(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = free_key(ctx, args, EXISTS)?;
     let width = positive(args.get(2), "CMS: invalid width")?;
     let depth = depth(ctx, args.get(3), "CMS: invalid depth")?;
-    let sketch = CountMin::new(width, depth, Limit::of(ctx))?;
+    let sketch = CountMin::new(width, depth, Limit::of_new_table(ctx))?;
     store(ctx, &key, Box::new(sketch), "cms.init");
     Ok(())
 }
@@ -88,7 +88,7 @@ fn init_by_probability(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     )]
     let [width, depth] =
         [2.0 / error, probability.log10() / 0.5_f64.log10()].map(|it| it.ceil() as u64);
-    let sketch = CountMin::new(width, depth, Limit::of(ctx))?;
+    let sketch = CountMin::new(width, depth, Limit::of_new_table(ctx))?;
     store(ctx, &key, Box::new(sketch), "cms.init");
     Ok(())
 }
@@ -98,6 +98,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
+    let budget = ctx.budget(args);
     edit(ctx, args, "cms.incrby", |sketch: &mut CountMin, reply| {
         let pairs = (2..args.len()).step_by(2);
         let increment_of = |pair: usize| {
@@ -108,6 +109,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let mut has_changed = false;
         for pair in pairs.clone() {
             has_changed |= increment_of(pair)? > 0;
+            budget.spend(sketch.counters.item_steps(args.get(pair)))?;
         }
         reply.array(pairs.len());
         for pair in pairs {
@@ -121,7 +123,10 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &CountMin, reply| {
+        let items = args.iter_from(2);
+        budget.spend(items.map(|item| sketch.counters.item_steps(item)).sum())?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.integer(sketch.estimate(item).into());
@@ -134,7 +139,9 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let destination = peek::<CountMin>(ctx, &ctx.key(args.get(1)))?;
     let (width, depth) = destination.ok_or(CountMin::MISSING)?.shape();
     let sources = source_count(args)?;
-    let mut sum = Sum::new(width * depth)?;
+    let cells = width * depth;
+    ctx.afford(args, sources as u64 * cells / 4, 8 * cells)?;
+    let mut sum = Sum::new(cells)?;
     for word in 3..3 + sources {
         let weight = args.try_get(word + sources + 1).map_or(Some(1), parse_i64);
         let weight = weight.ok_or(CmdError::fixed("CMS: invalid weight value"))?;

@@ -8,6 +8,7 @@ use crate::table::{Limit, TooLarge};
 use Estimate::{Double, Integer};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
+use dovetail_context::budget::Budget;
 use dovetail_context::module::rows::{CREATES, Family, INSERTS, READS, READS_FAST, UPDATES};
 use dovetail_context::options::is;
 use dovetail_context::rows::{CHANGE, GROW, READ};
@@ -17,6 +18,8 @@ use dovetail_resp::Args;
 const SINCE: &str = "2.4.0";
 const PER_ESTIMATE: &str = "O(C) for each estimate, where C is the compression";
 const DEFAULT_COMPRESSION: u32 = 100;
+/// The steps for sorting and compressing one centroid.
+const MERGE_STEPS: u64 = 3;
 const WRONG_KEYWORD: &str = "wrong keyword";
 
 impl Reserved for Digest {
@@ -211,8 +214,11 @@ fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(old) = old {
         merged.add(&old.centroids)?;
     }
+    let budget = Budget::new(ctx.limits());
+    budget.add_input(ctx.input(args));
     for name in sources {
         let digest = peek::<Digest>(ctx, &ctx.key(name))?.ok_or(Digest::MISSING)?;
+        budget.spend(MERGE_STEPS * (merged.centroids.len() + digest.centroids.len()) as u64)?;
         merged.add(&digest.centroids)?;
     }
     store(ctx, &key, Box::new(merged), "tdigest.merge");
@@ -247,7 +253,12 @@ fn answer_each(
     parse: fn(&[u8]) -> Result<f64, CmdError>,
     estimate: Estimate,
 ) -> Outcome {
+    let budget = ctx.budget(args);
     read(ctx, args, &|digest: &Digest, reply| {
+        // Each estimate passes the centroids.
+        let pass = digest.centroids.len() as u64 / 4;
+        budget.add_input(4 * pass);
+        budget.spend(pass * (args.len() - 2) as u64)?;
         // The first number is kept apart, so that a request with only one needs no allocation.
         let first = parse(args.get(2))?;
         let others: Vec<f64> = args.iter_from(3).map(parse).collect::<Result<_, _>>()?;

@@ -1,18 +1,21 @@
 //! The commands of top-k sketches: TOPK.RESERVE, ADD, INCRBY, QUERY, COUNT, LIST and INFO.
 
-use super::TopK;
+use super::{Slot, TopK};
 use crate::counters::reserved::{Reserved, depth, edit, free_key, positive, read, store};
 use crate::reply_fields;
 use crate::table::Limit;
 use dovetail_base::double::parse_score;
 use dovetail_base::number::parse_i64;
+use dovetail_context::budget::BYTES_PER_STEP;
 use dovetail_context::module::rows::{CHANGES, CREATES, Family, READS, READS_FAST};
 use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Group, Outcome, Spec};
-use dovetail_resp::{Args, Reply};
+use dovetail_resp::Args;
 
 const PER_ITEM: &str = "O(K+D) for each item, where K is the number of top items and D the depth";
 const INCREMENT_MAX: u32 = 100_000;
+/// The steps for one random number of the decay, with its power and its logarithms.
+const DRAW_STEPS: u64 = 4;
 /// The error for a wrong increment. Redis has the same run of spaces in it.
 const BAD_INCREMENT: &[u8] =
     b"TopK: increment must be an integer greater or equal to 0                            \
@@ -69,56 +72,84 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let decay = decay.ok_or(CmdError::fixed(
         "TopK: invalid decay value. must be '<= 1' & '> 0'",
     ))?;
-    let sketch = TopK::new(k, width, depth, decay, Limit::of(ctx))?;
+    let limit = Limit::of_new_table(ctx);
+    // Unlike the table, the heap is written at once.
+    let heap_bytes = limit.check(k.saturating_mul(size_of::<Slot>() as u64))?;
+    ctx.afford(args, heap_bytes as u64 / BYTES_PER_STEP, 0)?;
+    let sketch = TopK::new(k, width, depth, decay, limit)?;
     store(ctx, &key, Box::new(sketch), "topk.reserve");
     Ok(())
 }
 
-/// Counts `item`, and replies with the item that it expels from the top. Returns whether the sketch has changed.
-fn add_item(sketch: &mut TopK, item: &[u8], increment: u32, reply: &mut Reply<'_>) -> bool {
-    let added = sketch.add(item, increment);
-    reply.bulk_or_null(added.expelled);
-    added.has_changed
+/// Counts the items from word 2 on, each followed by its increment if `has_increments`.
+///
+/// Replies: for each item the one that it expels from the top. The array ends with an error at the first wrong increment, or when the
+/// budget is used up. The items before it are counted, as in Redis: a replica of Redis would differ otherwise.
+fn add_items(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    has_increments: bool,
+    event: &'static str,
+) -> Outcome {
+    let increment_at = |at: usize| {
+        if !has_increments {
+            return Some(1);
+        }
+        let increment = u32::try_from(parse_i64(args.get(at + 1))?).ok()?;
+        (increment <= INCREMENT_MAX).then_some(increment)
+    };
+    let budget = ctx.budget(args);
+    let mut unpaid_from = None;
+    edit(ctx, args, event, |sketch: &mut TopK, reply| {
+        let start = reply.position();
+        let (mut replies, mut has_changed) = (0, false);
+        // Only the result tells how many random numbers an item has drawn, so the next item pays for them.
+        let mut paid_draws = sketch.decay.draws;
+        for at in (2..args.len()).step_by(1 + usize::from(has_increments)) {
+            replies += 1;
+            let Some(increment) = increment_at(at) else {
+                reply.error(BAD_INCREMENT);
+                break;
+            };
+            let item = args.get(at);
+            let owed = u64::from(sketch.decay.draws.wrapping_sub(paid_draws)) * DRAW_STEPS;
+            paid_draws = sketch.decay.draws;
+            if let Err(over) =
+                budget.spend(sketch.cells.item_steps(item) + sketch.heap_steps() + owed)
+            {
+                reply.error(over.text().as_bytes());
+                unpaid_from = Some(at);
+                break;
+            }
+            let added = sketch.add(item, increment);
+            reply.bulk_or_null(added.expelled);
+            has_changed |= added.has_changed;
+        }
+        reply.array_since(start, replies);
+        Ok(has_changed)
+    })?;
+    // A replica has no budget, so it would count the other items too.
+    if let Some(end @ 3..) = unpaid_from {
+        ctx.propagate_as(&args.iter_from(0).take(end).collect::<Vec<_>>());
+    }
+    Ok(())
 }
 
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    edit(ctx, args, "topk.add", |sketch, reply| {
-        reply.array(args.len() - 2);
-        let mut has_changed = false;
-        for item in args.iter_from(2) {
-            has_changed |= add_item(sketch, item, 1, reply);
-        }
-        Ok(has_changed)
-    })
+    add_items(ctx, args, false, "topk.add")
 }
 
-/// Replies: an array that ends with an error at the first wrong increment. The items before it are counted, as in
-/// Redis: a replica of Redis would differ otherwise.
 fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(ctx.arity_error());
     }
-    edit(ctx, args, "topk.incrby", |sketch, reply| {
-        let pairs = (2..args.len()).step_by(2);
-        let valid = pairs.clone().map_while(|pair| {
-            let increment = u32::try_from(parse_i64(args.get(pair + 1))?).ok()?;
-            (increment <= INCREMENT_MAX).then_some((args.get(pair), increment))
-        });
-        let valid_len = valid.clone().count();
-        reply.array(pairs.len().min(valid_len + 1));
-        let mut has_changed = false;
-        for (item, increment) in valid {
-            has_changed |= add_item(sketch, item, increment, reply);
-        }
-        if valid_len < pairs.len() {
-            reply.error(BAD_INCREMENT);
-        }
-        Ok(has_changed)
-    })
+    add_items(ctx, args, true, "topk.incrby")
 }
 
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &TopK, reply| {
+        budget.spend(sketch.heap_steps() * (args.len() - 2) as u64)?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.boolean(sketch.contains(item));
@@ -128,7 +159,10 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &TopK, reply| {
+        let steps_of = |item| sketch.cells.item_steps(item) + sketch.heap_steps();
+        budget.spend(args.iter_from(2).map(steps_of).sum())?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
             reply.integer(sketch.estimate(item).into());

@@ -164,6 +164,11 @@ impl TopK {
         })
     }
 
+    /// The most steps for looking for an item in the heap.
+    fn heap_steps(&self) -> u64 {
+        self.heap.len() as u64 / 8
+    }
+
     /// Whether `item` is one of the top k.
     fn contains(&self, item: &[u8]) -> bool {
         self.place_of(item, fingerprint_of(item)).is_some()

@@ -121,8 +121,9 @@ fn add_to_existing(
     is_new: bool,
 ) -> Result<bool, CmdError> {
     let as_valkey = acts_as_valkey(ctx);
-    let redis_bounds = bounds(ctx, BloomFormat::Redis);
-    let valkey_bounds = bounds(ctx, BloomFormat::Valkey);
+    let redis_bounds = bounds(ctx, BloomFormat::Redis).within_budget(ctx, key);
+    let valkey_bounds = bounds(ctx, BloomFormat::Valkey).within_budget(ctx, key);
+    let budget = items.budget(ctx);
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
@@ -133,12 +134,14 @@ fn add_to_existing(
     };
     let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
+            budget.spend(filter.item_steps())?;
             answer(filter.add(item, redis_bounds), BloomFormat::Redis, reply)
         });
         (added?, filter.close())
     } else {
         let filter = boxed_mut::<ValkeyBloom>(&mut entry).ok_or(CmdError::WrongType)?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
+            budget.spend(filter.item_steps())?;
             answer(filter.add(item, valkey_bounds), BloomFormat::Valkey, reply)
         });
         (added?, None)
@@ -167,6 +170,14 @@ impl<'e> Lookup<'e> {
             .or_else(|| boxed(entry).map(Self::Valkey))
     }
 
+    fn item_steps(self) -> u64 {
+        match self {
+            Self::Packed(bytes) => redis::packed_item_steps(bytes),
+            Self::Redis(filter) => filter.item_steps(),
+            Self::Valkey(filter) => filter.item_steps(),
+        }
+    }
+
     fn contains(self, item: &[u8]) -> bool {
         match self {
             Self::Packed(bytes) => packed_contains(bytes, item),
@@ -190,6 +201,9 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(1)));
+    let steps = entry.and_then(Lookup::of).map_or(0, Lookup::item_steps);
+    ctx.budget(args).spend(steps * (args.len() - 2) as u64)?;
     ctx.reply.array(args.len() - 2);
     exists(ctx, args)
 }

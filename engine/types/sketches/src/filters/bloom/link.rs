@@ -76,6 +76,11 @@ impl Link {
         })
     }
 
+    /// The steps that testing or setting all bits of an item takes.
+    pub(super) fn item_steps(&self) -> u64 {
+        self.hashes.div_ceil(TESTED_TOGETHER).into()
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.items >= self.capacity
     }

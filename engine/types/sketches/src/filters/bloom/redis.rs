@@ -225,6 +225,11 @@ impl RedisBloom {
         }
     }
 
+    /// The most steps that an item takes.
+    pub(super) fn item_steps(&self) -> u64 {
+        self.links.iter().map(|it| it.link.item_steps()).sum()
+    }
+
     pub(super) fn contains(&self, item: &[u8]) -> bool {
         self.is_in_first(self.links.len(), hashes_of(item, self.options))
     }
@@ -285,7 +290,20 @@ pub(super) fn packed_contains(bytes: &[u8], item: &[u8]) -> bool {
     link.contains(table, hashes_of(item, options))
 }
 
+/// Like [`RedisBloom::item_steps`], for a packed filter.
+pub(super) fn packed_item_steps(bytes: &[u8]) -> u64 {
+    read_packed(bytes).2.item_steps()
+}
+
 impl Open<'_, RedisBloom> {
+    /// See [`RedisBloom::item_steps`].
+    pub(super) fn item_steps(&mut self) -> u64 {
+        match self {
+            Self::Packed(bytes) => packed_item_steps(bytes),
+            _ => self.whole().item_steps(),
+        }
+    }
+
     /// Like [`RedisBloom::add`]. A packed filter is changed in place until it must grow.
     pub(super) fn add(&mut self, item: &[u8], bounds: Bounds) -> Result<bool, Refused> {
         if let Self::Packed(bytes) = self {

@@ -210,7 +210,8 @@ impl Request {
             return Err(NOT_FOUND);
         }
         let (shape, format) = (self.shape(ctx), self.format(ctx));
-        let (bounds, refusal) = (bounds(ctx, format), |reason| refusal(reason, format));
+        let bounds = bounds(ctx, format).within_budget(ctx, key);
+        let refusal = |reason| refusal(reason, format);
         if format == BloomFormat::Redis {
             let filter = RedisBloom::new(shape, bounds).map_err(refusal)?;
             stored::create(ctx, key, filter, RESERVE_EVENT);

@@ -246,6 +246,11 @@ impl ValkeyBloom {
         data
     }
 
+    /// The most steps that an item takes.
+    pub(super) fn item_steps(&self) -> u64 {
+        self.links.iter().map(Link::item_steps).sum()
+    }
+
     pub(super) fn contains(&self, item: &[u8]) -> bool {
         self.is_in_first(self.links.len(), hashes_of(item, &self.seed))
     }

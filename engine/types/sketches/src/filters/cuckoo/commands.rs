@@ -129,6 +129,9 @@ pub(crate) const SPECS: &[Spec] = &[
         ),
 ];
 
+/// Half of the default of `cf-max-expansions`: the tables in which CF.COMPACT tries an item on average.
+const USUAL_TABLES: u64 = 16;
+
 /// How many copies of an item a command allows in the filter.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copies {
@@ -171,7 +174,7 @@ fn default_shape(ctx: &Ctx<'_>, capacity: i64) -> Result<Shape, CmdError> {
 
 /// Creates an empty filter at `key`, which does not exist, and propagates its creation.
 fn create(ctx: &mut Ctx<'_>, key: &Key<'_>, shape: Shape) -> Outcome {
-    let filter = Cuckoo::new(shape, Limit::of(ctx))?;
+    let filter = Cuckoo::new(shape, Limit::of_new_table(ctx))?;
     stored::create(ctx, key, filter, "cuckoo.reserve");
     Ok(())
 }
@@ -279,6 +282,8 @@ fn add_to_existing(
     let tables_max = usize::from(ctx.config.sketches.cf_max_expansions);
     let is_limited = !is_new && !ctx.replays_records();
     let bounds = Bounds::of(ctx, ctx.config.limits.proto_max_bulk_len, tables_limit(ctx));
+    let bounds = bounds.within_budget(ctx, key);
+    let budget = items.budget(ctx);
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
@@ -286,13 +291,21 @@ fn add_to_existing(
     if is_limited && filter.table_count() >= tables_max {
         return Err(TOO_MANY_TABLES);
     }
+    // Only the result tells whether an item has moved others in vain, so the next item pays for that.
+    let mut owed = 0;
     let added = items.add(&mut ctx.reply, &mut |item, reply| {
+        let (lookup_steps, move_steps) = filter.add_steps();
+        budget.spend(lookup_steps + std::mem::take(&mut owed))?;
+        let tables = filter.table_count();
         let item = Item::of(item);
         let is_known = copies == Copies::One && filter.contains(item);
         let result = match is_known {
             true => Ok(()),
             false => filter.add(item, bounds),
         };
+        if result.is_err() || filter.table_count() > tables {
+            owed = move_steps;
+        }
         let code = match result {
             Ok(()) => i64::from(!is_known),
             Err(Refused::Full) if items.is_array => -1,
@@ -336,6 +349,11 @@ fn count_in(entry: Option<Entry<'_>>, item: &[u8], enough: usize) -> usize {
     total
 }
 
+/// The filter at word 1, unless it is missing or packed. A packed filter has one small table.
+fn peek_large<'c>(ctx: &'c Ctx<'_>, args: &Args<'_>) -> Option<&'c Cuckoo> {
+    boxed(ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(1)))?)
+}
+
 /// Replies for each item whether the filter may have it.
 fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     read_any(ctx, args, |entry, reply| {
@@ -347,6 +365,8 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let steps = peek_large(ctx, args).map_or(0, Cuckoo::lookup_steps);
+    ctx.budget(args).spend(steps * (args.len() - 2) as u64)?;
     ctx.reply.array(args.len() - 2);
     exists(ctx, args)
 }
@@ -387,6 +407,13 @@ fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn compact(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if let Some(filter) = peek_large(ctx, args) {
+        // Each slot is tried in the older tables. Filters with the usual few tables are always compacted.
+        let slots = filter.tables().bytes();
+        let budget = ctx.budget(args);
+        budget.add_input(slots.saturating_mul(USUAL_TABLES));
+        budget.spend(slots.saturating_mul(filter.lookup_steps()) / 2)?;
+    }
     let done = edit(ctx, args, "cuckoo.compact", &|it| it.whole().compact(true));
     done.ok_or(CmdError::fixed("Cuckoo filter was not found"))?;
     ctx.reply.ok();

@@ -48,6 +48,11 @@ impl Shape {
         }
     }
 
+    /// The steps for looking at the two buckets of an item in one table, or for moving one item.
+    fn bucket_steps(self) -> u64 {
+        1 + u64::from(self.bucket_size) / 8
+    }
+
     /// The number of bytes of the table with this index; `None` if no such table can exist.
     fn table_bytes(self, index: usize) -> Option<u64> {
         let factor = u64::from(self.expansion).checked_pow(u32::try_from(index).ok()?)?;
@@ -142,6 +147,11 @@ impl Cuckoo {
             filter.tables.push(table);
         }
         Ok(filter)
+    }
+
+    /// The steps for looking for an item or a free slot in all tables.
+    pub(super) fn lookup_steps(&self) -> u64 {
+        self.tables.len() as u64 * self.shape.bucket_steps()
     }
 
     /// The number of slots that may hold `item`, for each table from the newest to the oldest.
@@ -246,6 +256,20 @@ impl Open<'_, Cuckoo> {
             Self::Packed(_) => 1,
             _ => self.whole().tables.len(),
         }
+    }
+
+    /// The steps that an item takes which finds a free slot, and the further steps for one that finds none.
+    pub(super) fn add_steps(&mut self) -> (u64, u64) {
+        let shape = match self {
+            Self::Packed(bytes) => read_packed(&bytes[..Cuckoo::PACKED_HEADER_BYTES]).shape,
+            _ => self.whole().shape,
+        };
+        let lookup = self.table_count() as u64 * shape.bucket_steps();
+        // The moves that have found no place are taken back.
+        (
+            lookup,
+            2 * u64::from(shape.moves_max) * shape.bucket_steps(),
+        )
     }
 
     pub(super) fn contains(&mut self, item: Item) -> bool {
