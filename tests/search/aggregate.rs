@@ -9,7 +9,10 @@ use crate::{await_index, named, run_cases};
 one_poller! {
     pipelines_give_their_rows,
     replies_have_the_shape_of_each_protocol,
-    a_cursor_follows_changes_and_its_index,
+    a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index,
+    a_cursor_fails_when_old_versions_need_too_much_memory,
+    load_gives_all_of_a_sortable_json_array,
+    writes_that_change_no_indexed_value_move_no_document,
     cursors_are_limited_and_expire,
     long_pipelines_give_the_same_in_slices_as_in_one_piece,
     the_rows_of_queries_are_limited_and_evict_no_keys,
@@ -156,7 +159,7 @@ fn replies_have_the_shape_of_each_protocol(setup: &Setup) -> Result<()> {
     run_cases(setup, SHAPES)
 }
 
-fn a_cursor_follows_changes_and_its_index(setup: &Setup) -> Result<()> {
+fn a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let (client, other) = (&mut server.client()?, &mut server.client()?);
     fill(client)?;
@@ -167,11 +170,11 @@ fn a_cursor_follows_changes_and_its_index(setup: &Setup) -> Result<()> {
     check(other, "ACL SETUSER guest on nopass +@all ~other*", "OK")?;
     check(other, "AUTH guest any", "OK")?;
     ensure!(other.say(&read)?.text().starts_with("NOPERM"));
-    ensure!(page(client, &read, "[1 [n 31]]")? > 0);
+    ensure!(page(client, &read, "[1 [n 20.5]]")? > 0);
+    ensure!(page(client, &read, "[1 [n 30]]")? > 0);
     ensure!(page(client, &read, "[0]")? == 0);
     check(client, &read, "Cursor not found")?;
 
-    // The new key gets the number of the deleted one, but not its place.
     check(client, "HSET d2 n 40 u old", "2")?;
     let sorted = "FT.AGGREGATE i -bye SORTBY 1 @n LOAD 1 u WITHCURSOR COUNT 1";
     let id = page(client, sorted, "[3 [n 10 u hello]]")?;
@@ -179,7 +182,7 @@ fn a_cursor_follows_changes_and_its_index(setup: &Setup) -> Result<()> {
     check(client, "DEL d2", "1")?;
     check(client, "HSET d5 n 50 u other", "2")?;
     let read = format!("FT.CURSOR READ i {id} COUNT 5");
-    ensure!(page(client, &read, "[0 [n 31 u new]]")? == 0);
+    ensure!(page(client, &read, "[0 [n 31] [n 40 u old]]")? == 0);
 
     let read = format!("FT.CURSOR READ i {}", page(client, start, "[1 [n 10]]")?);
     check(client, "FT.DROPINDEX i", "OK")?;
@@ -188,6 +191,75 @@ fn a_cursor_follows_changes_and_its_index(setup: &Setup) -> Result<()> {
         &read,
         "The index was dropped while the cursor was idle",
     )
+}
+
+fn a_cursor_fails_when_old_versions_need_too_much_memory(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    check(client, "FT.CREATE i SCHEMA n NUMERIC", "OK")?;
+    let pad = "x".repeat(1 << 20);
+    for n in 0..10 {
+        client.call(&["HSET", &n.to_string(), "n", "1", "pad", &pad])?;
+    }
+    check(client, "CONFIG SET maxmemory 80mb", "OK")?;
+    let start = "FT.AGGREGATE i * LOAD 1 x WITHCURSOR COUNT 1";
+    let idle = page(client, start, "[1 []]")?;
+    let busy = page(client, start, "[1 []]")?;
+    // A cursor keeps nothing of the documents that it has returned.
+    for n in 0..9 {
+        check(client, &format!("HSET {n} x 1"), "1")?;
+        page(client, &format!("FT.CURSOR READ i {busy}"), "[1 []]")?;
+    }
+    check(client, "DEL 9", "1")?;
+    let reply = client.say(&format!("FT.CURSOR READ i {idle}"))?;
+    ensure!(reply.text().contains("too many documents have changed"));
+    Ok(())
+}
+
+fn load_gives_all_of_a_sortable_json_array(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    let create = "FT.CREATE j ON JSON SCHEMA $.g AS g TAG SORTABLE $..n AS n NUMERIC SORTABLE";
+    check(client, create, "OK")?;
+    check(
+        client,
+        r#"JSON.SET a $ {"g":["x","y"],"n":1,"o":{"n":2}}"#,
+        "OK",
+    )?;
+    check(client, r#"JSON.SET b $ {"g":"z","n":3}"#, "OK")?;
+    let load = "FT.AGGREGATE j * LOAD 2 g n DIALECT";
+    check(
+        client,
+        &format!("{load} 2"),
+        r#"[1 [g ["x","y"] n 1] [g z n 3]]"#,
+    )?;
+    check(
+        client,
+        &format!("{load} 3"),
+        r#"[1 [g [["x","y"]] n [1,2]] [g z n 3]]"#,
+    )
+}
+
+fn writes_that_change_no_indexed_value_move_no_document(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    fill(client)?;
+    let all = "FT.SEARCH i * NOCONTENT SCORER DOCSCORE";
+    for write in [
+        "EXPIRE d1 1000",
+        "PERSIST d1",
+        "HEXPIRE d1 1000 FIELDS 1 n",
+        "HPERSIST d1 FIELDS 1 n",
+        "HSET d1 n 10 t Alpha",
+        "HSET d1 other 1",
+        "FT.ALTER i SKIPINITIALSCAN SCHEMA ADD more TAG",
+        "EXPIRE d1 1000",
+    ] {
+        ensure!(!client.say(write)?.is_error(), "{write}");
+        check(client, all, "[4 d1 d2 d3 d4]")?;
+    }
+    check(client, "HSET d1 n 11", "0")?;
+    check(client, all, "[4 d2 d3 d4 d1]")
 }
 
 fn cursors_are_limited_and_expire(setup: &Setup) -> Result<()> {

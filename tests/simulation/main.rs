@@ -9,6 +9,7 @@ mod log;
 mod recovery;
 mod search;
 mod seeds;
+mod sliced_queries;
 mod snapshots;
 mod tiering;
 

@@ -37,6 +37,9 @@ pub trait Capture<T> {
     fn take_part(&self, entry: EntryRef<'_, T>) -> bool;
 }
 
+/// A function that sees each record before it is changed or removed.
+pub type ChangeHook<T> = Rc<dyn Fn(EntryRef<'_, T>)>;
+
 /// The long records that are not yet fully captured, although their home buckets are marked as captured.
 #[derive(Debug, Default)]
 struct LongRecords {
@@ -135,6 +138,9 @@ pub(crate) struct Captures<T> {
     running: Option<Capturing<T>>,
     /// The number of captures that have begun.
     begun: u64,
+    hook: Option<ChangeHook<T>>,
+    /// Whether there is a capture or a hook, so that a change needs only one test for both.
+    is_active: bool,
 }
 
 impl<T> Captures<T> {
@@ -142,6 +148,32 @@ impl<T> Captures<T> {
         Self {
             running: None,
             begun: 0,
+            hook: None,
+            is_active: false,
+        }
+    }
+
+    fn update_active(&mut self) {
+        self.is_active = self.running.is_some() || self.hook.is_some();
+    }
+
+    pub(crate) fn set_hook(&mut self, hook: Option<ChangeHook<T>>) {
+        self.hook = hook;
+        self.update_active();
+    }
+
+    /// Whether [`Self::before_edit`] has anything to do.
+    #[inline]
+    pub(crate) fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Shows `entry`, which is at `probe`, to the capture and to the hook. Call it before the record is changed or
+    /// removed.
+    pub(crate) fn before_edit(&self, table: &Table<T>, probe: Probe, entry: EntryRef<'_, T>) {
+        self.before_change(table, probe);
+        if let Some(hook) = &self.hook {
+            hook(entry);
         }
     }
 
@@ -155,6 +187,7 @@ impl<T> Captures<T> {
             next: 0,
             long: RefCell::default(),
         });
+        self.update_active();
     }
 
     #[inline]
@@ -170,6 +203,7 @@ impl<T> Captures<T> {
 
     pub(crate) fn end(&mut self) {
         self.running = None;
+        self.update_active();
     }
 
     /// Passes the next records to the receiver, as long as `goes_on` returns true.
@@ -185,8 +219,7 @@ impl<T> Captures<T> {
             let next = capturing.next;
             let found = table.directory().at(next).filter(|_| next < PREFIX_END);
             let Some((segment, end)) = found else {
-                self.running = None;
-                return;
+                return self.end();
             };
             for home in 0..HOME_BUCKETS {
                 if capturing.has_shown(segment, home) {
@@ -205,7 +238,7 @@ impl<T> Captures<T> {
     }
 
     /// Captures the records that a change at `probe` could affect, unless that is already done. Call it before the
-    /// record of `probe` is changed or inserted.
+    /// record of `probe` is inserted.
     #[inline]
     pub(crate) fn before_change(&self, table: &Table<T>, probe: Probe) {
         if let Some(capturing) = &self.running {

@@ -58,7 +58,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub use capture::Capture;
+pub use capture::{Capture, ChangeHook};
 pub use chunked_vec::heap_bytes;
 pub use cold::{ColdCounts, Dropped, Unchecked};
 pub use crc16::crc16_without;

@@ -30,7 +30,7 @@ mod text;
 
 use dovetail_context::Module;
 use dovetail_context::module::SharedState;
-use dovetail_seam::index::IndexType;
+use dovetail_seam::index::{IndexType, Steps};
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -55,4 +55,12 @@ pub const fn module(open: fn(u64) -> SharedState) -> Module {
 pub fn state(seed: u64, own: &[&'static IndexType]) -> SharedState {
     let members = own.iter().chain(dovetail_indexes::INDEXES).copied();
     Rc::new(RefCell::new(catalog::Catalog::new(seed, members.collect())))
+}
+
+/// Like [`state`], but queries pause after `slice` steps. With few steps, a test reaches each pause with few documents.
+#[must_use]
+pub fn state_with_slice(seed: u64, slice: Steps) -> SharedState {
+    let mut catalog = catalog::Catalog::new(seed, dovetail_indexes::INDEXES.to_vec());
+    catalog.slice = Some(slice);
+    Rc::new(RefCell::new(catalog))
 }

@@ -42,8 +42,19 @@ pub(crate) type ReplyBytes = (usize, Vec<u8>);
 impl SimServer {
     /// Starts an engine on `disk`, which has not loaded anything yet.
     pub(crate) fn begin(disk: &SimDisk, config: Config, pid: u32, now: Now) -> Self {
+        Self::begin_with(disk, config, pid, now, |_| {})
+    }
+
+    /// Like [`Self::begin`], with parts that `adjust` has changed.
+    pub(crate) fn begin_with(
+        disk: &SimDisk,
+        config: Config,
+        pid: u32,
+        now: Now,
+        adjust: impl FnOnce(&mut Parts),
+    ) -> Self {
         let process = SimProcess::new(disk.clone(), u64::from(pid));
-        let parts = Parts {
+        let mut parts = Parts {
             config,
             host: process.host(),
             identity: ProcessInfo {
@@ -55,6 +66,7 @@ impl SimServer {
             policies: POLICIES,
             ..parts(u64::from(pid))
         };
+        adjust(&mut parts);
         let parts = dovetail_tests::tiered::apply(parts);
         let mut engine = Engine::new(parts).expect("nothing is renamed");
         let mut out = Outbox::default();

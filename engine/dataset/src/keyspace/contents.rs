@@ -2,7 +2,7 @@
 
 use super::{Db, Deadline, Entry, Key, Stored};
 use crate::value::Value;
-use dovetail_memory::{Body, NewBody};
+use dovetail_memory::{Body, Lookup, NewBody, Store};
 
 /// The value and deadline of a key.
 #[derive(Debug)]
@@ -38,6 +38,31 @@ impl Contents {
             body: OwnedBody::of(entry.body()),
             deadline: entry.deadline(),
         }
+    }
+
+    /// Calls `with` with a record that has this value. The record is in `scratch`, an empty store, for that time.
+    pub(super) fn show<R>(
+        &mut self,
+        scratch: &mut Store<Value>,
+        with: impl FnOnce(Entry<'_>) -> R,
+    ) -> R {
+        let Lookup::Vacant(place) = scratch.entry(0, b"") else {
+            unreachable!("each record is removed after its use");
+        };
+        let mut small = None;
+        let body = match std::mem::replace(&mut self.body, OwnedBody::Int(0)) {
+            OwnedBody::Object(value) => NewBody::Object(value),
+            other => match small.insert(other) {
+                OwnedBody::Bytes(bytes) => NewBody::Bytes(bytes),
+                OwnedBody::Int(number) => NewBody::Int(*number),
+                OwnedBody::Object(_) => unreachable!("an object is moved into the record"),
+            },
+        };
+        let entry = place.insert(self.tag, body, None);
+        let result = with(entry.as_ref());
+        let body = entry.remove().map(OwnedBody::Object).or(small);
+        self.body = body.expect("the record gives its object back");
+        result
     }
 }
 

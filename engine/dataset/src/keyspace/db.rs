@@ -74,7 +74,7 @@ fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
 }
 
 /// Whether the key of `entry` exists for clients: neither the key nor all its elements have expired.
-fn is_alive(entry: Entry<'_>, now_ms: u64) -> bool {
+pub(super) fn is_alive(entry: Entry<'_>, now_ms: u64) -> bool {
     !has_expired(entry, now_ms) && !is_hollow(entry)
 }
 
@@ -705,6 +705,8 @@ impl Db {
         other.observers.keys_changed(&has_changed);
         self.observers.all_replaced();
         other.observers.all_replaced();
+        self.store.set_change_hook(None);
+        other.store.set_change_hook(None);
         std::mem::swap(&mut self.store, &mut other.store);
         std::mem::swap(&mut self.ttl_mean_ms, &mut other.ttl_mean_ms);
         std::mem::swap(&mut self.evictor, &mut other.evictor);

@@ -22,6 +22,7 @@ mod load;
 mod memory;
 mod modules;
 mod own_deadlines;
+mod past;
 mod slots;
 mod waiters;
 mod watch;
@@ -41,6 +42,7 @@ pub use expire_elements::{ElementUse, ExpiredElements};
 use flushed::FlushedStores;
 pub use key::{Key, KeyHasher};
 pub use load::{Duplicate, Expired, LoadCounts};
+pub use past::ReadTime;
 pub use watch::Watched;
 
 use crate::value::Value;
@@ -48,7 +50,7 @@ use ahash::RandomState;
 use dovetail_base::hash_slot::{SLOTS, slot_of};
 use dovetail_base::map::Set;
 use dovetail_base::{ConnId, DbIndex, Now};
-use dovetail_memory::{PageSource, Store};
+use dovetail_memory::{ChangeHook, PageSource, Store};
 use std::rc::Rc;
 
 /// Keyspace counters for INFO.
@@ -410,6 +412,12 @@ impl Keyspace {
         let observers = &mut self.dbs[0].observers;
         observers.is_followed = is_on;
         observers.note_clients();
+    }
+
+    /// Sets the function that sees each record of database 0 before it is changed or removed, for whatever reason. The
+    /// record may be cold. The hook ends when all keys are replaced, as by a flush or SWAPDB.
+    pub fn set_key_hook(&mut self, hook: Option<ChangeHook<Value>>) {
+        self.dbs[0].store.set_change_hook(hook);
     }
 
     /// Whether the state of a module follows the keys of database 0.

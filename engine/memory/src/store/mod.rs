@@ -17,7 +17,7 @@ use std::ops::Deref;
 use std::ptr::NonNull;
 use std::rc::Rc;
 
-use crate::capture::{Capture, Captures};
+use crate::capture::{Capture, Captures, ChangeHook};
 use crate::deadlines::Deadlines;
 use crate::entry_ref::EntryRef;
 use crate::groups::Groups;
@@ -91,7 +91,9 @@ impl<T> Store<T> {
     pub fn find_mut(&mut self, hash: u64, key: &[u8]) -> Option<EntryMut<'_, T>> {
         let probe = Probe::new(hash);
         let (segment, place) = self.table.search(probe, key)?;
-        self.captures.before_change(&self.table, probe);
+        if self.captures.is_active() {
+            self.before_edit(hash, key);
+        }
         // SAFETY: the search just found the item there.
         Some(unsafe { EntryMut::new(self, segment, place) })
     }
@@ -103,7 +105,9 @@ impl<T> Store<T> {
         let Some((segment, place)) = self.table.search(probe, key) else {
             return Lookup::Vacant(VacantEntry::new(self, probe, key));
         };
-        self.captures.before_change(&self.table, probe);
+        if self.captures.is_active() {
+            self.before_edit(hash, key);
+        }
         // SAFETY: the search just found the item there.
         Lookup::Occupied(unsafe { EntryMut::new(self, segment, place) })
     }
@@ -146,14 +150,28 @@ impl<T> Store<T> {
         position
     }
 
-    /// Passes the record at `place` to a running capture before the record changes. A lookup by key does this
-    /// itself.
+    /// Passes the record of `key` to the capture and the hook before it changes.
+    #[cold]
+    fn before_edit(&self, hash: u64, key: &[u8]) {
+        if let Some(entry) = self.table.find(hash, key) {
+            (self.captures).before_edit(&self.table, Probe::new(hash), entry);
+        }
+    }
+
+    /// Like [`Self::before_edit`], for the record at `place`.
     #[inline]
     fn before_change_at(&self, segment: &Segment, place: Place) {
-        if self.is_capturing() {
+        if self.captures.is_active() {
             let probe = Probe::of_locator(segment.locator(place));
-            self.captures.before_change(&self.table, probe);
+            let entry = self.table.entry_ref(segment, place);
+            self.captures.before_edit(&self.table, probe, entry);
         }
+    }
+
+    /// Sets the function that sees each record before it is opened for a change, or removed. It does not see records
+    /// that become cold or hot, nor those that [`Self::drain`] frees.
+    pub fn set_change_hook(&mut self, hook: Option<ChangeHook<T>>) {
+        self.captures.set_hook(hook);
     }
 
     /// Removes the entry at `place`, and returns its object. If a capture is running, it must already have the

@@ -1,10 +1,10 @@
 //! The stage that gives a row values of its document.
 
 use super::row::{Around, Row};
-use crate::catalog::{Source, load_steps};
+use crate::catalog::{Index, Source};
 use crate::expression::Value;
 use crate::schema::KeyType;
-use dovetail_context::{CmdError, cold};
+use dovetail_context::CmdError;
 use dovetail_seam::index::DocId;
 use std::rc::Rc;
 
@@ -17,6 +17,8 @@ pub(super) enum Origin {
     Terms,
     /// The value that the index keeps for sorting by this field of the schema.
     Sorted(usize),
+    /// The same for a JSONPath. If that gives a list, the index lacks most of it, so it is read from the key.
+    SortedOrList(usize, Vec<u8>),
     /// A field of the hash, or a JSONPath.
     Path(Vec<u8>),
     /// A field of the hash that counts as a number, but is shown as it is stored.
@@ -33,21 +35,25 @@ pub(super) struct Load {
 }
 
 impl Load {
-    /// Fills `row`. Returns false if its document is gone, or no longer matches.
+    /// Whether it needs the values of the keys.
+    pub(super) fn reads_values(&self) -> bool {
+        let reads =
+            |it: &(_, Origin)| !matches!(it.1, Origin::Key | Origin::Terms | Origin::Sorted(_));
+        self.loads_all || self.columns.iter().any(reads)
+    }
+
+    /// Fills `row`. Returns false if it needs the value of a key that had expired.
     pub(super) fn run(&self, row: &mut Row, around: &mut Around<'_>) -> Result<bool, CmdError> {
         let (index, keyspace) = (around.index, around.keyspace);
-        let is_changed = index.sequence_of(row.doc) != row.sequence;
-        if is_changed
-            && !(row.key_hash == around.key_hash(row.doc) && around.still_matches(row.doc))
-        {
-            return Ok(false);
-        }
         let (doc, mut reads_key) = (row.doc, self.loads_all);
         for (column, origin) in &self.columns {
             match origin {
                 Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
                 Origin::Terms => row.set(*column, terms(doc, around)),
-                Origin::Sorted(field) => row.set(*column, index.sort_value(*field, doc)),
+                Origin::SortedOrList(field, _) if index.has_list(*field, doc) => reads_key = true,
+                Origin::Sorted(field) | Origin::SortedOrList(field, _) => {
+                    row.set(*column, index.sort_value(*field, doc))
+                }
                 Origin::Path(_) | Origin::Digits(_) => reads_key = true,
             }
             around.costs.steps += 5;
@@ -55,14 +61,9 @@ impl Load {
         if !reads_key {
             return Ok(true);
         }
-        let Some(entry) = index.entry_of(keyspace, doc) else {
-            return Ok(false);
-        };
-        around.costs.steps += load_steps(entry);
-        let key_type = index.schema().key_type;
-        let read = cold::with_value(keyspace, entry, |entry| {
-            Source::of(entry, key_type).map(|source| self.read(&source, key_type, row))
-        })?;
+        let (key_type, steps) = (index.schema().key_type, &mut around.costs.steps);
+        let fill = |source: Source<'_>| self.read(&source, index, row);
+        let read = (around.view).read((index, keyspace), doc, false, steps, fill)?;
         // JSON is printed, which takes longer than a copy.
         let factor = if key_type == KeyType::Json { 8 } else { 2 };
         around.costs.copy(row.bytes() * factor);
@@ -70,14 +71,17 @@ impl Load {
     }
 
     /// Fills the columns that come from the key.
-    fn read(&self, source: &Source<'_>, key_type: KeyType, row: &mut Row) {
+    fn read(&self, source: &Source<'_>, index: &Index, row: &mut Row) {
+        let key_type = index.schema().key_type;
         let shown_as = |plain: Option<Value>, shown: Value| match plain {
             Some(plain) => Value::Shown(Rc::new((plain, shown))),
             None => shown,
         };
         for (column, origin) in &self.columns {
-            let (Origin::Path(path) | Origin::Digits(path)) = origin else {
-                continue;
+            let path = match origin {
+                Origin::Path(path) | Origin::Digits(path) => path,
+                Origin::SortedOrList(field, path) if index.has_list(*field, row.doc) => path,
+                _ => continue,
             };
             let value = source.load(path, self.dialect).map(|value| match origin {
                 Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),

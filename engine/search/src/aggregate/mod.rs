@@ -49,7 +49,6 @@ use split::{counting, split};
 use stage::Stage;
 use std::fmt;
 use std::mem::take;
-use std::rc::Rc;
 
 /// The steps of taking a row from the search or from a stage.
 const ROW_STEPS: u64 = 3;
@@ -93,6 +92,8 @@ struct Pipeline {
     /// The total of a reply is the number of rows that enter the stages at this position. After a grouping, it is the
     /// number of groups instead.
     counted: usize,
+    /// The position of the last stage that reads documents.
+    last_load: Option<usize>,
 }
 
 impl Pipeline {
@@ -106,7 +107,12 @@ impl Pipeline {
     ) -> Outcome {
         page.count = page.count.saturating_add((from == self.counted).into());
         for (at, stage) in self.stages.iter_mut().enumerate().skip(from) {
-            if !stage.push(row, around)? {
+            let passes = stage.push(row, around)?;
+            if self.last_load == Some(at) {
+                // A client that changes each document that its cursor has returned must not make the index keep them.
+                around.view.release(row.doc);
+            }
+            if !passes {
                 return Ok(());
             }
             self.counters[at] += 1;
@@ -218,14 +224,16 @@ impl Aggregation {
         if let [Stage::Count] = stages[..] {
             search.only_count();
         }
-        Ok(Self {
-            index: Rc::clone(&index),
+        let (names, loads) = (plan.names, plan.loads);
+        drop(borrowed);
+        let aggregation = Self {
+            index,
             search,
             side,
             feed,
             token: 0,
             asked_at: Micros(0),
-            loads: plan.loads,
+            loads,
             paging: request.paging,
             adds_scores,
             costs: Costs {
@@ -235,12 +243,18 @@ impl Aggregation {
             },
             pipeline: Pipeline {
                 counters: vec![0; stages.len()],
+                last_load: stages.iter().rposition(|it| matches!(it, Stage::Load(_))),
                 stages,
-                names: plan.names,
+                names,
                 giving: 0,
                 counted,
             },
-        })
+        };
+        if aggregation.paging.is_some() || side == Side::Shard {
+            // A cursor lasts long. If its view is pinned from the start, the search narrows it to the hits.
+            aggregation.before_pause(ctx);
+        }
+        Ok(aggregation)
     }
 
     /// Continues until `page` is full, or there are no more rows. A coordinator also stops when [`Self::wants_rows`] is
@@ -257,8 +271,9 @@ impl Aggregation {
                 return Ok(Progress::More);
             }
         }
-        let index = self.index.borrow();
+        let (view, index) = (self.search.view(), self.index.borrow());
         let mut around = Around {
+            view: &view,
             index: &index,
             keyspace: ctx.keyspace,
             rng: ctx.rng,
@@ -285,20 +300,26 @@ impl Aggregation {
             ROW_STEPS + ending + take(&mut around.costs.steps)
         });
         outcome?;
-        if progress.map_err(CmdError::text)? == Progress::More && !page.is_full() {
+        if progress? == Progress::More && !page.is_full() {
             return Ok(Progress::More);
         }
         if let [Stage::Count] = self.pipeline.stages[..] {
             page.count = self.search.hits();
         }
+        let has_all_hits = self.search.is_done();
         around.search = Some(&mut self.search);
-        self.pipeline.pull(&mut around, page, steps)
+        let progress = self.pipeline.pull(&mut around, page, steps)?;
+        if has_all_hits && (self.pipeline.last_load).is_none_or(|at| at < self.pipeline.giving) {
+            view.close();
+        }
+        Ok(progress)
     }
 
     /// Must be called before other commands can change the index.
-    pub(crate) fn before_pause(&mut self) {
+    pub(crate) fn before_pause(&self, ctx: &mut Ctx<'_>) {
         if self.feed.is_none() {
-            self.search.before_pause();
+            let reads = |it: &Stage| matches!(it, Stage::Load(load) if load.reads_values());
+            (self.search.view()).pin(ctx, self.pipeline.stages.iter().any(reads));
         }
     }
 
@@ -331,6 +352,7 @@ impl Aggregation {
 
 impl Remainder for Aggregation {
     fn drain(&mut self, steps: &mut Steps) -> Progress {
+        self.search.view().close();
         for stage in &mut self.pipeline.stages {
             while stage.free() {
                 if !steps.spend(10) {

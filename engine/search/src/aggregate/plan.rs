@@ -178,7 +178,7 @@ impl<'s> Plan<'s> {
                 }
                 (KeyType::Hash, FieldKind::Numeric) => Origin::Sorted(at),
                 (KeyType::Json, _) if field.is_sortable && !field.path.contains(&b'*') => {
-                    Origin::Sorted(at)
+                    Origin::SortedOrList(at, field.path.clone())
                 }
                 _ => Origin::Path(field.path.clone()),
             },

@@ -1,6 +1,6 @@
 //! A row, and what the stages need to work on it.
 
-use crate::catalog::{Claim, Index};
+use crate::catalog::{Claim, Index, View};
 use crate::expression::{MATCHED_TERMS, Value};
 use crate::matching::Search;
 use dovetail_base::rng::Rng;
@@ -18,9 +18,6 @@ pub(super) struct Row {
     pub(super) sequence: u64,
     /// As `sequence`, until a sorting gives the row a new place. It decides which row of a group is the first.
     pub(super) position: u64,
-    /// The hash of the document's key, set when a sorting stores the row. It shows whether `doc` was given to another
-    /// key meanwhile.
-    pub(super) key_hash: Option<u64>,
     /// The value of each column. Missing values at the end may be left out.
     pub(super) values: Vec<Option<Value>>,
     /// The names and values that `LOAD *` has found.
@@ -34,7 +31,7 @@ impl Row {
     /// Makes it an empty row, but keeps its memory.
     pub(super) fn reset(&mut self, doc: DocId, sequence: u64) {
         (self.doc, self.sequence, self.position) = (doc, sequence, sequence);
-        (self.key_hash, self.computed_bytes) = (None, 0);
+        self.computed_bytes = 0;
         self.values.clear();
         self.fields.clear();
     }
@@ -112,27 +109,13 @@ fn footprint(bytes: usize) -> usize {
 
 /// What all stages may use besides the row.
 pub(super) struct Around<'a> {
+    pub(super) view: &'a View,
     pub(super) index: &'a Index,
     pub(super) keyspace: &'a Keyspace,
     pub(super) rng: &'a mut Rng,
     pub(super) costs: &'a mut Costs,
     /// The search, when it is done.
     pub(super) search: Option<&'a mut Search>,
-}
-
-impl Around<'_> {
-    /// The hash of the key of a document.
-    pub(super) fn key_hash(&self, doc: DocId) -> Option<u64> {
-        let key = self.index.document(doc)?.key;
-        Some(self.keyspace.hasher().hash_one(key))
-    }
-
-    /// Whether a document that has changed since it was found still matches the query.
-    pub(super) fn still_matches(&mut self, doc: DocId) -> bool {
-        self.costs.steps += 100;
-        let search = self.search.as_mut();
-        search.is_some_and(|search| search.still_matches(self.index, doc))
-    }
 }
 
 /// What a stage that holds rows answers when it is asked for the next one.

@@ -1,6 +1,6 @@
 //! The stages that put rows in order. They grow and shrink without a pause.
 
-use super::row::{Around, Costs, Next, Row};
+use super::row::{Costs, Next, Row};
 use dovetail_context::Outcome;
 use dovetail_seam::index::DocId;
 use std::cmp::Ordering;
@@ -64,21 +64,17 @@ impl Order {
         }
     }
 
-    /// Gives the next row. A document that has changed meanwhile is left out unless it still matches.
-    pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Next {
+    /// Gives the next row.
+    pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
         self.close_run();
         let mut run = self.runs.pop_first().unwrap_or_default().1;
         let Some((sequence, doc)) = run.pop() else {
             return Next::End;
         };
         self.keep(run);
-        row.reset(doc, around.index.sequence_of(doc));
-        row.position = sequence;
-        around.costs.steps += 8;
-        match row.sequence == sequence || around.still_matches(doc) {
-            true => Next::Row,
-            false => Next::Later,
-        }
+        row.reset(doc, sequence);
+        costs.steps += 8;
+        Next::Row
     }
 
     /// Frees a run. Returns false if there is none.
@@ -160,21 +156,20 @@ impl Sort {
         Self::new(Rc::clone(&self.keys), self.most)
     }
 
-    pub(super) fn push(&mut self, row: &mut Row, around: &mut Around<'_>) -> Outcome {
+    pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
         if self.rows.len() >= self.most {
             let is_before_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_gt();
             if self.rows.last().is_none_or(is_before_row) {
                 return Ok(());
             }
             if let Some(last) = self.rows.pop_last() {
-                around.costs.release(last.0.bytes());
+                costs.release(last.0.bytes());
             }
         }
-        row.key_hash = row.key_hash.or_else(|| around.key_hash(row.doc));
         self.rows.insert(Ranked(row.clone(), Rc::clone(&self.keys)));
         // In a large tree, most comparisons wait for memory.
-        around.costs.steps += 10 * u64::from(self.rows.len().ilog2() + 1);
-        around.costs.hold(row.bytes())
+        costs.steps += 10 * u64::from(self.rows.len().ilog2() + 1);
+        costs.hold(row.bytes())
     }
 
     pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {

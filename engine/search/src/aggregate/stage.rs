@@ -96,7 +96,7 @@ impl Stage {
             }
             Self::Limit { skip, .. } => *skip -= 1,
             Self::Order(order) => order.push(row, around.costs)?,
-            Self::Sort(sort) => sort.push(row, around)?,
+            Self::Sort(sort) => sort.push(row, around.costs)?,
             Self::Group(group) => group.push(row, around)?,
         }
         Ok(false)
@@ -105,7 +105,7 @@ impl Stage {
     /// Gives the next row that it holds.
     pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Next {
         match self {
-            Self::Order(order) => order.pop(row, around),
+            Self::Order(order) => order.pop(row, around.costs),
             Self::Sort(sort) => sort.pop(row, around.costs),
             Self::Group(group) => group.pop(row, around.costs),
             _ => Next::End,

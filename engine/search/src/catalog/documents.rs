@@ -5,7 +5,7 @@ use dovetail_base::map::hasher;
 use dovetail_indexes::Blocks;
 use dovetail_memory::{PackedTable, Shape, heap_bytes, prefetch};
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
-use std::hash::Hash;
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::num::NonZeroU64;
 
 /// The steps for freeing an entry that owns memory.
@@ -15,9 +15,6 @@ pub(super) const FREE_STEPS: u64 = 3;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Document<'d> {
     pub(crate) key: &'d [u8],
-    /// The place in the order of writes: each write gives the document a higher one. It orders results that are
-    /// otherwise equal.
-    pub(crate) sequence: u64,
     pub(crate) score: f32,
     /// See `Words::length`.
     pub(crate) length: u32,
@@ -32,6 +29,8 @@ struct Record {
     score: f32,
     length: u32,
     max_frequency: u32,
+    /// A hash of all values that the index has taken from the key.
+    checksum: u32,
     /// A hash of the texts and settings from which the words were made. `None` until the document is complete.
     fingerprint: Option<NonZeroU64>,
 }
@@ -42,6 +41,8 @@ pub(super) struct Documents {
     /// The documents in the hash slots that this node serves, and those in other slots.
     pub(super) shown: DocSet,
     pub(super) hidden: DocSet,
+    /// The old versions of documents, which only queries that began before their change may see.
+    pub(super) retired: DocSet,
     served: Served,
     pub(super) last_sequence: u64,
     pub(super) total_length: u64,
@@ -62,6 +63,7 @@ impl Documents {
         Self {
             shown: DocSet::new(),
             hidden: DocSet::new(),
+            retired: DocSet::new(),
             served,
             last_sequence: 0,
             total_length: 0,
@@ -89,7 +91,6 @@ impl Documents {
         let record = self.records.get(doc).filter(is_complete)?;
         Some(Document {
             key: &record.key,
-            sequence: self.sequence_of(doc),
             score: record.score,
             length: record.length,
             max_frequency: record.max_frequency,
@@ -110,7 +111,8 @@ impl Documents {
 
     /// Gives a key that is no document the lowest free number.
     pub(super) fn add(&mut self, key: &[u8]) -> DocId {
-        let next = DocId::try_from(self.len()).expect("memory ends before 2^32 documents");
+        let used = self.len() as u64 + self.retired.len();
+        let next = DocId::try_from(used).expect("memory ends before 2^32 documents");
         let (doc, seed) = (self.free.min().unwrap_or(next), self.seed);
         self.free.remove(doc);
         self.follow_slot(doc, key);
@@ -121,14 +123,14 @@ impl Documents {
         doc
     }
 
-    /// Hides or shows a document, by the slot of its key. Returns whether that is a change.
-    pub(super) fn follow_slot(&mut self, doc: DocId, key: &[u8]) -> bool {
+    /// Hides or shows a document, by the slot of its key.
+    pub(super) fn follow_slot(&mut self, doc: DocId, key: &[u8]) {
         let (from, to) = match self.served.hides(key) {
             true => (&mut self.shown, &mut self.hidden),
             false => (&mut self.hidden, &mut self.shown),
         };
         from.remove(doc);
-        to.insert(doc)
+        to.insert(doc);
     }
 
     /// Keeps a hash of `origin`. Returns whether it differs from the one before. Clients cannot make two hashes equal,
@@ -152,21 +154,40 @@ impl Documents {
         }
     }
 
-    /// Gives `doc` the next [`Document::sequence`].
-    pub(super) fn move_to_end(&mut self, doc: DocId) {
-        self.last_sequence += 1;
-        *self.sequences.slot(doc) = self.last_sequence;
+    /// A hasher for [`Self::place_of`].
+    pub(super) fn hasher(&self) -> impl Hasher + use<> {
+        hasher(self.seed).build_hasher()
     }
 
-    pub(super) fn remove(&mut self, doc: DocId) {
-        let Record { key, length, .. } = self.records.take(doc);
-        self.numbers.remove(hash(self.seed, &key), &key);
-        self.key_bytes -= heap_bytes(key.len());
-        self.total_length -= u64::from(length);
-        drop(self.payloads.take(doc));
-        *self.sequences.slot(doc) = 0;
+    /// The sequence of a document, and the checksum of the values that it had when it got it.
+    pub(super) fn place_of(&self, doc: DocId) -> (u64, u32) {
+        let checksum = self.records.get(doc).map_or(0, |it| it.checksum);
+        (self.sequence_of(doc), checksum)
+    }
+
+    /// Gives `doc` this sequence, or else the next one.
+    pub(super) fn set_place(&mut self, doc: DocId, sequence: Option<u64>, checksum: u32) {
+        self.last_sequence += u64::from(sequence.is_none());
+        *self.sequences.slot(doc) = sequence.unwrap_or(self.last_sequence);
+        self.records.slot(doc).checksum = checksum;
+    }
+
+    /// Takes a document away from its key. It keeps its number and its record until [`Self::free`].
+    pub(super) fn retire(&mut self, doc: DocId) {
+        let Record { key, length, .. } = self.records.slot(doc);
+        self.numbers.remove(hash(self.seed, key), key);
+        self.total_length -= u64::from(*length);
         self.shown.remove(doc);
         self.hidden.remove(doc);
+        self.retired.insert(doc);
+    }
+
+    /// Frees the number of a retired document.
+    pub(super) fn free(&mut self, doc: DocId) {
+        self.key_bytes -= heap_bytes(self.records.take(doc).key.len());
+        drop(self.payloads.take(doc));
+        *self.sequences.slot(doc) = 0;
+        self.retired.remove(doc);
         self.free.insert(doc);
     }
 

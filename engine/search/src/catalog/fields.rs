@@ -42,6 +42,8 @@ pub(super) struct FieldState {
     pub(super) member: Option<Box<dyn FieldIndex>>,
     /// With INDEXMISSING, the documents that lack the field.
     pub(super) missing: DocSet,
+    /// With SORTABLE, the documents that have a list, of which only the first value is kept for sorting.
+    pub(super) lists: DocSet,
     pub(super) failures: Failures,
     /// Each document's first number, with its bits inverted. So the default 0 reads as NaN, which means that there is
     /// no number.
@@ -78,6 +80,10 @@ impl FieldState {
     ) -> Result<(), String> {
         let values = &buffers.values;
         if field.is_sortable {
+            match values.is_list {
+                true => self.lists.insert(doc),
+                false => self.lists.remove(doc),
+            };
             let first = values.strings().next();
             let sorted = first.map(|it| match field.is_unnormalized {
                 true => Cow::Borrowed(it),
@@ -138,6 +144,7 @@ impl FieldState {
             member.remove(doc);
         }
         self.missing.remove(doc);
+        self.lists.remove(doc);
         self.numbers.take(doc);
         self.set_string(doc, None);
     }

@@ -4,20 +4,22 @@ use super::DB;
 use super::documents::{Document, Documents};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::slots::Served;
-use super::source::{Source, number_at, text_at};
+use super::source::{Source, Values, number_at, text_at};
 use super::texts::Texts;
+use super::versions::Pins;
 use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
 use dovetail_base::Micros;
 use dovetail_context::CmdError;
 use dovetail_context::cold::with_value;
+use dovetail_dataset::keyspace::cold::Tier;
 use dovetail_dataset::keyspace::{Entry, Keyspace};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::rc::{Rc, Weak};
+use std::hash::{Hash, Hasher};
 
 /// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
 const BUCKET_STEPS: u64 = 30;
@@ -44,6 +46,8 @@ pub(crate) struct Index {
     schema: Schema,
     /// How often the schema has changed.
     revision: u64,
+    /// The last sequence that was given before the schema changed.
+    revised_at: u64,
     documents: Documents,
     text: Box<dyn FieldIndex>,
     fields: Vec<FieldState>,
@@ -52,7 +56,7 @@ pub(crate) struct Index {
     was_scanned: bool,
     /// The keys whose cold values could not be read. They may be documents.
     unread: BTreeSet<Vec<u8>>,
-    watchers: Vec<Weak<RefCell<DocSet>>>,
+    pub(super) pins: Pins,
     failures: Failures,
     uses: u64,
     /// A bit for each dialect that a query has used.
@@ -93,6 +97,16 @@ impl Index {
         &self.documents.hidden
     }
 
+    /// The old versions of documents. The indexes of fields have them for the queries that began before their change.
+    pub(super) const fn retired(&self) -> &DocSet {
+        &self.documents.retired
+    }
+
+    /// All documents that the indexes of fields have.
+    pub(super) fn stored_docs(&self) -> DocSet {
+        self.all_docs() | self.hidden() | self.retired()
+    }
+
     /// The number of documents that the counts of words refer to: also the hidden ones.
     pub(crate) const fn counted_docs(&self) -> u64 {
         self.documents.len() as u64
@@ -118,15 +132,9 @@ impl Index {
         self.documents.total_length as f64 / self.documents.len().max(1) as f64
     }
 
-    /// `None` if it is gone or hidden.
+    /// `None` if no document has this number.
     pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
-        (self.documents.get(doc)).filter(|_| !self.hidden().contains(doc))
-    }
-
-    /// The key of a document, unless that key has expired. This does not count as an access.
-    pub(crate) fn entry_of<'k>(&self, keyspace: &'k Keyspace, doc: DocId) -> Option<Entry<'k>> {
-        let key = keyspace.key(self.document(doc)?.key);
-        keyspace.peek_db(DB).peek(&key)
+        self.documents.get(doc)
     }
 
     /// Loads the documents, and perhaps their words, into the processor's cache. The loads overlap.
@@ -137,7 +145,8 @@ impl Index {
         }
     }
 
-    /// [`Document::sequence`], but faster.
+    /// The place in the order of writes: a write that changes an indexed value gives the document a higher one. It
+    /// orders results that are otherwise equal.
     #[inline]
     pub(crate) fn sequence_of(&self, doc: DocId) -> u64 {
         self.documents.sequence_of(doc)
@@ -160,12 +169,9 @@ impl Index {
         state.number(doc).map(Value::Number).or_else(string)
     }
 
-    /// A set that gets each document that is added, updated or removed, as long as the caller keeps it.
-    pub(crate) fn watch_changes(&mut self) -> Rc<RefCell<DocSet>> {
-        let changed = Rc::default();
-        self.watchers.retain(|it| it.strong_count() > 0);
-        self.watchers.push(Rc::downgrade(&changed));
-        changed
+    /// Whether [`Self::sort_value`] is only the first item of a list.
+    pub(crate) fn has_list(&self, field: usize, doc: DocId) -> bool {
+        self.fields[field].lists.contains(doc)
     }
 
     /// Notes that a query has this dialect, from 1 to 4.
@@ -220,12 +226,13 @@ impl Index {
             fields: states.map(FieldState::new).collect(),
             schema,
             revision: 0,
+            revised_at: 0,
             documents: Documents::new(members.seed, served),
             text: members.open_text(),
             scan: None,
             was_scanned: false,
             unread: BTreeSet::new(),
-            watchers: Vec::new(),
+            pins: Pins::default(),
             failures: Failures::default(),
             uses: 0,
             dialects: Cell::new(0),
@@ -243,6 +250,7 @@ impl Index {
         (self.fields).extend(added.map(|it| FieldState::new(members.open(it))));
         self.schema = schema;
         self.revision += 1;
+        self.revised_at = self.documents.last_sequence;
     }
 
     /// Lets the idle time of a temporary index begin anew.
@@ -255,7 +263,8 @@ impl Index {
         self.schema.temporary_ms.map_or(Micros::NEVER, after)
     }
 
-    pub(super) const fn mark_dropped(&mut self) {
+    pub(super) fn mark_dropped(&mut self) {
+        self.pins.close();
         self.is_dropped = true;
     }
 
@@ -272,12 +281,11 @@ impl Index {
         }
     }
 
-    /// Hides or shows the document of `key`, if it has one. For searches and cursors that is like a write.
+    /// Hides or shows the document of `key`, if it has one.
     pub(super) fn follow_slot_of(&mut self, key: &[u8]) {
         let doc = self.schema.covers(key).then(|| self.doc_of(key)).flatten();
-        if let Some(doc) = doc.filter(|&doc| self.documents.follow_slot(doc, key)) {
-            self.documents.move_to_end(doc);
-            self.tell_watchers(doc);
+        if let Some(doc) = doc {
+            self.documents.follow_slot(doc, key);
         }
     }
 
@@ -298,6 +306,10 @@ impl Index {
         buffers: &mut Buffers,
         keeps_order: bool,
     ) -> Result<bool, CmdError> {
+        if let Some(entry) = entry {
+            // A scan can retire a document whose key has not changed.
+            self.keep_old_key(entry, keyspace.tier().map(|it| &**it));
+        }
         let key_type = self.schema.key_type;
         let put = |entry: Entry<'_>| {
             let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
@@ -315,10 +327,7 @@ impl Index {
         if !matches!(outcome, Ok(true))
             && let Some(doc) = self.documents.doc_of(key)
         {
-            self.tell_watchers(doc);
-            self.text.remove(doc);
-            self.fields.iter_mut().for_each(|state| state.remove(doc));
-            self.documents.remove(doc);
+            self.retire(doc);
         }
         outcome
     }
@@ -349,12 +358,17 @@ impl Index {
         buffers: &mut Buffers,
         keeps_order: bool,
     ) -> bool {
-        let known = self.documents.doc_of(key);
+        let mut known = self.documents.doc_of(key);
+        let place = known.map(|doc| self.documents.place_of(doc));
+        if let Some(doc) = known.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
+            self.retire(doc);
+        }
         let doc = known.unwrap_or_else(|| self.documents.add(key));
-        self.tell_watchers(doc);
+        let mut checksum = self.documents.hasher();
         buffers.texts.clear();
-        for (field, state) in self.schema.fields.iter().zip(&mut self.fields) {
+        for (at, (field, state)) in self.schema.fields.iter().zip(&mut self.fields).enumerate() {
             let read = source.read(field, &mut buffers.values);
+            hash_field(at, &read, &buffers.values, &mut checksum);
             if field.indexes_missing {
                 match read {
                     Ok(false) => state.missing.insert(doc),
@@ -379,9 +393,10 @@ impl Index {
         let score = score.unwrap_or(schema.score) as f32;
         let payload = text_at(source, schema.payload_field.as_deref());
         self.documents.describe(doc, score, payload.as_deref());
-        if known.is_none() || !keeps_order {
-            self.documents.move_to_end(doc);
-        }
+        let checksum = self.finish_checksum(source, checksum);
+        // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
+        let place = place.filter(|place| keeps_order || place.1 == checksum);
+        (self.documents).set_place(doc, place.map(|place| place.0), checksum);
         true
     }
 
@@ -401,11 +416,6 @@ impl Index {
             replace(self.text.as_mut(), doc, &words.values().collect::<Vec<_>>());
             (self.documents).set_counts(doc, words.length(), words.max_frequency());
         }
-    }
-
-    fn tell_watchers(&mut self, doc: DocId) {
-        let tell = |changed: Rc<RefCell<DocSet>>| changed.borrow_mut().insert(doc);
-        self.watchers.retain(|it| it.upgrade().map(tell).is_some());
     }
 
     /// Starts to take all keys again. The documents stay in the meantime.
@@ -500,6 +510,8 @@ impl Index {
     /// skipped scan, a FILTER or a failure can explain a gap.
     pub(super) fn check(&self, keyspace: &Keyspace) {
         self.members().for_each(FieldIndex::check);
+        let is_freed = self.retired().is_empty() || !self.pins.is_empty();
+        assert!(is_freed, "an old version outlasts all queries");
         let is_complete = self.was_scanned
             && self.scan.is_none()
             && self.schema.filter.is_none()
@@ -528,6 +540,96 @@ impl Index {
         let listed = self.all_docs().len() + self.hidden().len();
         assert_eq!(documents, listed, "each document is a key");
         assert_eq!(length, self.documents.total_length, "the sum of lengths");
+    }
+}
+
+/// How the index keeps old versions of documents; see [`super::versions`].
+impl Index {
+    /// About how much memory it has for one document.
+    pub(super) fn document_bytes(&self) -> usize {
+        let members: u64 = self.members().map(|it| it.sizes().bytes).sum();
+        let tables: usize = self.table_bytes().iter().sum();
+        let bytes = usize::try_from(members).unwrap_or(0) + tables;
+        // The tables of a small index are mostly empty.
+        bytes / self.documents.len().max(1024)
+    }
+
+    /// Keeps `entry` as it is for the queries that need its document.
+    pub(super) fn keep_old_key(&self, entry: Entry<'_>, tier: Option<&Tier>) {
+        if !self.pins.is_empty()
+            && !self.is_dropped
+            && let Some(doc) = self.doc_of(entry.key())
+        {
+            self.pins.keep(doc, entry, tier);
+        }
+    }
+
+    /// Whether a query needs `doc` as it is, and indexing `source` could change it.
+    fn disturbs_query(&self, doc: DocId, source: &Source<'_>, buffers: &mut Buffers) -> bool {
+        if !self.pins.need(doc) {
+            return false;
+        }
+        let mut hasher = self.documents.hasher();
+        for (at, field) in self.schema.fields.iter().enumerate() {
+            let read = source.read(field, &mut buffers.values);
+            hash_field(at, &read, &buffers.values, &mut hasher);
+        }
+        let (sequence, checksum) = self.documents.place_of(doc);
+        sequence <= self.revised_at || checksum != self.finish_checksum(source, hasher)
+    }
+
+    /// Completes the checksum of a document, whose fields `hasher` has got.
+    #[expect(clippy::cast_possible_truncation, reason = "a checksum has 32 bits")]
+    fn finish_checksum(&self, source: &Source<'_>, mut hasher: impl Hasher) -> u32 {
+        let schema = &self.schema;
+        let score = (schema.score_field.as_deref()).and_then(|path| number_at(source, path));
+        score.map(f64::to_bits).hash(&mut hasher);
+        for path in [&schema.payload_field, &schema.language_field] {
+            text_at(source, path.as_deref()).hash(&mut hasher);
+        }
+        hasher.finish() as u32
+    }
+
+    /// Takes a document away from its key, and frees it unless a query needs it.
+    fn retire(&mut self, doc: DocId) {
+        self.documents.retire(doc);
+        self.free_unless_needed(doc);
+        if !self.pins.is_empty() {
+            // Writes free more than they leave, so the work in the background cannot fall behind them.
+            let _progress = self.free_old(&mut Steps(2 * DOCUMENT_STEPS));
+        }
+    }
+
+    fn free_unless_needed(&mut self, doc: DocId) {
+        if !self.is_dropped && self.retired().contains(doc) && !self.pins.need(doc) {
+            self.text.remove(doc);
+            self.fields.iter_mut().for_each(|state| state.remove(doc));
+            self.documents.free(doc);
+        }
+    }
+
+    /// Frees the old versions that no query needs any more.
+    pub(super) fn free_old(&mut self, steps: &mut Steps) -> Progress {
+        while let Some(doc) = self.pins.free_one() {
+            self.free_unless_needed(doc);
+            if !steps.spend(DOCUMENT_STEPS) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+}
+
+/// Adds what was `read` from the field at `position` to the checksum of a document. An absent field adds nothing, so
+/// the checksum stays when FT.ALTER adds a field that the document lacks.
+fn hash_field(
+    position: usize,
+    read: &Result<bool, String>,
+    values: &Values,
+    hasher: &mut impl Hasher,
+) {
+    if *read != Ok(false) {
+        (position, read.is_ok(), values).hash(hasher);
     }
 }
 

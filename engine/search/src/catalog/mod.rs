@@ -8,8 +8,10 @@
 //! | `documents` | the numbers of the documents, and what is known of each |
 //! | `texts` | the texts of one document, on their way into words |
 //! | `fields` | what an index keeps of one field |
-//! | `index` | one index: how it takes a key, and scans the database |
 //! | `claims` | the memory of the rows of queries |
+//! | `versions` | the old versions of documents that paused queries need |
+//! | `index` | one index: how it takes a key, and scans the database |
+//! | `view` | an index and its keys as they were when a query began |
 //! | `cursors` | aggregations that wait for their next read |
 //! | `copies` | in a cluster: definitions that are copied between shards |
 //! | `saved` | the blocks in snapshots, and the commands for a rewritten log |
@@ -27,6 +29,8 @@ mod source;
 #[cfg(test)]
 mod tests;
 mod texts;
+mod versions;
+mod view;
 
 pub(crate) use claims::Claim;
 pub(crate) use copies::{Definition, Handover};
@@ -34,7 +38,8 @@ pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
 pub(crate) use documents::Document;
 pub(crate) use fields::Failures;
 pub(crate) use index::Index;
-pub(crate) use source::{KEY_STEPS, Source, load_steps};
+pub(crate) use source::{KEY_STEPS, Source};
+pub(crate) use view::{Counter, DENSE, LOOKUP, View};
 
 use crate::schema::{Members, Schema};
 use copies::Copies;
@@ -51,6 +56,7 @@ use slots::Slots;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
+use view::Pinned;
 
 /// The database whose keys are documents.
 const DB: DbIndex = DbIndex(0);
@@ -76,7 +82,10 @@ pub(crate) struct Catalog {
     pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) members: Members,
     pub(crate) room: Room,
+    /// The steps of a query in one turn, if not the usual ones.
+    pub(crate) slice: Option<Steps>,
     slots: Slots,
+    pinned: Pinned,
     indexes: BTreeMap<Vec<u8>, SharedIndex>,
     /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
     busy: VecDeque<SharedIndex>,
@@ -210,7 +219,11 @@ impl Catalog {
         if spared == 0 && index.scanned().is_none() {
             return Progress::Done;
         }
-        delete_documents(ctx, &index, spared, |ctx, words| ctx.propagate_as(words));
+        // The views of queries look at the index when a key is deleted.
+        drop(index);
+        delete_documents(ctx, &shared.borrow(), spared, |ctx, words| {
+            ctx.propagate_as(words)
+        });
         Progress::More
     }
 
@@ -337,6 +350,9 @@ impl ModuleState for Catalog {
     }
 
     fn due(&self) -> Micros {
+        if self.pinned.has_garbage() {
+            return Micros(0);
+        }
         let timers = self.next_expiry.min(self.cursors.due());
         match self.busy.is_empty() {
             true => timers,
@@ -346,6 +362,9 @@ impl ModuleState for Catalog {
 
     fn work(&mut self, ctx: &mut Ctx<'_>) {
         let now = ctx.now.monotonic;
+        if self.pinned.has_garbage() {
+            self.pinned.free_some(ctx.keyspace, STEP);
+        }
         if self.cursors.due() <= now {
             self.cursors.expire(now);
         }

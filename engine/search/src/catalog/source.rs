@@ -11,6 +11,7 @@ use dovetail_json::path::PathBudget;
 use dovetail_json::path::{Node as _, Number, View};
 use dovetail_json::{ValueRef, document_of, print};
 use dovetail_seam::index::VectorSettings;
+use std::hash::{Hash, Hasher};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -32,6 +33,8 @@ pub(crate) enum Source<'e> {
 #[derive(Debug, Default)]
 pub(super) struct Values {
     pub(super) numbers: Vec<f64>,
+    /// Whether a JSONPath has given an array or several matches.
+    pub(super) is_list: bool,
     bytes: Vec<u8>,
     /// Where each string ends in `bytes`.
     ends: Vec<usize>,
@@ -39,6 +42,7 @@ pub(super) struct Values {
 
 impl Values {
     pub(super) fn clear(&mut self) {
+        self.is_list = false;
         self.numbers.clear();
         self.numbers.shrink_to(KEPT_CAPACITY);
         self.bytes.clear();
@@ -72,6 +76,7 @@ impl Values {
             | (View::Array, FieldKind::Vector(..)) => return self.add_element(node, kind),
             (View::Array, FieldKind::Shape { .. }) => "Array type cannot represent GEOMETRY field",
             (View::Array, _) => {
+                self.is_list = true;
                 return (node.children()).try_for_each(|(_, child)| self.add_element(child, kind));
             }
             (View::Bool(_), _) => "Boolean type can be represent only TAG field",
@@ -118,6 +123,14 @@ impl Values {
             true => Ok(()),
             false => Err(format!("Invalid vector element at index {count}")),
         }
+    }
+}
+
+impl Hash for Values {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.is_list.hash(state);
+        self.numbers.iter().for_each(|it| it.to_bits().hash(state));
+        self.strings().for_each(|it| it.hash(state));
     }
 }
 
@@ -175,16 +188,19 @@ impl<'e> Source<'e> {
             Self::Json(root) => match select(root, &field.path)?.as_slice() {
                 [] => Ok(false),
                 [single] => values.add_match(*single, &field.kind).map(|()| true),
-                several => (several.iter())
-                    .try_for_each(|node| values.add_element(*node, &field.kind))
-                    .map(|()| true),
+                several => {
+                    values.is_list = true;
+                    (several.iter())
+                        .try_for_each(|node| values.add_element(*node, &field.kind))
+                        .map(|()| true)
+                }
             },
         }
     }
 }
 
 /// The steps for finding the key `entry` and reading its value, which may be on disk.
-pub(crate) fn load_steps(entry: Entry<'_>) -> u64 {
+pub(super) fn load_steps(entry: Entry<'_>) -> u64 {
     if entry.is_cold() { 10_000 } else { KEY_STEPS }
 }
 

@@ -205,7 +205,6 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
     (0..KEYS).for_each(|n| server.write(&format!("k{n}"), Some(n)));
     server.say("FT.CREATE i PREFIX 1 k SCHEMA n NUMERIC n AS tag TAG SORTABLE n AS text TEXT");
     let index = server.catalog.resolve(b"i").unwrap();
-    let changed = index.borrow_mut().watch_changes();
     for n in 0..KEYS / 8 {
         assert!(index.borrow().scanned().is_some());
         server.catalog.step(&server.keyspace);
@@ -216,7 +215,6 @@ fn a_scan_in_steps_misses_no_write_and_a_dropped_index_is_freed_in_steps() {
     server.settle();
     index.borrow().check(&server.keyspace);
     assert_eq!(index.borrow().all_docs().len(), KEYS as u64);
-    assert!(changed.borrow().is_superset(index.borrow().all_docs()));
     let doc = index.borrow().doc_of(b"k4000").unwrap();
     assert_eq!(index.borrow().sort_number(0, doc), Some(4000.0));
 

@@ -118,7 +118,9 @@ impl Running {
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
         let mut steps = turns::steps(ctx);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
-        self.aggregation.before_pause();
+        if progress == Progress::More {
+            self.aggregation.before_pause(ctx);
+        }
         Ok(progress)
     }
 

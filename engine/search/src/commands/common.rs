@@ -5,7 +5,6 @@ use crate::schema::Schema;
 use dovetail_base::DbIndex;
 use dovetail_context::module::{state, state_changed};
 use dovetail_context::{CmdError, Ctx, Outcome};
-use dovetail_seam::index::{Condition, DocSet, FieldIndex, Steps};
 
 /// The version of Redis that made search a part of the server.
 pub(super) const SINCE: &str = "8.0.0";
@@ -50,13 +49,6 @@ pub(super) fn no_such_index(name: &[u8]) -> CmdError {
 pub(super) const UNKNOWN_INDEX: CmdError = CmdError::fixed("Unknown index name");
 /// The same error as FT.SPELLCHECK and FT.TAGVALS spell it.
 pub(super) const UNKNOWN_INDEX_CAPITAL: CmdError = CmdError::fixed("Unknown Index name");
-
-/// The documents that have exactly this word or tag.
-pub(super) fn documents_with(words: &dyn FieldIndex, word: &[u8]) -> DocSet {
-    let (word, mut found) = (Condition::Word(word.to_vec()), DocSet::new());
-    let _done = words.find(&word, &mut None, &mut { Steps::ALL }, &mut found);
-    found
-}
 
 /// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. The catalog
 /// and its indexes must not be borrowed.

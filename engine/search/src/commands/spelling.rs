@@ -5,7 +5,7 @@ use super::cluster::{self, Answers, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
 use super::turns::{self, Kept, Turn, pause, resumed};
 use crate::arguments::whole_number;
-use crate::catalog::{Catalog, Index, SharedIndex};
+use crate::catalog::{Catalog, Counter, Index, View};
 use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
@@ -13,9 +13,7 @@ use dovetail_context::rows::GROW;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
 use dovetail_resp::{Args, Reply, Value};
-use dovetail_seam::index::{
-    Condition, FieldIndex, Pattern, Progress, Resume, Steps, TextFields, Word,
-};
+use dovetail_seam::index::{FieldIndex, Pattern, Progress, Resume, Steps, TextFields, Word};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
@@ -185,11 +183,16 @@ impl Check {
     }
 
     /// Looks for similar words in the index.
-    fn advance(&mut self, index: &Index, distance: u8, mut steps: Steps) -> Progress {
+    fn advance(
+        &mut self,
+        (index, counter): (&Index, &Counter<'_>),
+        distance: u8,
+        mut steps: Steps,
+    ) -> Progress {
         while let Some(unknown) = self.words.get_mut(self.done) {
             let (text, pattern) = (index.text(), Pattern::Fuzzy(unknown.word.clone(), distance));
             let progress = text.words(&pattern, &mut self.from, &mut steps, &mut |found| {
-                if let count @ 1.. = count_documents(text, found, unknown.fields) {
+                if let count @ 1.. = count_documents(counter, text, found, unknown.fields) {
                     unknown.similar.insert(found.text.to_vec(), count);
                 }
                 ControlFlow::Continue(())
@@ -320,13 +323,18 @@ fn elements(value: &Value) -> Option<&[Value]> {
 }
 
 /// The number of documents that have `word` in one of `fields`; 0 for a stem.
-fn count_documents(text: &dyn FieldIndex, word: Word<'_>, fields: TextFields) -> u64 {
+fn count_documents(
+    counter: &Counter<'_>,
+    text: &dyn FieldIndex,
+    word: Word<'_>,
+    fields: TextFields,
+) -> u64 {
     if !is_plain_word(word.text) {
         return 0;
     } else if fields == TextFields::MAX {
-        return word.documents;
+        return counter.count(text, word, &mut 0);
     }
-    let all = common::documents_with(text, word.text).into_iter();
+    let all = counter.documents_with(text, word.text).into_iter();
     let occurrences = all.filter_map(|doc| text.occurrences(doc, word.id, None));
     occurrences.filter(|it| it.fields & fields != 0).count() as u64
 }
@@ -334,7 +342,7 @@ fn count_documents(text: &dyn FieldIndex, word: Word<'_>, fields: TextFields) ->
 /// Parses the query, and finds its words that are neither in the index nor excluded.
 fn begin(
     catalog: &Catalog,
-    index: &Index,
+    (index, counter): (&Index, &Counter<'_>),
     query: &[u8],
     options: &Options<'_>,
     default_dialect: u8,
@@ -349,7 +357,10 @@ fn begin(
         fields: TextFields::MAX,
         proximity: Proximity::default(),
     };
-    let mut check = Check::default();
+    let mut check = Check {
+        total: index.counted_docs(),
+        ..Check::default()
+    };
     let mut existing = |names: &[&[u8]]| {
         let found = names.iter().filter_map(|&name| {
             let found = catalog.dictionaries.get(name);
@@ -361,7 +372,7 @@ fn begin(
     let (included, excluded) = (existing(&options.included), existing(&options.excluded));
     check.add(&query::parse(query, &reading)?.root, &|word| {
         let mut excluded = excluded.iter().copied().flatten();
-        index.text().estimate(&Condition::Word(word.to_vec())) > 0
+        !counter.documents_with(index.text(), word).is_empty()
             || excluded.any(|it| *lower(it) == *word)
     });
     for Unknown { word, similar, .. } in &mut check.words {
@@ -399,18 +410,33 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     let mut earlier = if has_begun(kept) { kept.take() } else { None };
     await_index(ctx, args.get(1), kept, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
-    let (index, options) = (shared.borrow(), Options::read(args)?);
-    let mut check = match resumed::<(SharedIndex, Check)>(&mut earlier) {
-        Some((earlier, check)) if Rc::ptr_eq(&earlier, &shared) => check,
-        _ => {
+    let options = Options::read(args)?;
+    let earlier =
+        resumed::<(View, Check)>(&mut earlier).filter(|it| Rc::ptr_eq(&it.0.index, &shared));
+    let (view, check) = earlier.unzip();
+    let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
+    view.check()?;
+    let index = shared.borrow();
+    let counter = view.counter(&index);
+    let mut check = match check {
+        Some(check) => check,
+        None => {
             let state = module::state::<Catalog>(ctx);
             let dialect = default_dialect(&ctx.config.search);
-            begin(&state.borrow(), &index, args.get(2), &options, dialect)?
+            begin(
+                &state.borrow(),
+                (&index, &counter),
+                args.get(2),
+                &options,
+                dialect,
+            )?
         }
     };
-    if check.advance(&index, options.distance, turns::steps(ctx)) == Progress::More {
-        return pause(kept, (Rc::clone(&shared), check));
+    if check.advance((&index, &counter), options.distance, turns::steps(ctx)) == Progress::Done {
+        return Ok(check);
     }
-    check.total = index.counted_docs();
-    Ok(check)
+    drop(counter);
+    drop(index);
+    view.pin(ctx, false);
+    pause(kept, (view, check))
 }

@@ -4,17 +4,17 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
 use super::turns::{self, Kept, Turn, pause, resumed};
-use crate::catalog::SharedIndex;
+use crate::catalog::View;
 use crate::matching::Rows;
 use crate::schema::FieldKind;
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Protocol, Reply};
-use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, Word};
+use dovetail_seam::index::{Pattern, Progress, Resume, Steps};
 use std::ops::ControlFlow;
 
 /// A walk over the tags of a field.
 struct Walk {
-    index: SharedIndex,
+    view: View,
     field: usize,
     from: Resume,
     /// The tags so far, as the reply will have them.
@@ -30,7 +30,7 @@ impl Walk {
             None => return Err(CmdError::fixed("No such field")),
         };
         Ok(Self {
-            index,
+            view: View::of(index),
             field,
             from: None,
             written: Rows::new(&ctx.reply),
@@ -38,28 +38,25 @@ impl Walk {
     }
 
     fn collect_some(&mut self, mut steps: Steps) -> Result<Progress, CmdError> {
-        let index = self.index.borrow();
+        let index = self.view.index.borrow();
         if index.is_dropped() {
             return Err(NO_INDEX);
         }
+        self.view.check()?;
         let Some(tags) = index.field_index(self.field) else {
             return Ok(Progress::Done);
         };
         let (buf, protocol) = (&mut self.written.buf, Protocol::Resp2);
         let (mut reply, all) = (Reply { buf, protocol }, Pattern::Prefix(Vec::new()));
+        let shown = self.view.counter_of_shown(&index);
         Ok(tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
-            if is_shown(tag, tags, index.hidden()) {
+            if shown.has(tags, tag, &mut 0) {
                 reply.bulk(tag.text);
                 self.written.len += 1;
             }
             ControlFlow::Continue(())
         }))
     }
-}
-
-/// Whether a document that is not `hidden` has the tag.
-fn is_shown(tag: Word<'_>, tags: &dyn FieldIndex, hidden: &DocSet) -> bool {
-    tag.documents > hidden.len() || !common::documents_with(tags, tag.text).is_subset(hidden)
 }
 
 /// FT.TAGVALS.
@@ -75,6 +72,7 @@ pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn 
     await_index(ctx, args.get(1), kept, |_| None)?;
     let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
     if walk.collect_some(turns::steps(ctx))? == Progress::More {
+        walk.view.pin(ctx, false);
         return pause(kept, walk);
     }
     ctx.reply.set(walk.written.len);

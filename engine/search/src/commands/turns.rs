@@ -1,5 +1,6 @@
 //! How a request spreads its work over several turns of the event loop.
 
+use crate::catalog::Catalog;
 use crate::matching::SLICE;
 use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::Args;
@@ -68,7 +69,10 @@ pub(super) fn resumed<T: Any>(kept: &mut Kept) -> Option<T> {
 /// The steps of this turn. A request that cannot be suspended, as in a script, has no limit.
 pub(super) fn steps(ctx: &mut Ctx<'_>) -> Steps {
     match module::may_suspend(ctx) {
-        true => SLICE,
+        true => module::state::<Catalog>(ctx)
+            .borrow()
+            .slice
+            .unwrap_or(SLICE),
         false => Steps::ALL,
     }
 }

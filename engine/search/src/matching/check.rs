@@ -1,14 +1,14 @@
 //! Checks whether one document matches a plan, and computes its score on the way.
 
 use super::nearness;
-use super::plan::{Intersection, Kind, LOOKUP, Part, Precision, Term, Union, words_of};
+use super::plan::{Intersection, Kind, Part, Precision, Term, Union, words_of};
 use super::scores::Scoring;
-use crate::catalog::Index;
+use crate::catalog::{Index, LOOKUP};
 use dovetail_config::Scorer;
-use dovetail_seam::index::{Condition, DocId, Occurrences, Pattern, Steps};
+use dovetail_seam::index::{Condition, DocId, Occurrences};
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 
 /// The most positions that the check of one document reads. A query can repeat a word that the document repeats.
 const POSITIONS_MAX: usize = 1 << 22;
@@ -44,9 +44,6 @@ pub(super) struct Check<'c> {
     pub(super) scoring: &'c Scoring,
     pub(super) places: &'c mut Places,
     pub(super) doc: DocId,
-    /// Whether the document may have changed since the patterns were expanded. If so, each word's id must be looked up
-    /// again.
-    pub(super) is_changed: bool,
     /// See [`Scoring::damping`].
     pub(super) damping: f64,
     /// The slop of the group that was checked last, which in the end is the outermost one.
@@ -60,8 +57,8 @@ pub(super) struct Check<'c> {
 impl Check<'_> {
     /// The score of the document in `part`, or `None` if it does not match.
     ///
-    /// `is_candidate` says that the part has found the document, and that it has not changed since. The candidates of a
-    /// part must be checked in the order of their numbers.
+    /// `is_candidate` says that the part has found the document. The candidates of a part
+    /// must be checked in the order of their numbers.
     #[inline]
     pub(super) fn part(
         &mut self,
@@ -138,20 +135,11 @@ impl Check<'_> {
         needs_positions: bool,
     ) -> Option<Occurrences> {
         let words = words_of(self.index, term.field).filter(|_| !self.places.is_exhausted)?;
-        let mut id = Some(term.id);
-        if self.is_changed {
-            (id, self.steps) = (None, self.steps + 5 * LOOKUP);
-            let (pattern, mut steps) = (Pattern::Exact(term.text.clone()), Steps::ALL);
-            let _done = words.words(&pattern, &mut None, &mut steps, &mut |word| {
-                id = Some(word.id);
-                ControlFlow::Break(())
-            });
-        }
         self.steps += LOOKUP;
         let wants_positions = needs_positions && term.field.is_none();
         let before = self.places.positions.len();
         let positions = wants_positions.then_some(&mut self.places.positions);
-        let found = words.occurrences(self.doc, id?, positions);
+        let found = words.occurrences(self.doc, term.id, positions);
         self.positions_read += self.places.positions.len() - before;
         self.places.is_exhausted = self.positions_read > POSITIONS_MAX;
         found

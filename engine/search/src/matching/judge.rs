@@ -4,37 +4,25 @@ use super::check::{Check, Needs, Places};
 use super::plan::{Part, comparison};
 use super::scores::Scoring;
 use crate::catalog::Index;
-use crate::query::{Knn, Query, Test};
-use dovetail_seam::index::{Condition, DocId};
-use std::collections::BTreeSet;
-
-/// How much a plan knows about a document.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Known {
-    /// The document is the plan's next candidate, and has not changed since the plan found it.
-    Candidate,
-    /// The document has not changed since the patterns were expanded, so the plan's ids of words are valid for it.
-    Words,
-    Nothing,
-}
+use crate::query::{Query, Test};
+use dovetail_seam::index::{Condition, DocId, DocSet};
 
 pub(super) struct Judge {
     pub(super) scoring: Scoring,
     pub(super) needs_scores: bool,
-    /// INKEYS.
-    pub(super) keys: Option<BTreeSet<Vec<u8>>>,
+    /// The documents of INKEYS.
+    pub(super) keys: Option<DocSet>,
     pub(super) places: Places,
 }
 
 impl Judge {
     /// Begins the check of a document.
-    pub(super) fn check<'c>(&'c mut self, index: &'c Index, doc: DocId, known: Known) -> Check<'c> {
+    pub(super) fn check<'c>(&'c mut self, index: &'c Index, doc: DocId) -> Check<'c> {
         Check {
             index,
             scoring: &self.scoring,
             places: &mut self.places,
             doc,
-            is_changed: known == Known::Nothing,
             damping: 1.0,
             slop: 1,
             steps: 1,
@@ -42,28 +30,20 @@ impl Judge {
         }
     }
 
-    /// The score of a document if it matches `plan`, and the steps that this has cost.
+    /// The score of a document if it matches `plan`, and the steps that this has cost. See [`Check::part`] for
+    /// `is_candidate`.
     #[inline]
     pub(super) fn judge(
         &mut self,
         index: &Index,
         plan: &mut Part,
         doc: DocId,
-        known: Known,
+        is_candidate: bool,
         is_scored: bool,
     ) -> (Option<f64>, u64) {
-        let is_candidate = known == Known::Candidate;
-        let mut document = None;
-        if is_scored || !is_candidate {
-            let keys = self.keys.as_ref().filter(|_| !is_candidate);
-            document = index.document(doc);
-            document = document.filter(|it| keys.is_none_or(|keys| keys.contains(it.key)));
-            if document.is_none() {
-                return (None, 1);
-            }
-        }
-        let mut check = self.check(index, doc, known);
-        let Some(document) = document.filter(|_| is_scored) else {
+        let document = is_scored.then(|| index.document(doc)).flatten();
+        let mut check = self.check(index, doc);
+        let Some(document) = document else {
             let matches = check.part(plan, is_candidate, Needs::default());
             return (matches.map(|_| 0.0), check.steps);
         };
@@ -116,9 +96,4 @@ impl Distances {
         }
         steps
     }
-}
-
-/// The distance of a document from the vector of KNN.
-pub(super) fn distance(index: &Index, knn: &Knn, doc: DocId) -> Option<f64> {
-    index.field_index(knn.field)?.distance(doc, &knn.vector)
 }

@@ -12,7 +12,7 @@
 //! | `check` | checks and scores one document |
 //! | `judge` | adds `INKEYS`, the document's own score, and distances to the check |
 //! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
-//! | `search` | runs the stages, and deals with documents that change in a pause |
+//! | `search` | runs the stages |
 //! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
 //! | `results` | the form of their replies |
 

@@ -1,7 +1,7 @@
 //! Expands the patterns of a query into words, and makes a tree of parts that know their costs.
 
 use super::scores::Scoring;
-use crate::catalog::Index;
+use crate::catalog::{Counter, DENSE, Index, LOOKUP};
 use crate::query::{Node, Proximity, Test};
 use crate::schema::{FieldKind, Schema};
 use crate::text::is_plain_word;
@@ -14,10 +14,6 @@ use std::ops::ControlFlow;
 
 /// The most words and tags into which a query is expanded.
 const WORDS_MAX: usize = 100_000;
-/// The steps for looking a word up in a document, which is seldom in the processor's cache.
-pub(super) const LOOKUP: u64 = 12;
-/// About how many documents of a set are copied or combined in one step.
-const DENSE: u64 = 16;
 
 /// The documents of a set that are still to come, in the order of their numbers.
 pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
@@ -27,7 +23,7 @@ pub(super) struct Term {
     /// The tag field; `None` for text.
     pub(super) field: Option<usize>,
     pub(super) text: Vec<u8>,
-    /// Valid for each document that has not changed since the expansion.
+    /// Valid for each document of the view.
     pub(super) id: u32,
     pub(super) documents: u64,
 }
@@ -75,6 +71,7 @@ impl Expansion {
     pub(super) fn advance(
         &mut self,
         index: &Index,
+        counter: &Counter<'_>,
         bounds: Bounds,
         steps: &mut Steps,
     ) -> Result<Progress, String> {
@@ -82,16 +79,18 @@ impl Expansion {
             let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
                 if (it.len() as u64) < bounds.min_prefix);
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
-            let before = self.terms.len();
+            let (before, mut counting) = (self.terms.len(), 0);
             let words = words_of(index, *field).filter(|_| !is_short);
             let progress = words.map_or(Progress::Done, |words| {
                 words.words(pattern, &mut self.from, steps, &mut |word| {
-                    if takes_all || is_plain_word(word.text) {
+                    if (takes_all || is_plain_word(word.text))
+                        && let documents @ 1.. = counter.count(words, word, &mut counting)
+                    {
                         let term = Term {
                             field: *field,
                             text: word.text.to_vec(),
                             id: word.id,
-                            documents: word.documents,
+                            documents,
                         };
                         self.terms.push((self.next, term));
                         self.count += 1;
@@ -105,7 +104,7 @@ impl Expansion {
             if self.terms.len() > WORDS_MAX {
                 return Err(format!("The query stands for more than {WORDS_MAX} words"));
             }
-            let may_go_on = steps.spend(LOOKUP * (1 + self.terms.len() - before) as u64);
+            let may_go_on = steps.spend(counting + LOOKUP * (1 + self.terms.len() - before) as u64);
             if progress == Progress::More {
                 return Ok(progress);
             }

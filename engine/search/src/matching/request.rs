@@ -204,11 +204,11 @@ impl<'a> Request<'a> {
             payload: self.payload.to_vec(),
             tanh_factor: self.tanh_factor.unwrap_or(TANH_FACTOR_DEFAULT) as f64,
         };
-        let owned = |keys: &[&[u8]]| keys.iter().map(|it| it.to_vec()).collect();
+        let docs = |keys: &[&[u8]]| keys.iter().filter_map(|it| index.doc_of(it)).collect();
         let judge = Judge {
             needs_scores: needs_scores && !scoring.is_void(),
             scoring,
-            keys: self.keys.as_deref().map(owned),
+            keys: self.keys.as_deref().map(docs),
             places: Places::default(),
         };
         let bounds = Bounds {

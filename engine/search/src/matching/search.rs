@@ -1,19 +1,15 @@
-//! A running search: its stages, and what it does about documents that change while it pauses.
-//!
-//! The first pass skips a document that has changed before its turn, because the sets know only its old values. A
-//! second pass expands the query again and checks these documents one by one. So each number of a document has one
-//! turn.
+//! A running search, and its stages. It sees the index through a [`View`], so no write disturbs it in a pause.
 
-use super::judge::{Distances, Judge, Known, distance};
-use super::plan::{Bounds, Expansion, Part, Precision, Rest, comparison};
+use super::judge::{Distances, Judge};
+use super::plan::{Bounds, Expansion, Part, Precision, Rest};
 use super::report;
 use super::sets::Finder;
-use crate::catalog::{Index, SharedIndex};
+use crate::catalog::{Index, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_config::Scorer;
+use dovetail_context::CmdError;
 use dovetail_resp::Reply;
 use dovetail_seam::index::{DocId, DocSet, Nearest, Progress, Resume, Steps};
-use std::cell::RefCell;
 use std::mem::take;
 use std::rc::Rc;
 
@@ -34,14 +30,12 @@ type Visit<'v> = dyn FnMut(&Index, Hit<'_>) -> u64 + 'v;
 
 /// A search. It owns all its state, so a request can be suspended with it.
 pub(crate) struct Search {
-    index: SharedIndex,
+    view: Rc<View>,
     query: Query,
     bounds: Bounds,
     judge: Judge,
     distances: Distances,
     run: Run,
-    /// Gets the documents that change, from the first pause on.
-    watch: Option<Rc<RefCell<DocSet>>>,
     /// For BM25STD.NORM the search runs twice: first only for its highest score.
     highest: Option<f64>,
     is_calibrating: bool,
@@ -55,17 +49,6 @@ pub(crate) struct Search {
 struct Run {
     stage: Stage,
     plan: Part,
-    /// In the second pass: the plan of the first one.
-    first_plan: Option<Part>,
-    /// The documents that the second pass will check.
-    postponed: DocSet,
-    /// The documents that have changed since this pass began, except those that the first pass had already checked.
-    changed: DocSet,
-    has_seen_changes: bool,
-    /// KNN: whether the index has had hidden documents, so that even `*` is a filter.
-    has_seen_hidden: bool,
-    /// The first pass has checked the documents with lower numbers than this one.
-    turn: DocId,
     /// KNN: the documents that pass the filter, and the nearest of them.
     among: DocSet,
     nearest: Vec<(DocId, f64)>,
@@ -83,7 +66,7 @@ enum Stage {
     Done,
 }
 
-/// The documents that a pass has yet to check. Waiting for their memory would take most of its time, so they are
+/// The documents that a search has yet to check. Waiting for their memory would take most of its time, so they are
 /// prefetched in batches.
 struct Candidates {
     rest: Rest,
@@ -117,22 +100,8 @@ impl Run {
         Self {
             stage: Stage::Expand(Expansion::of(&query.root)),
             plan: Part::nothing(),
-            first_plan: None,
-            postponed: DocSet::new(),
-            changed: DocSet::new(),
-            has_seen_changes: false,
-            has_seen_hidden: false,
-            turn: 0,
             among: DocSet::new(),
             nearest: Vec::new(),
-        }
-    }
-
-    /// What the plan knows about a document that is not its next candidate.
-    fn known(&self, doc: DocId) -> Known {
-        match self.changed.contains(doc) {
-            true => Known::Nothing,
-            false => Known::Words,
         }
     }
 }
@@ -142,11 +111,10 @@ impl Search {
         let mut has_words = false;
         (query.root).each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
         Self {
-            index,
+            view: Rc::new(View::of(index)),
             bounds,
             distances: Distances::of(&query),
             run: Run::of(&query),
-            watch: None,
             highest: None,
             is_calibrating: judge.needs_scores && judge.scoring.scorer == Scorer::Normalized,
             is_only_counting: false,
@@ -175,36 +143,32 @@ impl Search {
         self.hits
     }
 
-    /// Must be called before other commands can change the index.
-    pub(crate) fn before_pause(&mut self) {
-        if self.watch.is_none() && !matches!(self.run.stage, Stage::Done) {
-            self.watch = Some(self.index.borrow_mut().watch_changes());
-        }
+    /// What the search sees. The caller must pin it before other commands run.
+    pub(crate) fn view(&self) -> Rc<View> {
+        Rc::clone(&self.view)
     }
 
-    /// Whether a hit that has changed since its visit still matches.
-    pub(crate) fn still_matches(&mut self, index: &Index, doc: DocId) -> bool {
-        let (plan, knn) = (&mut self.run.plan, self.query.knn.as_ref());
-        let (score, _) = self.judge.judge(index, plan, doc, Known::Nothing, false);
-        score.is_some() && knn.is_none_or(|it| distance(index, it, doc).is_some())
+    /// Whether all hits were visited.
+    pub(crate) const fn is_done(&self) -> bool {
+        matches!(self.run.stage, Stage::Done)
     }
 
     /// The words and tags by which a hit matches, and the steps that finding them has cost.
     pub(crate) fn matched_terms(&mut self, index: &Index, doc: DocId) -> (Vec<Vec<u8>>, u64) {
-        let (mut check, mut terms) = (self.judge.check(index, doc, Known::Nothing), Vec::new());
+        let (mut check, mut terms) = (self.judge.check(index, doc), Vec::new());
         report::terms(&mut check, &mut self.run.plan, &mut terms);
         (terms, check.steps)
     }
 
     /// Writes how the score of a hit comes about.
     pub(crate) fn explain_score(&mut self, index: &Index, doc: DocId, reply: &mut Reply<'_>) {
-        let check = self.judge.check(index, doc, Known::Nothing);
+        let check = self.judge.check(index, doc);
         report::score(check, &mut self.run.plan, reply);
     }
 
     /// Writes the parts of the query, with the numbers of their documents.
     pub(crate) fn profile(&self, is_limited: bool, reply: &mut Reply<'_>) {
-        let plan = self.run.first_plan.as_ref().unwrap_or(&self.run.plan);
+        let plan = &self.run.plan;
         match self.query.knn {
             Some(_) => report::parent("VECTOR", self.hits, plan, is_limited, reply),
             None => report::plan(plan, is_limited, reply),
@@ -212,28 +176,26 @@ impl Search {
     }
 
     /// Continues the search, and visits hits: each at most once, in no particular order. When it is done, further calls
-    /// only check that the index still exists.
+    /// only check that the view still exists.
     pub(crate) fn advance(
         &mut self,
         steps: &mut Steps,
         visit: &mut Visit<'_>,
-    ) -> Result<Progress, String> {
-        let index = Rc::clone(&self.index);
-        let index = index.borrow();
+    ) -> Result<Progress, CmdError> {
+        let view = self.view();
+        let index = view.index.borrow();
         if index.is_dropped() {
-            return Err("The index was dropped while the query ran".to_owned());
+            return Err(CmdError::fixed("The index was dropped while the query ran"));
         }
-        if let Some(watch) = &self.watch {
-            let mut changed = take(&mut *watch.borrow_mut());
-            self.run.has_seen_changes |= !changed.is_empty();
-            changed.remove_range(..self.run.turn);
-            self.run.changed |= changed;
-        }
+        view.check()?;
         let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
         while !matches!(stage, Stage::Done) {
-            let next = self.work(&mut stage, &index, steps, visit)?;
+            let next = self.work(&mut stage, &index, steps, visit);
+            let next = next.map_err(CmdError::text)?;
             if self.judge.places.is_exhausted {
-                return Err("The words of the query occur too often in a document".to_owned());
+                return Err(CmdError::fixed(
+                    "The words of the query occur too often in a document",
+                ));
             }
             let Some(next) = next else {
                 self.run.stage = stage;
@@ -241,7 +203,6 @@ impl Search {
             };
             stage = next;
         }
-        self.watch = None;
         Ok(Progress::Done)
     }
 
@@ -255,34 +216,32 @@ impl Search {
     ) -> Result<Option<Stage>, String> {
         let is_done = |progress| progress == Progress::Done;
         Ok(match stage {
-            Stage::Expand(expansion) => is_done(expansion.advance(index, self.bounds, steps)?)
-                .then(|| {
+            Stage::Expand(expansion) => {
+                let counter = self.view.counter(index);
+                is_done(expansion.advance(index, &counter, self.bounds, steps)?).then(|| {
                     self.run.plan = expansion.plan(&self.query.root, index, &self.judge.scoring);
-                    match self.run.first_plan {
-                        Some(_) => Stage::Check(Candidates::of(take(&mut self.run.postponed))),
-                        None => Stage::Find(0),
-                    }
-                }),
+                    Stage::Find(0)
+                })
+            }
             Stage::Find(kept_bytes) => {
                 let keys = self.judge.keys.as_ref();
-                let among = keys.map_or(u64::MAX, |it| it.len() as u64);
+                let among = keys.map_or(u64::MAX, DocSet::len);
                 let mut finder = Finder {
                     index,
+                    all: self.view.docs(index),
                     steps,
                     kept_bytes,
                 };
                 is_done(finder.gather(&mut self.run.plan, among)?).then(|| self.after_find(index))
             }
             Stage::Check(candidates) => {
-                is_done(self.check(candidates, index, steps, visit)).then(|| {
-                    match (&self.query.knn, &self.run.first_plan) {
-                        (Some(_), None) => Stage::Nearest(None),
-                        _ => self.after_pass(),
-                    }
+                is_done(self.check(candidates, index, steps, visit)).then(|| match self.query.knn {
+                    Some(_) => Stage::Nearest(None),
+                    None => self.after_run(),
                 })
             }
             Stage::Nearest(from) => {
-                is_done(self.nearest(from, index, steps)).then(|| self.after_pass())
+                is_done(self.nearest(from, index, steps)).then_some(Stage::Deliver(0))
             }
             Stage::Deliver(next) => {
                 is_done(self.deliver(next, index, steps, visit)).then(|| self.after_run())
@@ -294,36 +253,26 @@ impl Search {
     fn after_find(&mut self, index: &Index) -> Stage {
         let (mut candidates, precision) = (take(&mut self.run.plan.found), self.run.plan.precision);
         if let Some(keys) = &self.judge.keys {
-            let named: DocSet = keys.iter().filter_map(|it| index.doc_of(it)).collect();
             candidates = match precision {
-                Precision::Unknown => named,
-                _ => candidates & named,
+                Precision::Unknown => keys.clone(),
+                _ => candidates & keys,
             };
         }
-        candidates -= index.hidden();
+        if !self.view.sees_all(index) {
+            candidates &= self.view.docs(index);
+        }
+        if !self.is_calibrating {
+            self.view.narrow(&candidates);
+        }
         if precision == Precision::Exact && self.query.knn.is_some() {
             self.run.among = candidates;
             return Stage::Nearest(None);
         }
         if precision == Precision::Exact && self.is_only_counting {
-            self.hits += candidates.difference_len(&self.run.changed);
-            return self.after_pass();
+            self.hits += candidates.len();
+            return self.after_run();
         }
         Stage::Check(Candidates::of(candidates))
-    }
-
-    fn after_pass(&mut self) -> Stage {
-        let run = &mut self.run;
-        if run.has_seen_changes && run.first_plan.is_none() {
-            run.first_plan = Some(std::mem::replace(&mut run.plan, Part::nothing()));
-            (run.postponed, run.turn) = (take(&mut run.changed), 0);
-            run.nearest.retain(|it| !run.postponed.contains(it.0));
-            return Stage::Expand(Expansion::of(&self.query.root));
-        }
-        match self.query.knn {
-            Some(_) => Stage::Deliver(0),
-            None => self.after_run(),
-        }
     }
 
     fn after_run(&mut self) -> Stage {
@@ -342,26 +291,17 @@ impl Search {
         steps: &mut Steps,
         visit: &mut Visit<'_>,
     ) -> Progress {
-        let (is_first, is_filter) = (self.run.first_plan.is_none(), self.query.knn.is_some());
+        let is_filter = self.query.knn.is_some();
         let is_scored = self.judge.needs_scores && !is_filter;
         while let Some(doc) = candidates.next_doc(index, self.has_words) {
-            let known = match self.run.known(doc) {
-                Known::Nothing if is_first => continue,
-                Known::Words if is_first => Known::Candidate,
-                known => known,
-            };
             let plan = &mut self.run.plan;
-            let (score, mut cost) = self.judge.judge(index, plan, doc, known, is_scored);
+            let (score, mut cost) = self.judge.judge(index, plan, doc, true, is_scored);
             match score {
                 None => {}
                 Some(score) if !is_filter => cost += self.emit(index, (doc, score), None, visit),
-                Some(_) if is_first => _ = self.run.among.insert(doc),
-                Some(_) => cost += self.add_to_nearest(index, doc).unwrap_or(0),
+                Some(_) => _ = self.run.among.insert(doc),
             }
             if !steps.spend(cost) {
-                if is_first && !is_filter {
-                    self.run.turn = doc.saturating_add(1);
-                }
                 return Progress::More;
             }
         }
@@ -374,10 +314,9 @@ impl Search {
         else {
             return Progress::Done;
         };
-        self.run.has_seen_hidden |= !index.hidden().is_empty();
         let has_filter = self.query.root.test != Test::All
             || self.judge.keys.is_some()
-            || self.run.has_seen_hidden;
+            || !self.view.sees_all(index);
         let search = Nearest {
             vector: &knn.vector,
             count: knn.count,
@@ -385,17 +324,6 @@ impl Search {
             among: has_filter.then_some(&self.run.among),
         };
         vectors.nearest(search, from, steps, &mut self.run.nearest)
-    }
-
-    /// Gives a changed document its place among the nearest ones. Returns the steps that this has cost.
-    fn add_to_nearest(&mut self, index: &Index, doc: DocId) -> Option<u64> {
-        let (knn, nearest) = (self.query.knn.as_ref()?, &mut self.run.nearest);
-        let distance = distance(index, knn, doc)?;
-        let at = nearest.partition_point(|it| it.1.total_cmp(&distance).is_le());
-        let moved = (nearest.len() - at) as u64;
-        nearest.insert(at, (doc, distance));
-        nearest.truncate(knn.count);
-        Some(comparison(index.schema(), knn.field) + moved / 8)
     }
 
     /// Scores and visits the nearest documents.
@@ -407,17 +335,12 @@ impl Search {
         visit: &mut Visit<'_>,
     ) -> Progress {
         let is_scored = self.judge.needs_scores && self.query.root.test != Test::All;
-        while let Some(&(doc, found_at)) = self.run.nearest.get(*next) {
+        while let Some(&(doc, distance)) = self.run.nearest.get(*next) {
             *next += 1;
-            let known = self.run.known(doc);
             let plan = &mut self.run.plan;
-            let (score, mut cost) = self.judge.judge(index, plan, doc, known, is_scored);
-            let distance = match (known, &self.query.knn) {
-                (Known::Nothing, Some(knn)) => distance(index, knn, doc),
-                _ => Some(found_at),
-            };
-            if let (Some(score), Some(_)) = (score, distance) {
-                cost += self.emit(index, (doc, score), distance, visit);
+            let (score, mut cost) = self.judge.judge(index, plan, doc, false, is_scored);
+            if let Some(score) = score {
+                cost += self.emit(index, (doc, score), Some(distance), visit);
             }
             if !steps.spend(cost) {
                 return Progress::More;

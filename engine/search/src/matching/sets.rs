@@ -16,6 +16,8 @@ const BYTES_PER_STEP: u64 = 16;
 /// One call of the search for candidates.
 pub(super) struct Finder<'f> {
     pub(super) index: &'f Index,
+    /// The documents of the view. The sets of parts can have others, too.
+    pub(super) all: &'f DocSet,
     pub(super) steps: &'f mut Steps,
     /// The size of the sets that parts keep for the check.
     pub(super) kept_bytes: &'f mut u64,
@@ -31,13 +33,13 @@ impl Finder<'_> {
         if among.saturating_mul(part.costs.checking) < part.costs.finding {
             return Ok(Progress::Done);
         }
-        let (index, found) = (self.index, &mut part.found);
+        let (index, all_docs, found) = (self.index, self.all, &mut part.found);
         let mut copy = |set: &DocSet| {
             found.clone_from(set);
             Some(true)
         };
         let is_exact = match &mut part.kind {
-            Kind::All => copy(index.all_docs()),
+            Kind::All => copy(all_docs),
             Kind::Missing(field) => copy(index.missing(*field)),
             Kind::Word {
                 term, fields, from, ..
@@ -60,11 +62,11 @@ impl Finder<'_> {
             Kind::Or(union) => self.unite(union, found)?,
             Kind::Not(inner) => self.keep(inner)?.inspect(|is_exact| {
                 *found = match is_exact {
-                    true => index.all_docs() - &inner.found,
-                    false => index.all_docs().clone(),
+                    true => all_docs - &inner.found,
+                    false => all_docs.clone(),
                 };
             }),
-            Kind::Optional(inner) => self.keep(inner)?.and_then(|_| copy(index.all_docs())),
+            Kind::Optional(inner) => self.keep(inner)?.and_then(|_| copy(all_docs)),
         };
         part.precision = match is_exact {
             None => return Ok(Progress::More),

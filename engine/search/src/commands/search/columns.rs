@@ -1,14 +1,13 @@
 //! The values of a document that the reply of FT.SEARCH shows, or by which it is sorted.
 
 use super::options::Options;
-use crate::catalog::{Index, Source, load_steps};
+use crate::catalog::{Index, Source, View};
 use crate::expression::Value;
 use crate::query::{Marking, Query};
-use crate::schema::{FieldKind, KeyType, Schema};
+use crate::schema::{Field, FieldKind, KeyType, Schema};
 use crate::text::{Language, shown};
 use dovetail_context::CmdError;
-use dovetail_context::cold::with_value;
-use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
 use std::collections::BTreeSet;
@@ -28,12 +27,17 @@ enum Origin {
 /// A hit, as far as its values depend on it: its document and its distances.
 type Found<'f> = (DocId, &'f [Option<f64>]);
 
+/// Where the values of documents are read.
+pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
+
 /// What a reply shows of each document.
 pub(super) struct Columns {
     /// Values with their names.
     named: Vec<(Vec<u8>, Origin)>,
     content: Content,
     sort: Option<Origin>,
+    /// Whether the index lacks the values by which hits are sorted.
+    sorts_by_key: bool,
     marking: Marking,
     language: Language,
     dialect: u8,
@@ -83,7 +87,9 @@ impl Columns {
             None => Origin::Path(path.to_vec()),
         };
         let named = wanted.iter().map(|it| (it.1.to_vec(), origin(it.0)));
+        let is_in_index = |it: &Field| it.is_sortable || matches!(it.kind, FieldKind::Numeric);
         Ok(Self {
+            sorts_by_key: matches!(sort, Some(Origin::Field(at)) if !is_in_index(&schema.fields[at])),
             named: named.collect(),
             content,
             sort,
@@ -109,6 +115,11 @@ impl Columns {
         self.content == Content::Whole || self.named.iter().any(reads)
     }
 
+    /// Whether the content or the order needs the values of the keys.
+    pub(super) fn needs_values(&self) -> bool {
+        self.reads_values() || self.sorts_by_key
+    }
+
     /// The steps for writing `bytes` bytes of rows.
     pub(super) const fn writing(&self, bytes: usize) -> u64 {
         bytes as u64 * if self.marking.is_used() { 16 } else { 1 } / 8
@@ -118,8 +129,7 @@ impl Columns {
     #[inline]
     pub(super) fn sort_value(
         &self,
-        index: &Index,
-        keyspace: &Keyspace,
+        (view, index, keyspace): Data<'_>,
         (doc, distances): Found<'_>,
         steps: &mut u64,
     ) -> Result<Option<Value>, CmdError> {
@@ -136,27 +146,22 @@ impl Columns {
             *steps += 4;
             return Ok(index.sort_value(at, doc));
         }
-        let Some(entry) = index.entry_of(keyspace, doc) else {
-            return Ok(None);
-        };
-        *steps += load_steps(entry);
         // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
-        with_value(keyspace, entry, |it| {
-            Source::of(it, index.schema().key_type)?.load(&field.path, 2)
-        })
+        let load = |source: Source<'_>| source.load(&field.path, 2);
+        Ok(view
+            .read((index, keyspace), doc, false, steps, load)?
+            .flatten())
     }
 
-    /// Writes the content of a hit, whose key is `entry`.
+    /// Writes the content of a hit, whose value is `source` if the content [needs it](Self::reads_values).
     pub(super) fn reply(
         &self,
         (index, query): (&Index, &Query),
-        entry: Entry<'_>,
+        source: Option<Source<'_>>,
         found: Found<'_>,
         reply: &mut Reply<'_>,
     ) {
         let schema = index.schema();
-        let source = self.reads_values().then_some(entry);
-        let source = source.and_then(|entry| Source::of(entry, schema.key_type));
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
             let mark = || self.marking.apply(query, schema, self.language, name, text);
             let marked = self.marking.is_used().then(mark);
@@ -166,7 +171,7 @@ impl Columns {
         for (name, origin) in &self.named {
             let value = match origin {
                 Origin::Distance(at) => found.1[*at].map(Value::Number),
-                Origin::Key => Some(Value::Text(entry.key().into())),
+                Origin::Key => index.document(found.0).map(|it| Value::text(it.key)),
                 Origin::Path(path) if is_hidden(schema, path) => None,
                 Origin::Path(path) => source.and_then(|it| it.load(path, self.dialect)),
                 Origin::Field(at) => source.and_then(|it| self.field(index, &it, *at, found.0)),

@@ -18,7 +18,6 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, SINCE};
 use super::turns::{self, Kept, Stop, Turn, resumed};
-use crate::catalog::SharedIndex;
 use crate::matching::Search;
 use crate::query;
 use columns::Columns;
@@ -80,7 +79,6 @@ pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn 
 
 /// A running FT.SEARCH.
 pub(super) struct Job {
-    index: SharedIndex,
     pub(super) search: Search,
     ranking: Ranking,
     pub(super) page: Page,
@@ -106,7 +104,7 @@ impl Job {
         };
         let turn = job.advance(ctx);
         if let Err(pause @ (Stop::UsedUp | Stop::Waits)) = turn {
-            job.search.before_pause();
+            job.search.view().pin(ctx, job.page.columns.needs_values());
             *kept = Some(Box::new(job));
             return Err(pause);
         }
@@ -136,7 +134,6 @@ impl Job {
         let (ranking, distances) = (Ranking::new(&options), search.distance_names());
         let columns = Columns::new(options, index.borrow().schema(), distances, dialect)?;
         Ok(Self {
-            index,
             search,
             ranking,
             page: Page::new(columns, extras, of_client, ctx),
@@ -146,8 +143,9 @@ impl Job {
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
         let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
         let (steps, mut failure) = (&mut turns::steps(ctx), None);
+        let view = search.view();
         let progress = search.advance(steps, &mut |index, hit| {
-            let cost = ranking.offer(index, ctx.keyspace, &page.columns, hit);
+            let cost = ranking.offer((&view, index, ctx.keyspace), &page.columns, hit);
             cost.unwrap_or_else(|error| {
                 failure = Some(error);
                 u64::MAX / 2
@@ -159,7 +157,7 @@ impl Job {
         if has_more {
             return Err(Stop::UsedUp);
         }
-        let index = self.index.borrow();
+        let index = view.index.borrow();
         loop {
             if ctx.keyspace.tier().is_some()
                 && page.columns.reads_values()

@@ -3,14 +3,12 @@
 use super::columns::Columns;
 use super::options::Extras;
 use super::ranking::Row;
-use crate::catalog::{Claim, Index, KEY_STEPS, load_steps};
+use crate::catalog::{Claim, Index, KEY_STEPS, Source};
 use crate::expression::Value;
 use crate::matching::{Rows, Search, named};
-use dovetail_base::DbIndex;
 use dovetail_base::double::DoubleText;
-use dovetail_context::cold::with_value;
 use dovetail_context::{CmdError, Ctx, Outcome};
-use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::{Protocol, Reply};
 
 /// A reply that is being written.
@@ -23,7 +21,7 @@ pub(in super::super) struct Page {
     pub(super) claim: Claim,
     /// On a shard: the row that is being written, which then becomes a string in `rows`.
     wrapped: Option<Rows>,
-    /// Hits that have expired, or were removed or changed after they were found.
+    /// Hits whose keys had expired.
     left_out: u64,
 }
 
@@ -46,7 +44,7 @@ impl Page {
         }
     }
 
-    /// Adds a row if it is still a hit. Returns the steps that this has cost.
+    /// Adds a row, unless its key had expired. Returns the steps that this has cost.
     pub(super) fn add(
         &mut self,
         row: &Row,
@@ -54,20 +52,38 @@ impl Page {
         keyspace: &Keyspace,
         search: &mut Search,
     ) -> Result<u64, CmdError> {
+        let (view, before, mut steps) = (search.view(), self.rows.buf.len(), 0);
+        let mut sort_value = None;
+        if self.extras.has_sort_keys {
+            let (data, found) = ((&*view, index, keyspace), (row.doc, &row.distances[..]));
+            sort_value = self.columns.sort_value(data, found, &mut steps)?;
+        }
         let reads_values = self.columns.reads_values();
-        let document = row.document(index);
-        let document = document
-            .filter(|it| it.sequence == row.sequence || search.still_matches(index, row.doc));
-        let entry = document.and_then(|it| entry_of(keyspace, it.key, reads_values));
-        let (Some(document), Some(entry)) = (document, entry) else {
-            self.left_out += 1;
-            return Ok(KEY_STEPS);
+        let write =
+            |source: Option<Source<'_>>| self.write(row, (index, search), source, sort_value);
+        let written = if reads_values {
+            view.read((index, keyspace), row.doc, true, &mut steps, |it| {
+                write(Some(it))
+            })?
+        } else {
+            steps += KEY_STEPS;
+            view.is_alive(index, keyspace, row.doc).then(|| write(None))
         };
-        let (before, parts) = (self.rows.buf.len(), self.parts_per_document());
-        let mut steps = match reads_values {
-            true => load_steps(entry),
-            false => KEY_STEPS,
-        };
+        self.left_out += u64::from(written.transpose()?.is_none());
+        let written = self.rows.buf.len().saturating_sub(before);
+        Ok(steps + self.columns.writing(written))
+    }
+
+    /// Writes a row. `source` is the value of its key, if the content needs it.
+    fn write(
+        &mut self,
+        row: &Row,
+        (index, search): (&Index, &mut Search),
+        source: Option<Source<'_>>,
+        sort_value: Option<Value>,
+    ) -> Outcome {
+        let document = index.document(row.doc).expect("a view keeps its documents");
+        let parts = self.parts_per_document();
         let reply = &mut Reply {
             buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
             protocol: self.protocol,
@@ -86,27 +102,20 @@ impl Page {
         if self.extras.has_payloads {
             named("payload", reply).bulk_or_null(document.payload);
         }
-        let (columns, found) = (&self.columns, (row.doc, &row.distances[..]));
         if self.extras.has_sort_keys {
-            let value = columns.sort_value(index, keyspace, found, &mut steps)?;
-            named("sortkey", reply).bulk_or_null(value.and_then(sort_key));
+            named("sortkey", reply).bulk_or_null(sort_value.and_then(sort_key));
         }
         if self.columns.has_content() {
-            let mut write = |entry: Entry<'_>| {
-                let reply = named("extra_attributes", reply);
-                columns.reply((index, search.query()), entry, found, reply);
-            };
-            match reads_values {
-                true => with_value(keyspace, entry, write)?,
-                false => write(entry),
-            }
+            let (found, reply) = (
+                (row.doc, &row.distances[..]),
+                named("extra_attributes", reply),
+            );
+            (self.columns).reply((index, search.query()), source, found, reply);
         }
         if reply.is_resp3() {
             named("values", reply).array(0);
         }
-        self.end(document.key, row)?;
-        let written = self.rows.buf.len().saturating_sub(before);
-        Ok(steps + self.columns.writing(written))
+        self.end(document.key, row)
     }
 
     /// Ends the row of `key`.
@@ -149,15 +158,6 @@ impl Page {
     pub(in super::super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
         let (total, width) = (hits - self.left_out, self.parts_per_document());
         self.rows.reply(total, width, is_profiled, reply);
-    }
-}
-
-/// The key of a document, unless it has expired. With `is_read`, this counts as an access for eviction.
-fn entry_of<'k>(keyspace: &'k Keyspace, key: &[u8], is_read: bool) -> Option<Entry<'k>> {
-    let (db, key) = (keyspace.peek_db(DbIndex(0)), keyspace.key(key));
-    match is_read {
-        true => db.read(&key),
-        false => db.peek(&key),
     }
 }
 

@@ -1,13 +1,11 @@
 //! Keeps the best hits of a search, and sorts them.
 
-use super::columns::Columns;
+use super::columns::{Columns, Data};
 use super::options::Options;
-use crate::catalog::{Document, Index};
+use crate::catalog::Index;
 use crate::expression::Value;
 use crate::matching::Hit;
-use dovetail_base::crc64;
 use dovetail_context::CmdError;
-use dovetail_dataset::keyspace::Keyspace;
 use dovetail_seam::index::{DocId, Progress, Steps};
 use std::cmp::{Ordering, Reverse};
 use std::collections::BinaryHeap;
@@ -84,10 +82,6 @@ pub(super) struct Row {
     /// The second number decides ties.
     order: (Rank, u64),
     pub(super) doc: DocId,
-    /// The sequence of the document when it was found.
-    pub(super) sequence: u64,
-    /// Tells whether the number of the document still belongs to the same key.
-    key_checksum: u64,
     pub(super) score: f64,
     pub(super) distances: Box<[Option<f64>]>,
 }
@@ -113,14 +107,6 @@ impl Row {
                 Rank::Ascending(text) | Rank::Descending(Reverse(text)) => 24 + text.len(),
                 Rank::Number(_) | Rank::Missing => 0,
             }
-    }
-
-    /// The document, unless it was removed since it was found.
-    pub(super) fn document<'i>(&self, index: &'i Index) -> Option<Document<'i>> {
-        let document = index.document(self.doc);
-        document.filter(|it| {
-            it.sequence == self.sequence || crc64::checksum(it.key) == self.key_checksum
-        })
     }
 }
 
@@ -176,8 +162,7 @@ impl Ranking {
     #[inline]
     pub(super) fn offer(
         &mut self,
-        index: &Index,
-        keyspace: &Keyspace,
+        data @ (_, index, _): Data<'_>,
         columns: &Columns,
         hit: Hit<'_>,
     ) -> Result<u64, CmdError> {
@@ -186,8 +171,7 @@ impl Ranking {
         }
         let mut steps = 1;
         let rank = if columns.is_sorted() {
-            let value =
-                columns.sort_value(index, keyspace, (hit.doc, hit.distances), &mut steps)?;
+            let value = columns.sort_value(data, (hit.doc, hit.distances), &mut steps)?;
             Rank::of(value, self.is_descending)
         } else if is_by_distance(hit.neighbours, self.offset, self.count) {
             let distance = hit.distances.first().copied().flatten();
@@ -211,12 +195,9 @@ impl Ranking {
             self.best
                 .reserve_exact(wanted.min(documents).saturating_sub(GROWN_MAX));
         }
-        let document = index.document(hit.doc);
         let row = Row {
             order,
             doc: hit.doc,
-            sequence,
-            key_checksum: document.map_or(0, |it| crc64::checksum(it.key)),
             score: hit.score,
             distances: hit.distances.into(),
         };
@@ -254,7 +235,7 @@ impl Ranking {
         let count = if self.fetched == 0 { FETCHED_MAX } else { 0 };
         self.fetched += count;
         let rows = self.sorted.iter().rev().take(count);
-        rows.filter_map(|row| Some(row.document(index)?.key.to_vec()))
+        rows.filter_map(|row| Some(index.document(row.doc)?.key.to_vec()))
     }
 
     /// Removes the next row of the reply.
