@@ -9,6 +9,7 @@ mod life;
 mod members;
 mod node;
 mod partition;
+mod proofs;
 mod replies;
 mod rig;
 mod search;

@@ -416,3 +416,55 @@ fn equal_denials_within_a_minute_are_one_entry() {
         expected.map(|(id, object, count)| (id, object.to_owned(), count))
     );
 }
+
+const CHALLENGE: Challenge<'static> = Challenge {
+    user: b"u",
+    initiator: b"one",
+    responder: b"other",
+    address: b"10.0.0.2:7000",
+    nonce: b"nonce",
+};
+
+#[test]
+fn a_proof_is_answered_only_for_a_password_of_a_user_who_is_on() {
+    for (rules, own, is_answered) in [
+        ("on >old >pw", "", true),
+        ("on >old", "pw", false),
+        ("off >pw", "pw", false),
+        ("on", "pw", false),
+        ("on nopass", "pw", true),
+        ("on nopass", "", false),
+    ] {
+        let mut acl = acl();
+        set(&mut acl, rules).unwrap();
+        let user = acl.find(b"u").map(Rc::as_ref);
+        let response = CHALLENGE.respond(&CHALLENGE.prove(b"pw"), user, own.as_bytes());
+        assert_eq!(response.is_some(), is_answered, "{rules}, {own}");
+        assert!(response.is_none_or(|it| CHALLENGE.is_answered_by(&it, b"pw")));
+    }
+}
+
+#[test]
+fn a_proof_is_bound_to_its_role_its_password_and_each_field() {
+    let mut acl = acl();
+    set(&mut acl, "on >pw").unwrap();
+    let (user, proof) = (acl.find(b"u").map(Rc::as_ref), CHALLENGE.prove(b"pw"));
+    let response = CHALLENGE.respond(&proof, user, b"").unwrap();
+    assert!(!CHALLENGE.is_answered_by(&proof, b"pw"));
+    assert!(!CHALLENGE.is_answered_by(&response, b"new"));
+    assert_eq!(CHALLENGE.respond(&response, user, b""), None);
+    let changes: [fn(&mut Challenge<'_>); 6] = [
+        |it| it.user = b"v",
+        |it| it.initiator = b"third",
+        |it| it.responder = b"third",
+        |it| it.address = b"10.0.0.2:7001",
+        |it| it.nonce = b"next",
+        |it| (it.initiator, it.responder) = (b"oneo", b"ther"),
+    ];
+    for change in changes {
+        let mut other = CHALLENGE;
+        change(&mut other);
+        assert_eq!(other.respond(&proof, user, b""), None, "{other:?}");
+        assert!(!other.is_answered_by(&response, b"pw"), "{other:?}");
+    }
+}

@@ -11,7 +11,7 @@ use sha2::{Digest, Sha256};
 pub const DEFAULT_USER: &[u8] = b"default";
 
 /// The SHA-256 digest of a password.
-type Hash = [u8; 32];
+pub(super) type Hash = [u8; 32];
 
 /// An ACL user. It is immutable: a change creates a new `User` with the same name, which the clients then get.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -246,6 +246,10 @@ impl User {
             false => "skip-sanitize-payload",
         });
         flags
+    }
+
+    pub(super) fn password_digests(&self) -> &[Hash] {
+        &self.passwords
     }
 
     /// The digests of the passwords, in hexadecimal digits.

@@ -141,8 +141,9 @@ impl Engine {
         self.world
             .outbound
             .close_unwanted(&mut self.world.out.actions);
-        while let Some((ticket, purpose, error)) = self.world.outbound.next_failed() {
-            self.on_outbound_event(purpose, ticket, ConnectionEvent::Ended(Some(error)));
+        while let Some((ticket, failed, error)) = self.world.outbound.next_failed() {
+            let event = ConnectionEvent::Ended(Some(error.to_string()));
+            self.on_outbound_event(failed.purpose, ticket, event);
         }
     }
 

@@ -39,6 +39,8 @@ struct Connection<T> {
     output: ReplyBuf,
     /// How many bytes the poller has accepted for this connection but not sent yet.
     unsent: usize,
+    /// See [`OutboundConnections::set_held`].
+    is_held: bool,
 }
 
 /// All connections that a machine has opened.
@@ -111,6 +113,7 @@ impl<T> OutboundConnections<T> {
             stage: Stage::Requested,
             output: ReplyBuf::new(),
             unsent: 0,
+            is_held: false,
         };
         self.connections.insert(ticket, connection);
         ticket
@@ -148,7 +151,14 @@ impl<T> OutboundConnections<T> {
     /// Whether the connection is established, so that output can be written to it.
     #[must_use]
     pub fn is_open(&self, ticket: ConnectTicket) -> bool {
-        self.open_conn(ticket).is_some()
+        self.open_conn(ticket).is_some() && !self.connections[&ticket].is_held
+    }
+
+    /// While a connection is held, it does not count as open, and takes no output. What it has got before is sent.
+    pub fn set_held(&mut self, ticket: ConnectTicket, is_held: bool) {
+        if let Some(connection) = self.connections.get_mut(&ticket) {
+            connection.is_held = is_held;
+        }
     }
 
     fn open_conn(&self, ticket: ConnectTicket) -> Option<ConnId> {
@@ -161,7 +171,7 @@ impl<T> OutboundConnections<T> {
     /// The output buffer of an open connection. Its contents are sent at the end of the turn.
     pub fn output(&mut self, ticket: ConnectTicket) -> Option<&mut ReplyBuf> {
         let connection = self.connections.get_mut(&ticket)?;
-        if !matches!(connection.stage, Stage::Open(_)) {
+        if !matches!(connection.stage, Stage::Open(_)) || connection.is_held {
             return None;
         }
         if connection.output.is_empty() {

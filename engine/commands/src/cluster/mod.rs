@@ -1,4 +1,4 @@
-//! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, READONLY, READWRITE and ASKING.
+//! CLUSTER, and the other commands that only nodes of a cluster need: CLUSTERSCAN, NODEAUTH, READONLY, READWRITE and ASKING.
 //!
 //! Shape: the handlers parse the arguments and call the cluster bus, which makes the decisions and holds the state.
 //! The state that they change or show is on disk before the client gets the reply.
@@ -6,6 +6,7 @@
 
 mod members;
 mod migration;
+mod proof;
 mod replicas;
 mod scan;
 mod slot_stats;
@@ -70,6 +71,23 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc(
             "cursor [MATCH pattern] [COUNT count] [TYPE type] [SLOT slot]",
             "Iterates over the keys of all nodes, a few at a time.",
+        ),
+    Spec::new("nodeauth", 7, proof::nodeauth)
+        .of(
+            Group::Cluster,
+            "8.0.0",
+            "O(N) where N is the number of passwords of the user",
+        )
+        .flags(
+            FAST_ANY_STATE
+                .union(Flags::NOSCRIPT)
+                .union(Flags::NO_AUTH)
+                .union(Flags::ALLOW_BUSY),
+        )
+        .categories(Categories::CONNECTION)
+        .doc(
+            "username initiator-id responder-id address nonce proof",
+            "Internal: proves to another node that this one knows the password of a user.",
         ),
     Spec::new("readonly", 1, readonly)
         .of(Group::Cluster, "3.0.0", "O(1)")

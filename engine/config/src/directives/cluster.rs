@@ -36,6 +36,41 @@ fn check_ipv6(address: &[u8]) -> Result<(), ConfigError> {
     ConfigError::unless(is_address::<Ipv6Addr>(address), "Invalid IPv6 address")
 }
 
+/// A block of IP addresses: `10.0.0.0/8`, or one address.
+struct Subnet {
+    base: IpAddr,
+    /// How many bits at the end of an address may differ from `base`.
+    host_bits: u32,
+}
+
+impl Subnet {
+    /// The subnets in `text`, which spaces separate; `None` for a word that is none.
+    fn all_in(text: &str) -> impl Iterator<Item = Option<Self>> {
+        text.split_ascii_whitespace().map(|word| {
+            let mut parts = word.splitn(2, '/');
+            let base: IpAddr = parts.next()?.parse().ok()?;
+            let bits: u32 = if base.is_ipv4() { 32 } else { 128 };
+            let prefix = parts.next().map_or(Ok(bits), str::parse).ok()?;
+            let host_bits = bits.checked_sub(prefix)?;
+            Some(Self { base, host_bits })
+        })
+    }
+
+    fn contains(&self, ip: IpAddr) -> bool {
+        let different = match (self.base, ip) {
+            (IpAddr::V4(base), IpAddr::V4(ip)) => u128::from(base.to_bits() ^ ip.to_bits()),
+            (IpAddr::V6(base), IpAddr::V6(ip)) => base.to_bits() ^ ip.to_bits(),
+            _ => return false,
+        };
+        different.unbounded_shr(self.host_bits) == 0
+    }
+}
+
+fn check_subnets(text: &[u8]) -> Result<(), ConfigError> {
+    let are_valid = Subnet::all_in(&String::from_utf8_lossy(text)).all(|it| it.is_some());
+    ConfigError::unless(are_valid, "Invalid IP address or prefix length")
+}
+
 group! {
     /// Redis Cluster, in which several servers share the keys.
     Cluster at cluster {
@@ -156,6 +191,12 @@ group! {
         cluster_preferred_endpoint_type: EndpointType = EndpointType::Ip,
         "cluster-preferred-endpoint-type", choice::<EndpointType>(), Mutable, Live;
 
+        /// Nodes at these addresses get `masterauth` without a proof that they know it, which Redis and Valkey cannot give.
+        /// IP addresses or subnets in one string, such as `"10.0.1.7 10.0.2.0/24"`. Not needed with `tls-cluster yes`.
+        cluster_trusted_networks: Text = Text::default(),
+        "cluster-trusted-networks",
+        Kind::Checked { shape: "IP addresses or subnets", check: check_subnets }, Mutable, Live;
+
         /// After CLUSTER FORGET, a node cannot join the cluster again for this many seconds.
         cluster_blacklist_ttl_secs: u64 = 60,
         "cluster-blacklist-ttl", LONG, Mutable, Live;
@@ -183,6 +224,15 @@ group! {
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
         "cluster-slot-migration-write-pause-timeout", LONG, Mutable,
         Later("writes go on as soon as a move has failed");
+    }
+}
+
+impl Cluster {
+    /// Whether `cluster-trusted-networks` has this address.
+    #[must_use]
+    pub fn trusts(&self, ip: IpAddr) -> bool {
+        let text = self.cluster_trusted_networks.to_text();
+        Subnet::all_in(&text).flatten().any(|it| it.contains(ip))
     }
 }
 
@@ -237,6 +287,24 @@ mod tests {
         assert_eq!(port_of(55_536, 0, false, 7), Some(7));
         assert_eq!(port_of(0, 6380, false, 7), None);
         assert_eq!(port_of(6379, 0, true, 7), None);
+    }
+
+    #[test]
+    fn only_addresses_in_the_listed_subnets_are_trusted() {
+        let trusts = |networks: &str, ip: &str| {
+            let cluster = Cluster {
+                cluster_trusted_networks: Text::from(networks),
+                ..Config::default().cluster
+            };
+            cluster.trusts(ip.parse().unwrap())
+        };
+        assert!(!trusts("", "10.0.1.7"));
+        assert!(trusts("::1 10.0.1.7", "10.0.1.7") && !trusts("10.0.1.7", "10.0.1.6"));
+        assert!(trusts("10.0.2.0/23", "10.0.3.9") && !trusts("10.0.2.0/23", "10.0.4.0"));
+        assert!(trusts("::/0", "fd00::1") && !trusts("::/0", "10.0.1.7"));
+        for wrong in ["10.0.0.0/33", "10.0.0.0/", "node-1", "10.0.0.1,10.0.0.2"] {
+            assert!(check_subnets(wrong.as_bytes()).is_err(), "{wrong}");
+        }
     }
 
     #[test]

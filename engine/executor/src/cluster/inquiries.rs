@@ -9,7 +9,7 @@
 use super::moves::TICK;
 use crate::outbound::{
     ConnectionEvent, IdleConnections, Purpose, address_of_node, cause_text, close_connection,
-    open_connection, send_bytes, server_login, write_login,
+    connect_to_node, send_bytes, server_login, write_login,
 };
 use crate::world::World;
 use crate::{AT_ONCE, NEVER};
@@ -104,7 +104,7 @@ impl Call {
             }
             ConnectionEvent::Drained => None,
             ConnectionEvent::Ended(error) => {
-                let why = cause_text(*error);
+                let why = cause_text(error.clone());
                 Some(Err(match self.awaited {
                     Awaited::Connection => format!("no connection{why}"),
                     Awaited::Login | Awaited::Reply => format!("the connection was lost{why}"),
@@ -255,7 +255,7 @@ impl Inquiries {
     fn connect_call(&mut self, world: &mut World, mut call: Call) {
         (call.awaited, call.may_reconnect) = (Awaited::Connection, false);
         call.since = world.now.monotonic;
-        let ticket = open_connection(world, Purpose::Inquiry, call.setup.0.clone());
+        let ticket = connect_to_node(world, Purpose::Inquiry, call.node, call.setup.0.clone());
         self.calls.insert(ticket, call);
     }
 
@@ -323,7 +323,7 @@ impl Inquiries {
         let missing: usize = self.collections.values().map(|it| it.missing).sum();
         let asked = self.calls.values().filter(|it| it.asker.is_some());
         assert_eq!(missing, asked.count(), "the answers that are missing");
-        let purposes = world.outbound.iter().map(|(_, purpose)| *purpose);
+        let purposes = world.outbound.iter().map(|(_, it)| it.purpose);
         assert_eq!(
             purposes.filter(|it| *it == Purpose::Inquiry).count(),
             self.calls.len() + self.idle.len(),

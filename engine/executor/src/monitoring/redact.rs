@@ -11,7 +11,7 @@ const REDACTED: &[u8] = b"(redacted)";
 /// The request with its passwords replaced; `None` if this command never has any.
 pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
     let is_secret: fn(&Args<'_>, usize) -> bool = match &*row.full_name {
-        "auth" => |_, index| index > 0,
+        "auth" | "nodeauth" => |_, index| index > 0,
         "acl|setuser" | "acl|getuser" | "acl|deluser" => |_, index| index > 1,
         "hello" => is_hello_password,
         "migrate" => is_migrate_password,

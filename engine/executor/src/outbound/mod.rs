@@ -2,8 +2,10 @@
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
+//! Invariant: a connection to a node of the cluster is `Open` only when the node has proved itself, or needs no proof.
 
 mod idle;
+mod proof;
 
 pub(crate) use idle::IdleConnections;
 
@@ -13,7 +15,8 @@ use dovetail_cluster::NodeId;
 use dovetail_config::Config;
 use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::outbound::Target;
-use dovetail_seam::poller::{Close, Endpoint, Event, Reading, SystemError};
+use dovetail_seam::poller::{Close, Endpoint, Event, Reading};
+use proof::{Proof, after_proof};
 use std::net::SocketAddr;
 
 /// The purpose of a connection, which decides the part that gets its events.
@@ -29,6 +32,22 @@ pub(crate) enum Purpose {
     Inquiry,
 }
 
+/// What the engine stores with a connection.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) purpose: Purpose,
+    proof: Option<Box<Proof>>,
+}
+
+impl From<Purpose> for Outgoing {
+    fn from(purpose: Purpose) -> Self {
+        Self {
+            purpose,
+            proof: None,
+        }
+    }
+}
+
 /// An event of a connection.
 #[derive(Debug)]
 pub(crate) enum ConnectionEvent<'a> {
@@ -39,7 +58,7 @@ pub(crate) enum ConnectionEvent<'a> {
     /// All output that could not be sent at once has been sent.
     Drained,
     /// The connection was closed or could not be opened; with the error, if there was one.
-    Ended(Option<SystemError>),
+    Ended(Option<String>),
 }
 
 /// Translates an event of the poller, if it concerns an outbound connection and the part that has opened it needs
@@ -49,44 +68,57 @@ pub(crate) fn outbound_event<'a>(
     event: &'a Event<'_>,
 ) -> Option<(Purpose, ConnectTicket, ConnectionEvent<'a>)> {
     let outbound = &mut world.outbound;
-    match *event {
+    let (ticket, event) = match *event {
         Event::Connected {
             conn,
             result: Ok(()),
-        } => {
-            let (ticket, purpose) = outbound.on_open(conn)?;
-            Some((*purpose, ticket, ConnectionEvent::Open))
-        }
+        } => (outbound.on_open(conn)?.0, ConnectionEvent::Open),
         Event::Received { conn, ref bytes } => {
-            let ticket = outbound.ticket_of(conn)?;
-            let purpose = *outbound.get(ticket)?;
-            Some((purpose, ticket, ConnectionEvent::Received(bytes)))
+            (outbound.ticket_of(conn)?, ConnectionEvent::Received(bytes))
         }
-        Event::Stalled { conn, unsent } => outbound.on_unsent(conn, unsent).and(None),
-        Event::Drained { conn } => {
-            let (ticket, purpose) = outbound.on_unsent(conn, 0)?;
-            Some((*purpose, ticket, ConnectionEvent::Drained))
-        }
+        Event::Stalled { conn, unsent } => return outbound.on_unsent(conn, unsent).and(None),
+        Event::Drained { conn } => (outbound.on_unsent(conn, 0)?.0, ConnectionEvent::Drained),
         Event::EndOfInput { conn } => {
             outbound.ticket_of(conn)?;
             world.out.actions.push(Action::Close(conn, Close::Graceful));
-            None
+            return None;
         }
         Event::Connected { conn, result } | Event::Closed { conn, result } => {
-            let (ticket, purpose) = outbound.on_closed(conn)?;
-            Some((purpose, ticket, ConnectionEvent::Ended(result.err())))
+            let (ticket, ended) = outbound.on_closed(conn)?;
+            let cause = result.err().map(|error| error.to_string());
+            return Some((ended.purpose, ticket, ConnectionEvent::Ended(cause)));
         }
-        _ => None,
-    }
+        _ => return None,
+    };
+    let purpose = outbound.get(ticket)?.purpose;
+    Some((purpose, ticket, after_proof(world, ticket, event)?))
 }
 
-/// Begins to connect to `target`.
+/// Begins to connect to `target`, which an operator or a client has named.
 pub(crate) fn open_connection(
     world: &mut World,
     purpose: Purpose,
     target: Target,
 ) -> ConnectTicket {
-    world.outbound.open(purpose, target, &mut world.out.actions)
+    (world.outbound).open(purpose.into(), target, &mut world.out.actions)
+}
+
+/// Begins to connect to `node`, at the address that the bus has named.
+pub(crate) fn connect_to_node(
+    world: &mut World,
+    purpose: Purpose,
+    node: NodeId,
+    target: Target,
+) -> ConnectTicket {
+    let proof = match (world.cluster.as_deref(), &target.peer) {
+        (Some(bus), Endpoint::Ip(address)) => Some(Box::new(Proof::new(
+            bus.present_view().me().id,
+            node,
+            *address,
+        ))),
+        _ => None,
+    };
+    (world.outbound).open(Outgoing { purpose, proof }, target, &mut world.out.actions)
 }
 
 pub(crate) fn close_connection(world: &mut World, ticket: ConnectTicket, how: Close) {
@@ -106,7 +138,7 @@ pub(crate) fn send_bytes(world: &mut World, ticket: ConnectTicket, bytes: &[u8])
 }
 
 /// The end of a message about a connection that has ended: a colon and the error, or nothing if there is no error.
-pub(crate) fn cause_text(error: Option<SystemError>) -> String {
+pub(crate) fn cause_text(error: Option<String>) -> String {
     error.map_or_else(String::new, |error| format!(": {error}"))
 }
 

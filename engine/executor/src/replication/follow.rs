@@ -10,7 +10,8 @@ use crate::NEVER;
 use crate::load::Loader;
 use crate::memory_keeping::ReadAhead;
 use crate::outbound::{
-    ConnectionEvent, Purpose, cause_text, send_bytes, server_login, set_reading,
+    ConnectionEvent, Purpose, cause_text, connect_to_node, open_connection, send_bytes,
+    server_login, set_reading,
 };
 use crate::world::World;
 use dovetail_aof::write::command;
@@ -255,8 +256,10 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
                 peer: peer.clone(),
                 tls_host: world.config.tls.tls_replication.then_some(name),
             };
-            let ticket = (world.outbound).open(Purpose::Primary, target, &mut world.out.actions);
-            primary.begin_connecting(ticket, Some(peer), world.now.monotonic);
+            let ticket = open_to_primary(world, target);
+            if let Some(primary) = world.replication.primary.as_deref_mut() {
+                primary.begin_connecting(ticket, Some(peer), world.now.monotonic);
+            }
             let line = "MASTER <-> REPLICA sync started";
             world.host.log(log_event::PRIMARY_CONNECTING, line);
         }
@@ -265,6 +268,15 @@ fn connect_to_primary(world: &mut World, links: &mut Links) {
             on_primary_lost(world, &PrimaryLost::new(line));
         }
     }
+}
+
+fn open_to_primary(world: &mut World, target: Target) -> ConnectTicket {
+    let Some(me) = world.cluster.as_deref().map(|bus| bus.present_view().me()) else {
+        return open_connection(world, Purpose::Primary, target);
+    };
+    // If the bus has just made this node a primary, no other server can give the proof, and the attempt fails.
+    let node = me.primary.unwrap_or(me.id);
+    connect_to_node(world, Purpose::Primary, node, target)
 }
 
 /// Follows a replication link (the log between the servers) as if it were the primary.

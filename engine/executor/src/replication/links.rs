@@ -217,6 +217,9 @@ impl Links {
         let mut links = world.replication.added_links.iter_mut();
         let connection = links.find_map(|link| link.connect())?;
         let id = self.add(connection);
-        Some((world.outbound.open_internal(Purpose::Primary, id), id))
+        Some((
+            world.outbound.open_internal(Purpose::Primary.into(), id),
+            id,
+        ))
     }
 }

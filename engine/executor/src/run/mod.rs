@@ -41,7 +41,7 @@ use crate::messages::{
     feed_monitors, note_read_keys, pass_on_changes, prefetch_read_key, show_script_to_monitors,
 };
 use crate::monitoring::{CommandStart, finish_command};
-use crate::outbound::Purpose;
+use crate::outbound::Outgoing;
 use crate::waiting::Blocked;
 use crate::world::{Orders, World};
 use dovetail_base::{ConnId, DbIndex};
@@ -79,7 +79,7 @@ pub(crate) struct Runner<'a> {
     /// The clients that debug a script in a child process.
     pub(crate) debug_children: &'a mut Vec<ConnId>,
     /// The connections that the engine has opened to other servers.
-    pub(crate) outbound: &'a mut OutboundConnections<Purpose>,
+    pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
     /// The actions that the event loop is asked to carry out.
     pub(crate) out: &'a mut Outbox,
     pub(crate) orders: &'a mut Orders,

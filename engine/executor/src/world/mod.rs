@@ -10,7 +10,7 @@ pub(crate) use slice::{Pace, Slice, cron_period};
 
 use crate::Parts;
 use crate::memory_keeping::{Eviction, Fetching};
-use crate::outbound::Purpose;
+use crate::outbound::Outgoing;
 use crate::run::{Runner, SuspendedScript};
 use crate::waiting::Blocked;
 use dovetail_acl::Acl;
@@ -116,7 +116,7 @@ pub(crate) struct World {
     pub(crate) fetching: Fetching,
     pub(crate) suspended_script: Option<Box<SuspendedScript>>,
     pub(crate) debug_children: Vec<ConnId>,
-    pub(crate) outbound: OutboundConnections<Purpose>,
+    pub(crate) outbound: OutboundConnections<Outgoing>,
     pub(crate) out: Outbox,
     pub(crate) orders: Orders,
 

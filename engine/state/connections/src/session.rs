@@ -9,6 +9,7 @@ use dovetail_config::ClientClass;
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Protocol;
 use dovetail_seam::poller::{Endpoint, SocketInfo};
+use std::net::IpAddr;
 use std::rc::Rc;
 
 /// Modes of a connection, one bit each. If no flag of [`Self::SLOW_PATH`] is set, a command skips most
@@ -387,6 +388,15 @@ impl Session {
             &self.socket_info.peer
         };
         end.to_string()
+    }
+
+    /// The IP address to which the client has connected; `None` for a unix socket.
+    #[must_use]
+    pub const fn local_ip(&self) -> Option<IpAddr> {
+        match &self.socket_info.local {
+            Endpoint::Ip(address) => Some(address.ip()),
+            Endpoint::Unix(_) => None,
+        }
     }
 
     /// Whether the client runs on the same machine.

@@ -9,7 +9,7 @@
 use super::changes::{ChangeFeed, end_slot_feed};
 use super::jobs::{ACK_PERIOD, enter_stage, fail_move, hide_arriving_keys, write_sync};
 use crate::memory_keeping::{HeldValue, fetch_soon};
-use crate::outbound::{Purpose, address_of_node, close_connection, open_connection};
+use crate::outbound::{Purpose, address_of_node, close_connection, connect_to_node};
 use crate::world::{Pace, Slice, World};
 use crate::{AT_ONCE, NEVER};
 use dovetail_aof::write;
@@ -188,7 +188,7 @@ impl Exports {
         let Some(to) = address_of_node(world, target) else {
             return fail_move(world, name, "the address of the target is unknown");
         };
-        let ticket = open_connection(world, Purpose::SlotMove, to);
+        let ticket = connect_to_node(world, Purpose::SlotMove, target, to);
         self.begin_slot_feed(world);
         self.all.push(Export {
             name,

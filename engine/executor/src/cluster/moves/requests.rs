@@ -5,7 +5,7 @@
 
 use super::jobs::{fail_move, range_words};
 use crate::outbound::{
-    ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, open_connection,
+    ConnectionEvent, Purpose, address_of_node, cause_text, close_connection, connect_to_node,
     server_login, write_login,
 };
 use crate::world::World;
@@ -49,7 +49,7 @@ impl SlotRequests {
         };
         self.all.push(SlotRequest {
             name,
-            ticket: open_connection(world, Purpose::SlotMove, to),
+            ticket: connect_to_node(world, Purpose::SlotMove, source, to),
             reader: ValueReader::new(REPLY_BYTES_MAX),
             began_at: world.now.monotonic,
         });
