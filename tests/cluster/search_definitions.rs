@@ -3,6 +3,7 @@
 use crate::life::dovetail;
 use crate::search::{CREATE, await_all, fill, query, three_shards};
 use anyhow::{Result, ensure};
+use dovetail_tests::Client;
 use dovetail_tests::deadline::until;
 use dovetail_tests::value::Value;
 
@@ -186,11 +187,80 @@ fn the_coordinator_checks_the_rights_of_its_user() -> Result<()> {
         for command in ["FT.DROPINDEX idx DD", "FT.CREATE all SCHEMA t TEXT"] {
             ensure!(client.say(command)?.is_error(), "{command}");
         }
-        client.expect("FT._LIST", "*1\r\n+idx\r\n")?;
+        client.expect("FT._LIST", "*0\r\n")?;
         client.expect("ACL SETUSER guest -@admin +@search", OK)?;
         let reply = client.say("FT._SHARDADD FT.CREATE own PREFIX 1 other: SCHEMA t TAG")?;
         ensure!(reply.text().contains("PSYNC"), "{reply}");
     }
+    await_all(&cluster)
+}
+
+fn ensure_refuses(client: &mut Client, command: &str, text: &str) -> Result<()> {
+    let reply = client.say(command)?;
+    ensure!(
+        reply.is_error() && reply.text().contains(text),
+        "{command}: {reply}"
+    );
+    Ok(())
+}
+
+#[test]
+fn each_shard_checks_the_rules_of_the_client_against_its_own_definition() -> Result<()> {
+    let cluster = three_shards()?;
+    let [first, second, _] = &cluster.members[..] else {
+        unreachable!("there are three shards")
+    };
+    first.say("FT._SHARDADD FT.CREATE two PREFIX 1 own: SCHEMA colour TAG")?;
+    second.say("FT._SHARDADD FT.CREATE two PREFIX 1 doc: SCHEMA colour TAG")?;
+    second.say("FT._SHARDADD FT.CREATE foreign PREFIX 1 doc: SCHEMA colour TAG")?;
+    // Only the rules on the node of the client count.
+    second.say("ACL SETUSER guest on nopass ~* +@all")?;
+    first.say("ACL SETUSER guest on nopass ~own:* +@search +acl")?;
+    let (guest, keys) = (&mut first.client()?, second.client()?.say("DBSIZE")?);
+    guest.expect("AUTH guest any", OK)?;
+    for command in [
+        "FT.SEARCH two *",
+        "FT.AGGREGATE two * LOAD *",
+        "FT.TAGVALS two colour",
+        "FT.SPELLCHECK two word",
+        "FT.INFO two",
+        "FT.ALTER two SCHEMA ADD n NUMERIC",
+        "FT.SYNUPDATE two group word",
+        "FT.ALIASADD nick two",
+        "FT.DROPINDEX two DD",
+        "FT.DICTADD names oda",
+        "FT.DICTDUMP names",
+    ] {
+        ensure_refuses(guest, command, "NOPERM")?;
+    }
+    guest.expect("FT._LIST", "*1\r\n+two\r\n")?;
+    guest.expect("FT.DICTADD own:names oda", ":1\r\n")?;
+
+    // A user who may only read gets copies of a definition made, but deletes no documents.
+    guest.expect("ACL SETUSER guest %R~doc:*", OK)?;
+    guest.expect("FT.SEARCH foreign * LIMIT 0 0", "*1\r\n:90\r\n")?;
+    ensure_refuses(guest, "FT.DROPINDEX two DD", "NOPERM")?;
+    ensure!(second.client()?.say("DBSIZE")? == keys);
+    Ok(())
+}
+
+#[test]
+fn shards_with_different_definitions_give_an_error_until_they_agree() -> Result<()> {
+    let cluster = three_shards()?;
+    let (client, second) = (&mut cluster.members[0].client()?, &cluster.members[1]);
+    let other = "another definition";
+    ensure_refuses(client, "FT._SHARDADD FT.CREATE idx SCHEMA t TAG", other)?;
+    second.say("FT._SHARDADD FT.SYNUPDATE idx group odd uneven")?;
+    ensure_refuses(client, "FT.SEARCH idx uneven", other)?;
+    client.expect("FT.SYNUPDATE idx group odd uneven", OK)?;
+    await_all(&cluster)?;
+
+    // A change by an alias concerns the same index on all shards.
+    client.expect("FT.CREATE more PREFIX 1 more: SCHEMA t TAG", OK)?;
+    client.expect("FT.ALIASADD nick more", OK)?;
+    second.say("FT._SHARDADD FT.ALIASUPDATE nick idx")?;
+    client.expect("FT.DROPINDEX nick DD", OK)?;
+    client.expect("FT._LIST", "*1\r\n+idx\r\n")?;
     await_all(&cluster)
 }
 

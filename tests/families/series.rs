@@ -361,7 +361,7 @@ nil-array
 > CONFIG SET notify-keyspace-events ""
 +OK
 
-# a query by label is refused if the user may not read one of the keys
+# a query by label tells nothing of the series that the user may not read
 > TS.CREATE mine LABELS a b
 +OK
 > TS.CREATE secret LABELS a c
@@ -372,8 +372,12 @@ nil-array
 +OK
 2> TS.QUERYINDEX a=b
 ~["mine"]
-2> TS.MRANGE - + FILTER a=(b,c)
--NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter
+2> TS.QUERYINDEX a=(b,c)
+~["mine"]
+2> TS.MRANGE - + FILTER a=c
+{}
+2> TS.MGET FILTER a=c
+{}
 2> TS.CREATERULE secret mine AGGREGATION last 1
 -NOPERM {*}
 > ACL DELUSER reader

@@ -170,6 +170,10 @@ fn a_cursor_shows_the_documents_as_they_were_and_ends_with_its_index(setup: &Set
     check(other, "ACL SETUSER guest on nopass +@all ~other*", "OK")?;
     check(other, "AUTH guest any", "OK")?;
     ensure!(other.say(&read)?.text().starts_with("NOPERM"));
+    // The right to the documents does not give a user the cursors of another one.
+    check(other, "ACL SETUSER guest allkeys", "OK")?;
+    check(other, &read, "Cursor not found")?;
+    check(other, &read.replace("READ", "DEL"), "Cursor does not exist")?;
     ensure!(page(client, &read, "[1 [n 20.5]]")? > 0);
     ensure!(page(client, &read, "[1 [n 30]]")? > 0);
     ensure!(page(client, &read, "[0]")? == 0);

@@ -334,6 +334,42 @@ const DEFINITIONS: &str = r#"
 2> FT.DROPINDEX i DD
 -NOPERM User does not have the required permissions to query the index
 
+# a user sees only the indexes that it may query
+> FT.CREATE i PREFIX 1 p: SCHEMA g TAG
++OK
+> FT.CREATE j PREFIX 1 q: SCHEMA g TAG
++OK
+> ACL SETUSER u reset on nopass +@all %R~p:*
++OK
+2> AUTH u any
++OK
+2> FT._LIST
+~[+i]
+
+# the rules for keys apply to the names of dictionaries
+> FT.CREATE i PREFIX 1 p: SCHEMA t TEXT
++OK
+> FT.DICTADD foreign word
+:1
+> ACL SETUSER u reset on nopass +@all ~p:* %R~shared
++OK
+2> AUTH u any
++OK
+2> FT.DICTADD p:words word
+:1
+2> FT.DICTDUMP shared
+~[]
+2> FT.DICTADD shared word
+-NOPERM No permissions to access a dictionary
+2> FT.DICTDEL foreign word
+-NOPERM No permissions to access a dictionary
+2> FT.DICTDUMP foreign
+-NOPERM No permissions to access a dictionary
+2> FT.SPELLCHECK i wort TERMS INCLUDE foreign
+-NOPERM No permissions to access a dictionary
+2> FT.SPELLCHECK i word TERMS INCLUDE p:words TERMS EXCLUDE missing
+-NOPERM No permissions to access a dictionary
+
 # synonyms add up
 > FT.CREATE i SCHEMA t TEXT
 +OK

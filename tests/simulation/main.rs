@@ -8,6 +8,7 @@ mod clusters;
 mod log;
 mod recovery;
 mod search;
+mod search_rights;
 mod seeds;
 mod sliced_queries;
 mod snapshots;

@@ -12,6 +12,7 @@
 mod catalog;
 mod categories;
 mod commands;
+mod delegated;
 mod file;
 mod log;
 mod pattern;
@@ -25,6 +26,7 @@ mod user;
 
 pub use catalog::{Catalog, CommandFacts};
 pub use categories::Categories;
+pub use delegated::DelegatedRules;
 pub use log::{AccessLog, Denied, DeniedFor, DeniedIn, LogEntry};
 pub use proof::Challenge;
 pub use rules::UserError;
@@ -46,6 +48,9 @@ pub struct Acl {
     users: Users,
     /// The requests and logins that the server has denied lately, for ACL LOG.
     pub log: AccessLog,
+    /// While a command runs for the client of another node: the key permissions of that client. They apply in addition to
+    /// the rules of the user who has sent the command.
+    pub delegated: Option<DelegatedRules>,
 }
 
 impl Acl {
@@ -69,6 +74,7 @@ impl Acl {
             catalog,
             users,
             log: AccessLog::default(),
+            delegated: None,
         })
     }
 
@@ -153,6 +159,12 @@ impl Acl {
         // Always compute the digest, so that the timing does not reveal which user names exist.
         let given = user::hash(password);
         self.find(name).filter(|user| user.accepts(&given))
+    }
+
+    /// Parses the text of [`User::delegated_rules`]; `None` if it is not valid.
+    #[must_use]
+    pub fn parse_delegated(&self, text: &[u8]) -> Option<DelegatedRules> {
+        DelegatedRules::parse(text, &self.catalog)
     }
 
     /// Changes a user, or adds it.

@@ -19,7 +19,18 @@ pub struct KeyAccess {
 }
 
 impl KeyAccess {
-    const BOTH: Self = Self {
+    /// The permission to read.
+    pub const READ: Self = Self {
+        reads: true,
+        writes: false,
+    };
+    /// The permission to write.
+    pub const WRITE: Self = Self {
+        reads: false,
+        writes: true,
+    };
+    /// The permissions to read and to write.
+    pub const BOTH: Self = Self {
         reads: true,
         writes: true,
     };
@@ -189,7 +200,8 @@ impl Selector {
     }
 
     /// Whether one rule allows `access` to all keys that begin with `prefix`.
-    pub(super) fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
+    #[must_use]
+    pub fn allows_prefix(&self, prefix: &[u8], access: KeyAccess) -> bool {
         match &self.keys {
             Names::All => true,
             Names::Matching(rules) => (rules.iter())

@@ -468,3 +468,19 @@ fn a_proof_is_bound_to_its_role_its_password_and_each_field() {
         assert!(!other.is_answered_by(&response, b"pw"), "{other:?}");
     }
 }
+
+#[test]
+fn delegated_rules_have_the_keys_of_the_selectors_that_allow_the_command() {
+    let mut acl = acl();
+    set(
+        &mut acl,
+        "+get ~a* %R~b* (+set ~*) (+get %W~c) (+get db=1 ~*)",
+    )
+    .unwrap();
+    let text_in = |db| acl.find(b"u").unwrap().delegated_rules(GET, DbIndex(db));
+    assert_eq!(text_in(1), None);
+    let rules = acl.parse_delegated(&text_in(0).unwrap()).unwrap();
+    let keys: Vec<_> = rules.selectors().iter().map(Selector::keys_text).collect();
+    assert_eq!(keys, [b"~a* %R~b*".as_slice(), b"%W~c"]);
+    assert!(acl.parse_delegated(b"%X~a").is_none());
+}

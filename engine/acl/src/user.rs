@@ -112,34 +112,16 @@ impl User {
     /// Whether this user may read `key` in `db`, and so may be told about changes to it.
     #[must_use]
     pub fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {
-        let reads = KeyAccess {
-            reads: true,
-            writes: false,
-        };
         let mut selectors = self.selectors.iter();
-        selectors.any(|selector| selector.allows_database(db) && selector.allows_key(key, reads))
+        selectors.any(|selector| {
+            selector.allows_database(db) && selector.allows_key(key, KeyAccess::READ)
+        })
     }
 
-    /// Whether `command` may read all keys in `db` that begin with one of `prefixes`, and also change them if `writes`.
-    /// As for the keys of a command, one selector must allow all that.
-    #[must_use]
-    pub fn may_use_prefixes(
-        &self,
-        command: u16,
-        (db, prefixes): (DbIndex, &[Vec<u8>]),
-        writes: bool,
-    ) -> bool {
-        let access = KeyAccess {
-            reads: true,
-            writes,
-        };
-        self.selectors.iter().any(|it| {
-            it.allows_command(command, None)
-                && it.allows_database(db)
-                && prefixes
-                    .iter()
-                    .all(|prefix| it.allows_prefix(prefix, access))
-        })
+    /// The selectors that allow `command` in `db`.
+    pub fn selectors_for(&self, command: u16, db: DbIndex) -> impl Iterator<Item = &Selector> {
+        let selectors = self.selectors.iter();
+        selectors.filter(move |it| it.allows_command(command, None) && it.allows_database(db))
     }
 
     /// Whether the user may run a command, whatever its arguments are.

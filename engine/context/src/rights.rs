@@ -7,10 +7,12 @@ use super::options::parse_as;
 use super::spec::{Channels, Databases, Flags, KeyFlags, Keys, Traits};
 use super::table::Row;
 use super::{CmdError, CommandId, Ctx, client_info};
-use dovetail_acl::{Denied, DeniedFor, DeniedIn, KeyAccess, Selector, User};
+use dovetail_acl::{Denied, DeniedFor, DeniedIn, Selector, User};
 use dovetail_base::DbIndex;
 use dovetail_resp::Args;
 use std::rc::Rc;
+
+pub use dovetail_acl::KeyAccess;
 
 /// The parts of a request that an ACL check needs.
 #[derive(Clone, Copy, Debug)]
@@ -212,6 +214,17 @@ impl Ctx<'_> {
         };
         let selectors = self.user().map(|user| user.selectors());
         selectors.is_none_or(|all| all.iter().any(|it| it.allows_command(command, None)))
+    }
+
+    /// Whether the running command may use keys of `db` that its request does not name, as `allows` says of a selector. As
+    /// for named keys, one selector must allow the command and the keys.
+    #[must_use]
+    #[inline]
+    pub fn may_use_keys(&self, db: DbIndex, allows: impl Fn(&Selector) -> bool) -> bool {
+        let user = self.user().filter(|user| !user.is_unrestricted());
+        let delegated = self.acl.delegated.as_ref();
+        user.is_none_or(|user| user.selectors_for(self.command, db).any(&allows))
+            && delegated.is_none_or(|rules| rules.selectors().iter().any(&allows))
     }
 
     /// Applies changed ACL rules to all clients; call it after any change of the users. Closes clients whose user is

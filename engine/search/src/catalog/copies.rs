@@ -52,7 +52,7 @@ impl Definition {
 /// All that a shard gives a node that has got slots from it.
 pub(crate) struct Handover {
     pub(crate) definitions: Vec<Definition>,
-    dictionaries: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
+    pub(crate) dictionaries: Vec<(Vec<u8>, Vec<Vec<u8>>)>,
 }
 
 impl Handover {
@@ -123,6 +123,14 @@ impl Catalog {
         schema.save(items);
         let aliases = self.aliases.iter().filter(|it| *it.1 == schema.name);
         items.strings(&aliases.map(|it| it.0.clone()).collect::<Vec<_>>());
+    }
+
+    /// [`Schema::checksum`] of an index.
+    pub(crate) fn checksum_of(&self, index: &Index) -> u64 {
+        let known = index.checksum.get();
+        let checksum = known.unwrap_or_else(|| index.schema().checksum(&self.members));
+        index.checksum.set(Some(checksum));
+        checksum
     }
 
     /// The number of indexes, and the [`Definition`] of each.

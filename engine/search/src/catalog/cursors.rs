@@ -32,6 +32,8 @@ pub(crate) struct Cursor {
     pub(crate) index: SharedIndex,
     /// The name of that index.
     pub(crate) name: Vec<u8>,
+    /// The name of the user who has opened the cursor.
+    pub(crate) owner: Option<Box<[u8]>>,
     /// When the cursor is deleted if it is not read.
     pub(crate) deadline: Micros,
     pub(crate) remainder: Box<dyn Remainder>,

@@ -48,6 +48,8 @@ pub(crate) struct Index {
     revision: u64,
     /// The last sequence that was given before the schema changed.
     revised_at: u64,
+    /// [`Schema::checksum`], once a query in a cluster has needed it.
+    pub(super) checksum: Cell<Option<u64>>,
     documents: Documents,
     text: Box<dyn FieldIndex>,
     fields: Vec<FieldState>,
@@ -227,6 +229,7 @@ impl Index {
             schema,
             revision: 0,
             revised_at: 0,
+            checksum: Cell::new(None),
             documents: Documents::new(members.seed, served),
             text: members.open_text(),
             scan: None,
@@ -251,6 +254,7 @@ impl Index {
         self.schema = schema;
         self.revision += 1;
         self.revised_at = self.documents.last_sequence;
+        self.checksum.set(None);
     }
 
     /// Lets the idle time of a temporary index begin anew.

@@ -155,6 +155,39 @@ fn blocks_of_redis_are_read_and_can_be_turned_into_commands() {
 }
 
 #[test]
+fn a_checksum_depends_on_the_definition_and_not_on_how_a_shard_has_got_it() {
+    let checksum = |server: &Server, name: &str| {
+        let index = server.catalog.resolve(name.as_bytes()).unwrap();
+        server.catalog.checksum_of(&index.borrow())
+    };
+    let mut server = Server::loading(Vec::new());
+    DEFINITIONS.iter().for_each(|line| server.say(line));
+    server.say(
+        "FT.CREATE d SCHEMA n NUMERIC SORTABLE UNF v VECTOR HNSW 8 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 EPSILON 0.5",
+    );
+    let mut loaded = Server::loading(vec![block("ft_index0", 23, server.saved().remove(0))]);
+    let mut rebuilt = Server::loading(Vec::new());
+    server.catalog.commands(&mut |words| rebuilt.run(words));
+    for name in ["a", "b", "c", "d"] {
+        assert_eq!(checksum(&server, name), checksum(&loaded, name), "{name}");
+        assert_eq!(checksum(&server, name), checksum(&rebuilt, name), "{name}");
+    }
+    let changes = [
+        "FT._ALTERIFNX c SCHEMA ADD x TEXT",
+        "FT._ALTERIFNX c SCHEMA ADD y TEXT",
+        "FT.SYNUPDATE c g1 - boy",
+        "FT.SYNUPDATE c g2 - boy",
+    ];
+    for (change, reversed) in changes.iter().zip(changes.iter().rev()) {
+        let before = checksum(&server, "c");
+        server.say(change);
+        loaded.say(reversed);
+        assert_ne!(checksum(&server, "c"), before, "{change}");
+    }
+    assert_eq!(checksum(&server, "c"), checksum(&loaded, "c"));
+}
+
+#[test]
 fn a_newer_version_is_read_if_it_has_the_known_form_and_otherwise_carried() {
     let newer = items("1 'c~ 0 1 'n~ 0 2 0 -1 'HASH~ 1 '~ 0 0 0 0 d1 0 0 -1000 0");
     let server = Server::loading(vec![block("ft_index0", 24, newer.clone())]);

@@ -116,6 +116,8 @@ impl Running {
 
     /// Works on the page: for one turn, or to its end if the request cannot be suspended.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
+        // The rules of the user may have changed since the last slice.
+        common::check_use(ctx, self.aggregation.index.borrow().schema())?;
         let mut steps = turns::steps(ctx);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         if progress == Progress::More {
@@ -138,6 +140,7 @@ impl Running {
         let cursor = Cursor {
             index,
             name,
+            owner: ctx.user().map(|user| user.name().into()),
             deadline: ctx.now.monotonic.plus(idle),
             remainder: self.aggregation,
         };
@@ -294,8 +297,8 @@ fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
     running.run(ctx)
 }
 
-/// Takes a cursor out of the table, for a client that may use its index. As in Redis, the index that the request names
-/// plays no part.
+/// Takes a cursor out of the table, for the user who has opened it and may still use its index. As in Redis, the index
+/// that the request names plays no part.
 pub(super) fn take(
     ctx: &Ctx<'_>,
     id: u64,
@@ -306,6 +309,13 @@ pub(super) fn take(
     if let Some(cursor) = cursors.get(id).filter(|it| !it.index.borrow().is_dropped()) {
         common::check_use(ctx, cursor.index.borrow().schema())?;
         cursor.index.borrow_mut().count_use(ctx.now.monotonic);
+    }
+    let user = ctx.user().map(|user| user.name());
+    if cursors
+        .get(id)
+        .is_some_and(|it| it.owner.as_deref() != user)
+    {
+        return Err(missing);
     }
     let remainder = cursors.take(id).map(|it| it as Box<dyn Any>);
     remainder.and_then(|it| it.downcast().ok()).ok_or(missing)

@@ -4,6 +4,7 @@ use crate::catalog::{Catalog, SharedIndex};
 use crate::schema::Schema;
 use dovetail_base::DbIndex;
 use dovetail_context::module::{state, state_changed};
+use dovetail_context::rights::KeyAccess;
 use dovetail_context::{CmdError, Ctx, Outcome};
 
 /// The version of Redis that made search a part of the server.
@@ -33,10 +34,24 @@ pub(super) fn check_use(ctx: &Ctx<'_>, schema: &Schema) -> Outcome {
 /// Refuses a user who may not read all keys with the prefixes of `schema`. With `deletes`, the user must also be
 /// allowed to change them.
 pub(super) fn check_rights(ctx: &Ctx<'_>, schema: &Schema, deletes: bool) -> Outcome {
-    let keys = (DbIndex(0), &schema.prefixes[..]);
-    let is_allowed = (ctx.user()).is_none_or(|it| it.may_use_prefixes(ctx.command, keys, deletes));
+    let access = if deletes {
+        KeyAccess::BOTH
+    } else {
+        KeyAccess::READ
+    };
+    let is_allowed = ctx.may_use_keys(DbIndex(0), |it| {
+        (schema.prefixes.iter()).all(|prefix| it.allows_prefix(prefix, access))
+    });
     is_allowed.then_some(()).ok_or(CmdError::fixed(
         "NOPERM User does not have the required permissions to query the index",
+    ))
+}
+
+/// Refuses a user who lacks `access` to a dictionary. The rules for keys apply to its name.
+pub(super) fn check_dictionary(ctx: &Ctx<'_>, name: &[u8], access: KeyAccess) -> Outcome {
+    let is_allowed = ctx.may_use_keys(DbIndex(0), |it| it.allows_key(name, access));
+    is_allowed.then_some(()).ok_or(CmdError::fixed(
+        "NOPERM No permissions to access a dictionary",
     ))
 }
 

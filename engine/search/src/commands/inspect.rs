@@ -31,7 +31,10 @@ pub(super) const SPECS: &[Spec] = &[
         .of(Group::Search, SINCE, "O(N) for N indexes")
         .flags(Flags::READONLY)
         .tips(UNORDERED)
-        .doc("", "Returns the names of all indexes."),
+        .doc(
+            "",
+            "Returns the names of all indexes that the user may query.",
+        ),
     Spec::new("ft.tagvals", 3, super::tags::tag_values)
         .of(Group::Search, SINCE, "O(N) for N different tags")
         .flags(Flags::READONLY)
@@ -296,12 +299,17 @@ fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// `LIST ""`: the indexes of this node.
+/// `LIST ""`: the indexes of this node that the client may use.
 pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Turn {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
-    ctx.reply.set(catalog.names().len());
-    catalog.names().for_each(|it| name(&mut ctx.reply, it));
+    let may_use = |name: &&[u8]| {
+        let index = catalog.resolve(name);
+        index.is_some_and(|it| common::check_rights(ctx, it.borrow().schema(), false).is_ok())
+    };
+    let names: Vec<_> = catalog.names().filter(may_use).collect();
+    ctx.reply.set(names.len());
+    names.iter().for_each(|it| name(&mut ctx.reply, it));
     Ok(())
 }
 

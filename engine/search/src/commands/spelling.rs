@@ -3,12 +3,13 @@
 use super::building::{await_index, has_begun};
 use super::cluster::{self, Answers, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
-use super::turns::{self, Kept, Turn, pause, resumed};
+use super::turns::{self, Kept, Stop, Turn, pause, resumed};
 use crate::arguments::whole_number;
 use crate::catalog::{Catalog, Counter, Index, View};
 use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
+use dovetail_context::rights::KeyAccess;
 use dovetail_context::rows::GROW;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
@@ -47,6 +48,7 @@ type Dictionary = BTreeSet<Vec<u8>>;
 
 /// Calls `change` with each word of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
+    common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
     let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
     let words = state.borrow_mut().dictionaries.remove(name);
     let mut words = words.unwrap_or_default();
@@ -84,6 +86,7 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// `DICTDUMP dictionary`: the words on this node.
 pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    common::check_dictionary(ctx, args.get(1), KeyAccess::READ)?;
     let state = module::state::<Catalog>(ctx);
     let catalog = state.borrow();
     let words = catalog.dictionaries.get(args.get(1));
@@ -411,8 +414,14 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     await_index(ctx, args.get(1), kept, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
     let options = Options::read(args)?;
-    let earlier =
-        resumed::<(View, Check)>(&mut earlier).filter(|it| Rc::ptr_eq(&it.0.index, &shared));
+    for name in options.included.iter().chain(&options.excluded) {
+        common::check_dictionary(ctx, name, KeyAccess::READ)?;
+    }
+    let earlier = resumed::<(View, Check)>(&mut earlier);
+    if (earlier.as_ref()).is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared)) {
+        // The index was replaced. Begin again, with the checks that a shard makes at the start.
+        return Err(Stop::UsedUp);
+    }
     let (view, check) = earlier.unzip();
     let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
     view.check()?;

@@ -71,6 +71,8 @@ pub(super) fn tag_values(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
     await_index(ctx, args.get(1), kept, |_| None)?;
     let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
+    // The rules of the user may have changed since the last slice.
+    common::check_use(ctx, walk.view.index.borrow().schema())?;
     if walk.collect_some(turns::steps(ctx))? == Progress::More {
         walk.view.pin(ctx, false);
         return pause(kept, walk);

@@ -15,6 +15,7 @@ use crate::text::{Language, StopWords};
 use dovetail_seam::index::VectorSettings;
 use dovetail_seam::value_type::{Damaged, ItemReader, ModuleItem};
 use std::ops::RangeInclusive;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The version of the format that is written.
 pub(crate) const VERSION: u16 = 23;
@@ -164,6 +165,25 @@ impl Schema {
             }
         }
         items.number(self.temporary_ms.unwrap_or((-1000_i64).cast_unsigned()));
+    }
+
+    /// A checksum by which the shards of a cluster compare their definitions. The order in which fields and synonyms were
+    /// added does not count. It guards against accidents, not against forgery: rights do not depend on it.
+    pub(crate) fn checksum(&self, members: &Members) -> u64 {
+        // A shard may have loaded its definition or got a copy, so only what the format keeps may count.
+        let mut items = Items::default();
+        self.save(&mut items);
+        let kept = Self::load(&mut ItemReader::new(items.0), VERSION, members);
+        let mut kept = kept.unwrap_or_else(|_| self.clone());
+        kept.fields.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut sum = 0_u64;
+        kept.commands(&mut |words| {
+            let hash = words
+                .iter()
+                .fold(0, |seed, word| xxh3_64_with_seed(word, seed));
+            sum = sum.wrapping_add(hash);
+        });
+        sum
     }
 
     fn flags(&self) -> u64 {

@@ -1,19 +1,22 @@
 //! Changes definitions, aliases, synonyms and dictionaries on all shards.
 //!
 //! The coordinator first copies what the command names to shards that lack it. Then it makes the change itself, which
-//! checks the words and the user's rights, and then it has the others make it. Each shard propagates its own change.
+//! checks the words and the user's rights, and then it has the others make it. Each shard checks the user's rights against its
+//! own definitions, and propagates its own change.
 
-use super::super::common::{self, SINCE};
+use super::super::common::SINCE;
 use super::super::define;
 use super::super::turns::{Stop, Turn};
-use super::exchange::{BAD_ANSWER, aside, reachable};
+use super::caller::{on_behalf, run_for_node};
+use super::exchange::{BAD_ANSWER, aside, is_error, reachable};
 use super::lookup::Lookup;
-use super::part::{INTERNAL, refuse_all_but_nodes};
-use crate::catalog::SharedIndex;
+use super::part::INTERNAL;
+use crate::catalog::{Catalog, SharedIndex};
+use crate::schema::Schema;
 use dovetail_base::Micros;
-use dovetail_context::module::{self, shards};
+use dovetail_context::module::{self, shards, state};
 use dovetail_context::rows::GROW;
-use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, Options, Outcome, Spec};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf, Value, ValueReader};
 
 /// The rows of the commands. There are two, because only a change that adds something is refused when memory is full.
@@ -21,31 +24,48 @@ pub(in super::super) const SPECS: &[Spec] =
     &[row("ft._shardadd", GROW), row("ft._sharddel", Flags::WRITE)];
 
 const fn row(name: &'static str, flags: Flags) -> Spec {
-    Spec::new(name, -3, change_here)
+    Spec::new(name, -3, |ctx, args| run_for_node(ctx, args, change_here))
         .of(Group::Search, SINCE, "That of the command")
         .flags(flags)
         .categories(INTERNAL)
         .doc(
-            "command name [argument ...]",
+            "[FOR rules] command name [argument ...]",
             "Internal: changes a definition of search on one node of a cluster.",
         )
 }
 
-/// Runs the command that the words name, on this shard alone.
-fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    refuse_all_but_nodes(ctx)?;
-    let words = OwnedArgs::from_words(&args.iter_from(1).collect::<Vec<_>>());
+/// Runs the command that the words from `first` on name, on this shard alone.
+fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
+    let words = OwnedArgs::from_words(&args.iter_from(first).collect::<Vec<_>>());
     let (commands, outer) = (ctx.commands, ctx.command);
-    let inner = commands.find_full(args.get(1)).filter(|&it| {
+    let inner = commands.find_full(args.get(first)).filter(|&it| {
         commands.row(it).spec.accepts(&words.args()) && carrier(ctx, it) == ctx.command_name()
     });
     ctx.command = inner.ok_or(CmdError::Syntax)?;
     let outcome = match ctx.user().is_none_or(|it| it.may_run(ctx.command)) {
-        true => define::apply(ctx, &words.args()),
+        true => refuse_rival(ctx, &words.args()).and_then(|()| define::apply(ctx, &words.args())),
         false => Err(CmdError::fixed("NOPERM User may not run this command")),
     };
     ctx.command = outer;
     outcome
+}
+
+/// Refuses to create an index if another definition has got its name meanwhile. The usual error would tell the
+/// coordinator that this shard has made the change before.
+fn refuse_rival(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let catalog = state::<Catalog>(ctx);
+    let (catalog, name) = (catalog.borrow(), args.get(1));
+    let is_taken = ctx.command_name().contains("create") && catalog.has_index(name);
+    let Some(index) = catalog.resolve(name).filter(|_| is_taken) else {
+        return Ok(());
+    };
+    let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.members);
+    let checksum = schema.map_err(CmdError::text)?.checksum(&catalog.members);
+    (checksum == catalog.checksum_of(&index.borrow()))
+        .then_some(())
+        .ok_or(CmdError::fixed(
+            "ERR it has another definition under this name; drop the index first",
+        ))
 }
 
 /// The name of the internal command with which `command` is sent to other shards.
@@ -106,6 +126,7 @@ impl Change {
             self.lookups.pop();
         }
         let others = reachable(ctx)?.into_iter().filter(|it| !it.is_myself);
+        let subject = self.subject(ctx, args);
         let (mut reply, changes) = (ReplyBuf::new(), ctx.keyspace.change_count());
         let own = match aside(ctx, &mut reply, |ctx| define::apply(ctx, args)) {
             // `apply` has asked for the next slice already.
@@ -118,29 +139,35 @@ impl Change {
             Err(error) => Value::Error(error.line().into_owned()),
         };
         let has_changed = ctx.keyspace.change_count() != changes;
-        if !has_changed && !self.may_be_repeated(ctx) {
+        if !has_changed && (is_error(&own, "NOPERM") || !self.may_be_repeated(ctx)) {
             return Ok(write(ctx, own)?);
         }
         self.own = Some(own);
-        let head = [carrier(ctx, ctx.command), ctx.command_name()].map(str::as_bytes);
-        let words = head.into_iter().chain(args.iter_from(1));
-        let words: Vec<_> = words.map(Vec::from).collect();
+        let mut words = on_behalf(ctx, carrier(ctx, ctx.command));
+        words.extend([ctx.command_name().into(), subject]);
+        words.extend(args.iter_from(2).map(Vec::from));
         let requests = others.map(|it| (it.id, words.clone())).collect();
         shards::ask(ctx, requests, Micros(0));
         Err(Stop::Waits)
     }
 
+    /// The first argument for the other shards. An index gets its real name: on a shard, an alias may lead to another one.
+    fn subject(&self, ctx: &Ctx<'_>, args: &Args<'_>) -> Vec<u8> {
+        let is = |kind| ctx.command_name().contains(kind);
+        let own = state::<Catalog>(ctx).borrow().resolve(args.get(1));
+        match own.as_ref().or(self.index.as_ref()) {
+            Some(index) if is("alter") || is("drop") || is("synupdate") => {
+                index.borrow().schema().name.clone()
+            }
+            _ => args.get(1).to_vec(),
+        }
+    }
+
     /// Whether to send a command to the other shards although it has changed nothing here, because they may have missed
-    /// it earlier. Commands that add an index or an alias need not be sent: the lookup has copied these. The command
-    /// may have ended here before it checked the user's rights, so they are checked now.
+    /// it earlier. Commands that add an index or an alias need not be sent: the lookup has copied these.
     fn may_be_repeated(&self, ctx: &Ctx<'_>) -> bool {
         let is = |kind| ctx.command_name().contains(kind);
-        let may_use = |index: &SharedIndex| {
-            common::check_rights(ctx, index.borrow().schema(), is("drop")).is_ok()
-        };
-        is("dict")
-            || (is("alter") || is("drop") || is("aliasdel"))
-                && self.index.as_ref().is_some_and(may_use)
+        is("dict") || (is("alter") || is("drop") || is("aliasdel")) && self.index.is_some()
     }
 }
 

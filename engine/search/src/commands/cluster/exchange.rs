@@ -1,7 +1,8 @@
 //! Gets one answer from each shard, so that the answers cover each slot once.
 
 use super::super::turns::{Kept, Stop, Turn};
-use super::part;
+use super::caller::on_behalf;
+use super::part::{self, Expected};
 use dovetail_base::Micros;
 use dovetail_context::module::shards::{self, NodeId, Shard};
 use dovetail_context::{CmdError, Ctx, module};
@@ -11,7 +12,7 @@ use std::mem::{replace, swap};
 
 /// While slots change their owner, the shards are asked again every `RETRY`, for at most `PATIENCE`.
 const PATIENCE: Micros = Micros::from_secs(10);
-const RETRY: Micros = Micros::from_millis(50);
+pub(super) const RETRY: Micros = Micros::from_millis(50);
 /// How many bytes of this node's own answer are parsed in one turn.
 const PARSED_BYTES: usize = 32 << 10;
 
@@ -79,6 +80,8 @@ pub(super) fn aside<T>(
 /// One request to the shards, which is repeated while they answer TRYAGAIN.
 pub(super) struct Exchange {
     words: Vec<Vec<u8>>,
+    /// The checksum of the definition that the shards must have, if the request needs an index.
+    definition: u64,
     /// The shards to ask; `None` for all.
     only: Option<Vec<NodeId>>,
     /// When the repetitions end, once they have begun.
@@ -97,7 +100,8 @@ enum Stage {
 
 /// The coordinator's own part of the request, which it runs without the network.
 struct Own {
-    shard: Shard,
+    id: NodeId,
+    expected: Expected,
     words: OwnedArgs,
     kept: Kept,
     reply: ReplyBuf,
@@ -110,7 +114,7 @@ impl Own {
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Value> {
         if self.reply.is_empty() {
             let (args, kept) = (self.words.args(), &mut self.kept);
-            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.shard.slots, &args, kept);
+            let slice = |ctx: &mut Ctx<'_>| part::slice(ctx, self.expected, &args, kept);
             match aside(ctx, &mut self.reply, slice) {
                 Ok(()) if self.reply.is_cut() => return Err(CmdError::RESULT_TOO_LARGE.into()),
                 Err(Stop::Failed(error)) => return Ok(Value::Error(error.line().into_owned())),
@@ -135,6 +139,7 @@ impl Exchange {
     pub(super) const fn new(words: Vec<Vec<u8>>, only: Option<Vec<NodeId>>) -> Self {
         Self {
             words,
+            definition: 0,
             only,
             deadline: None,
             stage: Stage::Ask,
@@ -148,8 +153,9 @@ impl Exchange {
         &self.words[1]
     }
 
-    /// Replaces the name that the request is about.
-    pub(super) fn set_subject(&mut self, name: &[u8]) {
+    /// Sets the index that the request is about: its name, and the checksum of its definition.
+    pub(super) fn set_subject(&mut self, name: &[u8], definition: u64) {
+        self.definition = definition;
         self.words[1] = name.to_vec();
     }
 
@@ -167,7 +173,7 @@ impl Exchange {
         }
         self.stage = Stage::Own;
         if let Some(own) = &mut self.own {
-            self.answers.push((own.shard.id, own.advance(ctx)?));
+            self.answers.push((own.id, own.advance(ctx)?));
         }
         let mut answers = std::mem::take(&mut self.answers);
         (self.stage, self.own) = (Stage::Ask, None);
@@ -191,12 +197,21 @@ impl Exchange {
                 return Err(CmdError::fixed(part::OTHER_SLOTS));
             }
         }
+        let head = match self.words[0] == b"COPY" {
+            // This node copies a definition in its own name. Its client needs only the right to query the index.
+            true => vec![b"FT._SHARD".to_vec()],
+            false => on_behalf(ctx, "FT._SHARD"),
+        };
         let mut requests = Vec::new();
         for shard in asked {
             if shard.is_myself {
                 let words: Vec<_> = self.words.iter().map(Vec::as_slice).collect();
                 self.own = Some(Own {
-                    shard,
+                    id: shard.id,
+                    expected: Expected {
+                        slots: shard.slots,
+                        definition: self.definition,
+                    },
                     words: OwnedArgs::from_words(&words),
                     kept: None,
                     reply: ReplyBuf::new(),
@@ -204,8 +219,9 @@ impl Exchange {
                     reader: ValueReader::new(usize::MAX),
                 });
             } else {
-                let head = [b"FT._SHARD".to_vec(), shard.slots.to_string().into_bytes()];
-                requests.push((shard.id, [&head[..], &self.words].concat()));
+                let checksums =
+                    [shard.slots, self.definition].map(|it| it.to_string().into_bytes());
+                requests.push((shard.id, [&head[..], &checksums, &self.words].concat()));
             }
         }
         let asks = !requests.is_empty();

@@ -2,10 +2,12 @@
 
 use super::super::common;
 use super::super::turns::{Kept, Turn};
+use super::caller::refuse_all_but_nodes;
 use super::exchange::{Answers, BAD_ANSWER, Exchange, reachable, without_errors};
-use super::part::{INTERNAL, refuse_all_but_nodes};
+use super::part::INTERNAL;
 use crate::catalog::{Catalog, Definition, Handover, SharedIndex};
 use dovetail_context::module::{shards, state};
+use dovetail_context::rights::KeyAccess;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec};
 use dovetail_resp::{Args, Value};
 
@@ -120,6 +122,9 @@ fn take_handover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let handover = handover.ok_or(CmdError::Syntax)?;
     for definition in &handover.definitions {
         check_creator(ctx, definition)?;
+    }
+    for (name, _) in &handover.dictionaries {
+        common::check_dictionary(ctx, name, KeyAccess::WRITE)?;
     }
     let has_changed = catalog.borrow_mut().take_handover(ctx, handover);
     if has_changed {

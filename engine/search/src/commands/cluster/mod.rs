@@ -2,12 +2,14 @@
 //!
 //! | module | task |
 //! | --- | --- |
+//! | `caller` | whose rights apply to an internal command |
 //! | `part` | `FT._SHARD`, by which a shard does its part of a query |
 //! | `exchange` | gets one answer from each shard, so that the answers cover each slot once |
 //! | `lookup` | finds the definition of an index, and copies it to shards that lack it |
 //! | `round` | an exchange about an index, for a client that may use it |
 //! | `change` | changes definitions on all shards |
 
+mod caller;
 mod change;
 mod exchange;
 mod lookup;

@@ -1,8 +1,9 @@
 //! `FT._SHARD`, by which a shard does its part of a query.
 
-use super::super::common::SINCE;
+use super::super::common::{self, SINCE};
 use super::super::turns::{self, Kept, Part, Stop, Turn};
 use super::super::{batches, building, inspect, search, spelling, tags};
+use super::caller::run_for_node;
 use super::lookup;
 use crate::catalog::Catalog;
 use dovetail_base::number::parse_u64;
@@ -19,14 +20,16 @@ pub(super) const INTERNAL: Categories = Categories::ADMIN.union(Categories::DANG
 pub(super) const OTHER_SLOTS: &str = "TRYAGAIN the nodes do not agree yet on who has which slots";
 /// The answer of a shard that lacks the index.
 pub(super) const NO_INDEX: &str = "NOINDEX this shard lacks the index";
+/// The answer of a shard that has another definition under the name of the index.
+pub(super) const OTHER_INDEX: &str = "OTHERINDEX this shard has another definition of the index";
 
-pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -4, shard)
+pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -5, shard)
     .of(Group::Search, SINCE, "That of the query")
     .flags(Flags::READONLY)
     .traits(Traits::BOUNDS_OWN_REPLY)
     .categories(INTERNAL)
     .doc(
-        "slots subcommand name [argument ...]",
+        "[FOR rules] slots definition subcommand name [argument ...]",
         "Internal: does the part of one node of a cluster in a query.",
     )];
 
@@ -49,39 +52,48 @@ pub(super) fn needs_index(subcommand: &[u8]) -> bool {
     PARTS.iter().any(|it| it.2 && is(subcommand, it.0))
 }
 
+/// What the coordinator expects of a shard, as checksums.
+#[derive(Clone, Copy)]
+pub(super) struct Expected {
+    /// The slots of the shard.
+    pub(super) slots: u64,
+    /// The definition of the index, if the subcommand needs one.
+    pub(super) definition: u64,
+}
+
 fn shard(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    refuse_all_but_nodes(ctx)?;
-    let slots = parse_u64(args.get(1)).ok_or(CmdError::NotInteger)?;
+    run_for_node(ctx, args, run_part)
+}
+
+/// `first` is the position of the argument `slots`.
+fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
+    if args.len() < first + 4 {
+        return Err(ctx.arity_error());
+    }
+    let checksum = |at| parse_u64(args.get(at)).ok_or(CmdError::NotInteger);
+    let expected = Expected {
+        slots: checksum(first)?,
+        definition: checksum(first + 1)?,
+    };
     let (words, mut kept) = module::resume::<(OwnedArgs, Kept)>(ctx).unwrap_or_else(|| {
-        let words: Vec<_> = args.iter_from(2).collect();
+        let words: Vec<_> = args.iter_from(first + 2).collect();
         (OwnedArgs::from_words(&words), None)
     });
-    let turn = slice(ctx, slots, &words.args(), &mut kept);
+    let turn = slice(ctx, expected, &words.args(), &mut kept);
     turn.or_else(|stop| stop.outcome(ctx, (words, kept)))
 }
 
-/// Refuses an internal command unless it may come from another node. That node has checked the rights of its own
-/// client, and no check is repeated here for that client. So the caller must be trusted like a replica, which may read
-/// all data.
-pub(super) fn refuse_all_but_nodes(ctx: &mut Ctx<'_>) -> Outcome {
-    if ctx.cluster.is_none() || !module::may_suspend(ctx) {
-        return Err(CmdError::fixed(
-            "ERR only the nodes of a cluster send this command",
-        ));
-    }
-    let psync = ctx.commands.find_full(b"psync");
-    let is_trusted = (ctx.user()).is_none_or(|user| psync.is_some_and(|it| user.may_run(it)));
-    is_trusted.then_some(()).ok_or(CmdError::fixed(
-        "NOPERM only a user who may run PSYNC can act as a node of the cluster; see masteruser",
-    ))
-}
-
-/// Does one turn of the subcommand in `args`. Fails with TRYAGAIN unless `slots` is the checksum of this node's slots.
-pub(super) fn slice(ctx: &mut Ctx<'_>, slots: u64, args: &Args<'_>, kept: &mut Kept) -> Turn {
+/// Does one turn of the subcommand in `args`. Fails with TRYAGAIN unless this node has the `expected` slots.
+pub(super) fn slice(
+    ctx: &mut Ctx<'_>,
+    expected: Expected,
+    args: &Args<'_>,
+    kept: &mut Kept,
+) -> Turn {
     let mut parts = PARTS.iter();
     let found = parts.find(|it| is(args.get(0), it.0) && args.len() >= it.1);
     let &(_, _, needs_index, part) = found.ok_or(CmdError::Syntax)?;
-    if slots != shards::own_slots(ctx) || ctx.replication.is_replica() {
+    if expected.slots != shards::own_slots(ctx) || ctx.replication.is_replica() {
         return Err(CmdError::fixed(OTHER_SLOTS).into());
     }
     if needs_index && !building::has_begun(kept) {
@@ -89,7 +101,11 @@ pub(super) fn slice(ctx: &mut Ctx<'_>, slots: u64, args: &Args<'_>, kept: &mut K
         let index = catalog.borrow().resolve(args.get(1));
         // The coordinator has resolved any alias.
         let index = index.filter(|it| it.borrow().schema().name == args.get(1));
-        index.ok_or(CmdError::fixed(NO_INDEX))?;
+        let index = index.ok_or(CmdError::fixed(NO_INDEX))?;
+        common::check_use(ctx, index.borrow().schema())?;
+        if catalog.borrow().checksum_of(&index.borrow()) != expected.definition {
+            return Err(CmdError::fixed(OTHER_INDEX).into());
+        }
     }
     match follow_slots(ctx) {
         Progress::More => Err(Stop::UsedUp),

@@ -1,15 +1,19 @@
 //! An exchange about an index, for a client that may use it.
 
-use super::super::common::no_such_index;
-use super::super::turns::Turn;
-use super::exchange::{Answers, BAD_ANSWER, Exchange, is_error, without_errors};
+use super::super::common::{check_use, no_such_index};
+use super::super::turns::{Stop, Turn};
+use super::exchange::{Answers, BAD_ANSWER, Exchange, RETRY, is_error, without_errors};
 use super::lookup::Lookup;
-use super::part::{NO_INDEX, needs_index};
-use crate::catalog::SharedIndex;
-use dovetail_context::module::{self, shards::NodeId};
+use super::part::{NO_INDEX, OTHER_INDEX, needs_index};
+use crate::catalog::{Catalog, SharedIndex};
+use dovetail_base::Micros;
+use dovetail_context::module::{self, shards, shards::NodeId, state};
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_resp::{Args, Reply, Value};
 use std::collections::BTreeSet;
+
+/// How long a query waits for a change of the definition that has not reached all shards yet.
+const PATIENCE: Micros = Micros::from_secs(1);
 
 /// The part of each shard in one query.
 pub(in super::super) struct Round {
@@ -19,6 +23,8 @@ pub(in super::super) struct Round {
     /// Runs before the exchange, and again if a shard lacks the index.
     lookup: Option<Lookup>,
     has_copied: bool,
+    /// When the query stops waiting for equal definitions, once it has met different ones.
+    deadline: Option<Micros>,
     index: Option<SharedIndex>,
     missing: CmdError,
 }
@@ -31,6 +37,7 @@ impl Round {
             lookup: needs_index(&words[0]).then(|| Lookup::new(&words[1])),
             name: words[1].clone(),
             has_copied: false,
+            deadline: None,
             index: None,
             missing: no_such_index(&words[1]),
             exchange: Exchange::new(words, only),
@@ -42,11 +49,20 @@ impl Round {
         loop {
             if let Some(lookup) = &mut self.lookup {
                 let index = lookup.advance(ctx)?.ok_or_else(|| self.missing.clone())?;
-                // The shards get the real name: on a shard, an alias may lead to keys that the client may not read.
-                self.exchange.set_subject(&index.borrow().schema().name);
+                let checksum = state::<Catalog>(ctx).borrow().checksum_of(&index.borrow());
+                // The shards get the real name: on a shard, an alias may lead to another index.
+                self.exchange
+                    .set_subject(&index.borrow().schema().name, checksum);
                 (self.lookup, self.index) = (None, Some(index));
             }
             let answers = self.exchange.advance(ctx)?;
+            if let Some(index) = &self.index {
+                // The rules of the user may have changed while the shards have worked.
+                check_use(ctx, index.borrow().schema())?;
+            }
+            if let Some((shard, _)) = answers.iter().find(|it| is_error(&it.1, OTHER_INDEX)) {
+                return Err(self.await_equal_definitions(ctx, *shard));
+            }
             if !answers.iter().any(|it| is_error(&it.1, NO_INDEX)) {
                 return Ok(without_errors(answers)?);
             }
@@ -55,6 +71,20 @@ impl Round {
             }
             self.lookup = Some(Lookup::on_shards(&self.name, true));
         }
+    }
+
+    /// Asks again soon, or fails, because `shard` has another definition.
+    fn await_equal_definitions(&mut self, ctx: &mut Ctx<'_>, shard: NodeId) -> Stop {
+        let now = ctx.now.monotonic;
+        if now >= *self.deadline.get_or_insert(now.plus(PATIENCE)) {
+            return Stop::from(format!(
+                "ERR the shard {shard} has another definition of this index; repeat the FT.ALTER or FT.SYNUPDATE that it has \
+                 missed, or drop the index and create it again"
+            ));
+        }
+        self.lookup = Some(Lookup::new(&self.name));
+        shards::ask(ctx, Vec::new(), RETRY);
+        Stop::Waits
     }
 }
 

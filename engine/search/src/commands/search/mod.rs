@@ -98,8 +98,12 @@ impl Job {
             let options = Options::read(args, query_at, &ctx.config.search).ok()?;
             options.request.timeout_ms
         })?;
-        let mut job = match resumed(kept) {
-            Some(job) => job,
+        let mut job = match resumed::<Self>(kept) {
+            Some(job) => {
+                // The rules of the user may have changed since the last slice.
+                common::check_use(ctx, job.search.view().index.borrow().schema())?;
+                job
+            }
             None => Self::begin(ctx, args, query_at, of_client)?,
         };
         let turn = job.advance(ctx);

@@ -1,7 +1,7 @@
 //! Queries for all series whose labels match a filter: TS.QUERYINDEX, TS.MGET, TS.MRANGE and TS.MREVRANGE.
 
 use super::arguments::{Words, after, error, parse_query, position};
-use super::filter::{Filter, Match, check_rights};
+use super::filter::{Filter, Match, retain_readable};
 use super::links::Links;
 use super::read::{reply_newest, reply_rows, reply_selected, room_for};
 use crate::aggregate::{Accumulator, Aggregator};
@@ -123,15 +123,15 @@ fn reply_note(reply: &mut Reply<'_>, name: &str, values: &[&[u8]]) {
     }
 }
 
-/// Calls `reply` with the series that match `filter`, if the client may read them. They count as read by the client.
+/// Calls `reply` with the series that match `filter` and that the client may read. They count as read by the client.
 fn read_matches(
     ctx: &mut Ctx<'_>,
     filter: &Filter<'_>,
     budget: &Budget,
     reply: &dyn Fn(&[Match<'_>], Links<'_>, &mut Reply<'_>) -> Outcome,
 ) -> Outcome {
-    let matches = filter.find(ctx.keyspace, ctx.db, budget)?;
-    check_rights(ctx, &matches)?;
+    let mut matches = filter.find(ctx.keyspace, ctx.db, budget)?;
+    retain_readable(ctx, &mut matches);
     let tracked = ctx.tracking.get(ctx.conn);
     let is_tracked = tracked.is_some_and(|client| client.is_reading());
     for (name, _) in &matches {
@@ -148,8 +148,8 @@ fn read_matches(
 /// Replies: the matching keys, in ascending order.
 pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let matches = Filter::parse(&words)?.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
-    check_rights(ctx, &matches)?;
+    let mut matches = Filter::parse(&words)?.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
+    retain_readable(ctx, &mut matches);
     ctx.reply.set(matches.len());
     matches.iter().for_each(|(name, _)| ctx.reply.bulk(name));
     Ok(())

@@ -9,10 +9,6 @@ use dovetail_context::budget::{Budget, OverBudget};
 use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{Db, Keyspace};
 
-const FORBIDDEN: CmdError = CmdError::fixed(
-    "NOPERM TSDB: current user doesn't have read permission to one or more keys that match the specified filter",
-);
-
 /// The bytes of input that a series counts as, without its labels and samples.
 const SERIES_INPUT: u64 = 128;
 /// The steps for reading the next key from the index of labels.
@@ -135,20 +131,8 @@ impl<'w> Filter<'w> {
     }
 }
 
-/// Refuses the running command unless the client's user may read all `matches` with it. The request names no keys, so
-/// the executor could not check this.
-pub(super) fn check_rights(ctx: &Ctx<'_>, matches: &[Match<'_>]) -> Result<(), CmdError> {
-    const READS: KeyAccess = KeyAccess {
-        reads: true,
-        writes: false,
-    };
-    let Some(user) = ctx.user() else {
-        return Ok(());
-    };
-    let selectors = user.selectors().iter();
-    let selectors =
-        selectors.filter(|it| it.allows_command(ctx.command, None) && it.allows_database(ctx.db));
-    let selectors: Vec<_> = selectors.collect();
-    let may_read = |(name, _): &Match<'_>| selectors.iter().any(|it| it.allows_key(name, READS));
-    matches.iter().all(may_read).then_some(()).ok_or(FORBIDDEN)
+/// Leaves out the `matches` that the client's user may not read. An error would tell the user that they exist, and which
+/// labels they have.
+pub(super) fn retain_readable(ctx: &Ctx<'_>, matches: &mut Vec<Match<'_>>) {
+    matches.retain(|(name, _)| ctx.may_use_keys(ctx.db, |it| it.allows_key(name, KeyAccess::READ)));
 }
