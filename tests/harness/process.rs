@@ -81,6 +81,7 @@ pub struct Launch {
     file: Option<String>,
     text: Option<String>,
     stdin: Option<Vec<u8>>,
+    environment: Vec<(String, String)>,
 }
 
 impl Launch {
@@ -120,7 +121,15 @@ impl Launch {
             file: None,
             text: None,
             stdin: None,
+            environment: Vec::new(),
         }
+    }
+
+    /// Sets a variable in the environment of the server.
+    #[must_use]
+    pub fn env(mut self, name: &str, value: &str) -> Self {
+        self.environment.push((name.to_owned(), value.to_owned()));
+        self
     }
 
     /// The command-line client that belongs to this server, if it is installed beside it.
@@ -235,6 +244,7 @@ impl Launch {
     fn command(&self, dir: &TempDir, port: u16) -> Result<Command> {
         let mut command = Command::new(&self.program);
         command.current_dir(dir.path());
+        command.envs(self.environment.iter().cloned());
         if let Some(file) = &self.file {
             if let Some(text) = &self.text {
                 fs::write(dir.path().join(file), text).context("writing the configuration")?;

@@ -12,6 +12,7 @@ mod files;
 mod half_closed;
 mod health;
 mod image;
+mod large_pages;
 mod listening;
 mod many_clients;
 mod migrating;

@@ -44,7 +44,7 @@ struct Lmdb {
 /// A record that takes more than half a page gets whole pages of its own. Shorter ones count twice, because random
 /// removals leave their pages less than half full.
 fn space(len: u64) -> u64 {
-    static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| page_bytes().max(4096));
+    static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| page_bytes() as u64);
     match len + NODE_BYTES + PAGE_HEADER_BYTES > *PAGE_BYTES / 2 {
         true => NODE_BYTES + (len + PAGE_HEADER_BYTES).next_multiple_of(*PAGE_BYTES),
         false => 2 * (NODE_BYTES + len),

@@ -16,10 +16,8 @@ use tikv_jemallocator::Jemalloc;
 /// Number of counter slots; each belongs to one thread at a time.
 const SLOTS: usize = 256;
 
-/// The largest allocation that is rounded up to a small size class of jemalloc, and not to whole pages.
+/// Up to this size, the size classes of jemalloc do not depend on the page size for which it was built.
 const SMALL_MAX: usize = 14 * 1024;
-/// The page size: allocations above `SMALL_MAX` are rounded up to a multiple of it.
-const PAGE: usize = 4096;
 
 /// The counter of one thread, on its own cache line.
 #[derive(Debug)]
@@ -90,9 +88,9 @@ enum Counter {
 pub struct Counting;
 
 /// The size class for `size` bytes: multiples of 16 up to 128, then four classes per doubling up to 14 KiB,
-/// then whole pages.
+/// then what jemalloc says.
 #[inline]
-const fn class_bytes(size: usize) -> usize {
+fn class_bytes(size: usize) -> usize {
     if size <= 128 {
         if size <= 8 {
             return 8;
@@ -100,15 +98,21 @@ const fn class_bytes(size: usize) -> usize {
         return (size + 15) & !15;
     }
     if size > SMALL_MAX {
-        return (size + PAGE - 1) & !(PAGE - 1);
+        return large_class_bytes(size);
     }
     let step = 1_usize << (usize::BITS - 3 - (size - 1).leading_zeros());
     (size + step - 1) & !(step - 1)
 }
 
+#[cold]
+fn large_class_bytes(size: usize) -> usize {
+    // SAFETY: the size is not zero, and 0 is a valid set of flags. The function allocates nothing.
+    unsafe { nallocx(size, 0) }
+}
+
 /// The size class for `layout`, whose size is first rounded up to its alignment.
 #[inline]
-const fn layout_bytes(layout: Layout) -> usize {
+fn layout_bytes(layout: Layout) -> usize {
     let align = layout.align();
     class_bytes((layout.size() + align - 1) & !(align - 1))
 }
@@ -296,16 +300,20 @@ pub fn figures() -> Figures {
     }
     // SAFETY: the name is terminated and the figure is a `size_t`.
     let muzzy_pages = unsafe { raw::read::<usize>(b"stats.arenas.4096.pmuzzy\0") };
-    let page = usize::try_from(super::process::page_bytes()).unwrap_or(0);
+    // SAFETY: as above. The allocator's pages can be larger than those of the kernel.
+    let page = unsafe { raw::read::<usize>(b"arenas.page\0") };
     Figures {
         allocated: stats::allocated::read().unwrap_or(0),
         active: stats::active::read().unwrap_or(0),
         resident: stats::resident::read().unwrap_or(0),
-        muzzy: muzzy_pages.unwrap_or(0) * page,
+        muzzy: muzzy_pages.unwrap_or(0) * page.unwrap_or(0),
     }
 }
 
 unsafe extern "C" {
+    #[link_name = "_rjem_nallocx"]
+    fn nallocx(size: usize, flags: libc::c_int) -> usize;
+
     #[link_name = "_rjem_mallctl"]
     pub(super) fn mallctl(
         name: *const libc::c_char,

@@ -63,7 +63,8 @@ impl ThreadClock {
     #[must_use]
     pub fn of<T>(thread: &JoinHandle<T>) -> Option<Self> {
         let mut clock = 0;
-        let id = thread.as_pthread_t();
+        // With musl, the id is a pointer.
+        let id = thread.as_pthread_t() as libc::pthread_t;
         // SAFETY: the id is valid as long as the handle exists; the pointer refers to a writable clock id.
         let error = unsafe { libc::pthread_getcpuclockid(id, &raw mut clock) };
         (error == 0).then_some(Self(clock))
@@ -123,7 +124,7 @@ impl LocalTime {
 /// Never in practice: the year of any real clock reading fits into `libc::tm`.
 #[must_use]
 pub fn local_time(unix_secs: u64) -> LocalTime {
-    let secs = libc::time_t::try_from(unix_secs).unwrap_or(0);
+    let secs = unix_secs.try_into().unwrap_or(0);
     // SAFETY: all-zero bytes are a valid value of this plain structure; a null zone name is.
     let mut parts: libc::tm = unsafe { std::mem::zeroed() };
     // SAFETY: both pointers refer to structures that outlive the call.

@@ -13,25 +13,38 @@ use std::sync::Once;
 /// The number of descriptors that [`make_room_for_descriptors`] adds to the limit.
 const FILES_MAX: u64 = 1 << 16;
 
+/// Whether a file bypasses the page cache.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum IoMode {
+    /// It does, if its file system has direct I/O.
+    Direct,
+    /// It does not. This works with any alignment.
+    Buffered,
+}
+
 /// A file that is read and written at offsets, with aligned memory. It stays open in forked children.
 #[derive(Debug)]
 pub(crate) struct DirectFile(Inherited);
 
 impl DirectFile {
     /// Opens an existing file.
-    pub(crate) fn open(path: &Path) -> Result<Self, SystemError> {
-        Self::of(file::open(path, Purpose::Append)?)
+    pub(crate) fn open(path: &Path, mode: IoMode) -> Result<Self, SystemError> {
+        Self::of(file::open(path, Purpose::Append)?, mode)
     }
 
     /// Creates a file, or empties it if it exists.
-    pub(crate) fn create(path: &Path) -> Result<Self, SystemError> {
-        Self::of(file::open(path, Purpose::Create)?)
+    pub(crate) fn create(path: &Path, mode: IoMode) -> Result<Self, SystemError> {
+        Self::of(file::open(path, Purpose::Create)?, mode)
     }
 
-    fn of(fd: File) -> Result<Self, SystemError> {
+    fn of(fd: File, mode: IoMode) -> Result<Self, SystemError> {
         file::expect_regular(&fd)?;
+        let flags = match mode {
+            IoMode::Direct => libc::O_DIRECT,
+            IoMode::Buffered => 0,
+        };
         // Both calls also clear `O_APPEND` and `O_NONBLOCK`. Some file systems have no direct I/O.
-        fcntl(&fd, libc::F_SETFL, libc::O_DIRECT).or_else(|_| fcntl(&fd, libc::F_SETFL, 0))?;
+        fcntl(&fd, libc::F_SETFL, flags).or_else(|_| fcntl(&fd, libc::F_SETFL, 0))?;
         // Without this flag each read checks the time of the last access. Only the owner of a file may set it.
         let flags = fcntl(&fd, libc::F_GETFL, 0)?;
         let _ignored = fcntl(&fd, libc::F_SETFL, flags | libc::O_NOATIME);
@@ -91,7 +104,7 @@ pub(crate) fn allocate(path: &Path, bytes: u64) -> Result<(), SystemError> {
     match checked("fallocate", unsafe {
         libc::fallocate(fd.as_raw_fd(), 0, 0, len)
     }) {
-        Err(fault) if fault.errno != libc::EOPNOTSUPP => Err(fault),
+        Err(fault) if !matches!(fault.errno, libc::EOPNOTSUPP | libc::ENOSYS) => Err(fault),
         _ => Ok(()),
     }
 }

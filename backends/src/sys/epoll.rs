@@ -1,6 +1,6 @@
 //! epoll(7): the kernel keeps a list of descriptors, each with interests and a token of the caller.
 
-use super::{Fd, checked, checked_count};
+use super::{Fd, checked, checked_count, checked_len};
 use dovetail_base::Micros;
 use dovetail_seam::poller::SystemError;
 use std::ops::BitOr;
@@ -48,6 +48,8 @@ pub struct Ready {
 pub(crate) struct Epoll {
     fd: Fd,
     events: Vec<libc::epoll_event>,
+    /// False once `epoll_pwait2` was refused: timeouts are then rounded up to milliseconds.
+    has_fine_timeouts: bool,
 }
 
 /// Converts microseconds to the kernel's seconds and nanoseconds.
@@ -55,7 +57,7 @@ pub(super) fn timespec(micros: Micros) -> libc::timespec {
     let secs = micros.0 / 1_000_000;
     let nanos = micros.0 % 1_000_000 * 1_000;
     libc::timespec {
-        tv_sec: libc::time_t::try_from(secs).unwrap_or(libc::time_t::MAX),
+        tv_sec: secs.try_into().unwrap_or(i64::MAX),
         tv_nsec: libc::c_long::try_from(nanos).expect("less than a second of nanoseconds"),
     }
 }
@@ -72,6 +74,7 @@ impl Epoll {
         Ok(Self {
             fd,
             events: Vec::with_capacity(batch.max(1)),
+            has_fine_timeouts: true,
         })
     }
 
@@ -132,25 +135,7 @@ impl Epoll {
         ready: &mut Vec<Ready>,
     ) -> Result<(), SystemError> {
         self.events.clear();
-        let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
-        let at = self.events.as_mut_ptr();
-        let limit = timeout.map(timespec);
-        let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
-        let (epoll, mask) = (self.fd.as_raw_fd(), std::ptr::null());
-        // SAFETY: `at` has room for `batch` events; `until` is null or outlives the call.
-        let count = unsafe { libc::epoll_pwait2(epoll, at, batch, until, mask) };
-        let count = match checked_count("epoll_wait", count) {
-            // Kernels before 5.11 take the timeout only in milliseconds.
-            Err(fault) if fault.errno == libc::ENOSYS => {
-                let millis = timeout.map_or(-1, |timeout| {
-                    libc::c_int::try_from(timeout.0.div_ceil(1_000)).unwrap_or(libc::c_int::MAX)
-                });
-                // SAFETY: `at` has room for `batch` events.
-                let count = unsafe { libc::epoll_wait(epoll, at, batch, millis) };
-                checked_count("epoll_wait", count)?
-            }
-            other => other?,
-        };
+        let count = self.wait_for_events(timeout)?;
         let count = count.min(self.events.capacity());
         // SAFETY: the kernel has just written that many events.
         unsafe { self.events.set_len(count) };
@@ -167,5 +152,60 @@ impl Epoll {
             }
         }));
         Ok(())
+    }
+
+    /// Lets the kernel write events into the spare capacity of `events`, and returns their number.
+    fn wait_for_events(&mut self, timeout: Option<Micros>) -> Result<usize, SystemError> {
+        let batch = libc::c_int::try_from(self.events.capacity()).unwrap_or(libc::c_int::MAX);
+        let (epoll, at) = (self.fd.as_raw_fd(), self.events.as_mut_ptr());
+        if self.has_fine_timeouts {
+            let limit = timeout.map(timespec);
+            let until = limit.as_ref().map_or(std::ptr::null(), std::ptr::from_ref);
+            let no_mask = std::ptr::null::<libc::sigset_t>();
+            // musl, and glibc before 2.35, have no function for this call.
+            let call = libc::SYS_epoll_pwait2;
+            // SAFETY: `at` has room for `batch` events; `until` is null or outlives the call.
+            let count = unsafe { libc::syscall(call, epoll, at, batch, until, no_mask, 0_usize) };
+            match checked_len("epoll_wait", isize::try_from(count).unwrap_or(0)) {
+                // Kernels before 5.11 lack the call, and older filters of containers refuse it.
+                Err(fault) if matches!(fault.errno, libc::ENOSYS | libc::EPERM) => {
+                    self.has_fine_timeouts = false;
+                }
+                other => return other,
+            }
+        }
+        let millis = timeout.map_or(-1, |timeout| {
+            libc::c_int::try_from(timeout.0.div_ceil(1_000)).unwrap_or(libc::c_int::MAX)
+        });
+        // SAFETY: `at` has room for `batch` events.
+        let count = unsafe { libc::epoll_wait(epoll, at, batch, millis) };
+        checked_count("epoll_wait", count)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sys::filter::refuse;
+    use crate::sys::process::{PipeMode, pipe};
+    use std::os::fd::AsFd as _;
+
+    #[test]
+    fn wait_works_where_epoll_pwait2_is_missing_or_forbidden() {
+        for errno in [libc::ENOSYS, libc::EPERM] {
+            let filtered = std::thread::spawn(move || {
+                refuse(libc::SYS_epoll_pwait2, errno);
+                let mut epoll = Epoll::new(1).unwrap();
+                let mut ready = Vec::new();
+                epoll.wait(Some(Micros(1)), &mut ready).unwrap();
+                let (read, write) = pipe(PipeMode::NonBlocking).unwrap();
+                epoll.add_writes(read.as_fd(), 7).unwrap();
+                crate::sys::file::write_all(write.as_fd(), b"x").unwrap();
+                epoll.wait(None, &mut ready).unwrap();
+                ready
+            });
+            let can = Interest::READ;
+            assert_eq!(filtered.join().unwrap(), [Ready { token: 7, can }]);
+        }
     }
 }

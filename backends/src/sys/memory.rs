@@ -12,24 +12,28 @@
 //!
 //! Unmapping a full chunk takes half a millisecond or more. So released chunks are unmapped in small parts, or
 //! reused before that happens.
+//!
+//! The size of a page is asked from the kernel, which rounds the length of a range up to whole pages. Where huge pages
+//! are larger than a chunk, as with pages of 16 or 64 KiB, the table has normal pages.
 
 use super::cpus::spawn_background;
+use super::process::page_bytes;
 use dovetail_memory::{ChunkKind, PageSource};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::ptr::NonNull;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
-/// Size and alignment of a huge page.
+/// Size and alignment of the chunks that can be a huge page. It is a multiple of every page size.
 const HUGE: usize = 2 << 20;
 /// Once the key table has this many chunks, a thread keeps one huge page prepared. That reserve is then small
 /// compared to the memory in use.
 const CHUNKS_BEFORE_SUPPLY: usize = 8;
-/// Size of a normal page.
-const PAGE: usize = 4096;
 
 /// Maps chunks of memory from the kernel and counts them.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct MappedPages {
+    /// Size of a normal page of this kernel.
+    page: usize,
     bytes: Cell<usize>,
     /// Number of table chunks of [`HUGE`] bytes in use.
     huge_chunks: Cell<usize>,
@@ -43,7 +47,13 @@ impl MappedPages {
     /// Starts without any chunk.
     #[must_use]
     pub fn new() -> Self {
-        Self::default()
+        Self {
+            page: page_bytes(),
+            bytes: Cell::default(),
+            huge_chunks: Cell::default(),
+            released: RefCell::default(),
+            supply: OnceCell::new(),
+        }
     }
 
     /// Bytes of all chunks in use.
@@ -75,6 +85,12 @@ impl MappedPages {
     }
 }
 
+impl Default for MappedPages {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 /// A released chunk that is still mapped.
 #[derive(Debug)]
 struct Mapping {
@@ -103,7 +119,7 @@ impl PreparedChunk {
         // SAFETY: the range is mapped; the advice changes no contents. Kernels without huge pages return an
         // error, and the chunk keeps its normal pages.
         unsafe { libc::madvise(at.as_ptr().cast(), HUGE, libc::MADV_HUGEPAGE) };
-        for offset in (0..HUGE).step_by(PAGE) {
+        for offset in (0..HUGE).step_by(page_bytes()) {
             // SAFETY: the offset lies within the chunk.
             let page = unsafe { at.add(offset) };
             // SAFETY: the chunk is writable and there is no other pointer to it.
@@ -230,17 +246,28 @@ unsafe impl PageSource for MappedPages {
     }
 
     unsafe fn discard(&self, ptr: NonNull<u8>, bytes: usize) {
-        // SAFETY: the caller does not need the contents any more. If the kernel refuses, they just stay.
-        unsafe { libc::madvise(ptr.as_ptr().cast(), bytes, libc::MADV_DONTNEED) };
+        // The first and the last page may hold other data, too.
+        let before = ptr.addr().get().next_multiple_of(self.page) - ptr.addr().get();
+        let whole = bytes.saturating_sub(before) / self.page * self.page;
+        if whole > 0 {
+            let first = ptr.as_ptr().wrapping_add(before);
+            // SAFETY: the caller does not need the contents of these pages any more. If the kernel refuses, they stay.
+            unsafe { libc::madvise(first.cast(), whole, libc::MADV_DONTNEED) };
+        }
     }
 
-    fn return_pages(&self, mut bytes: usize) -> bool {
+    fn return_pages(&self, bytes: usize) -> bool {
         let mut released = self.released.borrow_mut();
-        while bytes >= PAGE
+        if released.is_empty() {
+            return false;
+        }
+        let mut bytes = (bytes / self.page).max(1) * self.page;
+        while bytes > 0
             && let Some(last) = released.last_mut()
         {
-            let part = last.bytes.min(bytes / PAGE * PAGE);
-            (last.bytes, bytes) = (last.bytes - part, bytes - part);
+            let mapped = last.bytes.next_multiple_of(self.page);
+            let part = mapped.min(bytes);
+            (last.bytes, bytes) = (mapped - part, bytes - part);
             // SAFETY: `last.bytes` is now the length without this part, so the sum lies in the mapping.
             let at = unsafe { last.at.add(last.bytes) };
             if last.bytes == 0 {
@@ -256,6 +283,9 @@ unsafe impl PageSource for MappedPages {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The largest page size of common kernels.
+    const PAGE: usize = 64 << 10;
 
     #[test]
     fn released_chunk_is_reused_or_unmapped_in_parts() {
@@ -321,22 +351,33 @@ mod tests {
     }
 
     #[test]
-    fn discard_clears_only_its_range_which_stays_usable() {
-        let pages = MappedPages::new();
-        let at = pages.acquire(4 * PAGE, ChunkKind::Records).unwrap();
-        // SAFETY: the chunk is writable to its last byte.
-        unsafe { at.as_ptr().write_bytes(7, 4 * PAGE) };
-        // SAFETY: the second page lies within the chunk.
-        let second = unsafe { at.add(PAGE) };
-        // SAFETY: it is a whole page of this source, of which nothing is expected any more.
-        unsafe { pages.discard(second, PAGE) };
-        // SAFETY: the chunk can be read to its last byte.
-        let bytes = unsafe { std::slice::from_raw_parts_mut(at.as_ptr(), 4 * PAGE) };
-        let kept: Vec<bool> = bytes.chunks(PAGE).map(|page| page == [7; PAGE]).collect();
-        assert_eq!(kept, [true, false, true, true]);
-        bytes[PAGE] = 1;
-        // SAFETY: it is given back as it was taken.
-        unsafe { pages.release(at, 4 * PAGE, ChunkKind::Records) };
+    fn discard_clears_only_whole_pages_inside_its_range_with_every_page_size() {
+        let sizes = [4 << 10, 16 << 10, 64 << 10].into_iter();
+        for page in sizes.filter(|page| *page >= page_bytes()) {
+            let mut pages = MappedPages::new();
+            pages.page = page;
+            let at = pages.acquire(HUGE, ChunkKind::Table).unwrap();
+            for (range, cleared) in [
+                (page..2 * page, page..2 * page),
+                (page..2 * page - 1, 0..0),
+                (page + 1..2 * page, 0..0),
+                (page / 4..3 * page + page / 4, page..3 * page),
+            ] {
+                // SAFETY: the chunk is writable to its last byte.
+                unsafe { at.write_bytes(7, 4 * page) };
+                // SAFETY: the range lies within the chunk.
+                let start = unsafe { at.add(range.start) };
+                // SAFETY: it is memory of this source, of which nothing is expected any more.
+                unsafe { pages.discard(start, range.len()) };
+                let mut expected = vec![7; 4 * page];
+                expected[cleared].fill(0);
+                // SAFETY: the chunk can be read to its last byte.
+                let bytes = unsafe { std::slice::from_raw_parts(at.as_ptr(), 4 * page) };
+                assert!(bytes == expected, "{range:?} with pages of {page}");
+            }
+            // SAFETY: it is given back as it was taken.
+            unsafe { pages.release(at, HUGE, ChunkKind::Table) };
+        }
     }
 
     #[test]

@@ -13,6 +13,8 @@ pub mod epoll;
 pub mod eventfd;
 pub mod file;
 pub mod file_ring;
+#[cfg(test)]
+mod filter;
 pub(crate) mod inherited;
 pub mod lua;
 pub mod mallctl;

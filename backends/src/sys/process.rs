@@ -47,24 +47,24 @@ pub fn resident_bytes() -> u64 {
         .split(' ')
         .nth(1)
         .and_then(|field| field.parse::<u64>().ok());
-    pages.unwrap_or(0) * page_bytes()
+    pages.unwrap_or(0) * page_bytes() as u64
 }
 
 /// Physical memory of the machine in bytes.
 #[must_use]
 pub fn total_memory_bytes() -> u64 {
-    sysconf_value(libc::_SC_PHYS_PAGES) * page_bytes()
+    (sysconf_value(libc::_SC_PHYS_PAGES) * page_bytes()) as u64
 }
 
 /// Size of a memory page in bytes.
 #[must_use]
-pub fn page_bytes() -> u64 {
+pub fn page_bytes() -> usize {
     sysconf_value(libc::_SC_PAGESIZE)
 }
 
-fn sysconf_value(name: libc::c_int) -> u64 {
+fn sysconf_value(name: libc::c_int) -> usize {
     // SAFETY: takes no pointers.
-    u64::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0)
+    usize::try_from(unsafe { libc::sysconf(name) }).unwrap_or(0)
 }
 
 /// Kernel name, release and machine: `Linux 6.1.0 x86_64`.
@@ -177,13 +177,19 @@ fn change_patience(is_patient: bool) {
         false if HAS_CHANGED.load(Ordering::Relaxed) => (libc::SCHED_BATCH, libc::SCHED_OTHER),
         false => return,
     };
-    // SAFETY: takes no pointers; 0 is this thread.
-    if unsafe { libc::sched_getscheduler(0) } == now {
+    if scheduling_policy() == now.into() {
         HAS_CHANGED.store(true, Ordering::Relaxed);
-        let param = libc::sched_param { sched_priority: 0 };
-        // SAFETY: the pointer refers to a structure that outlives the call. A refusal leaves things as they are.
-        unsafe { libc::sched_setscheduler(0, wanted, &raw const param) };
+        // The kernel's `sched_param` has only this field.
+        let priority: libc::c_int = 0;
+        // SAFETY: the pointer refers to an integer that outlives the call. A refusal leaves things as they are.
+        unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, wanted, &raw const priority) };
     }
+}
+
+/// The scheduling policy of this thread. The functions of musl for policies always fail, so the kernel is called directly.
+fn scheduling_policy() -> libc::c_long {
+    // SAFETY: takes no pointers; 0 is this thread.
+    unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) }
 }
 
 /// Sets whether the kernel may give this process transparent huge pages. Without them, less memory is copied
@@ -287,7 +293,7 @@ fn set_signal_at_end_of_parent(signal: libc::c_int) {
 }
 
 /// Closes all descriptors except `kept`, the standard ones and the files of cold values. A forked child calls this: it
-/// must not keep the parent's listeners and connections open. On a kernel before 5.9, nothing is closed.
+/// must not keep the parent's listeners and connections open.
 pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
     let mut kept: Vec<u32> = kept
         .iter()
@@ -296,15 +302,35 @@ pub fn close_all_except(kept: &[BorrowedFd<'_>]) {
         .collect();
     kept.sort_unstable();
     let mut from = libc::STDERR_FILENO.unsigned_abs() + 1;
-    for end in kept.into_iter().chain([u32::MAX]) {
+    for end in kept.iter().copied().chain([u32::MAX]) {
         // Close the descriptors from `from` to `end - 1`. The last `end`, `u32::MAX`, is never a descriptor.
-        if from < end {
-            // SAFETY: takes no pointers; only a forked child calls this, and it never uses or drops the values that
-            // own these descriptors.
-            unsafe { libc::syscall(libc::SYS_close_range, from, end - 1, 0) };
+        // SAFETY: takes no pointers; only a forked child calls this, and it never uses or drops the values that
+        // own these descriptors.
+        if from < end && unsafe { libc::syscall(libc::SYS_close_range, from, end - 1, 0) } != 0 {
+            // Kernels before 5.9 lack the call, and older filters of containers refuse it.
+            return close_each_except(&kept);
         }
         from = end.saturating_add(1);
     }
+}
+
+/// Does the work of [`close_all_except`] with a call for each descriptor. `kept` is sorted.
+fn close_each_except(kept: &[u32]) {
+    let close = |fd: u32| {
+        if fd > libc::STDERR_FILENO.unsigned_abs() && kept.binary_search(&fd).is_err() {
+            // SAFETY: as in `close_all_except`.
+            unsafe { libc::close(fd.cast_signed()) };
+        }
+    };
+    // The limit can be a billion, so it is used only without /proc.
+    let Ok(listing) = std::fs::read_dir("/proc/self/fd") else {
+        let limit = descriptor_limit().map_or(0, |(now, _)| now);
+        return (0..u32::try_from(limit).unwrap_or(u32::MAX)).for_each(close);
+    };
+    let number = |entry: std::fs::DirEntry| entry.file_name().to_str()?.parse().ok();
+    // The listing has a descriptor of its own, which must stay open until its end.
+    let open: Vec<u32> = listing.flatten().filter_map(number).collect();
+    open.into_iter().for_each(close);
 }
 
 /// Selects whether reads from an empty pipe, and writes to a full one, block or fail.
@@ -460,18 +486,18 @@ pub fn detach() -> Result<(), SystemError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sys::filter::{kill_at, refuse};
+    use std::os::fd::AsFd as _;
 
     #[test]
     fn thread_is_patient_until_it_is_told_otherwise() {
-        // SAFETY: takes no pointers; 0 is this thread.
-        let policy = || unsafe { libc::sched_getscheduler(0) };
-        let before = policy();
+        let before = scheduling_policy();
         set_patient(true);
-        if before == libc::SCHED_OTHER {
-            assert_eq!(policy(), libc::SCHED_BATCH);
+        if before == libc::SCHED_OTHER.into() {
+            assert_eq!(scheduling_policy(), libc::SCHED_BATCH.into());
         }
         set_patient(false);
-        assert_eq!(policy(), before);
+        assert_eq!(scheduling_policy(), before);
     }
 
     #[test]
@@ -497,36 +523,6 @@ mod tests {
         assert_eq!(exit, Exit::Code(7));
     }
 
-    /// Lets the kernel kill this process when it makes system call `number`, as systemd's filters do.
-    fn kill_at(number: libc::c_long) {
-        let number = u32::try_from(number).unwrap();
-        let step = |code: u32, jt, jf, k| libc::sock_filter {
-            code: u16::try_from(code).unwrap(),
-            jt,
-            jf,
-            k,
-        };
-        let mut steps = [
-            // The number is the first word of the data that the filter sees.
-            step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0, 0),
-            step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 0, 1, number),
-            step(libc::BPF_RET, 0, 0, libc::SECCOMP_RET_KILL_PROCESS),
-            step(libc::BPF_RET, 0, 0, libc::SECCOMP_RET_ALLOW),
-        ];
-        let program = libc::sock_fprog {
-            len: 4,
-            filter: steps.as_mut_ptr(),
-        };
-        let none: libc::c_ulong = 0;
-        let yes: libc::c_ulong = 1;
-        // SAFETY: takes no pointers.
-        unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, yes, none, none, none) };
-        let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
-        // SAFETY: the kernel copies the program and its four steps, which outlive the call.
-        let done = unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) };
-        assert_eq!(done, 0, "{}", std::io::Error::last_os_error());
-    }
-
     #[test]
     fn filter_that_kills_at_a_change_of_priority_is_found_without_dying() {
         let answer_under_filter = |number| {
@@ -540,5 +536,18 @@ mod tests {
             assert_eq!(answer_under_filter(deadly), Exit::Code(0));
         }
         assert_eq!(answer_under_filter(libc::SYS_reboot), Exit::Code(1));
+    }
+
+    #[test]
+    fn child_closes_descriptors_on_a_kernel_without_close_range() {
+        let (kept, other) = pipe(PipeMode::Blocking).unwrap();
+        // SAFETY: takes no pointers.
+        let is_open = |fd: &Fd| unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_GETFD) } >= 0;
+        let Forked::Parent(pid) = fork().unwrap() else {
+            refuse(libc::SYS_close_range, libc::ENOSYS);
+            close_all_except(&[kept.as_fd()]);
+            exit_now(i32::from(!is_open(&kept) || is_open(&other)))
+        };
+        assert_eq!(wait_for(pid).unwrap(), Exit::Code(0));
     }
 }

@@ -343,12 +343,17 @@ pub(crate) fn send_vectored(
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     // `IoSlice` has the layout of `iovec` by its documentation; the call does not write there.
     message.msg_iov = pieces.as_ptr().cast_mut().cast();
-    message.msg_iovlen = pieces.len();
+    set_piece_count(&mut message, pieces.len());
     let at = &raw const message;
     // SAFETY: the header and the pieces it points to outlive the call.
     checked_len("sendmsg", unsafe {
         libc::sendmsg(fd.as_raw_fd(), at, libc::MSG_NOSIGNAL)
     })
+}
+
+/// Sets how many pieces `message` has. The type of that field depends on the C library.
+pub(super) fn set_piece_count(message: &mut libc::msghdr, count: usize) {
+    message.msg_iovlen = u16::try_from(count).unwrap_or(u16::MAX).into();
 }
 
 /// Shuts a connection down, even if other processes hold the same socket.

@@ -1,9 +1,9 @@
-//! The interface that supplies the store with memory, in large page-aligned chunks.
+//! The interface that supplies the store with memory, in large aligned chunks.
 
 use std::alloc::Layout;
 use std::ptr::NonNull;
 
-/// Alignment of every chunk, in bytes.
+/// Alignment of every chunk, in bytes. The pages of the system can be larger; only a source knows their size.
 pub(crate) const PAGE_BYTES: usize = 4096;
 
 /// The purpose of a chunk. A source can treat the kinds differently, for example with huge pages.
@@ -35,16 +35,17 @@ pub unsafe trait PageSource {
     /// released since, and is no longer used.
     unsafe fn release(&self, ptr: NonNull<u8>, bytes: usize, kind: ChunkKind);
 
-    /// Discards the content of a range. The range stays allocated, but its content is undefined. A source can
-    /// return the physical memory to the system meanwhile; by default nothing happens.
+    /// Discards the content of a range, which can begin and end anywhere. The range stays allocated, but its content
+    /// is undefined. A source can return the whole pages inside it to the system meanwhile, and must not change a byte
+    /// outside it. By default nothing happens.
     ///
     /// # Safety
     ///
-    /// The range consists of whole pages of 4096 bytes of anonymous memory, from this source or the global
-    /// allocator. Only the caller uses it, and reads only what it writes after this call.
+    /// The range is anonymous memory, from this source or the global allocator. Only the caller uses it, and reads
+    /// only what it writes after this call.
     unsafe fn discard(&self, _ptr: NonNull<u8>, _bytes: usize) {}
 
-    /// Returns up to `bytes` bytes of released memory to the system, if `release` has delayed that. Returns whether
+    /// Returns about `bytes` bytes of released memory to the system, if `release` has delayed that. Returns whether
     /// more is left.
     fn return_pages(&self, _bytes: usize) -> bool {
         false

@@ -88,7 +88,7 @@ impl Header {
         let message: libc::msghdr = unsafe { std::mem::zeroed() };
         let mut header = Box::new(Self { message, pieces });
         header.message.msg_iov = header.pieces.as_mut_ptr();
-        header.message.msg_iovlen = header.pieces.len();
+        socket::set_piece_count(&mut header.message, header.pieces.len());
         (header, described)
     }
 }

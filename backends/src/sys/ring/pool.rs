@@ -50,7 +50,7 @@ pub(super) struct Pool {
     buffers: Vec<Buffer>,
 }
 
-/// Bytes before the first buffer: the ring of free buffers, rounded up to whole pages.
+/// Bytes before the first buffer: the ring of free buffers, rounded up so that the buffers are aligned.
 fn header_bytes(count: u16) -> usize {
     (usize::from(count) * size_of::<BufRingEntry>()).next_multiple_of(4096)
 }

@@ -10,7 +10,7 @@ use std::ptr::NonNull;
 
 use super::{EntryId, LARGE, NO_CELL, Page, Slab, TIERS, UNIT, cell_bytes};
 use crate::hash::{low_u16, low_u32};
-use crate::pages::{PAGE_BYTES, PageSource};
+use crate::pages::PageSource;
 use crate::prefetch::line;
 
 /// How far ahead of the present record memory is prefetched, in bytes.
@@ -120,21 +120,15 @@ impl Slab {
             unsafe { self.each_in_page(number, &mut freed, visit)? }
             let page = &self.pages[number as usize];
             let bytes = TIERS[usize::from(page.tier)];
-            // SAFETY: the slab's page is whole pages of its source, and all its records were visited.
+            // SAFETY: the slab's page is memory of its source, and all its records were visited.
             unsafe { source.discard(self.addresses[number as usize], bytes) }
         }
         for number in self.large_pages() {
             let at = self.addresses[number as usize];
             visit(EntryId::new(number, 0), at)?;
             let bytes = self.pages[number as usize].block_bytes;
-            let before = at.addr().get().next_multiple_of(PAGE_BYTES) - at.addr().get();
-            let whole = bytes.saturating_sub(before) / PAGE_BYTES * PAGE_BYTES;
-            if whole > 0 {
-                // SAFETY: `before` is less than the bytes of the block.
-                let inner = unsafe { at.add(before) };
-                // SAFETY: these are whole pages inside a block that was visited and is no longer used.
-                unsafe { source.discard(inner, whole) }
-            }
+            // SAFETY: the block was visited and is no longer used.
+            unsafe { source.discard(at, bytes) }
         }
         Ok(())
     }

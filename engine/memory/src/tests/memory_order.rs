@@ -160,8 +160,7 @@ fn drain_discards_pages_after_their_visit_and_leaks_objects() {
         done.is_ok() && visited == 20_000 && steps > 50,
         "{steps} steps"
     );
-    // Each large block contains at least eleven whole pages of 4 KiB.
-    assert!(pages.discarded() >= stats.page_bytes + stats.large_records * (11 << 12));
+    assert!(pages.discarded() >= stats.page_bytes + stats.large_records * 50_000);
     assert_eq!((alive.get(), store.len(), pages.out()), (2000, 0, 0));
 }
 

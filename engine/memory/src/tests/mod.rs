@@ -52,7 +52,6 @@ unsafe impl PageSource for CountedPages {
     }
 
     unsafe fn discard(&self, ptr: NonNull<u8>, bytes: usize) {
-        assert!(ptr.addr().get().is_multiple_of(4096) && bytes.is_multiple_of(4096));
         self.discarded.set(self.discarded.get() + bytes);
         // SAFETY: the range belongs to the caller, who no longer needs its content.
         unsafe { ptr.write_bytes(0x5a, bytes) }

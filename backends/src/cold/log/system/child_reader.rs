@@ -109,7 +109,10 @@ mod tests {
     #[test]
     fn reads_end_with_an_error_when_the_ring_breaks() {
         let path = std::env::temp_dir().join(format!("dovetail-ring-{}", std::process::id()));
-        let files = [(FileId(0), Arc::new(DirectFile::create(&path).unwrap()))];
+        let files = [(
+            FileId(0),
+            Arc::new(DirectFile::create(&path, crate::sys::direct::IoMode::Direct).unwrap()),
+        )];
         std::fs::remove_file(&path).unwrap();
         // Without io_uring, no child has such a reader.
         let Ok(mut reader) = ChildReader::new(files.into()) else {

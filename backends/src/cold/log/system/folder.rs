@@ -4,7 +4,7 @@ use super::super::buffer::Pool;
 use super::super::device::is_out_of_space;
 use super::super::io::{BLOCK_BYTES, FileId, IoResult, Operation, Request};
 
-use crate::sys::direct::{self, DirectFile};
+use crate::sys::direct::{self, DirectFile, IoMode};
 use crate::sys::file::{self, Purpose};
 use dovetail_seam::cold::{ColdError, ColdResult};
 use dovetail_seam::poller::SystemError;
@@ -48,6 +48,7 @@ pub(super) struct Folder {
     fd: File,
     /// Whether this process has created the folder.
     is_new: bool,
+    io_mode: IoMode,
 }
 
 impl Folder {
@@ -62,7 +63,12 @@ impl Folder {
                 "another process keeps its cold values here; give each server its own tiered-dir";
             return Err(error_at(&path, why));
         }
-        Ok(Self { path, fd, is_new })
+        Ok(Self {
+            path,
+            fd,
+            is_new,
+            io_mode: IoMode::Direct,
+        })
     }
 
     pub(super) fn path_of(&self, file: FileId) -> PathBuf {
@@ -76,7 +82,7 @@ impl Folder {
             let entry = entry.map_err(|error| error_at(&self.path, error))?;
             if let Some(id) = entry.file_name().to_str().and_then(file_named) {
                 let failed = |fault| error_at(&entry.path(), fault);
-                let file = DirectFile::open(&entry.path()).map_err(failed)?;
+                let file = DirectFile::open(&entry.path(), self.io_mode).map_err(failed)?;
                 let len = file::length(file.file()).map_err(failed)?;
                 files.push((id, file, len));
             }
@@ -85,11 +91,11 @@ impl Folder {
     }
 
     /// Checks that files can be written here, and returns the smallest unit in which they can be read. It removes the
-    /// reserve file of an earlier log.
-    pub(super) fn probe(&self) -> ColdResult<usize> {
+    /// reserve file of an earlier log. Call it before files are opened: it decides whether they use direct I/O.
+    pub(super) fn probe(&mut self) -> ColdResult<usize> {
         let path = self.path_of(FileId::RESERVE);
         let mut block = Pool::new(BLOCK_BYTES).of_len(BLOCK_BYTES);
-        let reads_sectors = DirectFile::create(&path).and_then(|file| {
+        let reads_sectors = DirectFile::create(&path, self.io_mode).and_then(|file| {
             file.write_all_at(0, &block)?;
             let sector = &mut block[..SECTOR_BYTES];
             Ok(file.read_all_at(SECTOR_BYTES as u64, sector).is_ok())
@@ -97,6 +103,11 @@ impl Folder {
         let removed = file::unlink_if_present(&path);
         match reads_sectors.and_then(|answer| removed.map(|()| answer)) {
             Ok(true) => Ok(SECTOR_BYTES),
+            // The blocks of this device are larger than those of the log.
+            Err(fault) if fault.errno == libc::EINVAL && self.io_mode == IoMode::Direct => {
+                self.io_mode = IoMode::Buffered;
+                self.probe()
+            }
             // A full disk is no error here: the files of a killed server may fill it, and the store removes them next.
             Err(fault) if !is_out_of_space(fault) => Err(error_at(&path, fault)),
             _ => Ok(BLOCK_BYTES),
@@ -116,7 +127,10 @@ impl Folder {
             Operation::Sync => file::sync_data(open?.file()),
             Operation::SyncFolder => file::sync_all(&self.fd),
             Operation::Create => {
-                *file = Some(Arc::new(DirectFile::create(&self.path_of(request.file))?));
+                *file = Some(Arc::new(DirectFile::create(
+                    &self.path_of(request.file),
+                    self.io_mode,
+                )?));
                 Ok(())
             }
             Operation::Allocate(bytes) => {

@@ -124,7 +124,7 @@ impl SystemIo {
 
 impl BlockIo for SystemIo {
     fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>> {
-        let folder = Folder::lock(&self.settings.folder)?;
+        let mut folder = Folder::lock(&self.settings.folder)?;
         direct::make_room_for_descriptors();
         self.read_alignment = folder.probe()?;
         let mut found = Vec::new();
