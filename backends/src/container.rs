@@ -3,6 +3,7 @@
 //!
 //! Source: cgroups(7), the kernel's cgroup-v2.rst and cgroup-v1/, proc(5) for mountinfo.
 
+use crate::sys::process;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -55,6 +56,40 @@ impl Allowance {
             cpu_percent: by_time.into_iter().chain(by_number).min(),
         }
     }
+}
+
+/// How many more bytes this process can use without taking memory from others: what the machine has available, and what
+/// the limits of its control groups and of its address space leave.
+#[must_use]
+pub fn free_memory_bytes() -> u64 {
+    let free = [free_below(Path::new("/")), process::address_space_limit()];
+    let free = free.into_iter().flatten().min();
+    free.unwrap_or_else(process::total_memory_bytes)
+}
+
+/// The free memory by the files of the kernel below `root`.
+fn free_below(root: &Path) -> Option<u64> {
+    let text = |path: &str| fs::read_to_string(root.join(path)).unwrap_or_default();
+    let figure = |text: &str, name: &str| {
+        let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
+        rest.split_whitespace().next()?.parse::<u64>().ok()
+    };
+    let (groups, mounts) = (text("proc/self/cgroup"), text("proc/self/mountinfo"));
+    // The cache of files does not count as used: the kernel gives it up.
+    let left = |hierarchy, limit: fn(&Path) -> Option<u64>, used: &str| {
+        let left_in = |folder: &PathBuf| {
+            let stat = fs::read_to_string(folder.join("memory.stat")).unwrap_or_default();
+            Some(limit(folder)?.saturating_sub(figure(&stat, used).unwrap_or(0)))
+        };
+        let folders = folders(root, &groups, &mounts, hierarchy);
+        folders.iter().filter_map(left_in).min()
+    };
+    let free = [
+        figure(&text("proc/meminfo"), "MemAvailable:").map(|kib| kib << 10),
+        left(Hierarchy::Unified, memory_max, "anon "),
+        left(Hierarchy::Of("memory"), memory_limit, "total_rss "),
+    ];
+    free.into_iter().flatten().min()
 }
 
 /// The folders of the process's control group and of its parent groups, as far as they are visible here.
@@ -236,5 +271,20 @@ mod tests {
         ]);
         assert_eq!(kernel.allowance(), (None, None));
         assert_eq!(Kernel::with(&[("a", "")]).allowance(), (None, None));
+    }
+
+    #[test]
+    fn free_memory_is_what_the_machine_and_the_group_leave() {
+        let free = |limit| {
+            let kernel = Kernel::with(&[
+                ("proc/self/cgroup", "0::/\n"),
+                ("proc/self/mountinfo", MOUNT_2),
+                ("proc/meminfo", "MemTotal: 9 kB\nMemAvailable:   2 kB\n"),
+                ("sys/fs/cgroup/memory.max", limit),
+                ("sys/fs/cgroup/memory.stat", "anon 700\nfile 200\n"),
+            ]);
+            free_below(&kernel.0)
+        };
+        assert_eq!([free("max\n"), free("1000\n")], [Some(2048), Some(300)]);
     }
 }

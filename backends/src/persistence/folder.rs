@@ -76,6 +76,18 @@ impl Folder {
         }
     }
 
+    /// Opens the log that the manifest at `path` lists, in any folder.
+    pub(super) fn of_manifest(
+        files: Files,
+        settings: &Settings,
+        path: &Path,
+    ) -> PersistResult<Self> {
+        let mut folder = Self::new(files, settings);
+        folder.path = path.with_file_name("");
+        folder.manifest = folder.read(path)?;
+        Ok(folder)
+    }
+
     /// The manifest, as last read or written.
     pub(super) const fn manifest(&self) -> &Manifest {
         &self.manifest

@@ -16,8 +16,12 @@ mod jobs;
 mod log;
 mod rdb;
 
-use dovetail_seam::persistence::{Format, PersistenceEntry, Settings, SharedDisk};
+use dovetail_seam::persistence::{
+    Format, PersistResult, PersistenceEntry, Settings, SharedDisk, StoredFile,
+};
 use files::Files;
+use folder::Folder;
+use std::path::Path;
 
 /// All persistence modes.
 pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
@@ -37,6 +41,19 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
         open: |disk, settings| open_log(&disk, settings, Format::Rdb),
     },
 ];
+
+/// The files that a starting server loads for the `manifest` at this path. Nothing on the disk is changed.
+///
+/// # Errors
+/// When the server refuses the manifest, or a file is missing or too short.
+pub fn files_in_manifest(
+    disk: &SharedDisk,
+    settings: &Settings,
+    manifest: &Path,
+) -> PersistResult<Vec<StoredFile>> {
+    let files = Files::new(disk.borrow().new_handle());
+    Folder::of_manifest(files, settings, manifest)?.stored_files()
+}
 
 /// Opens an AOF mode. Its base files have `base_format` until the settings change.
 fn open_log(

@@ -33,6 +33,7 @@ mod waiting;
 mod world;
 
 pub use dovetail_context::ctx::Stopwatch;
+pub use load::SnapshotCheck;
 
 use check::check_world;
 use cluster::{Inquiries, Node};

@@ -164,15 +164,19 @@ fn check_snapshot(
     is_last: bool,
     args: &Arguments,
 ) -> Result<Verdict, Unreadable> {
-    let (snapshot, rest) = snapshot::read(source, args.top).map_err(Unreadable::reading)?;
+    let (snapshot, rest) = snapshot::read(source, args).map_err(Unreadable::reading)?;
     let end = snapshot.end;
     let is_base = snapshot.is_base();
+    let refusal = snapshot.refusal.clone();
     let is_none = matches!(&rest, Err(error) if error.reason == RdbErrorKind::NotRdb);
     report.snapshot = (!is_none).then_some(snapshot);
     let mut source = match rest {
         Ok(source) => source,
         Err(error) => return not_a_snapshot(report, error),
     };
+    if let Some(why) = refusal {
+        return Ok(Verdict::Refused(why));
+    }
     report.unused = report.bytes - end;
     if report.unused == 0 {
         return Ok(Verdict::Whole);

@@ -81,6 +81,7 @@ fn damage(verdict: &Verdict) -> Option<Json> {
         }
         Verdict::Damaged(other) => object! { "reason": other.to_string() },
         Verdict::Unreadable(why) => object! { "reason": why.to_string() },
+        Verdict::Refused(why) => object! { "reason": why.clone() },
         Verdict::Module { .. } => object! { "reason": verdict.to_string() },
         Verdict::Whole | Verdict::Torn { .. } => return None,
     })

@@ -7,6 +7,7 @@
 //! | `folder` | finds and reads manifests |
 //! | `source` | reads files in pieces and shows the progress |
 //! | `snapshot`, `modules`, `log` | count the contents of snapshots and logs |
+//! | `trial` | loads a log as a server does |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
 //! | `text_report`, `json_report`, `json` | print the results |
@@ -31,6 +32,7 @@ mod report;
 mod snapshot;
 mod source;
 mod text_report;
+mod trial;
 
 use clap::error::ErrorKind;
 use clap::{CommandFactory as _, Parser as _};
@@ -109,9 +111,16 @@ fn run(args: &Arguments) -> Status {
     status
 }
 
+/// Checks the format of the files at `path`, and whether a server loads them.
+fn examine(path: &Path, args: &Arguments) -> Checked {
+    let mut checked = check::check(path, args);
+    trial::load(&mut checked, args);
+    checked
+}
+
 /// Checks one path of the command line, and truncates the log if requested.
 fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
-    let checked = check::check(path, args);
+    let checked = examine(path, args);
     if !args.json {
         print(&text_report::whole_text(&checked));
     }
@@ -133,7 +142,7 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
     let mut entry = Entry::new(checked);
     let remark = match outcome {
         Ok(Outcome::Done(cut)) => {
-            entry.checked = check::check(&entry.checked.path, args);
+            entry.checked = examine(&entry.checked.path, args);
             let remark = format!(
                 "Cut to {} bytes and synced to the disk. Checked again:\n{}",
                 text_report::grouped(cut.to),

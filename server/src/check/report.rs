@@ -120,6 +120,8 @@ pub(crate) enum Verdict {
         enclosed: Option<EnclosedCommands>,
     },
     Damaged(Damage),
+    /// The format is intact, but a server does not load the file, for this reason.
+    Refused(String),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
     /// The log contains a command of a module that Dovetail does not have.
@@ -135,7 +137,7 @@ impl Verdict {
     pub(crate) const fn status(&self) -> Status {
         match self {
             Self::Whole => Status::Whole,
-            Self::Torn { .. } | Self::Damaged(_) => Status::Damaged,
+            Self::Torn { .. } | Self::Damaged(_) | Self::Refused(_) => Status::Damaged,
             Self::Unsupported(_) | Self::Module { .. } | Self::Unreadable(_) => Status::Unreadable,
         }
     }
@@ -146,7 +148,7 @@ impl Verdict {
             Self::Whole => "intact",
             Self::Torn { .. } => "torn",
             Self::Damaged(_) => "damaged",
-            Self::Unsupported(_) | Self::Module { .. } => "refused",
+            Self::Refused(_) | Self::Unsupported(_) | Self::Module { .. } => "refused",
             Self::Unreadable(_) => "unreadable",
         }
     }
@@ -158,6 +160,7 @@ impl fmt::Display for Verdict {
             Self::Whole => out.write_str("intact"),
             Self::Torn { tail, .. } => write!(out, "torn: it {}", tail_text(*tail)),
             Self::Damaged(damage) => write!(out, "damaged: {damage}"),
+            Self::Refused(why) => write!(out, "refused by a server: {why}"),
             Self::Unsupported(error) => write!(out, "not readable by this version: {error}"),
             Self::Module { command, module } => write!(
                 out,

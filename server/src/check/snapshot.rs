@@ -14,7 +14,9 @@ use dovetail_dataset::rdb::{
 };
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
+use dovetail_executor::SnapshotCheck;
 use dovetail_seam::value_type::TypeName;
+use dovetail_server::command_line::check::Arguments;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
@@ -103,6 +105,8 @@ pub(crate) struct Snapshot {
     pub(crate) end: u64,
     /// The state of the checksum; `None` if the end was not reached.
     pub(crate) checksum: Option<ChecksumStatus>,
+    /// The first reason why a server does not load what was read.
+    pub(crate) refusal: Option<String>,
 }
 
 impl Snapshot {
@@ -131,10 +135,14 @@ pub(crate) const fn type_name(kind: u8) -> &'static str {
     }
 }
 
+/// A seed for hashing. An attacker who knew it could choose keys that make reading slow.
+fn secret_seed() -> u64 {
+    RandomState::new().hash_one(0)
+}
+
 /// Options for reading a snapshot, `batch` keys at a time.
 pub(crate) fn read_options(batch: usize) -> ReadOptions {
-    // An attacker who knows the seed could choose keys that make reading slow.
-    let seed = RandomState::new().hash_one(0);
+    let seed = secret_seed();
     ReadOptions {
         limits: Limits::with_modules(&Encodings::default(), &map::hasher(seed), known_types()),
         verify: VerifyChecksum::Yes,
@@ -147,16 +155,25 @@ pub(crate) fn read_options(batch: usize) -> ReadOptions {
 /// or the error that stopped the reading.
 pub(crate) fn read(
     source: SourceFile,
-    top: usize,
+    args: &Arguments,
 ) -> io::Result<(Snapshot, Result<SourceFile, RdbError>)> {
     let head = source.head();
     let magic = head[..head.len().min(MAGIC_BYTES)].escape_ascii();
-    let mut counter = Counter::new(magic.to_string(), top);
+    let mut counter = Counter::new(magic.to_string(), args.top);
+    let mut check = SnapshotCheck::new(args.databases as usize, Some(secret_seed()));
     // Read one key at a time, so that all keys before a damaged one are counted.
     let mut reader = Reader::new(source, read_options(1));
     let result = loop {
+        let at = reader.offset();
         match reader.next() {
             Ok(event) => {
+                let refusal = &mut counter.snapshot.refusal;
+                if refusal.is_none() {
+                    *refusal = check
+                        .take(&event)
+                        .err()
+                        .map(|why| format!("at byte {at}: {why}"));
+                }
                 if counter.take(event) {
                     break Ok(());
                 }

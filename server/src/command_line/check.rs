@@ -2,6 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Command, CommandFactory as _, Parser};
+use dovetail_config::Config;
 use dovetail_dataset::rdb::Format;
 use std::path::PathBuf;
 
@@ -12,6 +13,10 @@ The type of FILE is detected from its content:
   a log              an AOF file: commands, or a snapshot followed by commands
   a manifest         the list of the files of a log: all of them are checked, in order
   a folder           such as appendonlydir: the manifest in it is checked
+
+A file is intact only if a server loads it. So the commands of a log are also run, which needs as
+much memory as a server with these data. A snapshot needs memory for its largest value, and up to
+60 bytes for each key.
 
 A crash can leave a torn tail: the last file of a log ends within a record or a transaction, or
 with zeros. --fix removes the torn tail. Other damage is never removed: damage in the middle of a
@@ -36,14 +41,12 @@ they have these modules. --drop-type leaves them out:
 
 Exit status, the highest of all files:
   0  intact (with --fix or --truncate-to-timestamp: after the change), or converted
-  1  damaged
+  1  damaged, or refused by a server
   2  cannot be read, needs another version, could not be cut at the timestamp, or the command line
      is wrong
   3  not converted, because --allow-loss is missing";
 
 /// Checks whether snapshots (RDB) and append-only logs (AOF) are intact, and shows what they contain.
-///
-/// Files are read in pieces: memory is needed only for the largest single value or command.
 #[derive(Debug, Parser)]
 #[command(name = "dovetail-check", version, max_term_width = 100, after_help = MORE)]
 #[command(after_long_help = MORE)]
@@ -83,6 +86,13 @@ pub struct Arguments {
     /// Longest allowed argument of a command in a log; use the value from the server's configuration
     #[arg(long, value_name = "BYTES", default_value_t = WORD_BYTES)]
     pub proto_max_bulk_len: u64,
+    /// Number of databases; use the value from the server's configuration
+    #[arg(long, value_name = "N", default_value_t = Config::default().limits.databases)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..), conflicts_with = "convert")]
+    pub databases: u32,
+    /// Check only the format of a log, with little memory; a server may still refuse its commands
+    #[arg(long, conflicts_with = "convert")]
+    pub no_replay: bool,
 }
 
 /// The definition of the options.

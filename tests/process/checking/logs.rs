@@ -195,7 +195,7 @@ fn shorten(path: &Path, by: usize) -> Result<()> {
 fn a_folder_with_several_manifests_is_refused() -> Result<(), ShortError> {
     let dir = TempDir::new()?;
     check(&[], dir.path())?.expect(2, &["there is no manifest in this folder"])?;
-    let write = |name: &str| fs::write(dir.path().join(name), "# nothing\n");
+    let write = |name: &str| fs::write(dir.path().join(name), "# This log has not begun.\n");
     write("a.manifest").context("writing")?;
     write("temp-a.manifest").context("writing")?;
     check(&[], dir.path())?.expect(0, &["a.manifest: intact"])?;

@@ -1,6 +1,7 @@
 //! Compares `dovetail-check` with the checkers of Redis 7.0 on valid and damaged files of redis-server.
 
 mod converting;
+mod like_the_server;
 mod logs;
 mod snapshots;
 mod truncating;

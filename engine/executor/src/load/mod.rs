@@ -15,6 +15,7 @@ mod source;
 mod spilling;
 
 pub(crate) use end::record_expired;
+pub use snapshot::SnapshotCheck;
 pub(crate) use snapshot::check_snapshot;
 
 use crate::memory_keeping::{ReadAhead, is_store_refusing};

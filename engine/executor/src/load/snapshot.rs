@@ -7,6 +7,7 @@ use super::spilling::keys_that_fit;
 use super::{LoadReason, LoadResult, Loading, OpenPart, SnapshotPosition, must_pause};
 use crate::world::World;
 use bytes::Bytes;
+use dovetail_base::map::{self, Set};
 use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
@@ -70,7 +71,8 @@ impl SnapshotPart {
     }
 }
 
-/// Loads keys until about `budget` bytes have been read. Returns whether the snapshot is complete.
+/// Loads keys until about `budget` bytes have been read. Returns whether the snapshot is complete. [`SnapshotCheck`]
+/// must know each reason for which it refuses a snapshot.
 pub(super) fn load_keys(
     world: &mut World,
     loading: &mut Loading,
@@ -281,15 +283,69 @@ fn database(index: u64, count: usize) -> LoadResult<DbIndex> {
     })
 }
 
+/// Refuses what loading refuses in a snapshot that the reader accepts, without keeping any value.
+#[derive(Debug)]
+pub struct SnapshotCheck {
+    databases: usize,
+    db: DbIndex,
+    functions: Functions,
+    /// A hash of 128 bits for each key, with its database. `None` if duplicate keys are not looked for.
+    seen: Option<Set<[u64; 2]>>,
+}
+
+impl SnapshotCheck {
+    /// Checks for a server with `databases` databases. With a `seed` for hashing, it also finds duplicate keys, which
+    /// takes up to 60 bytes for each key.
+    #[must_use]
+    pub fn new(databases: usize, seed: Option<u64>) -> Self {
+        Self {
+            databases,
+            db: DbIndex(0),
+            functions: Functions::new(0),
+            seen: seed.map(map::set),
+        }
+    }
+
+    /// Checks the next event of the snapshot.
+    ///
+    /// # Errors
+    /// Why a server does not load the snapshot.
+    pub fn take(&mut self, event: &Event<'_>) -> Result<(), String> {
+        match event {
+            Event::Select(index) => self.db = database(*index, self.databases)?,
+            Event::Function(source) => load_library(&mut self.functions, source, &mut |_, _| {})?,
+            Event::Keys(batch) => self.note_keys(batch).map_err(|why| why.to_string())?,
+            Event::Aux { .. }
+            | Event::ModuleBlock(_)
+            | Event::Resize { .. }
+            | Event::Progress
+            | Event::End(_) => {}
+        }
+        Ok(())
+    }
+
+    fn note_keys(&mut self, batch: &Batch) -> Result<(), Duplicate> {
+        let Some(seen) = &mut self.seen else {
+            return Ok(());
+        };
+        for key in (0..batch.len()).map(|index| batch.key(index)) {
+            let hash = [0_u8, 1].map(|half| seen.hasher().hash_one((half, self.db.0, key)));
+            if !seen.insert(hash) {
+                return Err(Duplicate { key: key.into() });
+            }
+        }
+        Ok(())
+    }
+}
+
 /// Parses the received part of a snapshot to check that a server with `databases` databases can load it. Returns the
 /// number of keys.
 pub(crate) fn check_snapshot(reader: &mut PushReader, databases: usize) -> LoadResult<u64> {
-    let mut functions = Functions::new(0);
+    let mut check = SnapshotCheck::new(databases, None);
     let mut keys = 0;
     while let Some(event) = reader.next()? {
+        check.take(&event)?;
         match event {
-            Event::Select(index) => drop(database(index, databases)?),
-            Event::Function(source) => load_library(&mut functions, source, &mut |_, _| {})?,
             Event::Keys(batch) => keys += batch.len() as u64,
             Event::End(_) => break,
             _ => {}

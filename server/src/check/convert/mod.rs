@@ -10,6 +10,8 @@ mod replay;
 mod report;
 mod snapshot;
 
+pub(crate) use replay::{begin_replay, replay_more};
+
 use super::check::{FileType, detect_type, manifest_at};
 use super::repair::io_error;
 use super::report::{Status, Unreadable};

@@ -7,27 +7,23 @@ use super::report::Contents;
 use super::snapshot::convert_with;
 use super::{ConvertError, Request};
 use crate::check::manifest_at;
-use crate::folder::{folder_of, read_manifest};
 use crate::report::Unreadable;
-use crate::snapshot::read_options;
 use crate::source::SourceFile;
-use dovetail_aof::Manifest;
-use dovetail_aof::names::BaseFormat;
 use dovetail_backends::disk::SystemDisk;
+use dovetail_backends::persistence::files_in_manifest;
 use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::{ListenerId, Now};
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
-use dovetail_dataset::rdb::{Event, ReadError, Reader};
 use dovetail_executor::Parts;
 use dovetail_executor::embed::{Embedded, NullHost};
 use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
     FileRole, Format, LogStart, PersistError, PersistResult, Persistence, PersistenceEntry,
-    Progress, Save, SaveKind, Settings, StoredFile, StoredFiles,
+    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
@@ -36,9 +32,6 @@ use std::task::Poll;
 
 /// How many databases a log may use.
 const DATABASES: u32 = 1024;
-/// The prefix of the line that the engine logs when it skips a function library. The converter copies such libraries
-/// itself.
-const LIBRARY_SKIPPED: &str = "Skipped a function library";
 
 /// Converts the log at `log`: a manifest, or a single file.
 pub(super) fn convert_log(
@@ -47,15 +40,10 @@ pub(super) fn convert_log(
     output: Output,
 ) -> Result<Contents, ConvertError> {
     let unreadable = |why| ConvertError::input(log, &why);
-    let files = files_of(log).map_err(ConvertError::log)?;
     let snapshot = Temporary(beside(request.output, "dataset"));
-    let has_skipped_libraries = run_commands(request, log, &snapshot.0)?;
-    let libraries = match files.first().filter(|_| has_skipped_libraries) {
-        Some(base) => libraries_in(&base.path).map_err(unreadable)?,
-        None => Vec::new(),
-    };
+    run_commands(request, log, &snapshot.0)?;
     let source = SourceFile::open(&snapshot.0).map_err(unreadable)?;
-    convert_with(request, source, &output, &libraries)?.finish(request, output)
+    convert_with(request, source, &output)?.finish(request, output)
 }
 
 /// The path of a temporary file. Dropping the value removes the file.
@@ -68,78 +56,65 @@ impl Drop for Temporary {
     }
 }
 
-/// The function libraries of the snapshot at the beginning of a log, if there is one.
-fn libraries_in(base: &Path) -> Result<Vec<Vec<u8>>, Unreadable> {
-    let source = SourceFile::open(base)?;
-    let mut libraries = Vec::new();
-    if BaseFormat::of(source.head()) == BaseFormat::Commands {
-        return Ok(libraries);
-    }
-    let mut reader = Reader::new(source, read_options(1));
-    loop {
-        match reader.next() {
-            Ok(Event::Function(source)) => libraries.push(source.to_vec()),
-            Ok(Event::Aux { .. } | Event::ModuleBlock(_)) => {}
-            Err(ReadError::Source(error)) => return Err(Unreadable::reading(error)),
-            // Libraries come before the keys, so stop here. The engine reports any damage when it loads the file.
-            Ok(_) | Err(ReadError::Rdb(_)) => return Ok(libraries),
-        }
-    }
-}
-
-/// Replays a log and writes the dataset to the file `snapshot`. Returns whether the engine skipped function
-/// libraries.
-fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<bool, ConvertError> {
-    let text = |path: &Path| {
-        let text = path.to_str().map(Text::from);
-        let why = || format!("the path {} is not valid UTF-8", path.display());
-        text.ok_or_else(|| ConvertError::log(why()))
-    };
+/// Replays a log and writes the dataset to the file `snapshot`.
+fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<(), ConvertError> {
     let mut config = Config::default();
-    config.persistence.appendfilename = text(log)?;
-    config.persistence.dbfilename = text(snapshot)?;
-    config.persistence.save = SavePoints(Vec::new());
+    config.persistence.dbfilename = text_of(snapshot).map_err(ConvertError::log)?;
     config.persistence.aof_load_truncated = request.allows_loss;
     // This format stores more kinds of data than the default format.
     config.persistence.rdb_format = RdbFormat::Redis8;
     config.limits.databases = DATABASES;
     config.limits.proto_max_bulk_len = request.word_bytes;
-    let seed = entropy::seed().map_err(ConvertError::log)?;
-    let has_skipped_libraries = Rc::new(Cell::new(false));
+    let mut engine = begin_replay(log, config, Box::new(ReplayHost)).map_err(ConvertError::log)?;
+    while !replay_more(&mut engine).map_err(ConvertError::log)? {}
+    match &*engine.call(clock::now(), &[b"SAVE"]) {
+        b"+OK\r\n" => Ok(()),
+        reply => Err(ConvertError::log(String::from_utf8_lossy(reply).trim())),
+    }
+}
+
+fn text_of(path: &Path) -> Result<Text, String> {
+    let text = path.to_str().map(Text::from);
+    text.ok_or_else(|| format!("the path {} is not valid UTF-8", path.display()))
+}
+
+/// Starts an engine that loads the log at `log` as a server does, but never changes it. It can save to `dbfilename`,
+/// unless that is empty.
+pub(crate) fn begin_replay(
+    log: &Path,
+    mut config: Config,
+    host: Box<dyn Host>,
+) -> Result<Embedded, String> {
+    config.persistence.appendfilename = text_of(log)?;
+    config.persistence.save = SavePoints(Vec::new());
+    let seed = entropy::seed().map_err(|error| error.to_string())?;
     let parts = Parts {
         config,
         pages: Rc::new(MappedPages::new()),
-        host: Box::new(ReplayHost(Rc::clone(&has_skipped_libraries))),
+        host,
         disk: Rc::new(RefCell::new(SystemDisk::new())),
         persistence: &[READ_ONLY],
         ..dovetail_engine::parts(seed)
     };
-    let mut engine = Embedded::new(parts, clock::now()).map_err(ConvertError::log)?;
-    loop {
-        let reply = engine.call(clock::now(), &[b"SAVE"]);
-        if let Some(why) = engine.failure() {
-            return Err(ConvertError::log(why));
-        }
-        // Each attempt loads a further part of the log, so retry until loading is done.
-        if reply.starts_with(b"-LOADING") {
-            continue;
-        }
-        return match &*reply {
-            b"+OK\r\n" => Ok(has_skipped_libraries.get()),
-            _ => Err(ConvertError::log(String::from_utf8_lossy(&reply).trim())),
-        };
+    Embedded::new(parts, clock::now())
+}
+
+/// Loads the next part of the log. Returns whether all is loaded, or why a server refuses the log.
+pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
+    let reply = engine.call(clock::now(), &[b"DBSIZE"]);
+    match engine.failure() {
+        Some(why) => Err(why.to_owned()),
+        None => Ok(!reply.starts_with(b"-LOADING")),
     }
 }
 
-/// Shows warnings to the user, and notes whether the engine has skipped function libraries. Warnings about the data of
-/// modules are left out: the report of the conversion lists these data.
-struct ReplayHost(Rc<Cell<bool>>);
+/// Shows warnings to the user. Warnings about the data of modules are left out: the report of the conversion lists
+/// these data.
+struct ReplayHost;
 
 impl Host for ReplayHost {
     fn log(&mut self, event: LogEvent, line: &str) {
-        if line.starts_with(LIBRARY_SKIPPED) {
-            self.0.set(true);
-        } else if event.level == LogLevel::Warning && event != LOAD_CARRIED {
+        if event.level == LogLevel::Warning && event != LOAD_CARRIED {
             // Nothing can be done if standard error is closed.
             let _ignored = writeln!(io::stderr(), "{line}");
         }
@@ -186,48 +161,30 @@ impl Host for ReplayHost {
     }
 }
 
-/// The files of the log at `log`, in the order in which they are loaded.
-fn files_of(log: &Path) -> PersistResult<Vec<StoredFile>> {
-    let invalid = |why: &dyn ToString| PersistError::Manifest(log.to_owned(), why.to_string());
-    let stored = |path: PathBuf, name: String, role| match fs::metadata(&path) {
-        Ok(found) => Ok(StoredFile {
-            name,
-            role,
-            len: found.len(),
-            path,
-        }),
-        Err(_) => Err(PersistError::Missing(path)),
-    };
-    let Some(manifest) = manifest_at(log).map_err(|why| invalid(&why))? else {
-        let name = log.file_name().unwrap_or_default().to_string_lossy();
-        let file = stored(log.to_owned(), name.into_owned(), FileRole::Base)?;
-        return Ok(vec![file]);
-    };
-    let text = read_manifest(&manifest).map_err(|why| invalid(&why))?;
-    let listed = Manifest::parse(&text).map_err(|why| invalid(&why))?;
-    let mut files = Vec::new();
-    for entry in listed.loaded() {
-        let role = match files.is_empty() && listed.base.is_some() {
-            true => FileRole::Base,
-            false => FileRole::Increment,
-        };
-        let path = folder_of(&manifest).join(&entry.name);
-        let file = stored(path, entry.name.clone(), role)?;
-        if let Some(bytes) = entry.bytes.filter(|bytes| file.len < *bytes) {
-            return Err(PersistError::Truncated(file.path, bytes));
-        }
-        files.push(file);
+/// The files of the log that `settings` name, in the order in which they are loaded.
+fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredFile>> {
+    let log = PathBuf::from(&settings.log);
+    let invalid = |why: Unreadable| PersistError::Manifest(log.clone(), why.to_string());
+    if let Some(manifest) = manifest_at(&log).map_err(invalid)? {
+        return files_in_manifest(disk, settings, &manifest);
     }
-    Ok(files)
+    let found = fs::metadata(&log).map_err(|_| PersistError::Missing(log.clone()))?;
+    let name = log.file_name().unwrap_or_default().to_string_lossy();
+    Ok(vec![StoredFile {
+        name: name.into_owned(),
+        role: FileRole::Base,
+        len: found.len(),
+        path: log,
+    }])
 }
 
 /// Plugs [`ReadOnlyLog`] into the engine that replays the log. It has the name `rdb`, so that the engine selects it
 /// when `appendonly` is off.
 const READ_ONLY: PersistenceEntry = PersistenceEntry {
     name: "rdb",
-    open: |_, settings| {
+    open: |disk, settings| {
         Box::new(ReadOnlyLog {
-            log: PathBuf::from(&settings.log),
+            files: files_of(&disk, settings),
             snapshot: PathBuf::from(&settings.snapshot),
         })
     },
@@ -236,7 +193,7 @@ const READ_ONLY: PersistenceEntry = PersistenceEntry {
 /// Loads a log without changing it, and saves the dataset elsewhere.
 #[derive(Debug)]
 struct ReadOnlyLog {
-    log: PathBuf,
+    files: PersistResult<Vec<StoredFile>>,
     snapshot: PathBuf,
 }
 
@@ -253,7 +210,7 @@ impl Persistence for ReadOnlyLog {
 
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         Ok(StoredFiles {
-            files: files_of(&self.log)?,
+            files: self.files.clone()?,
             notes: Vec::new(),
         })
     }
@@ -278,6 +235,9 @@ impl Persistence for ReadOnlyLog {
     }
 
     fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
+        if self.snapshot.as_os_str().is_empty() {
+            return Err(PersistError::NoPersistence);
+        }
         Ok(Save {
             purpose,
             format: Format::Rdb,

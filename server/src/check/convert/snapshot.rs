@@ -35,7 +35,7 @@ pub(super) fn convert_file(
     source: SourceFile,
 ) -> Result<Option<Contents>, ConvertError> {
     let output = Output::file(request.output);
-    let converted = convert_with(request, source, &output, &[])?;
+    let converted = convert_with(request, source, &output)?;
     if converted.has_commands {
         return Ok(None);
     }
@@ -71,20 +71,17 @@ impl Converted {
     }
 }
 
-/// Converts the snapshot in `source`, and adds function libraries that it does not contain.
+/// Converts the snapshot in `source`.
 pub(super) fn convert_with(
     request: &Request<'_>,
     source: SourceFile,
     output: &Output,
-    libraries: &[Vec<u8>],
 ) -> Result<Converted, ConvertError> {
     let unreadable = |error| ConvertError::input(request.input, &Unreadable::reading(error));
     let mut reader = Reader::new(source, read_options(KEYS_PER_BATCH));
     let failed = |error| output.write_error(error);
     let mut converter = Converter::new(request, output.open()?);
-    converter
-        .begin(output.is_log(), libraries)
-        .map_err(failed)?;
+    converter.begin(output.is_log()).map_err(failed)?;
     loop {
         match reader.next() {
             Ok(Event::End(_)) => break,
@@ -141,17 +138,13 @@ impl<'r> Converter<'r> {
         }
     }
 
-    fn begin(&mut self, is_base: bool, libraries: &[Vec<u8>]) -> io::Result<()> {
+    fn begin(&mut self, is_base: bool) -> io::Result<()> {
         self.writer.begin_format(self.request.format)?;
         // Leave out expired fields: in a format without their deadlines they would reappear.
         self.writer.leave_out_expired_elements();
         self.writer.aux(b"redis-ver", REDIS_VERSION.as_bytes())?;
         let is_base: &[u8] = if is_base { b"1" } else { b"0" };
-        self.writer.aux(b"aof-base", is_base)?;
-        for source in libraries {
-            self.library(source)?;
-        }
-        Ok(())
+        self.writer.aux(b"aof-base", is_base)
     }
 
     fn library(&mut self, source: &[u8]) -> io::Result<()> {

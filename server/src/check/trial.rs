@@ -1,0 +1,56 @@
+//! Loads a log with the engine of the server, because only running its commands shows whether a server accepts them.
+//!
+//! Cost: as much memory as a server with this dataset. The trial ends before it takes the memory of other programs.
+
+use super::convert::{begin_replay, replay_more};
+use super::report::{Checked, Role, Status, Unreadable, Verdict};
+use dovetail_backends::container::free_memory_bytes;
+use dovetail_backends::sys::process::resident_bytes;
+use dovetail_config::{Config, Text};
+use dovetail_executor::embed::NullHost;
+use dovetail_server::command_line::check::Arguments;
+use std::path::Path;
+
+/// The share of the free memory that a trial may take, in percent.
+const MEMORY_PERCENT: u64 = 75;
+const TOO_LARGE: Unreadable = Unreadable::because(
+    "its format is intact, but too little memory is free to run its commands; --no-replay leaves that out",
+);
+
+/// If `checked` is a log whose format is intact, loads it, and changes its verdict if that fails.
+pub(crate) fn load(checked: &mut Checked, args: &Arguments) {
+    let mut files = checked.files.iter();
+    let is_log = files.any(|file| file.role == Role::Manifest || file.log.is_some());
+    if !is_log || args.no_replay || checked.status() != Status::Whole {
+        return;
+    }
+    let bytes_max = free_memory_bytes() / 100 * MEMORY_PERCENT;
+    let verdict = match replay(&checked.path, args, bytes_max) {
+        Ok(true) => return,
+        Ok(false) => Verdict::Unreadable(TOO_LARGE),
+        Err(why) => Verdict::Refused(why),
+    };
+    let why = verdict.to_string();
+    let is_named = |path: &Path| {
+        path.file_name()
+            .is_some_and(|name| why.contains(&*name.to_string_lossy()))
+    };
+    let named = checked.files.iter().position(|file| is_named(&file.path));
+    checked.files[named.unwrap_or(0)].verdict = verdict;
+}
+
+/// Loads the log. Returns false if it takes more than `bytes_max` of memory.
+fn replay(log: &Path, args: &Arguments, bytes_max: u64) -> Result<bool, String> {
+    let mut config = Config::default();
+    config.persistence.dbfilename = Text::default();
+    config.limits.databases = args.databases;
+    config.limits.proto_max_bulk_len = args.proto_max_bulk_len;
+    let before = resident_bytes();
+    let mut engine = begin_replay(log, config, Box::new(NullHost))?;
+    while !replay_more(&mut engine)? {
+        if resident_bytes().saturating_sub(before) > bytes_max {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
