@@ -63,7 +63,7 @@ pub(super) enum Target<'n> {
     Command(u16),
     /// A command that is allowed only with this first argument, as in the rule `+select|0`.
     FirstArgument(u16, &'n [u8]),
-    /// A command of Redis or Valkey that this server does not have yet.
+    /// A command or category of Redis or Valkey that this server does not have yet.
     Missing,
 }
 
@@ -82,8 +82,9 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Builds the catalog from `commands`, in the order of the command table. `is_missing` recognizes commands of
-    /// Redis and Valkey that this server lacks: rules may name them, so that existing configurations load.
+    /// Builds the catalog from `commands`, in the order of the command table. `is_missing` recognizes commands,
+    /// subcommands and `@categories` of Redis and Valkey that this server lacks: rules may name them, so that existing
+    /// configurations load.
     #[must_use]
     pub fn new(commands: &[CommandFacts<'_>], is_missing: fn(&[u8]) -> bool) -> Self {
         let empty = CommandSet::empty(commands.len());
@@ -137,10 +138,15 @@ impl Catalog {
         if let Some(command) = self.command(name) {
             return Ok(Target::Command(command));
         }
+        if (self.is_missing)(name) {
+            return Ok(Target::Missing);
+        }
         let mut parts = name.splitn(2, |byte| *byte == b'|');
         let (name, argument) = (parts.next().unwrap_or(name), parts.next());
         let Some((command, argument)) = self.command(name).zip(argument) else {
-            return match (self.is_missing)(name) && argument.is_none_or(|it| !it.is_empty()) {
+            let is_subcommand =
+                !name.starts_with(b"@") && argument.is_some_and(|it| !it.is_empty());
+            return match is_subcommand && (self.is_missing)(name) {
                 true => Ok(Target::Missing),
                 false => Err(rules::UNKNOWN_COMMAND),
             };

@@ -1,7 +1,7 @@
 //! The rules for commands, such as `+@read -get`, and the set of commands that they allow.
 
 use super::catalog::{Catalog, CommandSet, Target};
-use super::rules::{self, RuleError};
+use super::rules::RuleError;
 
 /// A rule as the operator has written it, in lower case.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,9 +59,7 @@ impl CommandRules {
             };
             return Ok(());
         }
-        if let Some(category) = name.strip_prefix(b"@") {
-            let members = catalog.category(category);
-            let members = members.ok_or(rules::UNKNOWN_COMMAND)?;
+        if let Some(members) = name.strip_prefix(b"@").and_then(|it| catalog.category(it)) {
             self.allowed.put_all(members, allows);
             let arguments = &mut self.first_arguments;
             arguments.retain(|(command, _)| !members.contains(*command));

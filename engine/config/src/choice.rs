@@ -233,9 +233,11 @@ choices! {
         OnEmptyDb = "on-empty-db",
         /// Always; the replica serves its old data until the snapshot is complete.
         SwapDb = "swapdb",
-        /// Only when the replica has no data, like `on-empty-db`. Redis and Valkey delete the old data first; this
+        /// Only when the replica has no data, like `on-empty-db`. Valkey deletes the old data first; this
         /// server keeps it until the whole snapshot has arrived.
         FlushBeforeLoad = "flush-before-load",
+        /// The word of Redis for `flush-before-load`.
+        FlushDb = "flushdb",
     }
     /// The value of `replication-mode`: which servers must have a write before the client gets its reply.
     ReplicationMode {

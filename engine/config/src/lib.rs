@@ -62,7 +62,7 @@ pub use events::EventClasses;
 pub use get_set::{Changes, matching};
 pub use lists::{
     Addresses, ClaimedVersion, ClientClass, MAX_BIND_ADDRESSES, OomScores, OutputLimit,
-    OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions,
+    OutputLimits, Percentiles, ReplicaOf, SavePoint, SavePoints, ShutdownOptions, SlotStats,
 };
 pub use load::{ConfigSource, LoadError, fatal_headline};
 pub use memory_limit::MemoryLimit;

@@ -452,3 +452,39 @@ impl Setting for ShutdownOptions {
         }
     }
 }
+
+/// The value of `cluster-slot-stats-enabled`: a bit for each of its words except `no`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SlotStats(u8);
+
+impl SlotStats {
+    pub(super) const WORDS: &'static [&'static str] = &["no", "yes", "cpu", "net", "mem"];
+
+    /// Whether statistics are collected.
+    #[must_use]
+    pub const fn is_on(self) -> bool {
+        self.0 != 0
+    }
+}
+
+impl Setting for SlotStats {
+    fn parse(&self, _: &Kind, words: &[&[u8]], _: Source) -> Result<Self, ConfigError> {
+        let bit = |word: &&[u8]| {
+            let mut known = Self::WORDS.iter();
+            let index = known.position(|it| word.eq_ignore_ascii_case(it.as_bytes()))?;
+            Some(1_u8 << index)
+        };
+        let bits = words.iter().try_fold(0, |all, word| Some(all | bit(word)?));
+        let bits = bits.filter(|bits| *bits != 0);
+        Ok(Self(bits.ok_or(ConfigError::NotOneOf(Self::WORDS))? & !1))
+    }
+
+    fn render(&self, _: &Kind) -> Vec<u8> {
+        if !self.is_on() {
+            return b"no".to_vec();
+        }
+        let named = (0..Self::WORDS.len()).filter(|index| self.0 >> index & 1 == 1);
+        let named: Vec<_> = named.map(|index| Self::WORDS[index]).collect();
+        named.join(" ").into_bytes()
+    }
+}

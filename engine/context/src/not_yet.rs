@@ -3,7 +3,16 @@
 //! The server does not treat these names as typos, and accepts them in `rename-command`. A test of the command table
 //! compares this list with the public list of commands.
 
-const NAMES: &[&str] = &["backup", "sentinel"];
+const NAMES: &[&str] = &["backup", "sentinel", "trimslots"];
+
+/// Subcommands that this server lacks although it has their command, and ACL categories of which it has no command.
+const IN_RULES: &[&str] = &[
+    "@array",
+    "module|load",
+    "module|loadex",
+    "module|unload",
+    "script|show",
+];
 
 /// Commands of later versions of Redis and Valkey that are left out on purpose: each would need a new data
 /// type or mechanism.
@@ -44,6 +53,11 @@ const LEFT_OUT: &[&str] = &[
     "phscan",
     "phset",
 ];
+
+/// Whether `name` in an ACL rule, in lower case, means only commands that this server does not have yet.
+pub(crate) fn is_missing_in_rule(name: &[u8]) -> bool {
+    is_not_yet_here(name) || IN_RULES.iter().any(|known| known.as_bytes() == name)
+}
 
 /// Whether Redis or Valkey have a command `name` that this server does not have yet, ignoring case.
 #[must_use]

@@ -3,6 +3,7 @@
 //! Shape: a vector of rows, where subcommands follow their container, and an open-addressed hash index
 //! over lower-case names.
 
+use super::not_yet::is_missing_in_rule;
 use super::options::is;
 use super::spec::{Flags, Spec, Traits};
 use super::{Module, is_not_yet_here};
@@ -319,7 +320,7 @@ impl CommandTable {
             categories: row.spec.all_categories(),
             needs_no_login: row.flags.intersects(Flags::NO_AUTH),
         });
-        Catalog::new(&facts.collect::<Vec<_>>(), is_not_yet_here)
+        Catalog::new(&facts.collect::<Vec<_>>(), is_missing_in_rule)
     }
 
     /// The number of commands and subcommands.

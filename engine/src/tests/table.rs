@@ -47,6 +47,26 @@ fn commands_that_are_left_out_on_purpose_are_known() {
 }
 
 #[test]
+fn rules_may_name_all_commands_of_redis_and_valkey() {
+    let catalog = CommandTable::new(FAMILIES).catalog();
+    let public = include_str!("../../../xtask/data/commands.txt").lines();
+    let later = include_str!("../../../xtask/data/later_commands.txt").lines();
+    let lines = public.chain(later).filter(|line| !line.starts_with('#'));
+    let names = lines.map(|line| line.split(' ').next().unwrap());
+    let is_accepted = |name: &&str| {
+        let (allow, deny) = (format!("+{name}"), format!("-{name}"));
+        let words = ["user", &allow, &deny].map(str::as_bytes);
+        dovetail_acl::check_user(&words, &catalog).is_ok()
+    };
+    let names = names.chain(["trimslots", "module|load", "script|show", "@array"]);
+    let refused: Vec<_> = names.filter(|name| !is_accepted(name)).collect();
+    assert_eq!(refused, [""; 0]);
+    for typo in ["@arrays", "@array|x", "module|lode", "trimslot"] {
+        assert!(!is_accepted(&typo), "{typo}");
+    }
+}
+
+#[test]
 fn a_mistyped_command_has_a_nearest_one_and_a_missing_command_has_none() {
     let mut table = CommandTable::new(FAMILIES);
     assert_eq!(table.nearest(b"GTE"), Some("get"));

@@ -5,6 +5,7 @@ use crate::Config;
 use crate::choice::{ClusterConfigSave, EndpointType, choice};
 use crate::directive::group;
 use crate::error::ConfigError;
+use crate::lists::SlotStats;
 use crate::setting::{Kind, Text};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -208,11 +209,12 @@ group! {
 
         /// Number of slot migrations that the slot migration log keeps.
         cluster_slot_migration_log_max_len: u64 = 1000,
-        "cluster-slot-migration-log-max-len", LONG, Mutable, Live;
+        "cluster-slot-migration-log-max-len" | "cluster-slot-migration-max-archived-tasks", LONG, Mutable, Live;
 
-        /// Whether the server collects statistics for each hash slot.
-        cluster_slot_stats_enabled: bool = false,
-        "cluster-slot-stats-enabled", Kind::Bool, Mutable, Live;
+        /// Whether the server collects statistics for each hash slot. Redis names the kinds of statistics; any of them means
+        /// `yes` here, which counts processor time and network bytes.
+        cluster_slot_stats_enabled: SlotStats = SlotStats::default(),
+        "cluster-slot-stats-enabled", Kind::Choices(SlotStats::WORDS), Mutable, Live;
 
         /// Maximum number of bytes that a slot migration may still have to send when it pauses writes to finish; -1 is no
         /// limit. If there are more for a second, it pauses them nevertheless.
@@ -224,6 +226,11 @@ group! {
         cluster_slot_migration_write_pause_timeout_ms: u64 = 10_000,
         "cluster-slot-migration-write-pause-timeout", LONG, Mutable,
         Later("writes go on as soon as a move has failed");
+
+        /// How long the target of moving slots may take to catch up with the buffered changes, in milliseconds.
+        cluster_slot_migration_sync_buffer_drain_timeout_ms: u64 = 60_000,
+        "cluster-slot-migration-sync-buffer-drain-timeout", LONG, Mutable,
+        Later("this server moves slots in another way"), Hidden;
     }
 }
 

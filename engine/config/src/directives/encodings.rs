@@ -3,6 +3,8 @@
 use super::{COUNT, LONG, MEMORY, int};
 use crate::directive::group;
 
+const NO_ARRAYS: &str = "this server has no arrays";
+
 group! {
     /// The sizes up to which values keep their compact encoding.
     Encodings at encodings {
@@ -66,5 +68,17 @@ group! {
         /// the value that it had when it got the first id; XCFGSET changes it.
         stream_idmp_maxsize: u32 = 100,
         "stream-idmp-maxsize", int(1, 10_000), Mutable, Live;
+
+        /// Number of elements in one slice of an array of Redis.
+        array_slice_size: u32 = 4096,
+        "array-slice-size", int(256, 65_536), Mutable, Later(NO_ARRAYS);
+
+        /// Number of elements above which a sparse slice of an array of Redis becomes dense.
+        array_sparse_kmax: u32 = 10,
+        "array-sparse-kmax", int(0, 256), Mutable, Later(NO_ARRAYS);
+
+        /// Number of elements below which a dense slice of an array of Redis becomes sparse.
+        array_sparse_kmin: u32 = 5,
+        "array-sparse-kmin", int(0, 256), Mutable, Later(NO_ARRAYS);
     }
 }

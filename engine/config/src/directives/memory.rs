@@ -130,5 +130,10 @@ group! {
         /// server slow. If it is empty, the server draws a new one at each start.
         hash_seed: Secret = Secret::default(),
         "hash-seed", Kind::Secret, StartOnly, Live;
+
+        /// Whether SCAN and RANDOMKEY delete the expired keys that they meet inside a transaction or a script.
+        lazyexpire_nested_arbitrary_keys: bool = true,
+        "lazyexpire-nested-arbitrary-keys", Kind::Bool, Mutable,
+        Later("they may delete such keys, and never return them"), Hidden;
     }
 }

@@ -9,6 +9,8 @@ use crate::setting::{Kind, OrAuto, SourceAddress, Text};
 
 const NO_RDMA: &str = "clients connect over TCP";
 
+const OWN_COPY_LIMIT: &str = "the server chooses which values it copies";
+
 const NO_MARKS: &str = "Dovetail cannot mark its sockets yet, so rules of a firewall or of routing \
     would miss its connections. Leave this setting out, and let the rules select by port or address.";
 
@@ -162,5 +164,21 @@ group! {
         availability_zone: Text = Text::default(),
         "availability-zone",
         Kind::Checked { shape: "name without spaces and commas", check: check_zone }, Mutable, Live;
+
+        /// Number of pipelined commands that the server parses ahead.
+        lookahead: u32 = 16,
+        "lookahead", int(1, i32::MAX as i64), Mutable, Later("the server chooses the size of its batches");
+
+        /// Number of I/O threads from which replies refer to large values instead of copying them.
+        min_io_threads_avoid_copy_reply: u32 = 7,
+        "min-io-threads-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
+
+        /// Size from which replies refer to a value instead of copying it, without I/O threads.
+        min_string_size_avoid_copy_reply: u32 = 16 << 10,
+        "min-string-size-avoid-copy-reply", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
+
+        /// Size from which replies refer to a value instead of copying it, with I/O threads.
+        min_string_size_avoid_copy_reply_threaded: u32 = 64 << 10,
+        "min-string-size-avoid-copy-reply-threaded", COUNT, Mutable, Later(OWN_COPY_LIMIT), Hidden;
     }
 }

@@ -21,11 +21,11 @@ group! {
 
         /// How many arguments of a command the slow log keeps.
         slowlog_entry_max_argc: u32 = 32,
-        "slowlog-entry-max-argc", int(2, 1 << 20), Mutable, Live;
+        "slowlog-entry-max-argc", int(2, i32::MAX as i64), Mutable, Live;
 
         /// How many bytes of an argument the slow log keeps.
-        slowlog_entry_max_string_len: u32 = 128,
-        "slowlog-entry-max-string-len", int(1, 1 << 30), Mutable, Live;
+        slowlog_entry_max_string_len: u64 = 128,
+        "slowlog-entry-max-string-len", int(1, i64::MAX), Mutable, Live;
 
         /// LATENCY reports events that take at least this many milliseconds; 0 turns latency monitoring
         /// off.

@@ -1,6 +1,6 @@
 //! Directives for snapshots and the append-only file.
 
-use super::{COUNT, MEMORY};
+use super::{COUNT, LONG, MEMORY};
 use crate::choice::{AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotBy, choice};
 use crate::directive::group;
 use crate::error::ConfigError;
@@ -136,6 +136,11 @@ group! {
         /// removes that record, `no` refuses to start.
         aof_load_truncated: bool = true,
         "aof-load-truncated", Kind::Bool, Mutable, Live;
+
+        /// How many damaged bytes at the end of the append-only file the server may drop at start.
+        aof_load_corrupt_tail_max_size: u64 = 0,
+        "aof-load-corrupt-tail-max-size", LONG, Mutable,
+        Later("the server drops no damaged record, and refuses to start");
 
         /// Whether a rewritten append-only file begins with a snapshot, which loads faster than commands.
         aof_use_rdb_preamble: bool = true,

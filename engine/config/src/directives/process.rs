@@ -138,6 +138,10 @@ group! {
         extended_redis_compatibility: bool = false,
         "extended-redis-compatibility", Kind::Bool, Mutable,
         Later("INFO and HELLO name the version of Redis anyway");
+
+        /// Whether the commands of vector sets never use other threads.
+        vset_force_single_threaded_execution: bool = false,
+        "vset-force-single-threaded-execution", Kind::Bool, Mutable, Later("they never use other threads");
     }
 }
 

@@ -127,13 +127,13 @@ group! {
 
         /// Directives of old Redis versions that have no effect any more.
         obsolete: Declarations = Declarations::default(),
-        "list-max-ziplist-entries" | "list-max-ziplist-value", WORDS,
-        StartOnly, Later("Redis ignores them too"), FileOnly;
+        "list-max-ziplist-entries" | "list-max-ziplist-value" | "lua-replicate-commands" | "events-per-io-thread", WORDS,
+        StartOnly, Later("Redis or Valkey ignore them too"), FileOnly;
 
         /// Directives of newer versions of Redis and Valkey that tune what this server does in another way, or what only
         /// their own commands need.
         foreign: Declarations = Declarations::default(),
-        "lookahead" | "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
+        "off-cpu-tracking" | "hash-min-template-entries" | "hash-max-template-entries" | "maxmemory-scripts"
             | "priority-subnets" | "priority-preemptive-poll-interval-us" | "backupdirname" | "backup-sealed-ttl", WORDS,
         StartOnly, Later("the server works as well without them"), FileOnly;
 

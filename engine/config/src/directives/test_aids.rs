@@ -2,7 +2,7 @@
 
 use super::int;
 use crate::directive::group;
-use crate::setting::Kind;
+use crate::setting::{Kind, Text};
 
 group! {
     /// Directives for tests and debugging. CONFIG GET shows them by their exact name only.
@@ -46,7 +46,7 @@ group! {
 
         /// Whether scripts may use deprecated functions.
         lua_enable_deprecated_api: bool = false,
-        "lua-enable-deprecated-api", Kind::Bool, StartOnly,
+        "lua-enable-deprecated-api" | "lua-enable-insecure-api", Kind::Bool, StartOnly,
         Later("there are no deprecated functions"), Hidden;
 
         /// Whether a replica receives the snapshot over a separate connection.
@@ -55,7 +55,15 @@ group! {
 
         /// The longest time between two pings to a cluster node, in milliseconds. 0 chooses it by the size of the cluster.
         cluster_ping_interval_ms: u32 = 0,
-        "cluster-ping-interval", int(0, i32::MAX as i64), Mutable,
+        "cluster-ping-interval", Kind::Clamped { low: 0, high: i32::MAX as i64 }, Mutable,
         Live, Hidden;
+
+        /// The percentage of the nodes of a cluster about which each message of the bus tells.
+        cluster_message_gossip_perc: u32 = 10,
+        "cluster-message-gossip-perc", int(1, 100), Mutable, Later("the server chooses that number"), Hidden;
+
+        /// A text that tests add to the reports of crashes.
+        debug_context: Text = Text::default(),
+        "debug-context", Kind::Text, Mutable, Later("reports do not have it"), Hidden;
     }
 }

@@ -197,9 +197,22 @@ fn lines_that_redis_accepts_are_accepted() {
         "slave-serve-stale-data yes",
         "crash-memcheck-enabled no",
         "use-exit-on-panic yes",
+        "lua-replicate-commands yes",
     ] {
         assert!(load(line).is_ok(), "{line}");
     }
+}
+
+#[test]
+fn directives_of_redis_8_8_and_valkey_9_1_are_accepted_and_shown() {
+    for line in include_str!("newer-lines.txt").lines().skip(1) {
+        let config = load(line).unwrap_or_else(|error| panic!("{error}"));
+        let name = line.split(' ').next().unwrap();
+        assert_eq!(config.get(&[name.as_bytes()]).len(), 1, "{line}");
+    }
+    let name = "cluster-slot-stats-enabled";
+    assert_eq!(loaded(&format!("{name} \"cpu net\""), name), "cpu net");
+    assert_eq!(loaded(&format!("{name} cpu\n{name} NO"), name), "no");
 }
 
 #[test]

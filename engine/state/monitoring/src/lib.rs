@@ -104,7 +104,7 @@ impl Observed {
             .set_threshold(observe.latency_monitor_threshold_ms);
         self.has_histograms = observe.latency_tracking;
         let cluster = &config.cluster;
-        let is_counted = cluster.cluster_enabled && cluster.cluster_slot_stats_enabled;
+        let is_counted = cluster.cluster_enabled && cluster.cluster_slot_stats_enabled.is_on();
         let usages = self.slot_usages.take();
         self.slot_usages = is_counted.then(|| usages.unwrap_or_default());
         self.compatibility_samples = match cluster.cluster_enabled {

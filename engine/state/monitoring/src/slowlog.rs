@@ -17,10 +17,11 @@ pub struct EntryLimits {
 impl EntryLimits {
     /// The limits in the configuration.
     #[must_use]
-    pub const fn of(config: &Config) -> Self {
+    pub fn of(config: &Config) -> Self {
         Self {
             words: config.observe.slowlog_entry_max_argc as usize,
-            bytes: config.observe.slowlog_entry_max_string_len as usize,
+            bytes: usize::try_from(config.observe.slowlog_entry_max_string_len)
+                .unwrap_or(usize::MAX),
         }
     }
 }
