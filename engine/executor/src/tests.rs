@@ -27,6 +27,7 @@ mod reply_limits;
 mod slices;
 mod snapshot_loading;
 mod stream_claims;
+mod stream_copies;
 mod streams;
 mod tracking;
 mod transactions;

@@ -70,6 +70,8 @@ pub(super) struct Claimer<'a> {
     pub(super) is_forced: bool,
     /// JUSTID: reply with the ids only.
     only_ids: bool,
+    /// Whether a claim sets the `active-time` of the consumer: see [`record_delivery`].
+    is_activity: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,6 +100,7 @@ impl<'a> Claimer<'a> {
             deliveries: Deliveries::OneMore,
             is_forced: false,
             only_ids: false,
+            is_activity: true,
         }
     }
 
@@ -142,7 +145,13 @@ impl<'a> Claimer<'a> {
             }
             Claim::Taken { count, last } => {
                 let names = [self.key.bytes, self.group, self.consumer];
-                record_delivery(ctx, names, id, (self.time_ms, count), last);
+                record_delivery(
+                    ctx,
+                    names,
+                    id,
+                    (self.time_ms, count),
+                    self.is_activity.then_some(last),
+                );
             }
         }
         ctx.keyspace.db(ctx.db).count_change(self.key.bytes);
@@ -173,7 +182,9 @@ impl<'a> Claimer<'a> {
         }
         let consumer = (!self.is_release()).then(|| {
             let (consumer, _) = group.add_consumer(self.consumer, self.now_ms);
-            group.consumer_mut(consumer).active_ms = Some(self.now_ms);
+            if self.is_activity {
+                group.consumer_mut(consumer).active_ms = Some(self.now_ms);
+            }
             consumer
         });
         let count = self.deliveries.after(former.count);
@@ -219,6 +230,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let ids = args.iter_from(5).map_while(|word| StreamId::parse(word, 0));
     let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
+    claimer.is_activity = claimer.is_forced || !ctx.replays_records();
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     }

@@ -82,6 +82,8 @@ struct Reader<'a> {
 #[derive(Debug, Default)]
 struct Reading {
     shown: usize,
+    /// Whether the consumer has read its own pending entries again. That does not count as activity.
+    is_history: bool,
     /// The entries that are pending for the consumer now, and how often each was delivered.
     delivered: Vec<(StreamId, u64)>,
     /// Entries that were pending, but were deleted from the stream. This read removes them from the pending entries.
@@ -161,7 +163,10 @@ impl Reader<'_> {
         let wanted = Wanted::parse(word)?;
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now_ms);
         group.consumer_mut(consumer).seen_ms = self.now_ms;
-        let mut reading = Reading::default();
+        let mut reading = Reading {
+            is_history: wanted != Wanted::New,
+            ..Reading::default()
+        };
         let is_shown = add_stream(&mut ctx.reply, key.bytes, |reply| {
             match wanted {
                 Wanted::New => {
@@ -179,7 +184,7 @@ impl Reader<'_> {
         });
         let group = stream.group_mut(self.group);
         let last = group.map_or(StreamId::MIN, |group| {
-            if wanted == Wanted::New && !reading.delivered.is_empty() {
+            if !reading.is_history && !reading.delivered.is_empty() {
                 group.consumer_mut(consumer).active_ms = Some(self.now_ms);
             }
             self.deliver(group, consumer, &reading);
@@ -354,6 +359,7 @@ impl Reader<'_> {
         }
         for (id, count) in &reading.delivered {
             let names = [key.bytes, self.group, self.consumer];
+            let last = (!reading.is_history).then_some(last);
             record_delivery(ctx, names, *id, (self.now_ms, *count), last);
         }
         if let Some(progress) = reading.progress {
@@ -371,20 +377,21 @@ fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u6
 }
 
 /// Propagates the delivery of the entry `id` as an XCLAIM that always succeeds. `count` is how often the entry was
-/// delivered, and `last` is the last id that the group has delivered.
+/// delivered, and `last` is the last id that the group has delivered. It is `None` if a consumer has read its own pending
+/// entry again: that record has no FORCE, which tells a replica to leave the consumer's `active-time` as it is.
 pub(super) fn record_delivery(
     ctx: &mut Ctx<'_>,
     [key, group, consumer]: [&[u8]; 3],
     id: StreamId,
     (time_ms, count): (u64, u64),
-    last: StreamId,
+    last: Option<StreamId>,
 ) {
     if !ctx.propagation.is_recording() {
         return;
     }
-    let (id, last) = (id.text(), last.text());
+    let id = id.text();
     let (time, count) = (Digits::of_u64(time_ms), Digits::of_u64(count));
-    ctx.propagate_as(&[
+    let claim: [&[u8]; 10] = [
         b"XCLAIM",
         key,
         group,
@@ -395,9 +402,15 @@ pub(super) fn record_delivery(
         time.as_bytes(),
         b"RETRYCOUNT",
         count.as_bytes(),
-        b"FORCE",
-        b"JUSTID",
-        b"LASTID",
-        last.as_bytes(),
-    ]);
+    ];
+    let last = last.map(|last| last.text());
+    let options: &[&[u8]] = match &last {
+        Some(last) => &[b"FORCE", b"JUSTID", b"LASTID", last.as_bytes()],
+        None => &[b"JUSTID"],
+    };
+    let mut words = [b"".as_slice(); 14];
+    let len = claim.len() + options.len();
+    words[..claim.len()].copy_from_slice(&claim);
+    words[claim.len()..len].copy_from_slice(options);
+    ctx.propagate_as(&words[..len]);
 }

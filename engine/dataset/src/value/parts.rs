@@ -24,8 +24,8 @@ pub enum StreamPart {
     Entries(StreamId),
     /// In the group with this number.
     Group(usize, GroupPart),
-    /// After the groups, at this id: the placeholder entries that were added for XCLAIM are being deleted.
-    Rest(StreamId),
+    /// Only in commands, before the groups: at the placeholder for the first pending entry that has this id or a higher one.
+    Placeholders(StreamId),
 }
 
 /// The position in a consumer group at which writing continues.

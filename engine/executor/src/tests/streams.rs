@@ -163,7 +163,7 @@ fn replicas_get_the_results_of_stream_commands() {
         ),
         (
             "XREADGROUP GROUP g c STREAMS s 0",
-            vec![claim("c", "1000000-1", 2, "1000000-1")],
+            vec!["XCLAIM s g c 0 1000000-1 TIME 1000000 RETRYCOUNT 2 JUSTID".into()],
         ),
         (
             "XREADGROUP GROUP g c NOACK STREAMS s >",
@@ -270,6 +270,7 @@ fn a_rewritten_log_keeps_pending_entries_behind_the_last_id() {
         "XREADGROUP GROUP g c STREAMS s >",
         "XTRIM s MAXLEN 0",
         "XSETID s 1-1",
+        "XADD s 2-1 a b",
     ] {
         let reply = rig.run(conn, &[line]);
         assert!(!reply.starts_with('-'), "{line}: {reply}");

@@ -65,7 +65,7 @@ impl Encoder<'_> {
                 (0, GROUP_BEGINNING)
             }
             StreamPart::Group(number, place) => (number, place),
-            StreamPart::Rest(_) => (stream.groups().len(), GROUP_BEGINNING),
+            StreamPart::Placeholders(_) => (0, GROUP_BEGINNING),
         };
         for (number, (name, group)) in stream.groups().iter().enumerate().skip(first) {
             if self.written() >= until {

@@ -1,7 +1,8 @@
 //! Writes the commands that recreate a stream, in parts.
 //!
-//! A group may have pending entries that were deleted from the stream. XCLAIM does not accept these, so the commands
-//! add them, claim them and delete them again.
+//! A group may have pending entries that are no longer in the stream, even with ids above its last one. XCLAIM accepts only
+//! entries that exist. So the groups come first: the commands add a placeholder for each pending id, claim the
+//! placeholders, and trim them. Then they add the real entries. Unlike XDEL, trimming leaves no trace in the counters.
 
 use super::{Group, Groups, Pending, Producers, Stream, StreamId};
 use crate::value::Item;
@@ -11,7 +12,7 @@ use dovetail_base::number::Digits;
 
 /// The commands for this many nodes of a stream are written in one step.
 const PART_NODES: usize = 4;
-/// The commands for this many consumers and pending entries are written in one step.
+/// The commands for this many placeholders, consumers and pending entries are written in one step.
 const PART_COMMANDS: usize = 64;
 
 /// The words of a command: its `name` (with the subcommand after a space), the key, and the `arguments`.
@@ -40,24 +41,22 @@ pub(in crate::value) fn commands_from(
     from: StreamPart,
     out: &mut dyn CommandSink,
 ) -> Option<StreamPart> {
+    let groups = stream.groups();
     match from {
+        StreamPart::Entries(StreamId::MIN) if !groups.is_empty() => {
+            create_empty(out);
+            // A group cannot have read more entries than were added.
+            set_counters(stream, StreamId::MIN, &[], out);
+            Some(StreamPart::Placeholders(StreamId::MIN))
+        }
+        StreamPart::Placeholders(id) => Some(add_placeholders(groups, id, out)),
+        StreamPart::Group(number, place) => Some(add_groups(groups, number, place, out)),
         StreamPart::Entries(id) => {
+            if stream.is_empty() && groups.is_empty() {
+                create_empty(out);
+            }
             if let Some(next) = add_entries(stream, id, out) {
                 return Some(StreamPart::Entries(next));
-            }
-            if !stream.groups().is_empty() {
-                // Write XSETID before the groups: a group cannot have read more entries than were added. In an empty
-                // stream, pending ids may be above the last id (after XSETID), so use the higher of the two for now.
-                let last = last_pending(stream.groups()).filter(|_| stream.is_empty());
-                let last = stream.last_id().max(last.unwrap_or_default());
-                set_counters(stream, last, &[], out);
-            }
-            Some(StreamPart::Group(0, GroupPart::Consumers(0)))
-        }
-        StreamPart::Group(number, place) => Some(add_groups(stream.groups(), number, place, out)),
-        StreamPart::Rest(id) => {
-            if let Some(next) = delete_again(stream, id, out) {
-                return Some(StreamPart::Rest(next));
             }
             let max_deleted = stream.max_deleted_id().text();
             let max_deleted = [b"MAXDELETEDID", max_deleted.as_bytes()];
@@ -70,6 +69,11 @@ pub(in crate::value) fn commands_from(
             None
         }
     }
+}
+
+/// Creates an empty stream: adds a dummy entry and trims it at once.
+fn create_empty(out: &mut dyn CommandSink) {
+    out.command(&words("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));
 }
 
 /// Writes the commands that restore the stream's idempotent ids.
@@ -100,108 +104,39 @@ fn set_counters(stream: &Stream, last: StreamId, more: &[&[u8]], out: &mut dyn C
     out.command(&words("XSETID", &[&counters[..], more].concat()));
 }
 
-/// Writes commands that remove the placeholder entries which were added only so that XCLAIM accepts their ids, from
-/// `from` on. Those at the front are removed with XTRIM, because XDEL would change the highest deleted id. Returns
-/// the id at which to continue.
-fn delete_again(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Option<StreamId> {
-    let last = last_pending(stream.groups())?;
-    if stream.is_empty() {
-        out.command(&words("XTRIM", &[b"MAXLEN", b"0"]));
-        return None;
+/// Writes XADD for the next ids from `from` on that are pending in a group. Returns where to continue.
+fn add_placeholders(groups: &Groups, from: StreamId, out: &mut dyn CommandSink) -> StreamPart {
+    let mut ids = Vec::new();
+    for (_, group) in groups.iter() {
+        let pending = group.pending().range(from..=StreamId::MAX);
+        ids.extend(pending.take(PART_COMMANDS + 1).map(|pending| pending.id));
     }
-    let first = stream.first_id();
-    let mut pending = stream.groups().iter().map(|(_, group)| group.pending());
-    if from == StreamId::MIN && pending.any(|it| it.first().is_some_and(|id| id < first)) {
-        out.command(&words("XTRIM", &[b"MINID", first.text().as_bytes()]));
+    ids.sort_unstable();
+    ids.dedup();
+    for id in ids.iter().take(PART_COMMANDS) {
+        out.command(&words("XADD", &[id.text().as_bytes(), b"x", b"y"]));
     }
-    let (from, until) = (from.max(first), stream.last_id().min(last));
-    let (deleted, end) = deleted_but_pending(stream, from, end_of_part(stream, from, until));
-    for id in deleted {
-        out.command(&words("XDEL", &[id.text().as_bytes()]));
+    match ids.get(PART_COMMANDS) {
+        Some(next) => StreamPart::Placeholders(*next),
+        None => StreamPart::Group(0, GroupPart::Consumers(0)),
     }
-    end.next().filter(|_| end < until)
 }
 
-/// The highest id that is pending in a group.
-fn last_pending(groups: &Groups) -> Option<StreamId> {
-    let last = groups.iter().map(|(_, group)| group.pending().last());
-    last.max().flatten()
-}
-
-/// The last id to write in one step: the end of `PART_NODES` nodes from the id `from` on, but at most `until`.
-fn end_of_part(stream: &Stream, from: StreamId, until: StreamId) -> StreamId {
-    let last = stream.full.range(from..).nth(PART_NODES - 1);
-    last.map_or(until, |(id, _)| until.min(*id))
-}
-
-/// The ids from `from` to `end` that are pending in a group but deleted from the stream, in order; only the first
-/// ones if there are many. Also returns the id up to which this list is complete.
-fn deleted_but_pending(
-    stream: &Stream,
-    from: StreamId,
-    mut end: StreamId,
-) -> (Vec<StreamId>, StreamId) {
-    let mut deleted = Vec::new();
-    for (_, group) in stream.groups().iter() {
-        let mut pending = group.pending().range(from..=end).peekable();
-        let Some(first) = pending.peek() else {
-            continue;
-        };
-        let mut entries = stream.range(first.id, end).map(|entry| entry.id).peekable();
-        let mut found = 0;
-        for id in pending.map(|pending| pending.id) {
-            while entries.next_if(|entry| *entry < id).is_some() {}
-            if entries.peek() != Some(&id) {
-                deleted.push(id);
-                found += 1;
-            }
-            if found == PART_COMMANDS {
-                end = id;
-                break;
-            }
-        }
-    }
-    deleted.retain(|id| *id <= end);
-    deleted.sort_unstable();
-    deleted.dedup();
-    (deleted, end)
-}
-
-/// Writes XADD for the next entries from `from` on, with a placeholder for each deleted but pending entry. Returns
-/// the id at which to continue.
+/// Writes XADD for the entries of the next [`PART_NODES`] nodes from `from` on. Returns the id at which to continue.
 fn add_entries(stream: &Stream, from: StreamId, out: &mut dyn CommandSink) -> Option<StreamId> {
-    // Only an empty stream can have pending entries after its last id.
-    let until = match stream.is_empty() {
-        true => StreamId::MAX,
-        false => stream.last_id(),
-    };
-    let (deleted, end) = deleted_but_pending(stream, from, end_of_part(stream, from, until));
-    if from == StreamId::MIN && stream.is_empty() && deleted.is_empty() {
-        // Create the empty stream: add a dummy entry with the lowest id and trim it at once. XSETID sets the last id
-        // later.
-        out.command(&words("XADD", &[b"MAXLEN", b"0", b"0-1", b"x", b"y"]));
-    }
-    let mut deleted = deleted.into_iter().peekable();
-    let add_deleted = |id: StreamId, out: &mut dyn CommandSink| {
-        out.command(&words("XADD", &[id.text().as_bytes(), b"x", b"y"]))
-    };
+    let last = stream.full.range(from..).nth(PART_NODES - 1);
+    let end = last.map_or(StreamId::MAX, |(id, _)| *id);
     for entry in stream.range(from, end) {
-        while let Some(id) = deleted.next_if(|id| *id < entry.id) {
-            add_deleted(id, out);
-        }
         let id = entry.id.text();
         let mut command = words("XADD", &[id.as_bytes()]);
-        for word in entry.words() {
-            command.push(text(word));
-        }
+        command.extend(entry.words().map(text));
         out.command(&command);
     }
-    deleted.for_each(|id| add_deleted(id, out));
-    end.next().filter(|_| end < until)
+    end.next()
 }
 
 /// Writes commands for the next consumers and pending entries, starting at the given position in group number
-/// `first`. Returns where to continue.
+/// `first`. After the last group, removes the placeholders. Returns where to continue.
 fn add_groups(
     groups: &Groups,
     first: usize,
@@ -218,7 +153,10 @@ fn add_groups(
         }
         (place, left) = (GroupPart::Consumers(0), left.saturating_sub(1));
     }
-    StreamPart::Rest(StreamId::MIN)
+    out.command(&words("XTRIM", &[b"MAXLEN", b"0"]));
+    out.command(&words("XSETID", &[b"0-0"]));
+    // Not 0-0, which means the beginning of the stream's commands. No entry has that id.
+    StreamPart::Entries(StreamId { ms: 0, seq: 1 })
 }
 
 /// Writes commands for up to `left` consumers and pending entries of a group; its first part also creates the group.
