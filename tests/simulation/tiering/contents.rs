@@ -1,6 +1,7 @@
 //! Reads the whole dataset of a server with ordinary commands, and copies its files.
 
 use super::node::Node;
+use super::searcher::FIXED;
 use dovetail_seam::disk::Disk;
 use dovetail_tests::Value;
 use dovetail_tests::compare::sorted;
@@ -11,13 +12,17 @@ use std::path::Path;
 /// The deadline and the value of each key, by its database and its name.
 pub(super) type Contents = BTreeMap<(u32, String), Vec<Value>>;
 
-/// Reads all keys. No client may write meanwhile. Keys that expire meanwhile are left out.
+/// Reads all keys. No client may write meanwhile. Keys that expire meanwhile are left out, and the many fixed documents
+/// are only counted.
 pub(super) fn contents(node: &mut Node) -> Contents {
     let (conn, mut all) = (node.connect(), Contents::new());
     for db in 0..2 {
         node.ask(conn, &format!("SELECT {db}"));
         let keys = node.ask(conn, "KEYS *").items().expect("a list of keys");
-        let keys: Vec<String> = keys.iter().map(Value::text).collect();
+        let (fixed, keys): (Vec<_>, Vec<_>) =
+            (keys.iter().map(Value::text)).partition(|key| key.starts_with(FIXED));
+        let count = Value::bulk(&fixed.len().to_string());
+        all.insert((db, FIXED.to_owned()), vec![count]);
         let asked: Vec<_> = keys.iter().map(|key| format!("TYPE {key}")).collect();
         let types = node.ask_all(conn, &asked);
         let reads = keys.iter().zip(types).flat_map(|(key, kind)| {

@@ -5,7 +5,8 @@ use super::clients::{CLIENTS, Clients, FIRST_BLOCKING, NOTIFICATIONS, Outcome};
 use super::contents::{Contents, compare, contents, shortened};
 use super::node::{Disks, Node};
 use super::replica::Replica;
-use super::run::{MAXMEMORY_KB, Run, TIERED_POLICIES};
+use super::run::{Run, TIERED_POLICIES};
+use super::searcher::Searcher;
 use super::workload::pick;
 use dovetail_base::{ConnId, Micros};
 use dovetail_seam::machine::Machine;
@@ -16,6 +17,8 @@ use std::path::Path;
 
 /// The number of times that a client sends or a fault begins, in one life.
 const ACTIONS: u64 = 90;
+/// A life with an index is shorter, because its actions cost more, and its beginning and end matter most.
+const INDEXED_ACTIONS: u64 = 24;
 /// A client sends nothing while this many of its units have no reply.
 const PENDING_MAX: usize = 6;
 /// The client that changes the configuration and begins snapshots.
@@ -51,6 +54,7 @@ pub(super) struct Life {
     server: Node,
     cold: SimBlocks,
     clients: Clients,
+    searcher: Searcher,
     replica: Option<Replica>,
     /// A client that waits for values, and disconnects with the next action.
     leaver: Option<ConnId>,
@@ -66,9 +70,10 @@ pub(super) struct Life {
 }
 
 impl Life {
-    pub(super) fn begin(run: &mut Run, lines: &str, twin: Node) -> Self {
+    pub(super) fn begin(run: &mut Run, lines: &str, twin: Node) -> Result<Self, String> {
         let lines = [lines, NOTIFICATIONS].concat();
-        let mut server = Node::start(&run.disks, &lines, run.rng.bits(), run.now);
+        let mut server = Node::launch(&run.disks, &lines, run.rng.bits(), run.now);
+        let searcher = Searcher::during_load(&mut server, run.has_index())?;
         let (conn, meter) = (server.connect(), server.meter.clone());
         let maxmemory = server.engine.config().memory.maxmemory.bytes;
         // The memory of Lua does not count. No value may be spilled while it is left out.
@@ -77,9 +82,14 @@ impl Life {
         server.ask(conn, &format!("CONFIG SET maxmemory {maxmemory}"));
         let clients = Clients::connect(&mut server, twin);
         run.now = server.now;
-        Self {
+        let (has_index, mut replica) = (run.has_index(), run.replica.take());
+        if replica.is_none() && (has_index || run.rng.below(3) == 0) {
+            replica = Some(Replica::start(&mut run.rng, run.now, has_index)?);
+        }
+        Ok(Self {
             cold: run.disks.cold.clone().expect("the server is tiered"),
-            replica: (run.rng.below(3) == 0).then(|| Replica::start(&mut run.rng, run.now)),
+            replica,
+            searcher,
             server,
             clients,
             leaver: None,
@@ -89,13 +99,20 @@ impl Life {
             saved: VecDeque::new(),
             is_saving: false,
             is_shutting_down: false,
-        }
+        })
     }
 
     /// Lets the clients work while faults come and go.
     pub(super) fn work(&mut self, run: &mut Run) -> Result<(), String> {
-        for _ in 0..ACTIONS {
+        let actions = match run.has_index() {
+            true => INDEXED_ACTIONS,
+            false => ACTIONS,
+        };
+        for _ in 0..actions {
             self.act(run);
+            if run.rng.below(actions / 2) == 0 {
+                self.restart_replica(run)?;
+            }
             let most = pick(
                 &mut run.rng,
                 &[30, 30, 300, 300, 1_000, 3_000, 3_000, 30_000],
@@ -135,6 +152,7 @@ impl Life {
                 self.server.send(conn, &reads);
                 self.leaver = Some(conn);
             }
+            21..26 => self.search_again(),
             _ => {
                 let client = pick(&mut run.rng, &[1, 2, 3, 4]);
                 if self.clients.pending(client) < PENDING_MAX {
@@ -144,6 +162,22 @@ impl Life {
                 }
             }
         }
+    }
+
+    fn search_again(&mut self) {
+        self.searcher.search_again();
+        (self.replica.iter_mut()).for_each(|it| it.searcher.search_again());
+    }
+
+    fn restart_replica(&mut self, run: &mut Run) -> Result<(), String> {
+        if let Some(replica) = self.replica.take() {
+            let shutdowns = [None, Some("NOSAVE FORCE"), Some("SAVE FORCE")];
+            let (shutdown, seed) = (pick(&mut run.rng, &shutdowns), run.rng.bits());
+            run.note(&format!("the replica restarts: {shutdown:?}"));
+            let restarted = replica.restart(&mut self.server, shutdown, seed, run.has_index());
+            self.replica = Some(restarted.map_err(|why| format!("on the replica, {why}"))?);
+        }
+        Ok(())
     }
 
     fn send(&mut self, run: &mut Run, client: usize, units: Vec<Vec<String>>) {
@@ -156,17 +190,20 @@ impl Life {
     fn administer(&mut self, run: &mut Run) {
         const POLICIES: [&str; 6] = [
             "noeviction",
+            "volatile-lru",
+            "volatile-ttl",
             "allkeys-lru",
             "allkeys-lfu",
             "allkeys-sieve",
-            "volatile-lru",
-            "volatile-ttl",
         ];
+        // The fixed documents of an index have no deadlines, and must not be evicted.
+        let policies = &POLICIES[..if run.has_index() { 3 } else { POLICIES.len() }];
+        let maxmemory = run.draw_maxmemory();
         let rng = &mut run.rng;
         let command = match rng.below(12) {
-            0 => format!("CONFIG SET maxmemory {}", pick(rng, &MAXMEMORY_KB) << 10),
+            0 => format!("CONFIG SET maxmemory {maxmemory}"),
             1 => format!("CONFIG SET tiered-policy {}", pick(rng, &TIERED_POLICIES)),
-            2..5 => format!("CONFIG SET maxmemory-policy {}", pick(rng, &POLICIES)),
+            2..5 => format!("CONFIG SET maxmemory-policy {}", pick(rng, policies)),
             5..7 => "BGREWRITEAOF".to_owned(),
             7 => pick(rng, &["SAVE", "DEBUG RELOAD"]).to_owned(),
             _ => "BGSAVE".to_owned(),
@@ -191,7 +228,9 @@ impl Life {
         let mut faults = BlockFaults::default();
         match (run.kind, rng.below(9)) {
             (_, 0) => cold.set_delay(Micros(pick(rng, &[10, 500, 5_000]))),
-            (_, 1) | (Kind::Slow, 2..5) => cold.stall(run.now.plus(Micros(rng.below(40_000)))),
+            (_, 1) | (Kind::Slow | Kind::Indexed, 2..5) => {
+                cold.stall(run.now.plus(Micros(rng.below(40_000))))
+            }
             (Kind::Failing, 2) => faults.failed_reads = chance,
             (Kind::Failing, 3) => faults.damaged_reads = chance,
             (Kind::Failing, 4) => faults.failed_writes = chance,
@@ -226,8 +265,13 @@ impl Life {
             self.judge(run, outcome)?;
         }
         self.compare_snapshots()?;
+        self.searcher.exchange(&mut self.server)?;
         let waits = (0..FIRST_BLOCKING).find(|client| self.clients.pending(*client) > 0);
-        let may_wait = self.is_shutting_down || run.now < self.cold.last_failure().plus(RETRY_MAX);
+        // Only the periodic work of the server notices that a snapshot which holds back writes has ended.
+        let tier = self.server.engine.keyspace().tier();
+        let may_wait = self.is_shutting_down
+            || tier.is_some_and(|it| it.waits_for_snapshot())
+            || run.now < self.cold.last_failure().plus(RETRY_MAX);
         if let Some(client) = waits.filter(|_| self.server.is_idle() && !may_wait) {
             return Err(format!(
                 "client {client} waits, but the server has nothing to do"
@@ -238,7 +282,10 @@ impl Life {
             replica.exchange(&mut self.server);
             for (_, line) in replica.node.process.take_lines() {
                 run.note(&format!("replica: {line}"));
+                replica.searcher.search_again();
             }
+            let searched = replica.searcher.exchange(&mut replica.node);
+            searched.map_err(|why| format!("on the replica, {why}"))?;
         }
         Ok(())
     }
@@ -267,7 +314,9 @@ impl Life {
             Outcome::Ran(unit, reply) => {
                 let (command, text) = (&unit[0], reply.to_string());
                 run.note(&shortened(&format!("ran: {command:.40} -> {text:.200}")));
-                if let Some(policy) = command.strip_prefix("CONFIG SET maxmemory-policy ") {
+                if (unit.iter()).any(|it| it.starts_with("SWAPDB") || it == "DEBUG RELOAD") {
+                    self.search_again();
+                } else if let Some(policy) = command.strip_prefix("CONFIG SET maxmemory-policy ") {
                     policy.clone_into(&mut self.policy);
                 } else if let Some(bytes) = command.strip_prefix("CONFIG SET maxmemory ") {
                     self.maxmemory = bytes.parse().expect("a number");
@@ -361,6 +410,64 @@ impl Life {
         }
     }
 
+    /// Stops the server cleanly, in the middle of other work.
+    fn shut_down(&mut self, run: &mut Run) -> Result<(), String> {
+        self.repair(run);
+        self.is_shutting_down = true;
+        let save = pick(&mut run.rng, &["PING", "BGSAVE", "BGREWRITEAOF"]);
+        self.send(run, ADMIN, vec![vec![save.to_owned()]]);
+        for _ in 0..run.rng.below(4) {
+            self.act(run);
+            self.step(run, run.now.plus(Micros(100)))?;
+        }
+        self.repair(run);
+        let removal = vec![run.workload.expand("DEL * @any")];
+        self.send(run, 1, vec![removal]);
+        let request = match run.fsync {
+            Some(_) => pick(&mut run.rng, &["SAVE", "NOSAVE", "NOSAVE NOW"]),
+            None => pick(&mut run.rng, &["SAVE", "SAVE NOW"]),
+        };
+        run.note(&format!("SHUTDOWN {request}"));
+        let conn = self.server.connect();
+        self.server.send(conn, &[format!("SHUTDOWN {request}")]);
+        self.until(run, "the server exits", |life| {
+            life.server.engine.is_finished()
+        })
+    }
+
+    /// Promotes the replica of a primary that has died. If it had received all changes, it must have all data.
+    fn promote(
+        run: &mut Run,
+        mut replica: Replica,
+        twin: &mut Node,
+        uncertain: &Uncertain,
+    ) -> Result<(), String> {
+        let has_all = replica.has_received_all();
+        replica.lose_primary();
+        if !has_all {
+            return Ok(());
+        }
+        run.note("the replica is promoted");
+        let Replica { node, searcher, .. } = &mut replica;
+        let conn = node.connect();
+        node.send(conn, &["REPLICAOF NO ONE", "CONFIG SET maxmemory 4mb"]);
+        searcher.search_again();
+        // Short deadlines pass, so that no key expires while the servers are compared.
+        let end = node.now.plus(Micros::from_millis(400));
+        let mut searched = Ok(());
+        node.until("time passes", |node| {
+            searched = searcher.exchange(node);
+            searched.is_err() || node.now >= end
+        });
+        searched.map_err(|why| format!("on the promoted replica, {why}"))?;
+        let found = contents(node);
+        (run.now, twin.now) = (node.now, node.now);
+        let both = (&found, &contents(twin));
+        compare("in the promoted replica", both, |key| {
+            !uncertain.includes(key)
+        })
+    }
+
     /// Ends the process. Returns the twin, which has all acknowledged writes.
     pub(super) fn end(
         mut self,
@@ -369,13 +476,7 @@ impl Life {
     ) -> Result<(Node, Uncertain), String> {
         run.note(&format!("the process will end: {ending:?}"));
         if ending == Ending::Shutdown {
-            self.repair(run);
-            self.is_shutting_down = true;
-            let conn = self.server.connect();
-            self.server.send(conn, &["SHUTDOWN SAVE"]);
-            self.until(run, "the server exits", |life| {
-                life.server.engine.is_finished()
-            })?;
+            self.shut_down(run)?;
         } else if run.rng.below(2) == 0 {
             let calls = run.disks.files.stats().calls;
             run.disks
@@ -397,6 +498,14 @@ impl Life {
         if ending == Ending::PowerFailure {
             run.disks.files.crash_power();
             self.cold.lose_power();
+        }
+        match self.replica {
+            Some(mut replica) if ending == Ending::Shutdown => {
+                replica.lose_primary();
+                run.replica = Some(replica);
+            }
+            Some(replica) => Self::promote(run, replica, &mut self.clients.twin, &uncertain)?,
+            None => {}
         }
         Ok((self.clients.twin, uncertain))
     }
@@ -430,7 +539,7 @@ impl Life {
         self.come_to_rest(run)?;
         self.check_memory(run)?;
         // With this much memory, no key is evicted any more.
-        let raise = "CONFIG SET maxmemory 2000000".to_owned();
+        let raise = "CONFIG SET maxmemory 4000000".to_owned();
         self.send(run, ADMIN, vec![vec![raise]]);
         let write = run.workload.expand("SET last @value");
         self.send(run, ADMIN, vec![vec![write]]);
@@ -443,6 +552,10 @@ impl Life {
                 replica.take_replies(conn) == [Value::Integer(1)]
             })?;
         }
+        self.search_again();
+        self.until(run, "both servers answer searches", |life| {
+            life.searcher.is_content() && (life.replica.iter()).all(|it| it.searcher.is_content())
+        })?;
         self.clients.twin.now = run.now;
         let expected = contents(&mut self.clients.twin);
         let replica = self

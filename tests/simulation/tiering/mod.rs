@@ -2,7 +2,7 @@
 //!
 //! Every run follows from a seed. Clients send pipelines of commands for all types, transactions, scripts and blocking
 //! commands, and some disconnect while they wait. The configuration changes, snapshots are written, a replica follows,
-//! and the process is killed, loses its power or shuts down. The promises:
+//! and both processes are killed or shut down at any moment, also while they start. The promises:
 //!
 //! 1. Each reply is that of a server without tiering, or an error with a reason: the disk has failed or is at its
 //!    limit, or no value is left to spill.
@@ -10,6 +10,8 @@
 //! 3. Acknowledged writes outlive the process as configured. Snapshots and replicas have all values.
 //! 4. No client waits while the server sleeps, and the server comes to rest whatever faults the disk has.
 //! 5. When the faults have ended, writes work again, and memory is within its limit.
+//! 6. After each way to end, the next start succeeds. A replica executes all that it has received from a primary that dies.
+//! 7. A search of either server waits, fails with a reason, or finds what the keys say, also as the first request.
 //!
 //! The checks of the engine add that the store has no value that no key needs.
 
@@ -27,6 +29,7 @@ mod replica;
 mod retained;
 mod run;
 mod search;
+mod searcher;
 mod workload;
 
 use crate::seeds;
@@ -34,6 +37,8 @@ use run::Run;
 
 /// The number of runs per kind.
 const RUNS: u64 = 7;
+/// Runs with an index take longer.
+const INDEXED_RUNS: u64 = 3;
 /// A long run uses this many times as many seeds.
 const LONG: u64 = 100;
 
@@ -46,10 +51,16 @@ enum Kind {
     Failing,
     /// The disk is slow, and `tiered-max-disk` changes.
     Limited,
+    /// The disk is slow, and there is an index of text, tags, numbers and vectors.
+    Indexed,
 }
 
 fn hold(kind: Kind) {
-    seeds::hold(RUNS, LONG, &|seed| {
+    let runs = match kind {
+        Kind::Indexed => INDEXED_RUNS,
+        _ => RUNS,
+    };
+    seeds::hold(runs, LONG, &|seed| {
         let mut run = Run::new(kind, seed);
         let ended = seeds::catch(|| run.run());
         ended.map_err(|why| format!("{kind:?}, seed {seed}\n{}\n{why}", run.event_log()))
@@ -69,4 +80,9 @@ fn a_failing_or_full_disk_gives_errors_and_loses_nothing() {
 #[test]
 fn at_the_limit_of_the_disk_only_the_policy_removes_keys() {
     hold(Kind::Limited);
+}
+
+#[test]
+fn the_first_answer_of_a_search_is_whole_after_each_restart_and_resync() {
+    hold(Kind::Indexed);
 }

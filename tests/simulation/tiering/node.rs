@@ -92,8 +92,15 @@ pub(super) struct Node {
 }
 
 impl Node {
-    /// Starts a server with these lines of configuration, and lets it load its files. The clock stands still meanwhile.
+    /// Starts a server with these lines of configuration, and lets it load its files.
     pub(super) fn start(disks: &Disks, lines: &str, seed: u64, now: Micros) -> Self {
+        let mut node = Self::launch(disks, lines, seed, now);
+        node.load(|_| Ok(())).expect("nothing is checked");
+        node
+    }
+
+    /// Starts a server, which has not loaded its files yet.
+    pub(super) fn launch(disks: &Disks, lines: &str, seed: u64, now: Micros) -> Self {
         let (meter, bell) = (Rc::<Meter>::default(), Arc::<Bell>::default());
         let process = SimProcess::new(disks.files.clone(), seed);
         process.set_meter(Rc::clone(&meter));
@@ -132,24 +139,46 @@ impl Node {
         };
         let meter = Rc::clone(&node.meter);
         meter.ignore(|| node.call(|engine, out| engine.start(at(now.0), "none", out)));
-        node.load();
         node
     }
 
-    fn load(&mut self) {
+    /// Lets the server load its files, and calls `between` before each turn and at the end.
+    pub(super) fn load(
+        &mut self,
+        mut between: impl FnMut(&mut Self) -> Result<(), String>,
+    ) -> Result<(), String> {
         for _ in 0..TURNS_MAX {
-            assert_eq!(self.engine.failure(), None, "the files cannot be loaded");
+            between(self)?;
             if self.process.is_ready() {
-                return;
+                return Ok(());
             }
-            // The clock of the engine stands still, so that no key expires.
-            if let Some(cold) = &self.disks.cold {
-                let _wakes = cold.advance(cold.next_end().unwrap_or(self.now));
-            }
-            self.disks.files.tick();
-            self.turn();
+            self.turn_at_once();
         }
         panic!("loading hangs");
+    }
+
+    /// Lets the disks work, and runs a turn. The clock of the engine stands still, so that no key expires.
+    pub(super) fn turn_at_once(&mut self) {
+        if let Some(cold) = &self.disks.cold {
+            let _wakes = cold.advance(cold.next_end().unwrap_or(self.now));
+        }
+        self.disks.files.tick();
+        self.turn();
+        assert_eq!(self.engine.failure(), None, "the files cannot be loaded");
+    }
+
+    /// Ends the process while the clock stands still: by `SHUTDOWN` with these arguments, or else by a kill.
+    pub(super) fn stop(mut self, arguments: Option<&str>) {
+        if let Some(arguments) = arguments {
+            let conn = self.connect();
+            self.send(conn, &[format!("SHUTDOWN {arguments}")]);
+            let has_exited = (0..TURNS_MAX).any(|_| {
+                self.turn_at_once();
+                self.engine.is_finished()
+            });
+            assert!(has_exited, "SHUTDOWN gives {:?}", self.take_replies(conn));
+        }
+        self.kill();
     }
 
     /// Calls the engine, measures its memory, and does what it asks for.

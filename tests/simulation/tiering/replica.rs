@@ -1,9 +1,11 @@
 //! A tiered replica, and its connection to the primary.
 
 use super::node::{Disks, Node};
+use super::searcher::Searcher;
 use super::workload::pick;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros};
+use dovetail_tests::sim::BlockFaults;
 
 /// The replica reads at most this many bytes in a turn.
 const READ_BYTES: usize = 64 << 10;
@@ -11,6 +13,9 @@ const READ_BYTES: usize = 64 << 10;
 /// A replica with less memory than data.
 pub(super) struct Replica {
     pub(super) node: Node,
+    pub(super) searcher: Searcher,
+    /// Its configuration.
+    lines: String,
     /// The two ends of the connection: at the primary, and at the replica.
     link: Option<(ConnId, ConnId)>,
     /// The bytes that the primary has sent and the replica has not read.
@@ -19,13 +24,16 @@ pub(super) struct Replica {
 
 impl Replica {
     /// Starts a replica without data.
-    pub(super) fn start(rng: &mut Rng, now: Micros) -> Self {
+    pub(super) fn start(rng: &mut Rng, now: Micros, has_index: bool) -> Result<Self, String> {
         let lines = format!(
-            "maxmemory {}kb\nrepl-diskless-load {}\n",
+            "maxmemory {}kb\nrepl-diskless-load {}\nappendonly {}\nrepl-backlog-size 16kb\n",
             pick(rng, &[100, 200, 400]),
             pick(rng, &["disabled", "swapdb", "on-empty-db"]),
+            pick(rng, &["yes", "no"]),
         );
-        Self::with_config(&lines, rng.bits(), now)
+        let mut replica = Self::with_config(&lines, rng.bits(), now);
+        replica.searcher = Searcher::during_load(&mut replica.node, has_index)?;
+        Ok(replica)
     }
 
     /// Starts a replica without data, and with these lines of configuration.
@@ -33,8 +41,53 @@ impl Replica {
         let lines = format!("replicaof 127.0.0.1 6379\n{lines}");
         Self {
             node: Node::start(&Disks::tiered(seed), &lines, seed, now),
+            searcher: Searcher::default(),
+            lines,
             link: None,
             unread: Vec::new(),
+        }
+    }
+
+    /// Ends the process as [`Node::stop`] does, and starts the next one on a disk without faults.
+    pub(super) fn restart(
+        mut self,
+        primary: &mut Node,
+        shutdown: Option<&str>,
+        seed: u64,
+        has_index: bool,
+    ) -> Result<Self, String> {
+        let (disks, now) = (self.node.disks.clone(), self.node.now);
+        (disks.cold.iter()).for_each(|cold| cold.set_faults(BlockFaults::default()));
+        if let Some((theirs, _)) = self.link.take() {
+            primary.close(theirs);
+        }
+        self.node.stop(shutdown);
+        let mut node = Node::launch(&disks, &self.lines, seed, now);
+        Ok(Self {
+            searcher: Searcher::during_load(&mut node, has_index)?,
+            node,
+            lines: self.lines,
+            link: None,
+            unread: Vec::new(),
+        })
+    }
+
+    /// Whether the replica follows the stream of its primary, and has read all that the primary has sent.
+    pub(super) fn has_received_all(&mut self) -> bool {
+        let conn = self.node.connect();
+        self.node.send(conn, &["INFO replication"]);
+        self.node.turn();
+        let info = self.node.take_replies(conn).pop();
+        self.node.close(conn);
+        let is_up = info.is_some_and(|it| it.text().contains("master_link_status:up"));
+        is_up && self.link.is_some() && self.unread.is_empty()
+    }
+
+    /// Closes the connection to a primary that has ended.
+    pub(super) fn lose_primary(&mut self) {
+        if let Some((_, ours)) = self.link.take() {
+            self.unread.clear();
+            self.node.close(ours);
         }
     }
 
@@ -66,10 +119,9 @@ impl Replica {
 
     /// Breaks the connection. Bytes that are on their way are lost.
     pub(super) fn disconnect(&mut self, primary: &mut Node) {
-        if let Some((theirs, ours)) = self.link.take() {
-            self.unread.clear();
+        if let Some((theirs, _)) = self.link {
             primary.close(theirs);
-            self.node.close(ours);
         }
+        self.lose_primary();
     }
 }

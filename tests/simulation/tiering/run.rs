@@ -4,6 +4,8 @@ use super::Kind;
 use super::contents::{compare, contents, copy_files};
 use super::life::{Ending, Life};
 use super::node::{Disks, Node};
+use super::replica::Replica;
+use super::searcher::store_fixed_documents;
 use super::workload::{Workload, pick};
 use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
@@ -25,7 +27,9 @@ pub(super) const TIERED_POLICIES: [&str; 10] = [
     "wtinylfu",
 ];
 /// The values of `maxmemory`, in kilobytes. Keys and buffers alone may fill the smallest.
-pub(super) const MAXMEMORY_KB: [u64; 4] = [200, 260, 320, 400];
+const MAXMEMORY_KB: [u64; 4] = [200, 260, 320, 400];
+/// The memory for the keys of the fixed documents, and for the clients that search them.
+const DOCUMENTS_BYTES: u64 = 150 << 10;
 
 /// The state that outlives the processes of a run.
 pub(super) struct Run {
@@ -34,8 +38,12 @@ pub(super) struct Run {
     pub(super) workload: Workload,
     pub(super) disks: Disks,
     pub(super) now: Micros,
+    /// The memory that the server gets for its index and the keys of its documents.
+    index_bytes: u64,
+    /// The replica of a primary that has shut down, which follows the next one.
+    pub(super) replica: Option<Replica>,
     /// The value of `appendfsync`; `None` if the server keeps no log.
-    fsync: Option<&'static str>,
+    pub(super) fsync: Option<&'static str>,
     events: VecDeque<String>,
 }
 
@@ -46,7 +54,9 @@ impl Run {
         disks.files.set_job_steps(0..=rng.below(3));
         Self {
             kind,
-            workload: Workload::new(rng.bits()),
+            workload: Workload::new(rng.bits(), kind == Kind::Indexed),
+            replica: None,
+            index_bytes: 0,
             disks,
             now: Micros::from_secs(1),
             fsync: pick(
@@ -71,14 +81,43 @@ impl Run {
         self.events.make_contiguous().join("\n")
     }
 
-    /// Runs a server that ends in a random way, and then one that gets the time to finish all its work.
+    pub(super) fn has_index(&self) -> bool {
+        self.kind == Kind::Indexed
+    }
+
+    /// Draws a value for `maxmemory`.
+    pub(super) fn draw_maxmemory(&mut self) -> u64 {
+        (pick(&mut self.rng, &MAXMEMORY_KB) << 10) + self.index_bytes
+    }
+
+    /// Runs servers that end in random ways, and then one that gets the time to finish all its work.
     pub(super) fn run(&mut self) -> Result<(), String> {
-        let twin = self.twin();
-        let mut life = self.begin_life(twin);
+        if self.has_index() {
+            self.index_bytes = DOCUMENTS_BYTES
+                + store_fixed_documents(&self.disks.files, self.log_line(), self.now);
+            self.now = self.now.plus(Micros::from_secs(1));
+        }
+        let mut twin = self.twin();
+        for _ in 0..=u64::from(self.has_index()) {
+            twin = self.live_and_end(twin)?;
+        }
+        let mut life = self.begin_life(twin)?;
+        life.work(self)?;
+        life.settle(self)
+    }
+
+    /// Runs a server that ends in a random way. Returns the twin for the next one.
+    fn live_and_end(&mut self, twin: Node) -> Result<Node, String> {
+        let mut life = self.begin_life(twin)?;
         life.work(self)?;
         let ending = pick(
             &mut self.rng,
-            &[Ending::Kill, Ending::PowerFailure, Ending::Shutdown],
+            &[
+                Ending::Kill,
+                Ending::PowerFailure,
+                Ending::Shutdown,
+                Ending::Shutdown,
+            ],
         );
         let (mut old_twin, uncertain) = life.end(self, ending)?;
         let mut twin = self.twin();
@@ -92,16 +131,18 @@ impl Run {
             let both = (&contents(&mut twin), &contents(&mut old_twin));
             compare("after the restart", both, |key| !uncertain.includes(key))?;
         }
-        let mut life = self.begin_life(twin);
-        life.work(self)?;
-        life.settle(self)
+        Ok(twin)
+    }
+
+    /// The line of configuration with which a server loads the files of this run.
+    fn log_line(&self) -> &'static str {
+        self.fsync.map_or("", |_| "appendonly yes\n")
     }
 
     /// Starts a server without tiering on a copy of the files.
     fn twin(&self) -> Node {
         let disks = Disks::untiered(copy_files(&self.disks.files));
-        let log = self.fsync.map_or("", |_| "appendonly yes\n");
-        let mut twin = Node::start(&disks, log, 1, self.now);
+        let mut twin = Node::start(&disks, self.log_line(), 1, self.now);
         let conn = twin.connect();
         twin.ask(conn, "CONFIG SET appendonly no");
         // A change of role ends the wait of a restarted primary for its replicas, which never connect to the twin.
@@ -109,13 +150,13 @@ impl Run {
         twin
     }
 
-    fn begin_life(&mut self, twin: Node) -> Life {
+    fn begin_life(&mut self, twin: Node) -> Result<Life, String> {
+        let maxmemory = self.draw_maxmemory();
         let rng = &mut self.rng;
         let lines = format!(
-            "maxmemory {}kb\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-by {}\nrdb-key-save-delay {}\n\
+            "maxmemory {maxmemory}\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-by {}\nrdb-key-save-delay {}\n\
              appendonly {}\nappendfsync {}\naof-use-rdb-preamble {}\nrepl-diskless-sync-delay 0\n\
              repl-backlog-size 16kb\n",
-            pick(rng, &MAXMEMORY_KB),
             pick(rng, &TIERED_POLICIES),
             pick(rng, &[0, 64, 64, 200]),
             pick(rng, &["fork", "slices", "slices"]),
@@ -125,6 +166,21 @@ impl Run {
             pick(rng, &["yes", "yes", "no"]),
         );
         self.note(&format!("start: {}", lines.replace('\n', ", ")));
+        if self.rng.below(3) == 0 {
+            self.interrupt_start(&lines);
+        }
         Life::begin(self, &lines, twin)
+    }
+
+    /// Starts a server, and ends it while it loads its files or builds its index, or soon after.
+    fn interrupt_start(&mut self, lines: &str) {
+        let mut node = Node::launch(&self.disks, lines, self.rng.bits(), self.now);
+        if self.rng.below(2) == 0 {
+            node.load(|_| Ok(())).expect("nothing is checked");
+        }
+        (0..self.rng.below(6)).for_each(|_| node.turn_at_once());
+        let shutdown = pick(&mut self.rng, &[None, Some("NOSAVE NOW"), Some("SAVE NOW")]);
+        self.note(&format!("the start is interrupted: {shutdown:?}"));
+        node.stop(shutdown);
     }
 }

@@ -98,6 +98,35 @@ const LARGE_CHANGES: [&str; 6] = [
     "FLUSHALL ASYNC",
 ];
 
+/// The number of documents that change, and the values of their fields for text and tags.
+pub(super) const LIVE_DOCUMENTS: u64 = 10;
+pub(super) const WORDS: [&str; 7] = ["fox", "owl", "elk", "ant", "bee", "cod", "yak"];
+pub(super) const COLORS: [&str; 5] = ["red", "blue", "green", "pink", "gray"];
+
+/// The templates for documents: `@d` is the key of one, and `@word`, `@color` and `@vector` are values of fields.
+const DOCUMENT_COMMANDS: [&str; 14] = [
+    "HSET @d title @word color @color n @number v @vector padding @value",
+    "HSET @d title fox color red n 3 v @vector padding @value",
+    "HSET @d title fox color red n 3 v @vector padding @value",
+    "HSET @d title @word",
+    "HSET @d color @color v @vector",
+    "HINCRBY @d n 1",
+    "HDEL @d title v",
+    "DEL @d",
+    "PEXPIRE @d @ms",
+    "RENAME @d @d",
+    "COPY @d @d DB @db REPLACE",
+    "MOVE @d @db",
+    "EVAL return(redis.call('HSET',ARGV[1],'color','red')) 0 @d",
+    "HGETALL @d",
+];
+
+/// A vector with one component, whose four bytes are letters. It grows with `number` up to 3,363.
+pub(super) fn vector(number: u64) -> String {
+    let letter = |digit: u64| char::from(b'A' + (digit % 58) as u8);
+    format!("A{}{}A", letter(number), letter(number / 58))
+}
+
 /// Draws one of `items`.
 pub(super) fn pick<T: Copy>(rng: &mut Rng, items: &[T]) -> T {
     items[usize::try_from(rng.below(items.len() as u64)).expect("an index")]
@@ -109,13 +138,16 @@ pub(super) struct Workload {
     rng: Rng,
     /// The number of values so far. No two values are equal.
     values: u64,
+    /// Set if there is an index. Its documents then change, and no flush drops it.
+    has_index: bool,
 }
 
 impl Workload {
-    pub(super) fn new(seed: u64) -> Self {
+    pub(super) fn new(seed: u64, has_index: bool) -> Self {
         Self {
             rng: Rng::new(seed ^ 0x3041),
             values: 0,
+            has_index,
         }
     }
 
@@ -134,6 +166,11 @@ impl Workload {
 
     fn command(&mut self) -> String {
         match self.rng.below(150) {
+            0 | 6 if self.has_index => return "SWAPDB 0 1".to_owned(),
+            100.. if self.has_index => {
+                let template = pick(&mut self.rng, &DOCUMENT_COMMANDS);
+                return self.expand(template);
+            }
             0 => return pick(&mut self.rng, &LARGE_CHANGES).to_owned(),
             1..6 => return self.expand("SELECT @db"),
             _ => {}
@@ -175,6 +212,10 @@ impl Workload {
                 format!("v{:07}", self.values)
             }
             Some("document") => format!(r#"{{"list":[],"text":"{}"}}"#, self.word("@value")),
+            Some("d") => format!("d:{}", rng.below(LIVE_DOCUMENTS)),
+            Some("word") => pick(rng, &WORDS).to_owned(),
+            Some("color") => pick(rng, &COLORS).to_owned(),
+            Some("vector") => vector(rng.below(120)),
             Some("id") => "*".to_owned(),
             Some("member") => format!("m{}", rng.below(14)),
             Some("number") => rng.below(14).to_string(),
