@@ -1,6 +1,7 @@
 //! Faults of tiering that the simulation has found, each in its smallest form.
 
 use super::behaviour::Rig;
+use super::workload::vector;
 use dovetail_base::Micros;
 use dovetail_tests::Value;
 use dovetail_tests::sim::BlockFaults;
@@ -106,4 +107,24 @@ fn the_server_resumes_after_a_shutdown_that_follows_the_removal_of_a_cold_value(
         assert_eq!(rig.ask("DBSIZE"), Value::Integer(9), "{before}");
         rig.expect_values(2..10);
     }
+}
+
+#[test]
+fn expired_keys_that_are_not_removed_yet_take_no_places_among_the_nearest() {
+    let mut rig = Rig::new("maxmemory 10mb");
+    rig.ask("FT.CREATE i SCHEMA v VECTOR FLAT 6 TYPE FLOAT32 DIM 1 DISTANCE_METRIC L2");
+    rig.ask("DEBUG SET-ACTIVE-EXPIRE 0");
+    for number in 0..20 {
+        rig.ask(&format!("HSET d{number} v {}", vector(number)));
+        if number < 15 {
+            rig.ask(&format!("PEXPIRE d{number} 1"));
+        }
+    }
+    rig.pass(Micros::from_millis(10));
+    let query = format!("*=>[KNN\t2\t@v\t$q\tAS\tfar] PARAMS 2 q {}", vector(0));
+    let found = rig.ask(&format!(
+        "FT.SEARCH i {query} SORTBY far NOCONTENT DIALECT 2"
+    ));
+    let expected = [Value::Integer(2), Value::bulk("d15"), Value::bulk("d16")];
+    assert_eq!(found, Value::Array(expected.into()));
 }

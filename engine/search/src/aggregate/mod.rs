@@ -284,21 +284,23 @@ impl Aggregation {
             return self.pipeline.read_feed(feed, &mut around, page, steps);
         }
         let (mut row, mut outcome) = (Row::default(), Ok(()));
-        let progress = self.search.advance(steps, &mut |index, hit| {
-            row.reset(hit.doc, index.sequence_of(hit.doc));
-            let distances = hit.distances.iter().map(|it| it.map(Value::Number));
-            row.values.extend(distances);
-            if self.adds_scores {
-                row.values.push(Some(Value::Number(hit.score)));
-            }
-            if outcome.is_ok() {
-                outcome = self.pipeline.push(0, &mut row, &mut around, page);
-            }
-            // Only on a shard can a hit pass all stages at once. When that fills the page, report enough steps to end
-            // the turn.
-            let ending = if page.is_full() { SLICE.0 } else { 0 };
-            ROW_STEPS + ending + take(&mut around.costs.steps)
-        });
+        let progress = self
+            .search
+            .advance(around.keyspace, steps, &mut |index, hit| {
+                row.reset(hit.doc, index.sequence_of(hit.doc));
+                let distances = hit.distances.iter().map(|it| it.map(Value::Number));
+                row.values.extend(distances);
+                if self.adds_scores {
+                    row.values.push(Some(Value::Number(hit.score)));
+                }
+                if outcome.is_ok() {
+                    outcome = self.pipeline.push(0, &mut row, &mut around, page);
+                }
+                // Only on a shard can a hit pass all stages at once. When that fills the page, report enough steps to end
+                // the turn.
+                let ending = if page.is_full() { SLICE.0 } else { 0 };
+                ROW_STEPS + ending + take(&mut around.costs.steps)
+            });
         outcome?;
         if progress? == Progress::More && !page.is_full() {
             return Ok(Progress::More);

@@ -4,10 +4,11 @@ use super::judge::{Distances, Judge};
 use super::plan::{Bounds, Expansion, Part, Precision, Rest};
 use super::report;
 use super::sets::Finder;
-use crate::catalog::{Index, SharedIndex, View};
+use crate::catalog::{Index, LOOKUP, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_config::Scorer;
 use dovetail_context::CmdError;
+use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
 use dovetail_seam::index::{DocId, DocSet, Nearest, Progress, Resume, Steps};
 use std::mem::take;
@@ -52,6 +53,8 @@ struct Run {
     /// KNN: the documents that pass the filter, and the nearest of them.
     among: DocSet,
     nearest: Vec<(DocId, f64)>,
+    /// KNN: how many more than K it looks for, because keys among the nearest have expired.
+    spare: usize,
 }
 
 /// What a search does next.
@@ -102,6 +105,7 @@ impl Run {
             plan: Part::nothing(),
             among: DocSet::new(),
             nearest: Vec::new(),
+            spare: 0,
         }
     }
 }
@@ -179,6 +183,7 @@ impl Search {
     /// only check that the view still exists.
     pub(crate) fn advance(
         &mut self,
+        keyspace: &Keyspace,
         steps: &mut Steps,
         visit: &mut Visit<'_>,
     ) -> Result<Progress, CmdError> {
@@ -190,7 +195,7 @@ impl Search {
         view.check()?;
         let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
         while !matches!(stage, Stage::Done) {
-            let next = self.work(&mut stage, &index, steps, visit);
+            let next = self.work(&mut stage, (&index, keyspace), steps, visit);
             let next = next.map_err(CmdError::text)?;
             if self.judge.places.is_exhausted {
                 return Err(CmdError::fixed(
@@ -210,7 +215,7 @@ impl Search {
     fn work(
         &mut self,
         stage: &mut Stage,
-        index: &Index,
+        (index, keyspace): (&Index, &Keyspace),
         steps: &mut Steps,
         visit: &mut Visit<'_>,
     ) -> Result<Option<Stage>, String> {
@@ -240,9 +245,8 @@ impl Search {
                     None => self.after_run(),
                 })
             }
-            Stage::Nearest(from) => {
-                is_done(self.nearest(from, index, steps)).then_some(Stage::Deliver(0))
-            }
+            Stage::Nearest(from) => is_done(self.nearest(from, index, steps))
+                .then(|| self.after_nearest(index, keyspace, steps)),
             Stage::Deliver(next) => {
                 is_done(self.deliver(next, index, steps, visit)).then(|| self.after_run())
             }
@@ -319,11 +323,29 @@ impl Search {
             || !self.view.sees_all(index);
         let search = Nearest {
             vector: &knn.vector,
-            count: knn.count,
+            count: knn.count.saturating_add(self.run.spare),
             effort: knn.ef_runtime,
             among: has_filter.then_some(&self.run.among),
         };
         vectors.nearest(search, from, steps, &mut self.run.nearest)
+    }
+
+    /// Leaves out the documents whose keys have expired and are not removed yet. Searches again if too few are left.
+    fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
+        let (run, view) = (&mut self.run, &self.view);
+        let wanted = self.query.knn.as_ref().map_or(0, |knn| knn.count);
+        let found = run.nearest.len();
+        if view.may_have_expired(keyspace) {
+            (run.nearest).retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
+            let _has_steps = steps.spend(found as u64 * LOOKUP);
+        }
+        if run.nearest.len() >= wanted || found < wanted.saturating_add(run.spare) {
+            run.nearest.truncate(wanted);
+            return Stage::Deliver(0);
+        }
+        run.spare = 2 * (found - run.nearest.len());
+        run.nearest.clear();
+        Stage::Nearest(None)
     }
 
     /// Scores and visits the nearest documents.

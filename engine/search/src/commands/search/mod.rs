@@ -148,7 +148,7 @@ impl Job {
         let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
         let (steps, mut failure) = (&mut turns::steps(ctx), None);
         let view = search.view();
-        let progress = search.advance(steps, &mut |index, hit| {
+        let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
             let cost = ranking.offer((&view, index, ctx.keyspace), &page.columns, hit);
             cost.unwrap_or_else(|error| {
                 failure = Some(error);
