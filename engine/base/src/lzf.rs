@@ -179,14 +179,19 @@ pub fn decompress(input: &[u8], len: usize) -> Option<Vec<u8>> {
 /// another length; `out` then has undefined bytes at its end.
 #[must_use]
 pub fn expand(input: &[u8], len: usize, out: &mut Vec<u8>) -> bool {
-    // Refuse an impossible length before allocating memory for it: three bytes decompress to 264 bytes at
-    // most.
-    if len > input.len().saturating_mul(MATCH_MAX / 3 + 1) {
+    // Refuse an impossible length before allocating memory for it.
+    if len as u64 > longest_expansion(input.len() as u64) {
         return false;
     }
     out.reserve_exact(len);
     let start = out.len();
     decompress_runs(input, start, start + len, out).is_some() && out.len() == start + len
+}
+
+/// The most bytes that `packed_len` bytes decompress to: three bytes give 264 at most.
+#[must_use]
+pub const fn longest_expansion(packed_len: u64) -> u64 {
+    packed_len.saturating_mul(MATCH_MAX as u64 / 3 + 1)
 }
 
 /// Decompresses the runs of `input`. A copy must not refer to output before `start`, and the output must not

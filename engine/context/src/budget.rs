@@ -26,7 +26,8 @@ const SHARE_MIN: u64 = 8 << 20;
 /// A request may name each of its keys this often, however large the values are.
 const REPEATS: u64 = 4;
 
-const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
+/// The error of [`Ctx::afford_growth`].
+pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
     "OOM the command would add more than maxmemory has free, and than command-max-memory allows beyond it",
 );
 

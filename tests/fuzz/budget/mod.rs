@@ -4,6 +4,7 @@
 //! the longest waits and the highest peaks; with `DOVETAIL_LONG` it has the default limits, and more and larger requests.
 
 mod data;
+mod named;
 mod requests;
 
 use anyhow::{Context, Result, ensure};

@@ -5,6 +5,7 @@ use super::request::{AreaQuery, Details, Form, Order, Target};
 use super::{reply_distance, reply_point, row};
 use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::DoubleText;
+use dovetail_context::budget::{Budget, ELEMENT_BYTES, OverBudget};
 use dovetail_context::collections::{notify_key_miss, reply_item};
 use dovetail_context::propagation::RemovalCommand;
 use dovetail_context::sorted_sets::{store_result, zset_of};
@@ -121,7 +122,7 @@ fn search(ctx: &mut Ctx<'_>, args: &Args<'_>, form: Form) -> Outcome {
     let is_missing = zset.is_none();
     let request = AreaQuery::read(args, form, zset)?;
     let hits = match (zset, &request.shape) {
-        (Some(zset), Some(shape)) => find(zset, shape, &request),
+        (Some(zset), Some(shape)) => find(zset, shape, &request, &ctx.budget(args))?,
         _ => Vec::new(),
     };
     let result = match request.target {
@@ -178,17 +179,29 @@ impl Hit<'_> {
 }
 
 /// The places of `zset` in the area, in the requested order.
-fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hit<'z>> {
+fn find<'z>(
+    zset: ZsetRef<'z>,
+    shape: &Shape,
+    request: &AreaQuery<'_>,
+    budget: &Budget,
+) -> Result<Vec<Hit<'z>>, OverBudget> {
     let wanted = request.count.filter(|_| request.is_any);
     let wanted = wanted.unwrap_or(usize::MAX);
     let mut hits = Vec::new();
+    let steps = shape.test_steps();
+    budget.add_input(zset.len() as u64 * ELEMENT_BYTES);
+    let mut paid = Ok(());
     for area in shape.areas() {
         let mut look = |scores: RangeInclusive<f64>| {
             zset.visit_from(*scores.start(), |member, score| {
                 if score > *scores.end() || hits.len() >= wanted {
                     return false;
                 }
-                if area.has(score) && shape.has(Point::of_score(score)) {
+                if !area.has(score) {
+                    return true;
+                }
+                paid = paid.and_then(|()| budget.spend(steps));
+                if paid.is_ok() && shape.has(Point::of_score(score)) {
                     hits.push(Hit {
                         member,
                         score,
@@ -196,7 +209,7 @@ fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hi
                         index: hits.len(),
                     });
                 }
-                true
+                paid.is_ok()
             });
         };
         if zset.len() <= FEW_MEMBERS {
@@ -205,6 +218,7 @@ fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hi
             area.score_ranges().for_each(look);
         }
     }
+    paid?;
     let wants_nearest = request.count.is_some() && !request.is_any;
     let order = request
         .order
@@ -218,7 +232,7 @@ fn find<'z>(zset: ZsetRef<'z>, shape: &Shape, request: &AreaQuery<'_>) -> Vec<Hi
     if let Some(order) = order {
         sort(&mut hits, order, request.count);
     }
-    hits
+    Ok(hits)
 }
 
 /// Sorts the places by distance, and drops those beyond the limit.

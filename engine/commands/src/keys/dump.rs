@@ -4,8 +4,10 @@ use super::{notify_key_miss, row};
 use crate::common::compression;
 use crate::rows::{GROW, OVERWRITE, READ, VARIES};
 use bytes::Bytes;
+use dovetail_base::lzf;
 use dovetail_base::number::Digits;
 use dovetail_connections::computation::{STEP_BYTES, Steps};
+use dovetail_context::budget::GROWS_TOO_MUCH;
 use dovetail_context::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
 use dovetail_context::expire::{Unit, to_unix_ms};
 use dovetail_context::options::integer;
@@ -14,10 +16,11 @@ use dovetail_context::{
     Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
 };
 use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
+use dovetail_dataset::rdb::RdbErrorKind;
 use dovetail_dataset::rdb::Usage;
 use dovetail_dataset::rdb::dump::{
     FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
-    restore as restored,
+    restore as restored, restore_within,
 };
 use dovetail_dataset::value::restore::Limits;
 use dovetail_resp::Args;
@@ -133,15 +136,18 @@ fn decode(
 ) -> Result<Option<Restored>, CmdError> {
     let unreadable = |error| match error {
         PayloadError::Footer => UNREADABLE_FOOTER,
+        PayloadError::Value(error) if error.reason == RdbErrorKind::ExpandsTooFar => GROWS_TOO_MUCH,
         PayloadError::Value(_) => UNREADABLE_VALUE,
     };
     let check = ctx.footer_check();
+    let expansion = ctx.growth_limit(lzf::longest_expansion(args.get(3).len() as u64));
     if !args.is_large(3) {
-        let value = restored(args.get(3), limits, check);
+        let value = restore_within(args.get(3), limits, check, expansion);
         return value.map(Some).map_err(unreadable);
     }
     let payload = args.keep(3);
-    let steps = PartialRestore::new(payload.clone(), limits, check).map_err(unreadable)?;
+    let mut steps = PartialRestore::new(payload.clone(), limits, check).map_err(unreadable)?;
+    steps.limit_expansion(expansion);
     let done = ctx.compute(args, 0..0, vec![payload], Decoding(steps));
     let value = done.map(|Decoding(steps)| steps.finish());
     value.transpose().map_err(unreadable)

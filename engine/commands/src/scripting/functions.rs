@@ -194,6 +194,7 @@ fn change<T>(
 ) -> Result<T, CmdError> {
     let mut loader = Loader {
         is_replay: ctx.replays_records(),
+        budget_bytes: usize::try_from(ctx.limits().memory).ok(),
         log: &mut |level, line| ctx.host.log(log_event::SCRIPT_LINE.at(level), line),
     };
     let done = change(&mut ctx.scripts.functions, &mut loader).map_err(error_line)?;

@@ -7,6 +7,7 @@ use super::{
 };
 use crate::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
 use dovetail_base::number::parse_i64;
+use dovetail_context::budget::ELEMENT_BYTES;
 use dovetail_context::options::{is, parse_positive};
 use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
@@ -231,6 +232,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut ids: Vec<StreamId> = ids.collect();
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
+    claimer.afford_reply(ctx, args, &ids)?;
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     }
@@ -244,6 +246,26 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 impl Claimer<'_> {
+    /// Checks that the reply may show the entries of `ids`. Only repeated ids count: the others are one pass over the stream.
+    fn afford_reply(&self, ctx: &Ctx<'_>, args: &Args<'_>, ids: &[StreamId]) -> Outcome {
+        if self.only_ids || ids.is_sorted_by(|one, next| one < next) {
+            return Ok(());
+        }
+        let stream = peek(ctx.keyspace, ctx.db, &self.key);
+        let mut sorted = ids.to_vec();
+        sorted.sort_unstable();
+        let mut bytes = 0;
+        for equal in sorted.chunk_by(StreamId::eq).filter(|it| it.len() > 1) {
+            let entry = stream.and_then(|stream| stream.get(equal[0]));
+            let fields = entry.iter().flat_map(|entry| entry.fields());
+            let entry_bytes: u64 = fields
+                .map(|(name, value)| (name.len() + value.len()) as u64 + ELEMENT_BYTES)
+                .sum();
+            bytes += (equal.len() as u64 - 1) * entry_bytes;
+        }
+        ctx.afford(args, 0, bytes)
+    }
+
     /// Reads the options of XCLAIM from word `from` on. Returns the id of LASTID. With `keeps_time`, a delivery time
     /// in the future is kept.
     fn options(

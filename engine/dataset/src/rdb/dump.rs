@@ -220,8 +220,22 @@ pub fn restore(
     limits: Limits,
     check: FooterCheck,
 ) -> Result<Restored, PayloadError> {
+    restore_within(payload, limits, check, u64::MAX)
+}
+
+/// Like [`restore`], for a payload from a client. Its compressed strings may grow by `expansion` bytes.
+///
+/// # Errors
+/// Also [`RdbErrorKind::ExpandsTooFar`](super::RdbErrorKind::ExpandsTooFar).
+pub fn restore_within(
+    payload: &[u8],
+    limits: Limits,
+    check: FooterCheck,
+    expansion: u64,
+) -> Result<Restored, PayloadError> {
     let (content, dialect) = without_footer(payload, check).ok_or(PayloadError::Footer)?;
     let mut reader = ValueReader::new(content, content.len(), limits, dialect);
+    reader.input.expansion_left = expansion;
     loop {
         if let Some(made) = reader.advance()? {
             return Ok(reader.finish(made));
@@ -260,6 +274,11 @@ impl PartialRestore {
             payload,
             result: None,
         })
+    }
+
+    /// Lets the compressed strings of the payload grow by only `bytes` bytes; see [`restore_within`].
+    pub const fn limit_expansion(&mut self, bytes: u64) {
+        self.reader.input.expansion_left = bytes;
     }
 
     /// Does the next step: either checksums about `bytes` more bytes, or decodes some elements. Returns true after

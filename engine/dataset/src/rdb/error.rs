@@ -24,6 +24,8 @@ pub enum RdbErrorKind {
     StringEncoding(u8),
     /// A compressed string is damaged.
     Compression,
+    /// The compressed strings of a payload expand to more bytes than its command may store.
+    ExpandsTooFar,
     /// The data is not a valid value.
     InvalidValue(InvalidValue),
     /// A damaged ziplist or zipmap, the compact encodings of old versions.
@@ -89,6 +91,7 @@ impl fmt::Display for RdbErrorKind {
             Self::Length => out.write_str("a length has an invalid encoding"),
             Self::StringEncoding(form) => write!(out, "a string has the unknown encoding {form}"),
             Self::Compression => out.write_str("a compressed string is damaged"),
+            Self::ExpandsTooFar => out.write_str("the compressed strings expand beyond the limit"),
             Self::InvalidValue(invalid) => out.write_str(invalid_value_text(*invalid)),
             Self::LegacyEncoding(what) => out.write_str(what),
             Self::Container(kind) => write!(out, "a list node has the unknown type {kind}"),

@@ -93,6 +93,8 @@ pub(super) struct Buffered<S: ?Sized> {
     digits: Digits,
     /// Offset of the element that is being read, for errors.
     pub(super) element_offset: u64,
+    /// The bytes by which compressed strings may still be longer than their compressed form.
+    pub(super) expansion_left: u64,
     pub(super) source: S,
 }
 
@@ -121,6 +123,7 @@ impl<S> Buffered<S> {
             scratch: Vec::new(),
             digits: Digits::of(0),
             element_offset: 0,
+            expansion_left: u64::MAX,
             source,
         }
     }
@@ -323,6 +326,12 @@ impl Input<'_> {
 
     fn compressed_string(&mut self) -> StepResult<Location> {
         let (packed_len, len) = (self.length()?, self.length()?);
+        if len <= lzf::longest_expansion(packed_len) {
+            let left = self
+                .expansion_left
+                .checked_sub(len.saturating_sub(packed_len));
+            self.expansion_left = left.ok_or(RdbErrorKind::ExpandsTooFar)?;
+        }
         let len = usize::try_from(len).map_err(|_| RdbErrorKind::Compression)?;
         self.clear_scratch();
         let fits = match usize::try_from(packed_len) {

@@ -362,6 +362,7 @@ fn load_library(
 ) -> LoadResult<()> {
     let mut loader = Loader {
         is_replay: true,
+        budget_bytes: None,
         log,
     };
     let loaded = functions.load(source, false, &mut loader);

@@ -68,6 +68,8 @@ pub enum RestorePolicy {
 pub struct Loader<'l> {
     /// Whether the library is replayed from a snapshot, the log or the primary. It may then take longer to load.
     pub is_replay: bool,
+    /// The bytes that the budget of the command allows the library; `None` for no limit but that of the VM.
+    pub budget_bytes: Option<usize>,
     /// Gets the lines that the library logs.
     pub log: &'l mut dyn FnMut(LogLevel, &str),
 }
@@ -331,6 +333,7 @@ impl Functions {
         let mut vm = Box::new(LuaVm::new(Environment::Functions).ok_or(NO_VM)?);
         let mut loader = Loader {
             is_replay: true,
+            budget_bytes: None,
             // Discard the log lines: the library already logged them when it was first loaded.
             log: &mut |_, _| {},
         };
@@ -382,6 +385,7 @@ fn run_library(
     loader: &mut Loader<'_>,
 ) -> LoadResult<()> {
     vm.set_source(code);
+    vm.buffers().budget_bytes.set(loader.budget_bytes);
     let ticks_max = match loader.is_replay {
         true => REPLAY_TICKS_MAX,
         false => LOAD_TICKS_MAX,

@@ -103,6 +103,21 @@ impl Shape {
         }
     }
 
+    /// The steps that [`Self::has`] takes beyond those for a circle.
+    pub(in crate::geo) fn test_steps(&self) -> u64 {
+        let Outline::Polygon { corners, bounds } = &self.outline else {
+            return 0;
+        };
+        // A point is tested once for each time that the polygon winds around the globe.
+        #[expect(
+            clippy::cast_possible_truncation,
+            clippy::cast_sign_loss,
+            reason = "east is not west of west"
+        )]
+        let turns = ((bounds.east - bounds.west) / TURN) as u64 + 1;
+        turns * corners.len() as u64 / 4
+    }
+
     /// The distance of `point` from the center, in meters.
     pub(in crate::geo) fn distance(&self, point: Point) -> f64 {
         self.center.distance(point)

@@ -17,6 +17,7 @@ fn library(name: &str, functions: &[&str]) -> String {
 fn load(functions: &mut Functions, source: &str, replaces: bool) -> String {
     let mut loader = Loader {
         is_replay: false,
+        budget_bytes: None,
         log: &mut |_, _| {},
     };
     let done = functions.load(source.as_bytes(), replaces, &mut loader);
@@ -28,6 +29,7 @@ fn load(functions: &mut Functions, source: &str, replaces: bool) -> String {
 fn restore(functions: &mut Functions, sources: &[String], policy: RestorePolicy) -> String {
     let mut loader = Loader {
         is_replay: false,
+        budget_bytes: None,
         log: &mut |_, _| {},
     };
     let sources: Vec<Vec<u8>> = sources.iter().map(|it| it.clone().into_bytes()).collect();

@@ -96,6 +96,7 @@ fn a_function_leaves_nothing_behind_for_other_libraries() {
     let mut functions = Functions::new(1);
     let mut loader = Loader {
         is_replay: false,
+        budget_bytes: None,
         log: &mut |_, _| {},
     };
     let mut seen = Vec::new();

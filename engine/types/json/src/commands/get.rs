@@ -17,8 +17,8 @@ use dovetail_context::{CmdError, Ctx, Options, Outcome};
 use dovetail_resp::{Args, Reply};
 use std::collections::BTreeSet;
 
-/// The allowance for a document of at most this many bytes is not worth the pass that measures it.
-const SMALL_DOCUMENT: usize = 64 << 10;
+/// Usual white space makes a text at most this many times longer than its document. With more memory left, the document is not measured.
+const WHITE_SPACE_FACTOR: usize = 256;
 
 /// The arguments of `JSON.GET` after the key.
 #[derive(Default)]
@@ -106,7 +106,7 @@ pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let affordable = if request.style.is_compact() {
             usize::MAX
         } else {
-            if root.memory() > SMALL_DOCUMENT {
+            if root.memory() > budget.memory_left() / WHITE_SPACE_FACTOR {
                 budget.allow_for(root);
             }
             budget.memory_left() / 2

@@ -10,7 +10,7 @@ const STEPS: &str = OverBudget::Steps.text();
 const MEMORY: &str = OverBudget::Memory.text();
 const LIMITS: Limits = Limits {
     steps: 2_500_000,
-    memory: 16 << 20,
+    memory: 8 << 20,
 };
 
 /// Returns the number of values that `path` yields, or the limit that it exceeds.
