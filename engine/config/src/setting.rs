@@ -437,6 +437,8 @@ impl Setting for MemoryOrPercent {
 
     fn render(&self, _: &Kind) -> Vec<u8> {
         match self {
+            // No number was chosen, and 0 would say that there is no limit.
+            Self::Auto(0) => AUTO.to_vec(),
             // Show the number of bytes even for `auto`, because monitoring programs expect a number.
             Self::Auto(bytes) | Self::Bytes(bytes) => bytes.to_string().into_bytes(),
             Self::Percent(percent) => format!("{percent}%").into_bytes(),

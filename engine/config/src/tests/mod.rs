@@ -73,8 +73,7 @@ fn defaults_can_be_set_from_config_get_and_from_rewritten_lines() {
     let default = Config::default();
     for row in all().filter(|row| row.visibility != Visibility::FileOnly) {
         let value = row.value(&default);
-        // A limit that the server chooses is shown as a number.
-        if !["replicaof", "maxmemory-clients"].contains(&row.name) {
+        if row.name != "replicaof" {
             let mut config = Config::default();
             row.set(&mut config, &[&value], Source::Client).unwrap();
             assert!(row.has_same_value(&config, &default), "{}", row.name);
