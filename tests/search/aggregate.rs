@@ -323,7 +323,8 @@ fn the_rows_of_queries_are_limited_and_evict_no_keys(setup: &Setup) -> Result<()
     let limit = field(client, "used_memory")?.parse::<u64>()? + (3 << 20);
     let evicting = format!("CONFIG SET maxmemory {limit} maxmemory-policy allkeys-random");
     check(client, &evicting, "OK")?;
-    let is_refused = |reply: &Value| reply.is_error() && reply.text().contains("raise maxmemory");
+    let is_refused =
+        |reply: &Value| reply.is_error() && reply.text().contains("command-max-memory");
     for request in [
         "FT.AGGREGATE i * LOAD 1 x SORTBY 1 @x MAX 10000",
         "FT.AGGREGATE i * LOAD 1 x GROUPBY 1 @x LIMIT 0 1",

@@ -458,11 +458,11 @@ fn one_document_cannot_use_up_the_memory_of_a_query(setup: &Setup) -> Result<()>
     let reply = client.call(&["FT.SEARCH", "i", &phrase(3), "NOCONTENT"])?;
     ensure!(count_and_keys(&reply)?.0 == 1);
     let reply = client.call(&["FT.SEARCH", "i", &phrase(100), "NOCONTENT"])?;
-    ensure!(reply.text().contains("occur too often"), "{reply}");
+    ensure!(reply.text().contains("command-max-steps"), "{reply}");
     let copies = (0..200).map(|n| format!(" APPLY substr(@title,0,-1) AS copy{n}"));
     let copies: String = copies.collect();
     let reply = client.say(&format!("FT.AGGREGATE i go LOAD 1 title{copies}"))?;
-    ensure!(reply.is_error() && reply.text().contains("too much text"));
+    ensure!(reply.is_error() && reply.text().contains("command-max-steps"));
     Ok(())
 }
 

@@ -5,6 +5,7 @@
 #![forbid(unsafe_code)]
 
 mod aggregate;
+mod budget;
 mod define;
 mod hidden;
 mod life;

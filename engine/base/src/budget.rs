@@ -238,6 +238,12 @@ impl Budget {
         self.memory.get()
     }
 
+    /// The steps that were taken.
+    #[must_use]
+    pub fn steps(&self) -> u64 {
+        self.steps.get()
+    }
+
     /// The steps that [`Self::spend`] would still grant.
     #[must_use]
     pub fn steps_left(&self) -> u64 {

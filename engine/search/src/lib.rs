@@ -2,6 +2,7 @@
 //!
 //! | module | task |
 //! | --- | --- |
+//! | `budget` | the steps and the memory for one row or document |
 //! | `text` | splits text into words, and finds their stems |
 //! | `arguments` | reads the arguments that several commands have in common |
 //! | `expression` | values and formulas, for aggregation and for the `FILTER` of an index |
@@ -19,6 +20,7 @@
 
 mod aggregate;
 mod arguments;
+mod budget;
 mod catalog;
 mod commands;
 mod expression;

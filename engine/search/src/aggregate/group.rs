@@ -90,7 +90,10 @@ impl Group {
     fn add(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
         let (key, reducers) = (&self.scratch[..], &self.reducers);
         let reduce = |states: &mut [State], around: &mut Around<'_>| {
-            around.costs.steps += 5 + 3 * (key.len() + reducers.len()) as u64;
+            let values = reducers.iter().flat_map(|it| [it.of, it.by]).flatten();
+            let mut values = values.filter_map(|column| row.get(column)).chain(key);
+            around.costs.spend(5 + 3 * reducers.len())?;
+            values.try_for_each(|it| around.costs.spend(it.bytes() / 16))?;
             let mut pairs = reducers.iter().zip(states);
             pairs.try_for_each(|(reducer, state)| reducer.add(state, row, around))
         };

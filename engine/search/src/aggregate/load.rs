@@ -1,12 +1,16 @@
 //! The stage that gives a row values of its document.
 
 use super::row::{Around, Row};
+use crate::budget::RowBudget;
 use crate::catalog::{Index, Source};
 use crate::expression::Value;
 use crate::schema::KeyType;
 use dovetail_context::CmdError;
 use dovetail_seam::index::DocId;
 use std::rc::Rc;
+
+/// The memory of a field in a row, besides its bytes.
+const FIELD_BYTES: usize = 64;
 
 /// Where a value comes from.
 #[derive(Debug)]
@@ -49,29 +53,36 @@ impl Load {
         for (column, origin) in &self.columns {
             match origin {
                 Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
-                Origin::Terms => row.set(*column, terms(doc, around)),
+                Origin::Terms => row.set(*column, terms(doc, around)?),
                 Origin::SortedOrList(field, _) if index.has_list(*field, doc) => reads_key = true,
                 Origin::Sorted(field) | Origin::SortedOrList(field, _) => {
                     row.set(*column, index.sort_value(*field, doc))
                 }
                 Origin::Path(_) | Origin::Digits(_) => reads_key = true,
             }
-            around.costs.steps += 5;
+            let bytes = row.get(*column).map_or(0, Value::bytes);
+            around.costs.row.reserve(bytes).map_err(CmdError::text)?;
         }
         if !reads_key {
             return Ok(true);
         }
-        let (key_type, steps) = (index.schema().key_type, &mut around.costs.steps);
-        let fill = |source: Source<'_>| self.read(&source, index, row);
-        let read = (around.view).read((index, keyspace), doc, false, steps, fill)?;
-        // JSON is printed, which takes longer than a copy.
-        let factor = if key_type == KeyType::Json { 8 } else { 2 };
-        around.costs.copy(row.bytes() * factor);
-        Ok(read.is_some())
+        let (budget, mut steps) = (&around.costs.row, 0);
+        let fill = |source: Source<'_>| self.read(&source, index, row, budget);
+        let read = (around.view).read((index, keyspace), doc, false, (budget, &mut steps), fill)?;
+        around
+            .costs
+            .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;
+        Ok(read.transpose().map_err(CmdError::text)?.is_some())
     }
 
     /// Fills the columns that come from the key.
-    fn read(&self, source: &Source<'_>, index: &Index, row: &mut Row) {
+    fn read(
+        &self,
+        source: &Source<'_>,
+        index: &Index,
+        row: &mut Row,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
         let key_type = index.schema().key_type;
         let shown_as = |plain: Option<Value>, shown: Value| match plain {
             Some(plain) => Value::Shown(Rc::new((plain, shown))),
@@ -83,27 +94,41 @@ impl Load {
                 Origin::SortedOrList(field, path) if index.has_list(*field, row.doc) => path,
                 _ => continue,
             };
-            let value = source.load(path, self.dialect).map(|value| match origin {
+            let Some(value) = source.load(path, self.dialect, budget)? else {
+                row.set(*column, None);
+                continue;
+            };
+            let value = match origin {
                 Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),
                 // From dialect 3 on, replies show all values of a path, but only the first one counts.
                 _ if key_type == KeyType::Json && self.dialect >= 3 => {
-                    shown_as(source.load(path, 2), value)
+                    shown_as(source.load(path, 2, budget)?, value)
                 }
                 _ => value,
-            });
-            row.set(*column, value);
+            };
+            row.set(*column, Some(value));
         }
+        let mut outcome = Ok(());
         if self.loads_all {
             source.each(self.dialect, &mut |name, value| {
-                row.fields.push((name.into(), Value::text(value)));
+                if outcome.is_ok() {
+                    outcome = budget.reserve(FIELD_BYTES + name.len() + value.len());
+                }
+                if outcome.is_ok() {
+                    row.fields.push((name.into(), Value::text(value)));
+                }
             });
         }
+        outcome
     }
 }
 
 /// The value of [`Origin::Terms`], if there are any.
-fn terms(doc: DocId, around: &mut Around<'_>) -> Option<Value> {
-    let (terms, steps) = around.search.as_mut()?.matched_terms(around.index, doc);
+fn terms(doc: DocId, around: &mut Around<'_>) -> Result<Option<Value>, CmdError> {
+    let Some(search) = around.search.as_mut() else {
+        return Ok(None);
+    };
+    let (terms, steps) = search.matched_terms(around.index, doc)?;
     around.costs.steps += steps;
-    (!terms.is_empty()).then(|| Value::List(terms.iter().map(|it| Value::text(it)).collect()))
+    Ok((!terms.is_empty()).then(|| Value::List(terms.iter().map(|it| Value::text(it)).collect())))
 }

@@ -35,10 +35,12 @@ pub(crate) use feed::Batch;
 pub(crate) use page::Page;
 pub(crate) use request::{Paging, Request};
 
+use crate::budget::RowBudget;
 use crate::catalog::{Catalog, Claim, Remainder, SharedIndex};
 use crate::expression::Value;
-use crate::matching::{SLICE, Search};
+use crate::matching::Search;
 use dovetail_base::Micros;
+use dovetail_context::budget::Budget;
 use dovetail_context::module::{shards::NodeId, state};
 use dovetail_context::{CmdError, Ctx, Outcome};
 use dovetail_seam::index::{Progress, Steps};
@@ -97,8 +99,24 @@ struct Pipeline {
 }
 
 impl Pipeline {
-    /// Sends a row through the stages, beginning with the one at `from`.
+    /// Sends a row through the stages, beginning with the one at `from`. It has a budget of its own for that.
     fn push(
+        &mut self,
+        from: usize,
+        row: &mut Row,
+        around: &mut Around<'_>,
+        page: &mut Page,
+    ) -> Outcome {
+        around.costs.row = RowBudget::new(around.costs.limits);
+        if !row.values.is_empty() || !row.fields.is_empty() {
+            around.costs.row.allow(row.bytes() as u64);
+        }
+        let outcome = self.pass(from, row, around, page);
+        around.costs.steps += around.costs.row.steps();
+        outcome
+    }
+
+    fn pass(
         &mut self,
         from: usize,
         row: &mut Row,
@@ -194,10 +212,11 @@ impl Aggregation {
         request: Request<'_>,
         side: Side,
         room: usize,
+        budget: Budget,
     ) -> Result<Self, String> {
         let (options, adds_scores) = (&request.matching, request.adds_scores);
         let config = &ctx.config.search;
-        let mut search = options.start(&index, request.query, config, adds_scores)?;
+        let mut search = options.start(ctx, &index, request.query, adds_scores, budget)?;
         let mut names = search.distance_names().to_vec();
         names.extend(adds_scores.then(|| b"__score".to_vec()));
         let hits_have_values = !names.is_empty();
@@ -205,7 +224,7 @@ impl Aggregation {
         let dialect = options.dialect(config);
         let mut plan = Plan::new(borrowed.schema(), names, dialect, ctx.rng.bits());
         for step in request.steps {
-            plan.add(step)?;
+            plan.add(step, search.budget())?;
         }
         let nearest = search.query().knn.as_ref().map(|knn| knn.count);
         let orders_hits = plan.order_hits(nearest, hits_have_values);
@@ -240,6 +259,8 @@ impl Aggregation {
                 steps: 0,
                 room,
                 claim: Claim::new(ctx),
+                limits: ctx.limits(),
+                row: RowBudget::new(ctx.limits()),
             },
             pipeline: Pipeline {
                 counters: vec![0; stages.len()],
@@ -271,7 +292,7 @@ impl Aggregation {
                 return Ok(Progress::More);
             }
         }
-        let (view, index) = (self.search.view(), self.index.borrow());
+        let (view, index) = (self.search.shared_view(), self.index.borrow());
         let mut around = Around {
             view: &view,
             index: &index,
@@ -296,9 +317,13 @@ impl Aggregation {
                 if outcome.is_ok() {
                     outcome = self.pipeline.push(0, &mut row, &mut around, page);
                 }
-                // Only on a shard can a hit pass all stages at once. When that fills the page, report enough steps to end
+                // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
                 // the turn.
-                let ending = if page.is_full() { SLICE.0 } else { 0 };
+                let ending = if page.is_full() || outcome.is_err() {
+                    u64::MAX / 2
+                } else {
+                    0
+                };
                 ROW_STEPS + ending + take(&mut around.costs.steps)
             });
         outcome?;
@@ -321,7 +346,7 @@ impl Aggregation {
     pub(crate) fn before_pause(&self, ctx: &mut Ctx<'_>) {
         if self.feed.is_none() {
             let reads = |it: &Stage| matches!(it, Stage::Load(load) if load.reads_values());
-            (self.search.view()).pin(ctx, self.pipeline.stages.iter().any(reads));
+            (self.search.shared_view()).pin(ctx, self.pipeline.stages.iter().any(reads));
         }
     }
 
@@ -354,7 +379,7 @@ impl Aggregation {
 
 impl Remainder for Aggregation {
     fn drain(&mut self, steps: &mut Steps) -> Progress {
-        self.search.view().close();
+        self.search.shared_view().close();
         for stage in &mut self.pipeline.stages {
             while stage.free() {
                 if !steps.spend(10) {
@@ -366,7 +391,7 @@ impl Remainder for Aggregation {
     }
 
     fn bytes(&self) -> usize {
-        self.costs.claim.bytes()
+        self.costs.claim.bytes() + usize::try_from(self.search.budget().memory()).unwrap_or(0)
     }
 }
 

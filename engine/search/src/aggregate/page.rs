@@ -3,7 +3,7 @@
 use super::row::{Costs, Row};
 use super::wire::pack;
 use crate::matching::{Rows, named};
-use dovetail_context::Outcome;
+use dovetail_context::{CmdError, Outcome};
 use dovetail_resp::{Protocol, Reply};
 
 #[derive(Debug)]
@@ -46,12 +46,13 @@ impl Page {
 
     /// Adds a row with the columns `names`.
     pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
+        let name_bytes: usize = names.iter().map(Vec::len).sum();
+        (costs.row.reserve(row.bytes() + name_bytes)).map_err(CmdError::text)?;
+        costs.spend(row.fields.len() * names.len() / 2)?;
         if let Some((batch, _)) = &mut self.batch {
             pack(row, batch);
-            costs.copy(row.bytes());
             return Ok(());
         }
-        let before = self.rows.buf.len();
         let mut reply = Reply {
             buf: &mut self.rows.buf,
             protocol: self.protocol,
@@ -65,7 +66,6 @@ impl Page {
         }
         self.total.get_or_insert(self.count);
         costs.steps += 15 * row.values.len() as u64;
-        costs.copy(self.rows.buf.len().saturating_sub(before));
         self.rows.end_row(&mut costs.claim)
     }
 

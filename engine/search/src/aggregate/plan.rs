@@ -6,12 +6,16 @@ use super::reducers::{Reducer, Role};
 use super::request::{Arrange, Reduce, Step};
 use super::sort::{Order, Sort};
 use super::stage::{Formula, Stage};
+use crate::budget::refusal;
 use crate::expression::{Expression, MATCHED_TERMS};
 use crate::schema::{FieldKind, KeyType, Schema};
 use crate::text::shown;
+use dovetail_context::budget::Budget;
 
 /// The rows that `SORTBY` gives without `MAX` or `LIMIT`.
 const SORTED_ROWS: usize = 10;
+/// About the memory for a property that a step names.
+const NAME_BYTES: u64 = 128;
 /// The most columns of a row.
 const COLUMNS_MAX: usize = 2048;
 
@@ -65,7 +69,17 @@ impl<'s> Plan<'s> {
         }
     }
 
-    pub(super) fn add(&mut self, step: Step<'_>) -> Result<(), String> {
+    pub(super) fn add(&mut self, step: Step<'_>, budget: &Budget) -> Result<(), String> {
+        let names = match &step {
+            Step::Load(paths) => paths.len(),
+            Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
+            Step::Group(names, reducers) => names.len() + reducers.len(),
+            Step::LoadAll | Step::Arrange(_) => 0,
+        };
+        // Each name is compared with all columns.
+        let comparisons = names * (self.names.len() + names);
+        budget.spend(comparisons as u64 / 4).map_err(refusal)?;
+        budget.reserve(names as u64 * NAME_BYTES).map_err(refusal)?;
         match step {
             Step::LoadAll | Step::Load(_) if self.is_grouped => {
                 return Err("LOAD cannot be applied after projectors or reducers".into());

@@ -148,6 +148,8 @@ impl State {
         } else if let Ok(at) = usize::try_from(around.rng.below(self.count))
             && at < size
         {
+            around.costs.hold(item.1.bytes())?;
+            around.costs.release(chosen[at].1.bytes());
             chosen[at] = item;
         }
         Ok(())

@@ -4,11 +4,13 @@ use super::reducers::Function;
 use crate::arguments::{
     self, ABSENT, MALFORMED, Renamed, bad, read_format, renamed, unknown, whole_number,
 };
+use crate::budget::refusal;
 use crate::expression::Expression;
 use crate::matching;
 use crate::text::shown;
 use dovetail_base::Micros;
 use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_context::budget::Budget;
 use dovetail_context::options::{Options, is};
 use dovetail_resp::Args;
 
@@ -83,7 +85,12 @@ fn bare(name: &[u8]) -> &[u8] {
 
 impl<'a> Request<'a> {
     /// Reads `args` from the query on, which is the word at `from`. `LIMIT` may ask for `rows_max`.
-    pub(crate) fn read(args: &Args<'a>, from: usize, rows_max: usize) -> Result<Self, String> {
+    pub(crate) fn read(
+        args: &Args<'a>,
+        from: usize,
+        rows_max: usize,
+        budget: &Budget,
+    ) -> Result<Self, String> {
         let mut words = Options::from(args, from);
         let mut request = Self {
             query: words.next().ok_or("No query string provided")?,
@@ -95,7 +102,7 @@ impl<'a> Request<'a> {
                 continue;
             }
             words.skip(1);
-            if !request.read_word(word, &mut words, rows_max)? {
+            if !request.read_word(word, &mut words, rows_max, budget)? {
                 return Err(unknown(word, at - from, "<main>"));
             }
             if request.steps.len() > ITEMS_MAX {
@@ -115,6 +122,7 @@ impl<'a> Request<'a> {
         word: &[u8],
         words: &mut Options<'a>,
         rows_max: usize,
+        budget: &Budget,
     ) -> Result<bool, String> {
         let keyword = shown(word).to_ascii_uppercase();
         match keyword.as_str() {
@@ -126,6 +134,7 @@ impl<'a> Request<'a> {
             "GROUPBY" => self.steps.push(read_group(words)?),
             "APPLY" | "FILTER" => {
                 let text = words.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
+                (budget.reserve(Expression::parsed_bytes(text))).map_err(refusal)?;
                 let expression = Expression::parse(text)?;
                 self.steps.push(match keyword.as_str() {
                     "FILTER" => Step::Filter(expression),

@@ -1,9 +1,11 @@
 //! A row, and what the stages need to work on it.
 
+use crate::budget::RowBudget;
 use crate::catalog::{Claim, Index, View};
 use crate::expression::{MATCHED_TERMS, Value};
 use crate::matching::Search;
 use dovetail_base::rng::Rng;
+use dovetail_context::budget::Limits;
 use dovetail_context::{CmdError, Outcome};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
@@ -22,16 +24,12 @@ pub(super) struct Row {
     pub(super) values: Vec<Option<Value>>,
     /// The names and values that `LOAD *` has found.
     pub(super) fields: Vec<(Box<[u8]>, Value)>,
-    /// The bytes of text that all expressions have handled for this row. They share one limit, because a row passes its
-    /// stages without a pause.
-    pub(super) computed_bytes: usize,
 }
 
 impl Row {
     /// Makes it an empty row, but keeps its memory.
     pub(super) fn reset(&mut self, doc: DocId, sequence: u64) {
         (self.doc, self.sequence, self.position) = (doc, sequence, sequence);
-        self.computed_bytes = 0;
         self.values.clear();
         self.fields.clear();
     }
@@ -79,9 +77,17 @@ pub(super) struct Costs {
     pub(super) room: usize,
     /// The bytes that sortings and groups hold now.
     pub(super) claim: Claim,
+    /// The limits of each row, and the budget of the row that passes the stages now.
+    pub(super) limits: Limits,
+    pub(super) row: RowBudget,
 }
 
 impl Costs {
+    /// Takes steps from the budget of the row, before they are done.
+    pub(super) fn spend(&self, steps: usize) -> Outcome {
+        self.row.spend(steps).map_err(CmdError::text)
+    }
+
     /// Counts the steps for copying `bytes` bytes.
     pub(super) const fn copy(&mut self, bytes: usize) {
         self.steps += bytes as u64 / 16;

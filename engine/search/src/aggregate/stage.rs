@@ -13,16 +13,13 @@ pub(super) struct Formula(pub(super) Expression, pub(super) Vec<usize>);
 
 impl Formula {
     /// The value for `row`; `None` if the expression reads a property that the row lacks.
-    fn compute(&self, row: &mut Row, costs: &mut Costs) -> Result<Option<Value>, CmdError> {
+    fn compute(&self, row: &Row, costs: &Costs) -> Result<Option<Value>, CmdError> {
         let Self(expression, columns) = self;
-        costs.steps += 5 + 2 * expression.text().len() as u64;
-        let mut property = |at: usize| {
-            let value = row.values.get(columns[at])?.as_ref()?;
-            costs.copy(4 * value.bytes());
-            Some(value.clone())
-        };
-        match expression.compute(&mut row.computed_bytes, &mut property) {
-            Ok(value) => Ok(Some(value)),
+        costs.spend(5 + 2 * expression.text().len())?;
+        let mut property = |at: usize| row.values.get(columns[at])?.clone();
+        match expression.compute(&costs.row, &mut property) {
+            // Columns can share a value, but later stages count and write each of them.
+            Ok(value) => costs.spend(value.bytes() / 16).map(|()| Some(value)),
             Err(Failure::Missing) => Ok(None),
             Err(Failure::Error(text)) => Err(CmdError::text(text)),
         }

@@ -18,6 +18,8 @@ pub(super) struct Buffers {
     /// The values of the document's text fields so far.
     pub(super) texts: Texts,
     tags: Values,
+    /// The steps of all documents since the caller has set it to 0.
+    pub(super) spent: u64,
 }
 
 /// How often a value could not be indexed.

@@ -4,9 +4,10 @@ use super::DB;
 use super::documents::{Document, Documents};
 use super::fields::{Buffers, Failures, FieldState, replace};
 use super::slots::Served;
-use super::source::{Source, Values, number_at, text_at};
+use super::source::{COLD_STEPS, Source, Values, number_at, text_at};
 use super::texts::Texts;
 use super::versions::Pins;
+use crate::budget::RowBudget;
 use crate::expression::Value;
 use crate::schema::{FieldKind, KeyType, Members, Schema};
 use crate::text::{Analysis, Language};
@@ -58,6 +59,8 @@ pub(crate) struct Index {
     was_scanned: bool,
     /// The keys whose cold values could not be read. They may be documents.
     unread: BTreeSet<Vec<u8>>,
+    /// Changed keys that other indexes have left no time for; see [`Self::defer`].
+    deferred: BTreeSet<Vec<u8>>,
     pub(super) pins: Pins,
     failures: Failures,
     uses: u64,
@@ -86,7 +89,12 @@ impl Index {
 
     /// Whether it has all its documents. No query may begin before that.
     pub(crate) fn is_whole(&self) -> bool {
-        self.scan.is_none() && self.unread.is_empty()
+        !self.has_keys_to_take() && self.unread.is_empty()
+    }
+
+    /// Whether [`Self::scan`] has something to do.
+    pub(super) fn has_keys_to_take(&self) -> bool {
+        self.scan.is_some() || !self.deferred.is_empty()
     }
 
     /// All documents that are not hidden.
@@ -176,6 +184,12 @@ impl Index {
         self.fields[field].lists.contains(doc)
     }
 
+    /// The steps for a few passes over all documents, one of which may read them from disk.
+    pub(crate) fn passes_steps(&self, keyspace: &Keyspace) -> u64 {
+        let reading = keyspace.tier().map_or(0, |_| 2 * COLD_STEPS);
+        self.counted_docs() * (DOCUMENT_STEPS + reading)
+    }
+
     /// Notes that a query has this dialect, from 1 to 4.
     pub(crate) fn note_dialect(&self, dialect: u8) {
         self.dialects.update(|bits| bits | (1 << dialect));
@@ -235,6 +249,7 @@ impl Index {
             scan: None,
             was_scanned: false,
             unread: BTreeSet::new(),
+            deferred: BTreeSet::new(),
             pins: Pins::default(),
             failures: Failures::default(),
             uses: 0,
@@ -285,6 +300,21 @@ impl Index {
         }
     }
 
+    /// Like [`Self::follow`], but a key that may be a document is taken later. Queries wait for that, as for a scan.
+    pub(super) fn defer(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+    ) {
+        if entry.is_none_or(|it| kind_of(it) != stored_kind(self.schema.key_type)) {
+            return self.follow(keyspace, key, entry, buffers);
+        }
+        self.deferred.insert(key.to_vec());
+        self.keep_alive(keyspace.now().monotonic);
+    }
+
     /// Hides or shows the document of `key`, if it has one.
     pub(super) fn follow_slot_of(&mut self, key: &[u8]) {
         let doc = self.schema.covers(key).then(|| self.doc_of(key)).flatten();
@@ -317,7 +347,10 @@ impl Index {
         let key_type = self.schema.key_type;
         let put = |entry: Entry<'_>| {
             let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
-            source.is_some_and(|source| self.put(key, &source, buffers, keeps_order))
+            let budget = RowBudget::default();
+            let is_put = source.is_some_and(|it| self.put(key, &it, buffers, keeps_order, &budget));
+            buffers.spent += DOCUMENT_STEPS + budget.steps();
+            is_put
         };
         let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
         let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
@@ -339,15 +372,17 @@ impl Index {
     /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
     fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
         self.schema.filter.as_ref().is_none_or(|filter| {
-            let result = filter.compute(&mut 0, &mut |position| {
+            let budget = &RowBudget::default();
+            let load = |path: &[u8]| source.load(path, 1, budget).ok().flatten();
+            let result = filter.compute(budget, &mut |position| {
                 let name = filter.properties()[position].as_slice();
                 match self.schema.field(name) {
                     Some((_, field)) if matches!(field.kind, FieldKind::Numeric) => {
-                        number_at(source, &field.path).map(Value::Number)
+                        number_at(source, &field.path, budget).map(Value::Number)
                     }
-                    Some((_, field)) => source.load(&field.path, 1),
+                    Some((_, field)) => load(&field.path),
                     None if name == b"__key" => Some(Value::Text(key.into())),
-                    None => source.load(name, 1),
+                    None => load(name),
                 }
             });
             result.is_ok_and(|value| value.is_true())
@@ -361,6 +396,7 @@ impl Index {
         source: &Source<'_>,
         buffers: &mut Buffers,
         keeps_order: bool,
+        budget: &RowBudget,
     ) -> bool {
         let mut known = self.documents.doc_of(key);
         let place = known.map(|doc| self.documents.place_of(doc));
@@ -371,7 +407,7 @@ impl Index {
         let mut checksum = self.documents.hasher();
         buffers.texts.clear();
         for (at, (field, state)) in self.schema.fields.iter().zip(&mut self.fields).enumerate() {
-            let read = source.read(field, &mut buffers.values);
+            let read = source.read(field, &mut buffers.values, budget);
             hash_field(at, &read, &buffers.values, &mut checksum);
             if field.indexes_missing {
                 match read {
@@ -390,9 +426,17 @@ impl Index {
                 }
             }
         }
+        let (schema, texts) = (&self.schema, &buffers.texts);
+        if let Err(error) =
+            source.within(budget, || texts.afford_synonyms(&schema.synonyms, budget))
+        {
+            self.failures.note(&error, key);
+            return false;
+        }
         self.put_texts(doc, source, &mut buffers.texts);
         let schema = &self.schema;
-        let score = (schema.score_field.as_deref()).and_then(|path| number_at(source, path));
+        let score = (schema.score_field.as_deref())
+            .and_then(|path| number_at(source, path, &RowBudget::default()));
         #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
         let score = score.unwrap_or(schema.score) as f32;
         let payload = text_at(source, schema.payload_field.as_deref());
@@ -448,7 +492,7 @@ impl Index {
         buffers: &mut Buffers,
         steps: Steps,
     ) -> Result<(), CmdError> {
-        if self.scan.is_some() {
+        if self.has_keys_to_take() {
             self.work(keyspace, buffers, steps);
         } else if let Some(key) = self.unread.first().cloned() {
             let store = keyspace.peek_db(DB).store();
@@ -461,12 +505,22 @@ impl Index {
     /// Continues the scan.
     pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
         let store = keyspace.peek_db(DB).store();
+        while let Some(key) = self.deferred.pop_first() {
+            let entry = store.find(keyspace.key(&key).hash, &key);
+            buffers.spent = 0;
+            // An error is noted in `unread`.
+            let _is_document = self.take(keyspace, &key, entry, buffers, false);
+            if !steps.spend(scan_steps(buffers)) {
+                return;
+            }
+        }
         while let Some(mut scan) = self.scan {
             scan.cursor = store.scan(scan.cursor, &mut |entry| {
                 scan.seen += 1;
                 if self.schema.covers(entry.key()) {
+                    buffers.spent = 0;
                     let _is_noted = self.take(keyspace, entry.key(), Some(entry), buffers, true);
-                    steps.spend(DOCUMENT_STEPS);
+                    steps.spend(scan_steps(buffers));
                 }
             });
             self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
@@ -485,7 +539,7 @@ impl Index {
     pub(super) fn has_work(&self) -> bool {
         match self.is_dropped {
             true => !self.is_freed,
-            false => self.scan.is_some() || self.members().any(FieldIndex::has_work),
+            false => self.has_keys_to_take() || self.members().any(FieldIndex::has_work),
         }
     }
 
@@ -501,7 +555,7 @@ impl Index {
         let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
         let member = others.chain([&mut self.text]).find(|it| it.has_work());
         match (member, &mut self.scan) {
-            (Some(member), None) => member.work(&mut steps),
+            (Some(member), None) if self.deferred.is_empty() => member.work(&mut steps),
             (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {
                 scan.waits += 1;
                 member.work(&mut steps);
@@ -517,7 +571,7 @@ impl Index {
         let is_freed = self.retired().is_empty() || !self.pins.is_empty();
         assert!(is_freed, "an old version outlasts all queries");
         let is_complete = self.was_scanned
-            && self.scan.is_none()
+            && !self.has_keys_to_take()
             && self.schema.filter.is_none()
             && self.failures.count == 0;
         let (store, key_type) = (keyspace.peek_db(DB).store(), self.schema.key_type);
@@ -573,9 +627,9 @@ impl Index {
         if !self.pins.need(doc) {
             return false;
         }
-        let mut hasher = self.documents.hasher();
+        let (mut hasher, budget) = (self.documents.hasher(), RowBudget::default());
         for (at, field) in self.schema.fields.iter().enumerate() {
-            let read = source.read(field, &mut buffers.values);
+            let read = source.read(field, &mut buffers.values, &budget);
             hash_field(at, &read, &buffers.values, &mut hasher);
         }
         let (sequence, checksum) = self.documents.place_of(doc);
@@ -586,7 +640,8 @@ impl Index {
     #[expect(clippy::cast_possible_truncation, reason = "a checksum has 32 bits")]
     fn finish_checksum(&self, source: &Source<'_>, mut hasher: impl Hasher) -> u32 {
         let schema = &self.schema;
-        let score = (schema.score_field.as_deref()).and_then(|path| number_at(source, path));
+        let score = (schema.score_field.as_deref())
+            .and_then(|path| number_at(source, path, &RowBudget::default()));
         score.map(f64::to_bits).hash(&mut hasher);
         for path in [&schema.payload_field, &schema.language_field] {
             text_at(source, path.as_deref()).hash(&mut hasher);
@@ -622,6 +677,11 @@ impl Index {
         }
         Progress::Done
     }
+}
+
+/// What a scan counts for the document that it has just taken.
+fn scan_steps(buffers: &Buffers) -> u64 {
+    DOCUMENT_STEPS.max(buffers.spent / 4)
 }
 
 /// Adds what was `read` from the field at `position` to the checksum of a document. An absent field adds nothing, so

@@ -66,6 +66,10 @@ const STEP: Steps = Steps(2000);
 const STEPS_OF_REQUEST: usize = 10;
 /// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
+/// The work of that scan. The rest, such as large documents, is left to the background.
+const SMALL_SCAN: Steps = Steps(600_000);
+/// When the indexes have taken so many steps for one key, the remaining ones take it in the background.
+const KEY_STEPS_MAX: u64 = 1_000_000;
 /// How often temporary indexes are looked at, even if none is about to expire: the server may have changed its role.
 const EXPIRY_RETRY: Micros = Micros::from_secs(1);
 
@@ -143,7 +147,7 @@ impl Catalog {
         if scans {
             index.begin_scan();
             if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
-                index.scan(keyspace, &mut self.buffers, Steps::ALL);
+                index.scan(keyspace, &mut self.buffers, SMALL_SCAN);
             }
         }
         enqueue(&mut self.busy, &shared, &mut index);
@@ -216,7 +220,7 @@ impl Catalog {
         index.scan(ctx.keyspace, &mut self.buffers, STEP);
         enqueue(&mut self.busy, shared, &mut index);
         let spared = index.spare_fewer();
-        if spared == 0 && index.scanned().is_none() {
+        if spared == 0 && !index.has_keys_to_take() {
             return Progress::Done;
         }
         // The views of queries look at the index when a key is deleted.
@@ -300,13 +304,17 @@ impl ModuleState for Catalog {
     }
 
     fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]) {
+        self.buffers.spent = 0;
         for shared in self.indexes.values() {
             let mut index = shared.borrow_mut();
             if index.schema().covers(key) {
                 // An expired key stays a document until it is removed: on a replica it may yet lose its deadline.
                 let store = keyspace.peek_db(DB).store();
                 let entry = store.find(keyspace.key(key).hash, key);
-                index.follow(keyspace, key, entry, &mut self.buffers);
+                match self.buffers.spent < KEY_STEPS_MAX {
+                    true => index.follow(keyspace, key, entry, &mut self.buffers),
+                    false => index.defer(keyspace, key, entry, &mut self.buffers),
+                }
                 enqueue(&mut self.busy, shared, &mut index);
             }
         }

@@ -1,14 +1,15 @@
 //! Reads the fields of a hash or a JSON document, for indexing and for replies.
 
+use crate::budget::{RowBudget, is_refusal, refusal};
 use crate::expression::Value;
 use crate::schema::{Field, FieldKind, KeyType, json_path};
 use dovetail_base::double::parse_score;
+use dovetail_context::budget::ELEMENT_BYTES;
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::with_text;
 use dovetail_indexes::vectors::encode;
-use dovetail_json::path::PathBudget;
-use dovetail_json::path::{Node as _, Number, View};
+use dovetail_json::path::{Node as _, Number, PathError, View};
 use dovetail_json::{ValueRef, document_of, print};
 use dovetail_seam::index::VectorSettings;
 use std::hash::{Hash, Hasher};
@@ -17,8 +18,13 @@ use std::rc::Rc;
 
 /// The steps for finding a key whose value is in memory.
 pub(crate) const KEY_STEPS: u64 = 150;
+/// The steps for reading a value from disk.
+pub(super) const COLD_STEPS: u64 = 10_000;
 /// From this dialect on, a JSONPath gives an array of all its matches.
 const DIALECT_OF_ARRAYS: u8 = 3;
+/// The steps for indexing a byte of a value, and for each value.
+const BYTE_STEPS: usize = 4;
+const VALUE_STEPS: usize = 64;
 /// A buffer is shrunk to this many entries before its next use.
 const KEPT_CAPACITY: usize = 1 << 16;
 
@@ -62,7 +68,12 @@ impl Values {
     }
 
     /// Adds what a JSONPath with a single match gives.
-    fn add_match(&mut self, node: ValueRef<'_>, kind: &FieldKind) -> Result<(), String> {
+    fn add_match(
+        &mut self,
+        node: ValueRef<'_>,
+        kind: &FieldKind,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
         let problem = match (node.view(), kind) {
             (View::String(_), FieldKind::Numeric | FieldKind::Vector(..)) => {
                 "String type can represent only TEXT, TAG, GEO or GEOMETRY field"
@@ -73,11 +84,12 @@ impl Values {
             }
             (View::Null | View::String(_), _)
             | (View::Number(_), FieldKind::Numeric)
-            | (View::Array, FieldKind::Vector(..)) => return self.add_element(node, kind),
+            | (View::Array, FieldKind::Vector(..)) => return self.add_element(node, kind, budget),
             (View::Array, FieldKind::Shape { .. }) => "Array type cannot represent GEOMETRY field",
             (View::Array, _) => {
                 self.is_list = true;
-                return (node.children()).try_for_each(|(_, child)| self.add_element(child, kind));
+                return (node.children())
+                    .try_for_each(|(_, child)| self.add_element(child, kind, budget));
             }
             (View::Bool(_), _) => "Boolean type can be represent only TAG field",
             (View::Number(_), _) => "Numeric type can represent only NUMERIC field",
@@ -87,7 +99,18 @@ impl Values {
     }
 
     /// Adds one of several values.
-    fn add_element(&mut self, node: ValueRef<'_>, kind: &FieldKind) -> Result<(), String> {
+    fn add_element(
+        &mut self,
+        node: ValueRef<'_>,
+        kind: &FieldKind,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
+        let bytes = match (node.view(), kind) {
+            (_, FieldKind::Vector(_, settings)) => settings.bytes(),
+            (View::String(text), _) => text.len(),
+            _ => 0,
+        };
+        afford_value(bytes, budget)?;
         match (node.view(), kind) {
             (View::Null, _) => {}
             (View::Number(number), FieldKind::Numeric) => self.numbers.push(float(number)),
@@ -144,40 +167,104 @@ impl<'e> Source<'e> {
     }
 
     /// A field of the hash, or what a JSONPath gives: its first match, or from dialect 3 on the text of all.
-    pub(crate) fn load(&self, path: &[u8], dialect: u8) -> Option<Value> {
+    pub(crate) fn load(
+        &self,
+        path: &[u8],
+        dialect: u8,
+        budget: &RowBudget,
+    ) -> Result<Option<Value>, String> {
+        let copy = |text: &[u8]| budget.reserve(text.len()).map(|()| Value::text(text));
         let root = match *self {
             Self::Hash(hash) => {
-                return Some(with_text(hash.get(path)?, |text| Value::Text(text.into())));
+                budget.spend(lookup_steps(hash, path))?;
+                return hash.get(path).map(|it| with_text(it, copy)).transpose();
             }
             Self::Json(root) => root,
         };
-        let matches = select(root, path).ok()?;
-        Some(match matches.first()?.view() {
+        let matches = select(root, path, budget)?;
+        let Some(first) = matches.first() else {
+            return Ok(None);
+        };
+        Ok(Some(match first.view() {
             View::Null if dialect < DIALECT_OF_ARRAYS => Value::Null,
             View::Bool(value) if dialect < DIALECT_OF_ARRAYS => Value::Number(value.into()),
             View::Number(number) if dialect < DIALECT_OF_ARRAYS => Value::Number(float(number)),
-            View::String(text) if dialect < DIALECT_OF_ARRAYS => Value::Text(text.into()),
-            _ => Value::Text(json_text(&matches, dialect).into()),
-        })
+            View::String(text) if dialect < DIALECT_OF_ARRAYS => copy(text)?,
+            _ => Value::Text(json_text(&matches, dialect, budget)?.into()),
+        }))
     }
 
-    /// Visits all fields of the hash with their values, or `$` with the text of the whole document.
+    /// The bytes of input that it counts as. They do not depend on its encoding, so all servers get the same.
+    pub(super) fn input(&self) -> u64 {
+        match *self {
+            Self::Hash(hash) => {
+                let (mut bytes, len) = (0, |item| with_text(item, <[u8]>::len) as u64);
+                hash.for_each(|field, value| bytes += ELEMENT_BYTES + len(field) + len(value));
+                bytes
+            }
+            Self::Json(root) => json_input(root),
+        }
+    }
+
+    /// Visits all fields of the hash with their values, or `$` with the text of the whole document. That is one
+    /// pass, which needs no budget.
     pub(crate) fn each(&self, dialect: u8, visit: &mut dyn FnMut(&[u8], &[u8])) {
         match *self {
             Self::Hash(hash) => hash.for_each(|field, value| {
                 with_text(field, |field| with_text(value, |value| visit(field, value)));
             }),
-            Self::Json(root) => visit(b"$", &json_text(&[root], dialect)),
+            Self::Json(root) => {
+                let is_array = dialect >= DIALECT_OF_ARRAYS;
+                let mut text = Vec::from_iter(is_array.then_some(b'['));
+                print(root, &mut text);
+                text.extend(is_array.then_some(b']'));
+                visit(b"$", &text);
+            }
         }
     }
 
     /// Replaces `values` by those of `field`. Returns false if the field is absent, and an error if it cannot be
     /// indexed.
-    pub(super) fn read(&self, field: &Field, values: &mut Values) -> Result<bool, String> {
+    pub(super) fn read(
+        &self,
+        field: &Field,
+        values: &mut Values,
+        budget: &RowBudget,
+    ) -> Result<bool, String> {
+        self.within(budget, || self.read_once(field, values, budget))
+    }
+
+    /// Does `work` for indexing. Measuring the document takes a pass, so it counts as input only if the work has failed
+    /// without it.
+    pub(super) fn within<T>(
+        &self,
+        budget: &RowBudget,
+        mut work: impl FnMut() -> Result<T, String>,
+    ) -> Result<T, String> {
+        let mut result = work();
+        if result.as_ref().is_err_and(|it| is_refusal(it)) && budget.allow_document(|| self.input())
+        {
+            result = work();
+        }
+        result.map_err(|error| match is_refusal(&error) {
+            true => {
+                "The fields and synonyms of the index repeat too much of this document".to_owned()
+            }
+            false => error,
+        })
+    }
+
+    fn read_once(
+        &self,
+        field: &Field,
+        values: &mut Values,
+        budget: &RowBudget,
+    ) -> Result<bool, String> {
         values.clear();
         match *self {
             Self::Hash(hash) => hash.get(&field.path).map_or(Ok(false), |item| {
                 with_text(item, |text| {
+                    afford_value(text.len(), budget)?;
                     match field.kind {
                         FieldKind::Numeric => values.numbers.push(number(text)?),
                         _ => values.push(text),
@@ -185,13 +272,15 @@ impl<'e> Source<'e> {
                     Ok(true)
                 })
             }),
-            Self::Json(root) => match select(root, &field.path)?.as_slice() {
+            Self::Json(root) => match select(root, &field.path, budget)?.as_slice() {
                 [] => Ok(false),
-                [single] => values.add_match(*single, &field.kind).map(|()| true),
+                [single] => values
+                    .add_match(*single, &field.kind, budget)
+                    .map(|()| true),
                 several => {
                     values.is_list = true;
                     (several.iter())
-                        .try_for_each(|node| values.add_element(*node, &field.kind))
+                        .try_for_each(|node| values.add_element(*node, &field.kind, budget))
                         .map(|()| true)
                 }
             },
@@ -199,22 +288,49 @@ impl<'e> Source<'e> {
     }
 }
 
+/// Takes the steps for indexing a value of `bytes` bytes.
+fn afford_value(bytes: usize, budget: &RowBudget) -> Result<(), String> {
+    budget.spend(VALUE_STEPS + BYTE_STEPS * bytes)
+}
+
+/// The steps for finding the field `name`.
+fn lookup_steps(hash: HashRef<'_>, name: &[u8]) -> usize {
+    let passed = match hash {
+        HashRef::Small(_) => hash.len(),
+        HashRef::Large(_) | HashRef::Live(_) => 0,
+    };
+    8 + passed + name.len() / 16
+}
+
+/// See [`Source::input`].
+fn json_input(node: ValueRef<'_>) -> u64 {
+    let own = match node.view() {
+        View::String(text) => text.len() as u64,
+        _ => node.children().map(|it| json_input(it.1)).sum(),
+    };
+    ELEMENT_BYTES + own
+}
+
 /// The steps for finding the key `entry` and reading its value, which may be on disk.
 pub(super) fn load_steps(entry: Entry<'_>) -> u64 {
-    if entry.is_cold() { 10_000 } else { KEY_STEPS }
+    if entry.is_cold() {
+        COLD_STEPS
+    } else {
+        KEY_STEPS
+    }
 }
 
 /// The string at `path`, if there is a path.
 pub(super) fn text_at(source: &Source<'_>, path: Option<&[u8]>) -> Option<Rc<[u8]>> {
-    match source.load(path?, 1)? {
+    match source.load(path?, 1, &RowBudget::default()).ok()?? {
         Value::Text(text) => Some(text),
         _ => None,
     }
 }
 
 /// The number at `path`.
-pub(super) fn number_at(source: &Source<'_>, path: &[u8]) -> Option<f64> {
-    match (source.load(path, 1)?, source) {
+pub(super) fn number_at(source: &Source<'_>, path: &[u8], budget: &RowBudget) -> Option<f64> {
+    match (source.load(path, 1, budget).ok()??, source) {
         (Value::Number(number), _) => Some(number),
         (Value::Text(text), Source::Hash(_)) => number(&text).ok(),
         _ => None,
@@ -239,29 +355,49 @@ const fn float(number: Number) -> f64 {
     }
 }
 
-/// The matches of a path.
-fn select<'e>(root: ValueRef<'e>, path: &[u8]) -> Result<Vec<ValueRef<'e>>, String> {
-    let mut matches = Vec::new();
-    let path = json_path(path).ok_or("Invalid JSONPath")?;
-    let selected = path.select(root, &PathBudget::default(), &mut |node, _| {
+/// The matches of a path. An invalid path has none.
+fn select<'e>(
+    root: ValueRef<'e>,
+    path: &[u8],
+    budget: &RowBudget,
+) -> Result<Vec<ValueRef<'e>>, String> {
+    budget.spend(8 + path.len())?;
+    let (mut matches, mut kept) = (Vec::new(), Ok(()));
+    let Some(path) = json_path(path) else {
+        return Ok(matches);
+    };
+    let selected = path.select(root, budget.paths(), &mut |node, _| {
+        kept = budget.reserve(size_of_val(&node));
+        if kept.is_err() {
+            return ControlFlow::Break(());
+        }
         matches.push(node);
         ControlFlow::Continue(())
     });
-    selected.map_err(|error| error.to_string())?;
-    Ok(matches)
+    selected.map_err(|error| match error {
+        PathError::OverBudget(over) => refusal(over),
+        other => other.to_string(),
+    })?;
+    kept.map(|()| matches)
 }
 
 /// The text of the first of `matches`, or of an array of all. There is at least one.
-fn json_text(matches: &[ValueRef<'_>], dialect: u8) -> Vec<u8> {
+fn json_text(matches: &[ValueRef<'_>], dialect: u8, budget: &RowBudget) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
+    // A match is no larger than the document, so it may be counted after it is printed.
+    let add = |node, text: &mut Vec<u8>| {
+        let before = text.len();
+        print(node, text);
+        budget.reserve(text.len() - before)?;
+        budget.spend((text.len() - before) / 2)
+    };
     if dialect < DIALECT_OF_ARRAYS {
-        print(matches[0], &mut text);
-        return text;
+        return add(matches[0], &mut text).map(|()| text);
     }
     for node in matches {
         text.push(if text.is_empty() { b'[' } else { b',' });
-        print(*node, &mut text);
+        add(*node, &mut text)?;
     }
     text.push(b']');
-    text
+    Ok(text)
 }

@@ -2,8 +2,9 @@
 //! them.
 
 use super::source::Values;
+use crate::budget::RowBudget;
 use crate::schema::{Field, FieldKind};
-use crate::text::{Analysis, TextField, Words};
+use crate::text::{Analysis, Synonyms, TextField, Words, normalize, spans};
 use std::hash::{Hash, Hasher};
 
 /// The positions that are left out between two values of a text field, so that no phrase spans both.
@@ -38,6 +39,24 @@ impl Texts {
             values.strings().for_each(|it| self.values.push(it));
             self.fields.push((field, values.strings().count()));
         }
+    }
+
+    /// Takes the steps for the synonyms of the words: a word occurs once more for each of its groups.
+    pub(super) fn afford_synonyms(
+        &self,
+        synonyms: &Synonyms,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
+        let mut word = Vec::new();
+        for text in self.values.strings().filter(|_| !synonyms.is_empty()) {
+            for span in spans(text) {
+                word.clear();
+                normalize(&text[span], &mut word);
+                (synonyms.groups_of(&word).iter())
+                    .try_for_each(|it| budget.spend(16 + it.len()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Splits the texts into words.

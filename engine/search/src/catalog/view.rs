@@ -7,6 +7,7 @@ use super::claims::Claim;
 use super::source::{KEY_STEPS, Source, load_steps};
 use super::versions::{OldKey, Pin};
 use super::{Catalog, DB, Index, SharedIndex};
+use crate::budget::RowBudget;
 use dovetail_context::cold::with_value;
 use dovetail_context::module::state;
 use dovetail_context::{CmdError, Ctx, Outcome};
@@ -117,16 +118,19 @@ impl View {
     }
 
     /// Calls `with` with the value of a document, unless its key had expired. With `is_access`, this counts for
-    /// eviction and in the statistics. Adds what it has cost to `steps`.
+    /// eviction and in the statistics. Adds what it has cost to `steps`. The value is input for `budget`.
     pub(crate) fn read<R>(
         &self,
         (index, keyspace): (&Index, &Keyspace),
         doc: DocId,
         is_access: bool,
-        steps: &mut u64,
+        (budget, steps): (&RowBudget, &mut u64),
         with: impl FnOnce(Source<'_>) -> R,
     ) -> Result<Option<R>, CmdError> {
-        let with = |entry: Entry<'_>| Source::of(entry, index.schema().key_type).map(with);
+        let with = |entry: Entry<'_>| {
+            budget.allow_entry(entry);
+            Source::of(entry, index.schema().key_type).map(with)
+        };
         let pin = self.as_pin();
         if let Some((pin, old)) = pin.and_then(|pin| Some((pin, pin.old_key(doc)?))) {
             *steps += KEY_STEPS;

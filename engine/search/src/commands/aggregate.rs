@@ -63,8 +63,10 @@ impl Running {
         from: usize,
         kept: &mut Kept,
     ) -> Turn {
-        building::await_index(ctx, args.get(1), kept, |_| {
-            Request::read(args, from, usize::MAX).ok()?.timeout_ms()
+        building::await_index(ctx, args.get(1), kept, |ctx| {
+            Request::read(args, from, usize::MAX, &ctx.budget(args))
+                .ok()?
+                .timeout_ms()
         })
     }
 
@@ -83,7 +85,8 @@ impl Running {
         side: Side,
     ) -> Result<Self, CmdError> {
         let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
-        let request = Request::read(args, from, rows_max.unwrap_or(usize::MAX));
+        let budget = common::query_budget(ctx, args);
+        let request = Request::read(args, from, rows_max.unwrap_or(usize::MAX), &budget);
         let request = request.map_err(CmdError::text)?;
         let mut room = ctx.reply.buf.most();
         if request.paging.is_some() {
@@ -96,7 +99,7 @@ impl Running {
             // Cursors outlast their clients, so all of them share the room of one reply.
             room = room.saturating_sub(cursors.bytes());
         }
-        let aggregation = Aggregation::start(ctx, index, request, side, room);
+        let aggregation = Aggregation::start(ctx, index, request, side, room, budget);
         let aggregation = Box::new(aggregation.map_err(CmdError::text)?);
         Ok(Self::of(ctx, aggregation, None))
     }
@@ -118,7 +121,7 @@ impl Running {
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
         // The rules of the user may have changed since the last slice.
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
-        let mut steps = turns::steps(ctx);
+        let mut steps = turns::steps(ctx, &self.aggregation.index);
         let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
         if progress == Progress::More {
             self.aggregation.before_pause(ctx);

@@ -3,9 +3,11 @@
 use crate::catalog::{Catalog, SharedIndex};
 use crate::schema::Schema;
 use dovetail_base::DbIndex;
+use dovetail_context::budget::{Budget, request_input};
 use dovetail_context::module::{state, state_changed};
 use dovetail_context::rights::KeyAccess;
 use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_resp::Args;
 
 /// The version of Redis that made search a part of the server.
 pub(super) const SINCE: &str = "8.0.0";
@@ -53,6 +55,13 @@ pub(super) fn check_dictionary(ctx: &Ctx<'_>, name: &[u8], access: KeyAccess) ->
     is_allowed.then_some(()).ok_or(CmdError::fixed(
         "NOPERM No permissions to access a dictionary",
     ))
+}
+
+/// The budget for the memory that the query `args` keeps between its slices, and for the steps of its start.
+pub(super) fn query_budget(ctx: &Ctx<'_>, args: &Args<'_>) -> Budget {
+    let budget = ctx.pooled_budget();
+    budget.add_input(request_input(args));
+    budget
 }
 
 /// The error of queries for an index that does not exist.

@@ -7,7 +7,9 @@ use super::common::{self, SINCE, UNKNOWN_INDEX};
 use super::{building, cluster, spelling};
 use crate::catalog::Catalog;
 use crate::schema::{Field, Schema};
+use crate::text::lower;
 use dovetail_base::DbIndex;
+use dovetail_context::budget::ELEMENT_BYTES;
 use dovetail_context::module::{may_suspend, state, suspend};
 use dovetail_context::options::is;
 use dovetail_context::rows::GROW;
@@ -282,6 +284,22 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    // Each word gets a copy of the name of the group, and compares it with those of its other groups.
+    let bytes = args.len() as u64 * (ELEMENT_BYTES + args.get(2).len() as u64);
+    let groups = |word| {
+        index
+            .borrow()
+            .schema()
+            .synonyms
+            .groups_of(&lower(word))
+            .len() as u64
+    };
+    let comparisons = args.iter_from(3).map(groups).sum::<u64>();
+    ctx.afford(
+        args,
+        comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),
+        bytes,
+    )?;
     let mut schema = index.borrow().schema().clone();
     let mut words = Options::from(args, 3);
     let scans = !words.take("SKIPINITIALSCAN");

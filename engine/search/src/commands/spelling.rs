@@ -5,22 +5,27 @@ use super::cluster::{self, Answers, BAD_ANSWER};
 use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
 use super::turns::{self, Kept, Stop, Turn, pause, resumed};
 use crate::arguments::whole_number;
-use crate::catalog::{Catalog, Counter, Index, View};
+use crate::budget::refusal;
+use crate::catalog::{Catalog, Counter, DENSE, Index, LOOKUP, View};
 use crate::matching::{BAD_DIALECT, default_dialect, named};
 use crate::query::{self, Node, Proximity, Reading, Test};
 use crate::text::{is_plain_word, lower};
+use dovetail_context::budget::{Budget, ELEMENT_BYTES};
 use dovetail_context::rights::KeyAccess;
 use dovetail_context::rows::GROW;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
 use dovetail_indexes::selector;
 use dovetail_resp::{Args, Reply, Value};
-use dovetail_seam::index::{FieldIndex, Pattern, Progress, Resume, Steps, TextFields, Word};
+use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
 const BAD_DISTANCE: &str = "bad distance given, distance must be a natural number between 1 to 4";
 const PER_WORD: &str = "O(N) for N words";
+
+/// The memory of a word in a check, besides its bytes. Its steps pay for sorting and writing it at the end.
+const WORD_BYTES: u64 = 256;
 
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.spellcheck", -3, check)
@@ -163,9 +168,115 @@ struct Check {
     missing: Vec<Vec<u8>>,
     /// The number of documents.
     total: u64,
-    /// The number of `words` whose search is done, and where the search for the next one continues.
+    /// The words of the included dictionaries, which may change while the check pauses.
+    included: Vec<Box<[u8]>>,
+    /// The number of `words` whose search is done, and how far that of the next one has come.
     done: usize,
+    search: Similar,
+}
+
+/// The search for the words that are similar to one.
+#[derive(Default)]
+struct Similar {
+    /// How many of the included words were compared.
+    compared: usize,
+    /// Where the search in the index continues, and whether it has ended.
     from: Resume,
+    has_all: bool,
+    /// Words of the index with their ids, whose documents must be counted one by one.
+    uncounted: Vec<(Vec<u8>, u32)>,
+    /// The documents of the last of them that are left, and the count so far.
+    counting: Option<(<DocSet as IntoIterator>::IntoIter, u64)>,
+}
+
+impl Similar {
+    /// Compares the `included` words with `unknown`.
+    fn compare_included(
+        &mut self,
+        included: &[Box<[u8]>],
+        pattern: &Pattern,
+        unknown: &mut Unknown,
+        (budget, steps): (&Budget, &mut Steps),
+    ) -> Result<Progress, String> {
+        let is_near = selector(pattern);
+        while let Some(word) = included.get(self.compared) {
+            self.compared += 1;
+            if is_near(&lower(word)) {
+                keep(budget, word)?;
+                unknown.similar.insert(word.to_vec(), 0);
+            }
+            if !steps.spend(4 + word.len() as u64) {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Finds the words of the index that `pattern` selects.
+    fn find_in_index(
+        &mut self,
+        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        pattern: &Pattern,
+        unknown: &mut Unknown,
+        (budget, steps): (&Budget, &mut Steps),
+    ) -> Result<Progress, String> {
+        if self.has_all {
+            return Ok(Progress::Done);
+        }
+        let (mut kept, mut counting) = (Ok(()), 0);
+        let progress = text.words(pattern, &mut self.from, steps, &mut |word| {
+            if is_plain_word(word.text)
+                && let count @ 1.. = counter.count(text, word, &mut counting)
+            {
+                kept = keep(budget, word.text);
+                if kept.is_err() {
+                    return ControlFlow::Break(());
+                }
+                match unknown.fields {
+                    TextFields::MAX => _ = unknown.similar.insert(word.text.to_vec(), count),
+                    _ => self.uncounted.push((word.text.to_vec(), word.id)),
+                }
+            }
+            ControlFlow::Continue(())
+        });
+        steps.spend(counting);
+        self.has_all = progress == Progress::Done;
+        kept.map(|()| progress)
+    }
+
+    /// Counts the documents that have the `uncounted` words in the fields of `unknown`.
+    fn count_in_fields(
+        &mut self,
+        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        unknown: &mut Unknown,
+        steps: &mut Steps,
+    ) -> Progress {
+        while let Some((word, id)) = self.uncounted.last() {
+            let (docs, count) = self.counting.get_or_insert_with(|| {
+                let docs = counter.documents_with(text, word);
+                steps.spend(docs.len() / DENSE);
+                (docs.into_iter(), 0)
+            });
+            for doc in docs {
+                let found = text.occurrences(doc, *id, None);
+                *count += u64::from(found.is_some_and(|it| it.fields & unknown.fields != 0));
+                if !steps.spend(LOOKUP) {
+                    return Progress::More;
+                }
+            }
+            if *count > 0 {
+                unknown.similar.insert(word.clone(), *count);
+            }
+            self.counting = None;
+            self.uncounted.pop();
+        }
+        Progress::Done
+    }
+}
+
+/// Takes the memory for a word that a check keeps.
+fn keep(budget: &Budget, word: &[u8]) -> Result<(), String> {
+    (budget.reserve(WORD_BYTES + word.len() as u64)).map_err(refusal)
 }
 
 impl Check {
@@ -185,27 +296,46 @@ impl Check {
         node.parts().iter().for_each(|it| self.add(it, is_known));
     }
 
-    /// Looks for similar words in the index.
+    /// Removes the words that one of the `excluded` dictionaries has in any case.
+    fn exclude(&mut self, excluded: &[&Dictionary]) {
+        let mut left: BTreeSet<_> = self.words.iter().map(|it| it.word.clone()).collect();
+        // A dictionary is sorted by the words as they were added. So it takes one pass for all words of the query.
+        for word in excluded.iter().copied().flatten() {
+            if left.is_empty() {
+                break;
+            }
+            left.remove(&*lower(word));
+        }
+        self.words.retain(|it| left.contains(&it.word));
+    }
+
+    /// Looks for similar words in the included dictionaries and in the index.
     fn advance(
         &mut self,
-        (index, counter): (&Index, &Counter<'_>),
+        words: (&dyn FieldIndex, &Counter<'_>),
         distance: u8,
+        budget: &Budget,
         mut steps: Steps,
-    ) -> Progress {
+    ) -> Result<Progress, String> {
         while let Some(unknown) = self.words.get_mut(self.done) {
-            let (text, pattern) = (index.text(), Pattern::Fuzzy(unknown.word.clone(), distance));
-            let progress = text.words(&pattern, &mut self.from, &mut steps, &mut |found| {
-                if let count @ 1.. = count_documents(counter, text, found, unknown.fields) {
-                    unknown.similar.insert(found.text.to_vec(), count);
-                }
-                ControlFlow::Continue(())
-            });
-            if progress == Progress::More {
-                return progress;
+            let (search, pattern) = (
+                &mut self.search,
+                Pattern::Fuzzy(unknown.word.clone(), distance),
+            );
+            if search.compare_included(&self.included, &pattern, unknown, (budget, &mut steps))?
+                == Progress::More
+                || search.find_in_index(words, &pattern, unknown, (budget, &mut steps))?
+                    == Progress::More
+                || search.count_in_fields(words, unknown, &mut steps) == Progress::More
+            {
+                return Ok(Progress::More);
             }
-            (self.done, self.from) = (self.done + 1, None);
+            (self.done, self.search) = (self.done + 1, Similar::default());
+            if !steps.spend(LOOKUP) {
+                return Ok(Progress::More);
+            }
         }
-        Progress::Done
+        Ok(Progress::Done)
     }
 
     /// Writes the answer of a shard: its total, the missing dictionaries, and for each word an array.
@@ -325,23 +455,6 @@ fn elements(value: &Value) -> Option<&[Value]> {
     }
 }
 
-/// The number of documents that have `word` in one of `fields`; 0 for a stem.
-fn count_documents(
-    counter: &Counter<'_>,
-    text: &dyn FieldIndex,
-    word: Word<'_>,
-    fields: TextFields,
-) -> u64 {
-    if !is_plain_word(word.text) {
-        return 0;
-    } else if fields == TextFields::MAX {
-        return counter.count(text, word, &mut 0);
-    }
-    let all = counter.documents_with(text, word.text).into_iter();
-    let occurrences = all.filter_map(|doc| text.occurrences(doc, word.id, None));
-    occurrences.filter(|it| it.fields & fields != 0).count() as u64
-}
-
 /// Parses the query, and finds its words that are neither in the index nor excluded.
 fn begin(
     catalog: &Catalog,
@@ -349,6 +462,7 @@ fn begin(
     query: &[u8],
     options: &Options<'_>,
     default_dialect: u8,
+    budget: &Budget,
 ) -> Result<Check, String> {
     let reading = Reading {
         schema: index.schema(),
@@ -365,25 +479,36 @@ fn begin(
         ..Check::default()
     };
     let mut existing = |names: &[&[u8]]| {
-        let found = names.iter().filter_map(|&name| {
-            let found = catalog.dictionaries.get(name);
-            check.missing.extend(found.is_none().then(|| name.to_vec()));
-            found
-        });
+        // A dictionary counts once, however often the request names it.
+        let mut seen = BTreeSet::new();
+        let found = names
+            .iter()
+            .filter(|it| seen.insert(it.to_vec()))
+            .filter_map(|&name| {
+                let found = catalog.dictionaries.get(name);
+                check.missing.extend(found.is_none().then(|| name.to_vec()));
+                found
+            });
         found.collect::<Vec<_>>()
     };
     let (included, excluded) = (existing(&options.included), existing(&options.excluded));
-    check.add(&query::parse(query, &reading)?.root, &|word| {
-        let mut excluded = excluded.iter().copied().flatten();
-        !counter.documents_with(index.text(), word).is_empty()
-            || excluded.any(|it| *lower(it) == *word)
+    check.add(&query::parse(query, &reading, budget)?.root, &|word| {
+        let (text, word, mut is_known) = (index.text(), Pattern::Exact(word.to_vec()), false);
+        let _done = text.words(&word, &mut None, &mut { Steps::ALL }, &mut |word| {
+            is_known = counter.has(text, word, &mut 0);
+            ControlFlow::Break(())
+        });
+        is_known
     });
-    for Unknown { word, similar, .. } in &mut check.words {
-        let pattern = Pattern::Fuzzy(word.clone(), options.distance);
-        let is_near = selector(&pattern);
-        let included = included.iter().copied().flatten();
-        let near = included.filter(|it| is_near(&lower(it)));
-        similar.extend(near.map(|it| (it.to_vec(), 0)));
+    check.exclude(&excluded);
+    if !check.words.is_empty() {
+        for word in included.into_iter().flatten() {
+            budget.add_input(ELEMENT_BYTES + word.len() as u64);
+            budget
+                .reserve(ELEMENT_BYTES + word.len() as u64)
+                .map_err(refusal)?;
+            check.included.push(word.as_slice().into());
+        }
     }
     Ok(check)
 }
@@ -417,7 +542,7 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     for name in options.included.iter().chain(&options.excluded) {
         common::check_dictionary(ctx, name, KeyAccess::READ)?;
     }
-    let earlier = resumed::<(View, Check)>(&mut earlier);
+    let earlier = resumed::<(View, (Check, Budget))>(&mut earlier);
     if (earlier.as_ref()).is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared)) {
         // The index was replaced. Begin again, with the checks that a shard makes at the start.
         return Err(Stop::UsedUp);
@@ -425,27 +550,34 @@ fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check
     let (view, check) = earlier.unzip();
     let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
     view.check()?;
+    let steps = turns::steps(ctx, &shared);
     let index = shared.borrow();
     let counter = view.counter(&index);
-    let mut check = match check {
-        Some(check) => check,
+    let (mut check, budget) = match check {
+        Some(earlier) => earlier,
         None => {
-            let state = module::state::<Catalog>(ctx);
-            let dialect = default_dialect(&ctx.config.search);
-            begin(
+            let (state, budget) = (
+                module::state::<Catalog>(ctx),
+                common::query_budget(ctx, args),
+            );
+            let (words, dialect) = ((&*index, &counter), default_dialect(&ctx.config.search));
+            let check = begin(
                 &state.borrow(),
-                (&index, &counter),
+                words,
                 args.get(2),
                 &options,
                 dialect,
-            )?
+                &budget,
+            )?;
+            (check, budget)
         }
     };
-    if check.advance((&index, &counter), options.distance, turns::steps(ctx)) == Progress::Done {
+    if check.advance((index.text(), &counter), options.distance, &budget, steps)? == Progress::Done
+    {
         return Ok(check);
     }
     drop(counter);
     drop(index);
     view.pin(ctx, false);
-    pause(kept, (view, check))
+    pause(kept, (view, (check, budget)))
 }

@@ -4,7 +4,7 @@ use super::building::await_index;
 use super::cluster;
 use super::common::{self, UNKNOWN_INDEX_CAPITAL as NO_INDEX};
 use super::turns::{self, Kept, Turn, pause, resumed};
-use crate::catalog::View;
+use crate::catalog::{Claim, View};
 use crate::matching::Rows;
 use crate::schema::FieldKind;
 use dovetail_context::{CmdError, Ctx, Outcome};
@@ -19,6 +19,7 @@ struct Walk {
     from: Resume,
     /// The tags so far, as the reply will have them.
     written: Rows,
+    claim: Claim,
 }
 
 impl Walk {
@@ -34,6 +35,7 @@ impl Walk {
             field,
             from: None,
             written: Rows::new(&ctx.reply),
+            claim: Claim::new(ctx),
         })
     }
 
@@ -46,16 +48,20 @@ impl Walk {
         let Some(tags) = index.field_index(self.field) else {
             return Ok(Progress::Done);
         };
-        let (buf, protocol) = (&mut self.written.buf, Protocol::Resp2);
-        let (mut reply, all) = (Reply { buf, protocol }, Pattern::Prefix(Vec::new()));
+        let (all, mut outcome) = (Pattern::Prefix(Vec::new()), Ok(()));
         let shown = self.view.counter_of_shown(&index);
-        Ok(tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
+        let progress = tags.words(&all, &mut self.from, &mut steps, &mut |tag| {
             if shown.has(tags, tag, &mut 0) {
-                reply.bulk(tag.text);
-                self.written.len += 1;
+                let (buf, protocol) = (&mut self.written.buf, Protocol::Resp2);
+                Reply { buf, protocol }.bulk(tag.text);
+                outcome = self.written.end_row(&mut self.claim);
             }
-            ControlFlow::Continue(())
-        }))
+            match outcome {
+                Ok(()) => ControlFlow::Continue(()),
+                Err(_) => ControlFlow::Break(()),
+            }
+        });
+        outcome.map(|()| progress)
     }
 }
 
@@ -73,7 +79,8 @@ pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn 
     let mut walk = resumed(kept).map_or_else(|| Walk::begin(ctx, args), Ok)?;
     // The rules of the user may have changed since the last slice.
     common::check_use(ctx, walk.view.index.borrow().schema())?;
-    if walk.collect_some(turns::steps(ctx))? == Progress::More {
+    let steps = turns::steps(ctx, &walk.view.index);
+    if walk.collect_some(steps)? == Progress::More {
         walk.view.pin(ctx, false);
         return pause(kept, walk);
     }

@@ -1,7 +1,8 @@
 //! How a request spreads its work over several turns of the event loop.
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, SharedIndex};
 use crate::matching::SLICE;
+use dovetail_context::budget::{Limits, OverBudget};
 use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::Args;
 use dovetail_seam::index::Steps;
@@ -41,6 +42,7 @@ impl Stop {
     /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
     pub(super) fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
         match self {
+            Self::UsedUp if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
             Self::UsedUp => module::suspend(ctx, progress),
             Self::Waits => module::keep(ctx, progress),
             Self::Failed(error) => return Err(error),
@@ -66,13 +68,16 @@ pub(super) fn resumed<T: Any>(kept: &mut Kept) -> Option<T> {
     kept.take()?.downcast().ok().map(|it| *it)
 }
 
-/// The steps of this turn. A request that cannot be suspended, as in a script, has no limit.
-pub(super) fn steps(ctx: &mut Ctx<'_>) -> Steps {
-    match module::may_suspend(ctx) {
-        true => module::state::<Catalog>(ctx)
+/// The steps of this turn for a query of `index`. A request that cannot be suspended, as in a script, fails when they
+/// are used up. It gets those of a command, and a few passes over the data.
+pub(super) fn steps(ctx: &mut Ctx<'_>, index: &SharedIndex) -> Steps {
+    if module::may_suspend(ctx) {
+        return module::state::<Catalog>(ctx)
             .borrow()
             .slice
-            .unwrap_or(SLICE),
-        false => Steps::ALL,
+            .unwrap_or(SLICE);
     }
+    let (index, memory) = (index.borrow(), ctx.host.used_memory());
+    let allowance = index.passes_steps(ctx.keyspace) + Limits::of_input(memory).steps;
+    Steps(ctx.limits().steps.saturating_add(allowance))
 }

@@ -2,12 +2,11 @@
 
 use super::time::{self, DAY, Date};
 use super::value::{Value, truncated};
+use crate::budget::RowBudget;
 use dovetail_indexes::places;
 use dovetail_seam::index::Point;
 use std::ops::RangeInclusive;
 
-/// The longest text that `format` makes. No other function makes a text much longer than its arguments.
-const TEXT_MAX: usize = 4 << 20;
 /// The most parts that `split` returns.
 const PARTS_MAX: usize = 1024;
 
@@ -110,7 +109,7 @@ impl Function {
     }
 
     /// Computes the result. The number of `values` has been checked.
-    pub(super) fn call(&self, values: &[Value]) -> Outcome {
+    pub(super) fn call(&self, values: &[Value], budget: &RowBudget) -> Outcome {
         let name = self.name;
         match &self.body {
             Body::Math(compute) => Ok(Value::Number(values[0].number().map_or(f64::NAN, compute))),
@@ -119,7 +118,11 @@ impl Function {
                 let date = seconds.and_then(Date::at);
                 Ok(date.map_or(Value::Null, |date| Value::Number(compute(date) as f64)))
             }
-            Body::Any(_, compute) => compute(&Call { name, values }),
+            Body::Any(_, compute) => compute(&Call {
+                name,
+                values,
+                budget,
+            }),
         }
     }
 }
@@ -127,6 +130,7 @@ impl Function {
 struct Call<'c> {
     name: &'static str,
     values: &'c [Value],
+    budget: &'c RowBudget,
 }
 
 impl Call<'_> {
@@ -185,6 +189,10 @@ fn contains(call: &Call<'_>) -> Outcome {
     if part.is_empty() {
         return Ok(Value::Number(text.len() as f64 + 1.0));
     }
+    if part.len() > text.len() {
+        return Ok(Value::Number(0.0));
+    }
+    call.budget.reserve(part.len() * size_of::<usize>())?;
     // Knuth, Morris and Pratt: occurrences may overlap, and a new search after each one would take quadratic time.
     let mut borders = vec![0; part.len() + 1];
     let longer = |borders: &[usize], mut len: usize, byte: &u8| {
@@ -236,13 +244,12 @@ fn format(call: &Call<'_>) -> Outcome {
                 None => return Err("Not enough arguments for format".into()),
                 _ if letter != b's' => return Err("Unknown format specifier passed".into()),
                 Some(Value::Null) => text.extend_from_slice(b"(null)"),
-                Some(value) => text.extend_from_slice(&value.to_text()),
+                Some(value) => {
+                    let value = value.to_text();
+                    call.budget.reserve(value.len())?;
+                    text.extend_from_slice(&value);
+                }
             },
-        }
-        if text.len() > TEXT_MAX {
-            return Err(format!(
-                "The result of format is longer than {TEXT_MAX} bytes"
-            ));
         }
     }
     Ok(Value::text(&text))

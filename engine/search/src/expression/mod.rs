@@ -20,6 +20,8 @@ pub(crate) use parser::MATCHED_TERMS;
 pub(crate) use tree::Failure;
 pub(crate) use value::{Value, number_text};
 
+use crate::budget::RowBudget;
+
 /// A parsed formula.
 #[derive(Clone, Debug)]
 pub(crate) struct Expression {
@@ -39,6 +41,11 @@ impl Expression {
         })
     }
 
+    /// At most how much memory [`Self::parse`] takes for `text`.
+    pub(crate) fn parsed_bytes(text: &[u8]) -> u64 {
+        (2 * text.len() + text.len().min(parser::TOKENS_MAX) * size_of::<tree::Node>()) as u64
+    }
+
     /// The text from which it was parsed.
     pub(crate) fn text(&self) -> &[u8] {
         &self.text
@@ -49,13 +56,12 @@ impl Expression {
         &self.properties
     }
 
-    /// Computes the value. `property` is called with a position in [`Self::properties`]. `bytes` counts the text that
-    /// functions read and make; the computation fails when it exceeds a limit.
+    /// Computes the value. `property` is called with a position in [`Self::properties`].
     pub(crate) fn compute(
         &self,
-        bytes: &mut usize,
+        budget: &RowBudget,
         property: &mut dyn FnMut(usize) -> Option<Value>,
     ) -> Result<Value, Failure> {
-        self.root.compute(&mut tree::Scope { property, bytes })
+        self.root.compute(&mut tree::Scope { property, budget })
     }
 }

@@ -15,7 +15,7 @@ pub(crate) const MATCHED_TERMS: &[u8] = b"\0matched_terms";
 /// How deep parentheses, calls and signs may be nested.
 const DEPTH_MAX: usize = 64;
 /// The most tokens of an expression.
-const TOKENS_MAX: usize = 8192;
+pub(super) const TOKENS_MAX: usize = 8192;
 
 /// The operators by level, the loosest first.
 const LEVELS: [&[(&str, Operator)]; 4] = [

@@ -1,6 +1,8 @@
 //! Tests of expressions. Unless a table says otherwise, Redis gives the same results.
 
 use super::{Expression, Failure, Value, number_text};
+use crate::budget::RowBudget;
+use dovetail_context::budget::OverBudget;
 
 /// The result as text. `@n` is 10, `@s` is `Alpha one`, `@big` is long, and all other properties are missing.
 fn result(text: &str) -> String {
@@ -12,7 +14,9 @@ fn result(text: &str) -> String {
         }
     }
     let value = Expression::parse(text.as_bytes()).and_then(|expression| {
-        let value = expression.compute(&mut 0, &mut |at| match &expression.properties()[at][..] {
+        let value = expression.compute(&RowBudget::default(), &mut |at| match &expression
+            .properties()[at][..]
+        {
             b"n" => Some(Value::Number(10.0)),
             b"s" => Some(Value::text(b"Alpha one")),
             b"big" => Some(Value::text(&vec![b'a'; 3 << 20])),
@@ -165,11 +169,15 @@ fn nesting_and_sizes_are_limited() {
     assert_eq!(result(&["1"; 4000].join("+")), "4000");
     assert_eq!(result(&["1"; 5000].join("+")), "The expression is too long");
     assert_eq!(
-        result("format('%s%s',@big,@big)"),
-        "The result of format is longer than 4194304 bytes"
+        result(&format!(
+            "format('{}'{})",
+            "%s".repeat(9),
+            ",@big".repeat(9)
+        )),
+        OverBudget::Steps.text()
     );
     assert_eq!(
         result(&["strlen(@big)"; 30].join("+")),
-        "The expression handles too much text"
+        OverBudget::Steps.text()
     );
 }

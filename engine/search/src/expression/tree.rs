@@ -2,10 +2,12 @@
 
 use super::functions::Function;
 use super::value::Value;
+use crate::budget::RowBudget;
 use std::cmp::Ordering;
 
-/// The most bytes that the functions of all expressions may read and make for one row.
-const BYTES_MAX: usize = 64 << 20;
+/// About how many bytes a function reads in one step, and an operator.
+const CALL_BYTES: usize = 4;
+const OPERATOR_BYTES: usize = 16;
 
 /// Why an expression has no value.
 #[derive(Debug)]
@@ -49,8 +51,7 @@ pub(super) enum Node {
 pub(super) struct Scope<'s> {
     /// Gives the value of the property at a position.
     pub(super) property: &'s mut dyn FnMut(usize) -> Option<Value>,
-    /// The bytes that functions have read and made for this row.
-    pub(super) bytes: &'s mut usize,
+    pub(super) budget: &'s RowBudget,
 }
 
 impl Node {
@@ -71,12 +72,11 @@ impl Node {
             Self::Call(function, arguments) => {
                 let values = arguments.iter().map(|it| it.compute(scope));
                 let values = values.collect::<Result<Vec<_>, _>>()?;
-                let result = function.call(&values).map_err(Failure::Error)?;
-                *scope.bytes += result.bytes() + values.iter().map(Value::bytes).sum::<usize>();
-                if *scope.bytes > BYTES_MAX {
-                    let text = "The expression handles too much text";
-                    return Err(Failure::Error(text.into()));
-                }
+                let (budget, read) = (scope.budget, values.iter().map(Value::bytes));
+                (budget.spend(read.sum::<usize>() / CALL_BYTES)).map_err(Failure::Error)?;
+                let result = function.call(&values, budget).map_err(Failure::Error)?;
+                // Functions that can make much more than they read have asked the budget themselves.
+                budget.reserve(result.bytes()).map_err(Failure::Error)?;
                 Ok(result)
             }
             Self::Chain(first, rest) => {
@@ -86,7 +86,7 @@ impl Node {
                         Operator::And if !left.is_true() => Value::truth(false),
                         Operator::Or if left.is_true() => Value::truth(true),
                         _ => operator
-                            .apply(&left, &right.compute(scope)?)
+                            .apply(&left, &right.compute(scope)?, scope.budget)
                             .map_err(Failure::Error)?,
                     };
                 }
@@ -98,7 +98,8 @@ impl Node {
 
 impl Operator {
     /// The result, if `left` alone has not decided it.
-    fn apply(self, left: &Value, right: &Value) -> Result<Value, String> {
+    fn apply(self, left: &Value, right: &Value, budget: &RowBudget) -> Result<Value, String> {
+        budget.spend((left.bytes() + right.bytes()) / OPERATOR_BYTES)?;
         Ok(match self {
             Self::And | Self::Or => Value::truth(right.is_true()),
             Self::Equal(wanted) => {

@@ -5,22 +5,40 @@ use super::plan::{Intersection, Kind, Part, Precision, Term, Union, words_of};
 use super::scores::Scoring;
 use crate::catalog::{Index, LOOKUP};
 use dovetail_config::Scorer;
+use dovetail_context::budget::OverBudget;
 use dovetail_seam::index::{Condition, DocId, Occurrences};
 use std::cmp::Reverse;
 use std::collections::binary_heap::PeekMut;
 use std::ops::Range;
 
-/// The most positions that the check of one document reads. A query can repeat a word that the document repeats.
-const POSITIONS_MAX: usize = 1 << 22;
-
 /// Where the parts that are being checked occur in the document. All checks of a search use the same memory.
-#[derive(Default)]
 pub(super) struct Places {
     positions: Vec<u32>,
     /// One range of `positions` for each part that has matched in the intersections and unions that are being checked.
     lists: Vec<Range<usize>>,
-    /// A check has needed more than [`POSITIONS_MAX`]. From then on no word is found, and the search must fail.
-    pub(super) is_exhausted: bool,
+    /// The most steps of the check of one document. A query can repeat a word that the document repeats.
+    steps_max: u64,
+    /// A check has needed more. Its result means nothing, and the search must fail.
+    is_exhausted: bool,
+}
+
+impl Places {
+    pub(super) const fn new(steps_max: u64) -> Self {
+        Self {
+            positions: Vec::new(),
+            lists: Vec::new(),
+            steps_max,
+            is_exhausted: false,
+        }
+    }
+
+    /// Fails if a check was cut short.
+    pub(super) const fn verdict(&self) -> Result<(), OverBudget> {
+        match self.is_exhausted {
+            true => Err(OverBudget::Steps),
+            false => Ok(()),
+        }
+    }
 }
 
 /// What the caller of a check wants besides yes or no.
@@ -50,8 +68,6 @@ pub(super) struct Check<'c> {
     pub(super) slop: u32,
     /// The work so far.
     pub(super) steps: u64,
-    /// The positions that were read so far.
-    pub(super) positions_read: usize,
 }
 
 impl Check<'_> {
@@ -80,8 +96,19 @@ impl Check<'_> {
         Some(score? * part.weight)
     }
 
+    /// Counts steps that are about to be done. `None` if the check has too many.
+    #[inline]
+    pub(super) fn spend(&mut self, steps: u64) -> Option<()> {
+        self.steps += steps;
+        if self.steps > self.places.steps_max {
+            self.places.is_exhausted = true;
+            return None;
+        }
+        Some(())
+    }
+
     fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
-        self.steps += 1;
+        self.spend(1)?;
         match &mut part.kind {
             Kind::All => Some(self.scoring.word(1.0, 1, self.damping)),
             Kind::Missing(field) => self.index.missing(*field).contains(self.doc).then_some(0.0),
@@ -99,7 +126,7 @@ impl Check<'_> {
                 field, condition, ..
             } => {
                 if !is_candidate {
-                    self.steps += part.costs.checking;
+                    self.spend(part.costs.checking)?;
                     let values = self.index.field_index(*field)?;
                     values.matches(self.doc, condition).then_some(())?;
                 }
@@ -134,15 +161,11 @@ impl Check<'_> {
         term: &Term,
         needs_positions: bool,
     ) -> Option<Occurrences> {
-        let words = words_of(self.index, term.field).filter(|_| !self.places.is_exhausted)?;
+        let words = words_of(self.index, term.field)?;
         self.steps += LOOKUP;
         let wants_positions = needs_positions && term.field.is_none();
-        let before = self.places.positions.len();
         let positions = wants_positions.then_some(&mut self.places.positions);
-        let found = words.occurrences(self.doc, term.id, positions);
-        self.positions_read += self.places.positions.len() - before;
-        self.places.is_exhausted = self.positions_read > POSITIONS_MAX;
-        found
+        words.occurrences(self.doc, term.id, positions)
     }
 
     fn intersection(
@@ -157,6 +180,10 @@ impl Check<'_> {
             sum += self.member(&mut group, part, is_candidate)?;
         }
         self.measure(&group);
+        if all.asks_for_positions() {
+            let positions = self.places.positions.len() - group.first_position;
+            self.spend((positions * (all.parts.len() / 4)) as u64)?;
+        }
         let positions = &self.places.positions;
         let lists = &mut self.places.lists[group.first_list..];
         if all.asks_for_positions() && !nearness::are_near(positions, lists, all.proximity) {
@@ -232,7 +259,7 @@ impl Check<'_> {
         let end = self.places.positions.len();
         if start < end {
             self.places.lists.push(start..end);
-            self.steps += 2 + (end - start) as u64;
+            self.spend(2 + (end - start) as u64)?;
         }
         group.members += 1;
         Some(score)

@@ -26,7 +26,6 @@ impl Judge {
             damping: 1.0,
             slop: 1,
             steps: 1,
-            positions_read: 0,
         }
     }
 

@@ -1,12 +1,14 @@
 //! Expands the patterns of a query into words, and makes a tree of parts that know their costs.
 
 use super::scores::Scoring;
+use crate::budget::refusal;
 use crate::catalog::{Counter, DENSE, Index, LOOKUP};
 use crate::query::{Node, Proximity, Test};
 use crate::schema::{FieldKind, Schema};
 use crate::text::is_plain_word;
+use dovetail_context::budget::Budget;
 use dovetail_seam::index::{
-    Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields,
+    Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Shape, Steps, TextFields,
 };
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -72,20 +74,24 @@ impl Expansion {
         &mut self,
         index: &Index,
         counter: &Counter<'_>,
-        bounds: Bounds,
+        (bounds, budget): (Bounds, &Budget),
         steps: &mut Steps,
     ) -> Result<Progress, String> {
         while let Some((field, pattern)) = self.patterns.get(self.next) {
             let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
                 if (it.len() as u64) < bounds.min_prefix);
             let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
-            let (before, mut counting) = (self.terms.len(), 0);
+            let (before, mut counting, mut held) = (self.terms.len(), 0, Ok(()));
             let words = words_of(index, *field).filter(|_| !is_short);
             let progress = words.map_or(Progress::Done, |words| {
                 words.words(pattern, &mut self.from, steps, &mut |word| {
                     if (takes_all || is_plain_word(word.text))
                         && let documents @ 1.. = counter.count(words, word, &mut counting)
                     {
+                        held = budget.hold((size_of::<Part>() + word.text.len()) as u64);
+                        if held.is_err() {
+                            return ControlFlow::Break(());
+                        }
                         let term = Term {
                             field: *field,
                             text: word.text.to_vec(),
@@ -101,6 +107,7 @@ impl Expansion {
                     }
                 })
             });
+            held.map_err(refusal)?;
             if self.terms.len() > WORDS_MAX {
                 return Err(format!("The query stands for more than {WORDS_MAX} words"));
             }
@@ -313,7 +320,10 @@ impl Builder<'_> {
             } => {
                 let index = self.index.field_index(*field);
                 let documents = index.map_or(0, |it| it.estimate(condition));
-                let cost = comparison(self.index.schema(), *field);
+                let mut cost = comparison(self.index.schema(), *field);
+                if let Condition::Shape(_, Shape::Polygon(rings)) = condition {
+                    cost += 4 * rings.iter().map(Vec::len).sum::<usize>() as u64;
+                }
                 let kind = Kind::Field {
                     field: *field,
                     condition: condition.clone(),

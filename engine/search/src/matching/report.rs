@@ -6,6 +6,9 @@ use dovetail_config::Scorer;
 use dovetail_resp::Reply;
 use dovetail_seam::index::Condition;
 
+/// The steps for formatting a line of an explanation.
+const REASON_STEPS: u64 = 150;
+
 /// Writes the tree of `part`. If `is_limited` is set, a union shows only the number of its parts.
 pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
     let counter = part.counter;
@@ -95,7 +98,7 @@ impl Reason {
 }
 
 /// Writes how the score of the document of `check` comes about.
-pub(super) fn score(mut check: Check<'_>, plan: &mut Part, reply: &mut Reply<'_>) {
+pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_>) {
     let scoring = check.scoring;
     let Some(document) = check.index.document(check.doc) else {
         return reply.null();
@@ -114,7 +117,7 @@ pub(super) fn score(mut check: Check<'_>, plan: &mut Part, reply: &mut Reply<'_>
             format!("Final TFIDF : words TFIDF {product} / norm {norm} / slop {slop}")
         }
         Scorer::DisMax => {
-            let reason = reason(&mut check, plan, document.length);
+            let reason = reason(check, plan, document.length);
             return reason.unwrap_or_else(irrelevant).reply(reply);
         }
         Scorer::DocScore => return reply.simple(&format!("Document's score is {own:.2}")),
@@ -128,7 +131,7 @@ pub(super) fn score(mut check: Check<'_>, plan: &mut Part, reply: &mut Reply<'_>
             ));
         }
     };
-    let inner = reason(&mut check, plan, document.length).unwrap_or_else(irrelevant);
+    let inner = reason(check, plan, document.length).unwrap_or_else(irrelevant);
     Reason(text, vec![inner]).reply(reply);
 }
 
@@ -139,6 +142,7 @@ fn irrelevant() -> Reason {
 /// Explains the score of `part` in a document of this `length`; `None` if it does not match.
 fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason> {
     let score = check.part(part, false, Needs::SCORE)?;
+    check.spend(REASON_STEPS)?;
     let (scorer, mean, weight) = (check.scoring.scorer, check.scoring.mean_length, part.weight);
     let mut shown = usize::MAX;
     let parts = match &mut part.kind {

@@ -3,9 +3,11 @@
 use super::check::Places;
 use super::judge::Judge;
 use super::plan::Bounds;
+use super::plan::Part;
 use super::scores::Scoring;
 use super::search::Search;
 use crate::arguments::{ABSENT, MALFORMED, bad};
+use crate::budget::refusal;
 use crate::catalog::SharedIndex;
 use crate::query::{self, Node, Proximity, Query, Reading, Test, metres_in};
 use crate::schema::{FieldKind, Schema};
@@ -13,6 +15,8 @@ use crate::text::{Language, shown};
 use dovetail_base::double::parse_score;
 use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_config::{Scorer, Search as Directives};
+use dovetail_context::Ctx;
+use dovetail_context::budget::Budget;
 use dovetail_context::options::{Options, is};
 use dovetail_indexes::places;
 use dovetail_seam::index::{Condition, Point, TextFields};
@@ -164,6 +168,7 @@ impl<'a> Request<'a> {
         schema: &Schema,
         text: &[u8],
         config: &Directives,
+        budget: &Budget,
     ) -> Result<Query, String> {
         let reading = Reading {
             schema,
@@ -178,7 +183,9 @@ impl<'a> Request<'a> {
             },
             proximity: self.proximity,
         };
-        let Query { mut root, knn } = query::parse(text, &reading)?;
+        let Query { mut root, knn } = query::parse(text, &reading, budget)?;
+        let filter_bytes = self.filters.len() * (size_of::<Node>() + size_of::<Part>());
+        budget.reserve(filter_bytes as u64).map_err(refusal)?;
         if !self.filters.is_empty() {
             let filters = self.filters.iter().map(|it| filter(schema, it.0, &it.1));
             root = Test::And(filters.chain([root]).collect(), Proximity::default()).into();
@@ -186,17 +193,19 @@ impl<'a> Request<'a> {
         Ok(Query { root, knn })
     }
 
-    /// Prepares the search for the query `text`.
+    /// Prepares the search for the query `text`. It takes the memory of its tree and its sets from `budget`.
     pub(crate) fn start(
         &self,
+        ctx: &Ctx<'_>,
         shared: &SharedIndex,
         text: &[u8],
-        config: &Directives,
         needs_scores: bool,
+        budget: Budget,
     ) -> Result<Search, String> {
+        let config = &ctx.config.search;
         let index = shared.borrow();
         index.note_dialect(self.dialect(config));
-        let query = self.query(index.schema(), text, config)?;
+        let query = self.query(index.schema(), text, config, &budget)?;
         let scoring = Scoring {
             scorer: self.scorer.unwrap_or(config.default_scorer),
             documents: index.counted_docs(),
@@ -209,13 +218,13 @@ impl<'a> Request<'a> {
             needs_scores: needs_scores && !scoring.is_void(),
             scoring,
             keys: self.keys.as_deref().map(docs),
-            places: Places::default(),
+            places: Places::new(ctx.limits().steps),
         };
         let bounds = Bounds {
             min_prefix: config.min_prefix,
             max_expansions: config.max_prefix_expansions,
         };
-        Ok(Search::new(Rc::clone(shared), query, bounds, judge))
+        Ok(Search::new(Rc::clone(shared), query, bounds, judge, budget))
     }
 }
 

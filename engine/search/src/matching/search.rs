@@ -7,7 +7,8 @@ use super::sets::Finder;
 use crate::catalog::{Index, LOOKUP, SharedIndex, View};
 use crate::query::{Query, Test};
 use dovetail_config::Scorer;
-use dovetail_context::CmdError;
+use dovetail_context::budget::Budget;
+use dovetail_context::{CmdError, Outcome};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
 use dovetail_seam::index::{DocId, DocSet, Nearest, Progress, Resume, Steps};
@@ -35,6 +36,8 @@ pub(crate) struct Search {
     query: Query,
     bounds: Bounds,
     judge: Judge,
+    /// Holds the memory of the query and of its sets.
+    budget: Budget,
     distances: Distances,
     run: Run,
     /// For BM25STD.NORM the search runs twice: first only for its highest score.
@@ -60,8 +63,8 @@ struct Run {
 /// What a search does next.
 enum Stage {
     Expand(Expansion),
-    /// Finds the candidates. Holds the bytes that their sets take so far.
-    Find(u64),
+    /// Finds the candidates.
+    Find,
     Check(Candidates),
     Nearest(Resume),
     /// Visits the nearest documents, from this position on.
@@ -111,7 +114,13 @@ impl Run {
 }
 
 impl Search {
-    pub(super) fn new(index: SharedIndex, query: Query, bounds: Bounds, judge: Judge) -> Self {
+    pub(super) fn new(
+        index: SharedIndex,
+        query: Query,
+        bounds: Bounds,
+        judge: Judge,
+        budget: Budget,
+    ) -> Self {
         let mut has_words = false;
         (query.root).each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
         Self {
@@ -126,6 +135,7 @@ impl Search {
             hits: 0,
             query,
             judge,
+            budget,
         }
     }
 
@@ -148,8 +158,13 @@ impl Search {
     }
 
     /// What the search sees. The caller must pin it before other commands run.
-    pub(crate) fn view(&self) -> Rc<View> {
+    pub(crate) fn shared_view(&self) -> Rc<View> {
         Rc::clone(&self.view)
+    }
+
+    /// The budget that holds its memory.
+    pub(crate) const fn budget(&self) -> &Budget {
+        &self.budget
     }
 
     /// Whether all hits were visited.
@@ -158,16 +173,29 @@ impl Search {
     }
 
     /// The words and tags by which a hit matches, and the steps that finding them has cost.
-    pub(crate) fn matched_terms(&mut self, index: &Index, doc: DocId) -> (Vec<Vec<u8>>, u64) {
+    pub(crate) fn matched_terms(
+        &mut self,
+        index: &Index,
+        doc: DocId,
+    ) -> Result<(Vec<Vec<u8>>, u64), CmdError> {
         let (mut check, mut terms) = (self.judge.check(index, doc), Vec::new());
         report::terms(&mut check, &mut self.run.plan, &mut terms);
-        (terms, check.steps)
+        check.places.verdict()?;
+        Ok((terms, check.steps))
     }
 
-    /// Writes how the score of a hit comes about.
-    pub(crate) fn explain_score(&mut self, index: &Index, doc: DocId, reply: &mut Reply<'_>) {
-        let check = self.judge.check(index, doc);
-        report::score(check, &mut self.run.plan, reply);
+    /// Writes how the score of a hit comes about. Adds what this has cost to `steps`.
+    pub(crate) fn explain_score(
+        &mut self,
+        index: &Index,
+        doc: DocId,
+        steps: &mut u64,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let mut check = self.judge.check(index, doc);
+        report::score(&mut check, &mut self.run.plan, reply);
+        *steps += check.steps;
+        Ok(check.places.verdict()?)
     }
 
     /// Writes the parts of the query, with the numbers of their documents.
@@ -187,7 +215,7 @@ impl Search {
         steps: &mut Steps,
         visit: &mut Visit<'_>,
     ) -> Result<Progress, CmdError> {
-        let view = self.view();
+        let view = self.shared_view();
         let index = view.index.borrow();
         if index.is_dropped() {
             return Err(CmdError::fixed("The index was dropped while the query ran"));
@@ -197,11 +225,7 @@ impl Search {
         while !matches!(stage, Stage::Done) {
             let next = self.work(&mut stage, (&index, keyspace), steps, visit);
             let next = next.map_err(CmdError::text)?;
-            if self.judge.places.is_exhausted {
-                return Err(CmdError::fixed(
-                    "The words of the query occur too often in a document",
-                ));
-            }
+            self.judge.places.verdict()?;
             let Some(next) = next else {
                 self.run.stage = stage;
                 return Ok(Progress::More);
@@ -223,19 +247,21 @@ impl Search {
         Ok(match stage {
             Stage::Expand(expansion) => {
                 let counter = self.view.counter(index);
-                is_done(expansion.advance(index, &counter, self.bounds, steps)?).then(|| {
-                    self.run.plan = expansion.plan(&self.query.root, index, &self.judge.scoring);
-                    Stage::Find(0)
-                })
+                is_done(expansion.advance(index, &counter, (self.bounds, &self.budget), steps)?)
+                    .then(|| {
+                        self.run.plan =
+                            expansion.plan(&self.query.root, index, &self.judge.scoring);
+                        Stage::Find
+                    })
             }
-            Stage::Find(kept_bytes) => {
+            Stage::Find => {
                 let keys = self.judge.keys.as_ref();
                 let among = keys.map_or(u64::MAX, DocSet::len);
                 let mut finder = Finder {
                     index,
                     all: self.view.docs(index),
                     steps,
-                    kept_bytes,
+                    budget: &self.budget,
                 };
                 is_done(finder.gather(&mut self.run.plan, among)?).then(|| self.after_find(index))
             }

@@ -4,12 +4,12 @@
 //! checking them costs less than finding its documents.
 
 use super::plan::{Intersection, Kind, Part, Precision, Union, words_of};
+use crate::budget::refusal;
 use crate::catalog::Index;
+use dovetail_context::budget::Budget;
 use dovetail_seam::index::{Condition, DocSet, Progress, Steps};
 use std::cmp::Reverse;
 
-/// The most bytes that the sets of one search may take.
-const BYTES_MAX: u64 = 256 << 20;
 /// How many bytes of a set are copied or combined in one step.
 const BYTES_PER_STEP: u64 = 16;
 
@@ -19,8 +19,8 @@ pub(super) struct Finder<'f> {
     /// The documents of the view. The sets of parts can have others, too.
     pub(super) all: &'f DocSet,
     pub(super) steps: &'f mut Steps,
-    /// The size of the sets that parts keep for the check.
-    pub(super) kept_bytes: &'f mut u64,
+    /// Gives the memory of the sets that parts keep for the check.
+    pub(super) budget: &'f Budget,
 }
 
 /// `None` if the steps are used up, otherwise whether all candidates match.
@@ -83,10 +83,7 @@ impl Finder<'_> {
         if self.gather(part, u64::MAX)? == Progress::More {
             return Ok(None);
         }
-        *self.kept_bytes += bytes(&part.found);
-        if *self.kept_bytes > BYTES_MAX {
-            return Err("The query needs too much memory".to_owned());
-        }
+        self.budget.hold(bytes(&part.found)).map_err(refusal)?;
         Ok(Some(part.precision == Precision::Exact))
     }
 

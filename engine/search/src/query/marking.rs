@@ -1,6 +1,7 @@
 //! HIGHLIGHT and SUMMARIZE: marks the words of a query in a text, and cuts the text to the parts around them.
 
 use super::{Node, Query, Test};
+use crate::budget::RowBudget;
 use crate::schema::{FieldKind, Schema};
 use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK, shown};
 use dovetail_base::number::parse_u64;
@@ -18,6 +19,9 @@ const FRAGMENT_GAP: usize = 8;
 const MAX_PATTERNS: usize = 256;
 /// The longest tag or separator. The reply has one for each hit.
 const MAX_MARK_BYTES: usize = 1024;
+
+/// The steps for a byte of text, most of which find stems.
+const BYTE_STEPS: usize = 16;
 
 /// The options HIGHLIGHT and SUMMARIZE of a search.
 #[derive(Clone, Debug, Default)]
@@ -51,6 +55,9 @@ struct Hit {
 }
 
 impl Marking {
+    /// The steps that a byte of a document allows a row that is marked.
+    pub(crate) const ALLOWANCE: u64 = 2 * BYTE_STEPS as u64;
+
     /// Reads HIGHLIGHT or SUMMARIZE with its values. Returns false if the next word is neither.
     pub(crate) fn read_option(&mut self, words: &mut Options<'_>) -> Result<bool, String> {
         if words.take("HIGHLIGHT") {
@@ -79,14 +86,14 @@ impl Marking {
     /// The text of a field as the reply has it; `None` if that is `text` itself.
     pub(crate) fn apply(
         &self,
-        query: &Query,
-        schema: &Schema,
+        (query, schema): (&Query, &Schema),
         language: Language,
         field_name: &[u8],
         text: &[u8],
-    ) -> Option<Vec<u8>> {
-        let FieldKind::Text(options) = schema.field(field_name)?.1.kind else {
-            return None;
+        budget: &RowBudget,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let Some(FieldKind::Text(options)) = schema.field(field_name).map(|it| &it.1.kind) else {
+            return Ok(None);
         };
         // If only one of HIGHLIGHT and SUMMARIZE names FIELDS, the other applies to the same fields. If neither does,
         // both apply to all.
@@ -96,15 +103,25 @@ impl Marking {
         let highlight = self.highlight.as_ref().filter(|it| applies(&it.fields));
         let summary = self.summary.as_ref().filter(|it| applies(&it.fields));
         if highlight.is_none() && summary.is_none() {
-            return None;
+            return Ok(None);
         }
-        let hits = hits(query, schema, options.has_stems.then_some(language), text);
+        budget.spend(BYTE_STEPS * text.len())?;
+        let hits = hits(
+            query,
+            schema,
+            options.has_stems.then_some(language),
+            text,
+            budget,
+        )?;
+        let tags = highlight.map_or(0, |it| it.open.len() + it.close.len());
+        let separators = summary.map_or(0, |it| it.fragments.min(hits.len()) * it.separator.len());
+        budget.reserve(text.len() + hits.len() * tags + separators)?;
         let mut out = Vec::new();
         match summary {
             Some(summary) => summary.write(text, &hits, highlight, &mut out),
             None => write_marked(text, 0..text.len(), &hits, highlight, &mut out),
         }
-        Some(out)
+        Ok(Some(out))
     }
 
     /// The names after FIELDS, of both options.
@@ -239,36 +256,59 @@ fn write_marked(
 }
 
 /// The words of a text that the query asks for in any field. `stems` is the language, if the field has stems.
-fn hits(query: &Query, schema: &Schema, stems: Option<Language>, text: &[u8]) -> Vec<Hit> {
+fn hits(
+    query: &Query,
+    schema: &Schema,
+    stems: Option<Language>,
+    text: &[u8],
+    budget: &RowBudget,
+) -> Result<Vec<Hit>, String> {
     let (mut words, mut patterns) = (BTreeSet::new(), Vec::new());
-    collect(&query.root, &mut words, &mut patterns);
+    collect(&query.root, &mut words, &mut patterns, budget)?;
     let patterns = patterns.into_iter().take(MAX_PATTERNS);
     let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
     let has_marked = |mark: u8, rest: &[u8]| words.contains(&[&[mark], rest].concat()[..]);
     let mut word = Vec::new();
-    let mut is_wanted = |raw: &[u8]| {
+    let mut hits = Vec::new();
+    for (position, span) in text::spans(text).enumerate() {
         word.clear();
-        text::normalize(raw, &mut word);
+        text::normalize(&text[span.clone()], &mut word);
+        if word.is_empty() || schema.stop_words.contains(&word) {
+            continue;
+        }
+        let groups = schema.synonyms.groups_of(&word);
+        let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
+        budget.spend(selectors.len() * (2 + word.len()) + group_steps)?;
         let stem = || stems?.indexed_stem(&word);
-        let groups = || schema.synonyms.groups_of(&word).iter();
-        !word.is_empty()
-            && !schema.stop_words.contains(&word)
-            && (words.contains(&word[..])
-                || selectors.iter().any(|selects| selects(&word))
-                || groups().any(|it| has_marked(SYNONYM_MARK, it))
-                || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes())))
-    };
-    let all = text::spans(text).enumerate();
-    let all = all.map(|(position, span)| Hit { span, position });
-    all.filter(|it| is_wanted(&text[it.span.clone()])).collect()
+        if words.contains(&word[..])
+            || selectors.iter().any(|selects| selects(&word))
+            || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
+            || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
+        {
+            hits.push(Hit { span, position });
+        }
+    }
+    Ok(hits)
 }
 
 /// Collects the words and the other patterns that are not negated.
-fn collect<'q>(node: &'q Node, words: &mut BTreeSet<&'q [u8]>, patterns: &mut Vec<&'q Pattern>) {
+fn collect<'q>(
+    node: &'q Node,
+    words: &mut BTreeSet<&'q [u8]>,
+    patterns: &mut Vec<&'q Pattern>,
+    budget: &RowBudget,
+) -> Result<(), String> {
+    budget.spend(10)?;
     match &node.test {
         Test::Word(Pattern::Exact(word), _) => _ = words.insert(word),
-        Test::Word(pattern, _) => patterns.push(pattern),
+        Test::Word(pattern, _) => {
+            if let Pattern::Fuzzy(word, _) = pattern {
+                budget.spend(word.len())?;
+            }
+            patterns.push(pattern);
+        }
         Test::Not(_) => {}
-        _ => (node.parts().iter()).for_each(|it| collect(it, words, patterns)),
+        _ => (node.parts().iter()).try_for_each(|it| collect(it, words, patterns, budget))?,
     }
+    Ok(())
 }

@@ -8,8 +8,10 @@
 use super::lexer::{Kind, Lexer, Token};
 use super::words::PATTERNS;
 use super::{Node, Query, Reading, Test};
+use crate::budget::refusal;
 use crate::schema::Field;
 use crate::text::{shown, unescape};
+use dovetail_context::budget::Budget;
 use dovetail_seam::index::TextFields;
 use std::collections::BTreeSet;
 
@@ -17,14 +19,15 @@ use std::collections::BTreeSet;
 const MAX_DEPTH: usize = 100;
 /// The longest text of a query. It is parsed in one piece.
 const MAX_LENGTH: usize = 2 << 20;
-/// About how many bytes the tree of a query may take.
-const MAX_SIZE: usize = 32 << 20;
+/// The steps for a node, besides its memory: reading its word, finding its stem, and planning it.
+const NODE_STEPS: u64 = 30;
 const TOO_LARGE: &str = "The query is too large";
 
 /// A part of a query; `None` if it has only stop words.
 pub(super) type Part = Result<Option<Node>, String>;
 
-pub(crate) fn parse(text: &[u8], reading: &Reading<'_>) -> Result<Query, String> {
+/// Parses a query. The memory of its tree stays taken from `budget`.
+pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Result<Query, String> {
     if text.len() > MAX_LENGTH {
         return Err(TOO_LARGE.to_owned());
     }
@@ -37,7 +40,7 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>) -> Result<Query, String>
         distance_names: BTreeSet::new(),
         depth: 0,
         outer_operands: 0,
-        room: MAX_SIZE,
+        budget,
     };
     parser.query()
 }
@@ -55,8 +58,7 @@ pub(super) struct Parser<'q> {
     depth: usize,
     /// Operands and operators outside of parentheses. The filter of KNN must be a single one.
     outer_operands: usize,
-    /// The bytes that the parser may still add to the tree, so that no query takes more than [`MAX_SIZE`].
-    room: usize,
+    pub(super) budget: &'q Budget,
 }
 
 impl<'q> Parser<'q> {
@@ -96,11 +98,14 @@ impl<'q> Parser<'q> {
         Ok(self.lexer.advance())
     }
 
-    /// Counts a node with `bytes` bytes of text towards [`MAX_SIZE`].
-    pub(super) fn use_room(&mut self, bytes: usize) -> Result<(), String> {
-        let left = self.room.checked_sub(bytes + size_of::<Node>());
-        self.room = left.ok_or(TOO_LARGE)?;
-        Ok(())
+    /// Takes a node with `bytes` bytes of text from the budget.
+    pub(super) fn use_room(&self, bytes: usize) -> Result<(), String> {
+        self.spend(NODE_STEPS + bytes as u64 / 4)?;
+        (self.budget.reserve((bytes + size_of::<Node>()) as u64)).map_err(refusal)
+    }
+
+    pub(super) fn spend(&self, steps: u64) -> Result<(), String> {
+        self.budget.spend(steps).map_err(refusal)
     }
 
     /// The text of a token, or the value of the parameter that it names.
@@ -112,7 +117,7 @@ impl<'q> Parser<'q> {
             let position =
                 position.ok_or_else(|| format!("No such parameter `{}`", shown(token.text)))?;
             // Count the linear search too, so that a query with very many parameters cannot take too long.
-            self.use_room(position)?;
+            self.spend(position as u64 / 4)?;
             value = parameters[position].1;
         }
         self.use_room(value.len())?;

@@ -169,7 +169,11 @@ impl<'q> Parser<'q> {
                 "Syntax error: Expecting a geoshape predicate at offset {at}"
             ));
         };
-        let shape = dovetail_indexes::shapes::parse(self.value(shape)?)
+        let text = self.value(shape)?;
+        // The check of a polygon compares each edge with each group of edges.
+        let points = memchr::memchr_iter(b',', text).count().min(10_000) as u64;
+        self.spend(points * (40 + points / 128))?;
+        let shape = dovetail_indexes::shapes::parse(text)
             .map_err(|problem| format!("Error querying geoshape index: {problem}"))?;
         self.condition(name, "GEOSHAPE", Condition::Shape(relation, shape))
     }

@@ -3,7 +3,13 @@
 use super::*;
 use crate::schema::Members;
 use dovetail_context::Options;
+use dovetail_context::budget::{Budget, Limits, OverBudget};
 use dovetail_resp::OwnedArgs;
+
+const LIMITS: Limits = Limits {
+    steps: u64::MAX,
+    memory: 32 << 20,
+};
 
 const SCHEMA: &str = "SCHEMA t TEXT u TEXT e TEXT INDEXEMPTY INDEXMISSING g TAG h TAG CASESENSITIVE INDEXEMPTY \
     n NUMERIC nn NUMERIC NOINDEX p GEO s GEOSHAPE FLAT v VECTOR FLAT 6 TYPE FLOAT32 DIM 2 DISTANCE_METRIC L2 \
@@ -46,7 +52,7 @@ fn reading(schema: &Schema, dialect: u8, is_verbatim: bool) -> Reading<'_> {
 
 /// The tree in one line, or `-` and the error.
 fn outcome(query: &[u8], reading: &Reading<'_>) -> String {
-    let text = match parse(query, reading) {
+    let text = match parse(query, reading, &Budget::new(LIMITS)) {
         Ok(query) => explain(&query, reading.schema),
         Err(error) => format!("-{error}"),
     };
@@ -123,7 +129,12 @@ fn the_queries_of_frameworks_are_understood() {
         "(@t:(a1 | b1) => { $weight: 2.0 } | @u:(a1 | b1))",
         "((@g:{a})| (-(@n:[1e-05 1e+20]))) (ismissing(@e))",
     ] {
-        parse(query.as_bytes(), &reading(&schema, 2, false)).unwrap();
+        parse(
+            query.as_bytes(),
+            &reading(&schema, 2, false),
+            &Budget::new(LIMITS),
+        )
+        .unwrap();
     }
 }
 
@@ -165,7 +176,7 @@ fn deep_and_large_queries_are_refused() {
     let query = format!("@h:{{{}a}}", "$x|".repeat(100));
     assert_eq!(
         outcome(query.as_bytes(), &reading),
-        "-The query is too large"
+        format!("-{}", OverBudget::Memory)
     );
 }
 

@@ -11,6 +11,9 @@ pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, K
 /// The tokens that select many words.
 pub(super) const PATTERNS: &[Kind] = &[Kind::Prefix, Kind::Suffix, Kind::Infix, Kind::Wildcard];
 
+/// The most bytes between a star of a wildcard and the next one. They are compared at each position of a word.
+const WILDCARD_PART_MAX: usize = 128;
+
 const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
@@ -107,6 +110,11 @@ impl<'q> Parser<'q> {
             Kind::Prefix => Pattern::Prefix(unescape(&value)),
             Kind::Suffix => Pattern::Suffix(unescape(&value)),
             Kind::Infix => Pattern::Infix(unescape(&value)),
+            _ if longest_part(&value) > WILDCARD_PART_MAX => {
+                return Err(format!(
+                    "A wildcard may have at most {WILDCARD_PART_MAX} bytes after each `*`"
+                ));
+            }
             _ => Pattern::Wildcard(value),
         })
     }
@@ -247,4 +255,20 @@ fn phrase_of(all: Vec<Node>) -> Node {
         is_phrase: true,
     };
     Test::And(all, proximity).into()
+}
+
+/// The length of the longest part of a wildcard that follows a star.
+fn longest_part(wildcard: &[u8]) -> usize {
+    let (mut longest, mut part, mut bytes) = (0, None, wildcard.iter());
+    while let Some(byte) = bytes.next() {
+        part = match byte {
+            b'*' => Some(0),
+            _ => part.map(|it| it + 1),
+        };
+        if *byte == b'\\' {
+            bytes.next();
+        }
+        longest = longest.max(part.unwrap_or(0));
+    }
+    longest
 }

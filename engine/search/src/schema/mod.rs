@@ -18,6 +18,7 @@ use crate::expression::Expression;
 use crate::text::{Language, StopWords, Synonyms, shown};
 use dovetail_json::path::Path;
 use dovetail_seam::index::{FieldIndex, IndexType, Kind, Settings, TextFields, VectorSettings};
+use std::collections::BTreeMap;
 
 /// The most fields of a schema.
 const FIELDS_MAX: usize = 1024;
@@ -68,6 +69,8 @@ pub(crate) struct Schema {
     pub(crate) options: Options,
     /// FT.ALTER appends fields, so the position of a field never changes.
     pub(crate) fields: Vec<Field>,
+    /// The position of each name in `fields`.
+    positions: BTreeMap<Vec<u8>, usize>,
 }
 
 /// The options of FT.CREATE that have no value.
@@ -208,13 +211,19 @@ impl Schema {
             let next = next.filter(|next| u32::from(*next) < TextFields::BITS);
             text.number = Some(next.ok_or("Schema is limited to 128 TEXT fields")?);
         }
+        self.positions.insert(field.name.clone(), self.fields.len());
         self.fields.push(field);
         Ok(())
     }
 
     /// The field that queries call `name`, with its position.
     pub(crate) fn field(&self, name: &[u8]) -> Option<(usize, &Field)> {
-        self.fields.iter().enumerate().find(|it| it.1.name == name)
+        // A few names are compared faster one by one.
+        if self.fields.len() <= 16 {
+            return self.fields.iter().enumerate().find(|it| it.1.name == name);
+        }
+        let position = *self.positions.get(name)?;
+        Some((position, &self.fields[position]))
     }
 }
 

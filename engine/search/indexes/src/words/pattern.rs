@@ -67,7 +67,7 @@ impl<'p> Matcher<'p> {
     /// About the steps for fetching a word and judging it.
     pub(super) fn steps(&self, word: &[u8]) -> u64 {
         let work = match self.pattern {
-            Pattern::Wildcard(text) => text.len() + word.len(),
+            Pattern::Wildcard(text) => word.len() * (2 + text.len().min(128) / 16),
             Pattern::Fuzzy(_, distance) => 4 * usize::from(*distance) * word.len(),
             _ => word.len(),
         };

@@ -1,16 +1,18 @@
 //! The values of a document that the reply of FT.SEARCH shows, or by which it is sorted.
 
 use super::options::Options;
+use crate::budget::RowBudget;
 use crate::catalog::{Index, Source, View};
 use crate::expression::Value;
 use crate::query::{Marking, Query};
 use crate::schema::{Field, FieldKind, KeyType, Schema};
 use crate::text::{Language, shown};
 use dovetail_context::CmdError;
+use dovetail_context::budget::Limits;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_resp::Reply;
 use dovetail_seam::index::DocId;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Where a value comes from.
 #[derive(Clone)]
@@ -41,6 +43,8 @@ pub(super) struct Columns {
     marking: Marking,
     language: Language,
     dialect: u8,
+    /// The limits of each row.
+    limits: Limits,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -59,9 +63,12 @@ impl Columns {
         schema: &Schema,
         distances: &[Vec<u8>],
         dialect: u8,
+        limits: Limits,
     ) -> Result<Self, String> {
         options.marking.check(schema)?;
-        let distance = |name: &[u8]| distances.iter().position(|it| it == name);
+        let positions: BTreeMap<&[u8], usize> =
+            distances.iter().map(Vec::as_slice).zip(0..).collect();
+        let distance = |name: &[u8]| positions.get(name).copied();
         let known = |name: &[u8]| {
             let field = || schema.field(name).map(|it| Origin::Field(it.0));
             distance(name).map(Origin::Distance).or_else(field)
@@ -96,6 +103,7 @@ impl Columns {
             marking: options.marking,
             language: options.request.language(schema),
             dialect,
+            limits,
         })
     }
 
@@ -120,9 +128,12 @@ impl Columns {
         self.reads_values() || self.sorts_by_key
     }
 
-    /// The steps for writing `bytes` bytes of rows.
-    pub(super) const fn writing(&self, bytes: usize) -> u64 {
-        bytes as u64 * if self.marking.is_used() { 16 } else { 1 } / 8
+    /// The budget of a row.
+    pub(super) const fn budget(&self) -> RowBudget {
+        match self.marking.is_used() {
+            true => RowBudget::with_rate(self.limits, Marking::ALLOWANCE),
+            false => RowBudget::new(self.limits),
+        }
     }
 
     /// The value by which a hit is sorted. Adds what it has cost to `steps`.
@@ -143,14 +154,16 @@ impl Columns {
             return Ok(index.sort_number(at, doc).map(Value::Number));
         }
         if field.is_sortable {
-            *steps += 4;
-            return Ok(index.sort_value(at, doc));
+            let value = index.sort_value(at, doc);
+            *steps += 4 + value.as_ref().map_or(0, |it| it.bytes() as u64 / 64);
+            return Ok(value);
         }
         // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
-        let load = |source: Source<'_>| source.load(&field.path, 2);
-        Ok(view
-            .read((index, keyspace), doc, false, steps, load)?
-            .flatten())
+        let budget = self.budget();
+        let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
+        let value = view.read((index, keyspace), doc, false, (&budget, steps), load)?;
+        *steps += budget.steps();
+        value.unwrap_or(Ok(None)).map_err(CmdError::text)
     }
 
     /// Writes the content of a hit, whose value is `source` if the content [needs it](Self::reads_values).
@@ -159,53 +172,84 @@ impl Columns {
         (index, query): (&Index, &Query),
         source: Option<Source<'_>>,
         found: Found<'_>,
+        budget: &RowBudget,
         reply: &mut Reply<'_>,
-    ) {
+    ) -> Result<(), String> {
         let schema = index.schema();
         let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
-            let mark = || self.marking.apply(query, schema, self.language, name, text);
-            let marked = self.marking.is_used().then(mark);
-            reply.bulk(marked.flatten().as_deref().unwrap_or(text));
+            let mut marked = None;
+            if self.marking.is_used() {
+                marked =
+                    (self.marking).apply((query, schema), self.language, name, text, budget)?;
+            }
+            reply.bulk(marked.as_deref().unwrap_or(text));
+            Ok::<(), String>(())
         };
         let (start, mut pairs) = (reply.position(), 0);
         for (name, origin) in &self.named {
-            let value = match origin {
-                Origin::Distance(at) => found.1[*at].map(Value::Number),
-                Origin::Key => index.document(found.0).map(|it| Value::text(it.key)),
-                Origin::Path(path) if is_hidden(schema, path) => None,
-                Origin::Path(path) => source.and_then(|it| it.load(path, self.dialect)),
-                Origin::Field(at) => source.and_then(|it| self.field(index, &it, *at, found.0)),
+            budget.reserve(name.len() + 32)?;
+            let value = match (origin, source) {
+                (Origin::Distance(at), _) => found.1[*at].map(Value::Number),
+                (Origin::Key, _) => {
+                    let key = index.document(found.0).map_or(&[][..], |it| it.key);
+                    budget.reserve(key.len())?;
+                    Some(Value::text(key))
+                }
+                (Origin::Path(path), Some(source)) if !is_hidden(schema, path) => {
+                    source.load(path, self.dialect, budget)?
+                }
+                (Origin::Field(at), Some(source)) => {
+                    self.field(index, &source, (*at, found.0), budget)?
+                }
+                _ => None,
             };
             let Some(value) = value else { continue };
             reply.bulk(name);
             match &value {
-                Value::Text(value) => text(name, value, reply),
+                Value::Text(value) => text(name, value, reply)?,
                 other => other.reply(reply),
             }
             pairs += 1;
         }
+        let mut outcome = Ok(());
         if let Some(source) = source.filter(|_| self.content == Content::Whole) {
             source.each(self.dialect, &mut |name, value| {
-                if !is_hidden(schema, name) && self.named.iter().all(|it| it.0 != name) {
+                if outcome.is_ok() && !self.named.is_empty() {
+                    outcome = budget.spend(self.named.len());
+                }
+                if outcome.is_ok()
+                    && !is_hidden(schema, name)
+                    && self.named.iter().all(|it| it.0 != name)
+                {
                     reply.bulk(name);
-                    text(name, value, reply);
+                    outcome = text(name, value, reply);
                     pairs += 1;
                 }
             });
         }
+        outcome?;
         reply.map_since(start, pairs);
+        Ok(())
     }
 
     /// The value of a field of the schema. A number in a hash is shown in its shortest form (`1.50` as `1.5`), except
     /// when the reply shows the whole document.
-    fn field(&self, index: &Index, source: &Source<'_>, at: usize, doc: DocId) -> Option<Value> {
+    fn field(
+        &self,
+        index: &Index,
+        source: &Source<'_>,
+        (at, doc): (usize, DocId),
+        budget: &RowBudget,
+    ) -> Result<Option<Value>, String> {
         let (key_type, field) = (index.schema().key_type, &index.schema().fields[at]);
         let is_as_stored = self.content == Content::Whole && field.name == field.path;
         let is_number =
             key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;
         let number = is_number.then(|| index.sort_number(at, doc)).flatten();
-        let stored = || source.load(&field.path, self.dialect);
-        number.map(Value::Number).or_else(stored)
+        match number {
+            Some(number) => Ok(Some(Value::Number(number))),
+            None => source.load(&field.path, self.dialect, budget),
+        }
     }
 }
 

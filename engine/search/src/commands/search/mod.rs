@@ -30,6 +30,9 @@ use options::Options;
 use page::Page;
 use ranking::Ranking;
 
+/// The memory of a name after RETURN, besides its bytes.
+const COLUMN_BYTES: usize = 256;
+
 pub(super) const SPECS: &[Spec] = &[
     Spec::new("ft.search", -3, search)
         .of(Group::Search, SINCE, "O(N) for N documents that match")
@@ -101,14 +104,16 @@ impl Job {
         let mut job = match resumed::<Self>(kept) {
             Some(job) => {
                 // The rules of the user may have changed since the last slice.
-                common::check_use(ctx, job.search.view().index.borrow().schema())?;
+                common::check_use(ctx, job.search.shared_view().index.borrow().schema())?;
                 job
             }
             None => Self::begin(ctx, args, query_at, of_client)?,
         };
         let turn = job.advance(ctx);
         if let Err(pause @ (Stop::UsedUp | Stop::Waits)) = turn {
-            job.search.view().pin(ctx, job.page.columns.needs_values());
+            job.search
+                .shared_view()
+                .pin(ctx, job.page.columns.needs_values());
             *kept = Some(Box::new(job));
             return Err(pause);
         }
@@ -126,7 +131,8 @@ impl Job {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
         let (request, extras) = (&options.request, options.extras);
         let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
-        let mut search = request.start(&index, args.get(query_at), config, needs_scores)?;
+        let budget = common::query_budget(ctx, args);
+        let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
         let dialect = request.dialect(config);
         if options.count == 0 {
             search.only_count();
@@ -136,7 +142,19 @@ impl Job {
             (options.offset, options.count) = (0, neighbours.unwrap_or(best));
         }
         let (ranking, distances) = (Ranking::new(&options), search.distance_names());
-        let columns = Columns::new(options, index.borrow().schema(), distances, dialect)?;
+        let names = options.returned.iter().flatten();
+        let bytes = names.map(|it| COLUMN_BYTES + it.0.len() + it.1.len());
+        search
+            .budget()
+            .reserve(bytes.sum::<usize>() as u64)
+            .map_err(CmdError::from)?;
+        let columns = Columns::new(
+            options,
+            index.borrow().schema(),
+            distances,
+            dialect,
+            ctx.limits(),
+        )?;
         Ok(Self {
             search,
             ranking,
@@ -146,17 +164,23 @@ impl Job {
 
     fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
         let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
-        let (steps, mut failure) = (&mut turns::steps(ctx), None);
-        let view = search.view();
+        let view = search.shared_view();
+        let (steps, mut failure) = (&mut turns::steps(ctx, &view.index), None);
         let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
-            let cost = ranking.offer((&view, index, ctx.keyspace), &page.columns, hit);
+            let cost = ranking.offer(
+                (&view, index, ctx.keyspace),
+                &page.columns,
+                hit,
+                &mut page.claim,
+            );
             cost.unwrap_or_else(|error| {
                 failure = Some(error);
                 u64::MAX / 2
             })
         });
         failure.map_or(Ok(()), Err)?;
-        let has_more = progress? == Progress::More || ranking.sort(steps) == Progress::More;
+        let has_more =
+            progress? == Progress::More || ranking.sort(steps, &mut page.claim)? == Progress::More;
         page.claim.resize(ranking.bytes())?;
         if has_more {
             return Err(Stop::UsedUp);
@@ -185,7 +209,9 @@ fn tree(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
     let options = Options::read(args, 2, config).map_err(CmdError::text)?;
     let index = common::open(ctx, args.get(1), common::no_such_index)?;
     let index = index.borrow();
-    let query = options.request.query(index.schema(), args.get(2), config);
+    let query = options
+        .request
+        .query(index.schema(), args.get(2), config, &ctx.budget(args));
     let query = query.map_err(CmdError::text)?;
     Ok(query::explain(&query, index.schema()))
 }

@@ -3,6 +3,7 @@
 use super::columns::Columns;
 use super::options::Extras;
 use super::ranking::Row;
+use crate::budget::RowBudget;
 use crate::catalog::{Claim, Index, KEY_STEPS, Source};
 use crate::expression::Value;
 use crate::matching::{Rows, Search, named};
@@ -52,38 +53,48 @@ impl Page {
         keyspace: &Keyspace,
         search: &mut Search,
     ) -> Result<u64, CmdError> {
-        let (view, before, mut steps) = (search.view(), self.rows.buf.len(), 0);
+        let (view, before, mut steps) = (search.shared_view(), self.rows.buf.len(), 0);
         let mut sort_value = None;
         if self.extras.has_sort_keys {
             let (data, found) = ((&*view, index, keyspace), (row.doc, &row.distances[..]));
             sort_value = self.columns.sort_value(data, found, &mut steps)?;
         }
-        let reads_values = self.columns.reads_values();
-        let write =
-            |source: Option<Source<'_>>| self.write(row, (index, search), source, sort_value);
+        let (reads_values, budget) = (self.columns.reads_values(), self.columns.budget());
+        let write = |source: Option<Source<'_>>| {
+            self.write(row, (index, search), source, sort_value, &budget)
+        };
         let written = if reads_values {
-            view.read((index, keyspace), row.doc, true, &mut steps, |it| {
-                write(Some(it))
-            })?
+            view.read(
+                (index, keyspace),
+                row.doc,
+                true,
+                (&budget, &mut steps),
+                |it| write(Some(it)),
+            )?
         } else {
             steps += KEY_STEPS;
             view.is_alive(index, keyspace, row.doc).then(|| write(None))
         };
-        self.left_out += u64::from(written.transpose()?.is_none());
-        let written = self.rows.buf.len().saturating_sub(before);
-        Ok(steps + self.columns.writing(written))
+        match written {
+            Some(explaining) => steps += explaining?,
+            None => self.left_out += 1,
+        }
+        let bytes = self.rows.buf.len().saturating_sub(before) as u64;
+        Ok(steps + budget.steps() + bytes / 8)
     }
 
-    /// Writes a row. `source` is the value of its key, if the content needs it.
+    /// Writes a row. `source` is the value of its key, if the content needs it. Returns the steps for explaining
+    /// its score.
     fn write(
         &mut self,
         row: &Row,
         (index, search): (&Index, &mut Search),
         source: Option<Source<'_>>,
         sort_value: Option<Value>,
-    ) -> Outcome {
+        budget: &RowBudget,
+    ) -> Result<u64, CmdError> {
         let document = index.document(row.doc).expect("a view keeps its documents");
-        let parts = self.parts_per_document();
+        let (parts, mut steps) = (self.parts_per_document(), 0);
         let reply = &mut Reply {
             buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
             protocol: self.protocol,
@@ -95,7 +106,7 @@ impl Page {
         if self.extras.explains_scores {
             named("score", reply).array(2);
             reply.double(row.score);
-            search.explain_score(index, row.doc, reply);
+            search.explain_score(index, row.doc, &mut steps, reply)?;
         } else if self.extras.has_scores {
             named("score", reply).double(row.score);
         }
@@ -110,12 +121,14 @@ impl Page {
                 (row.doc, &row.distances[..]),
                 named("extra_attributes", reply),
             );
-            (self.columns).reply((index, search.query()), source, found, reply);
+            let written =
+                (self.columns).reply((index, search.query()), source, found, budget, reply);
+            written.map_err(CmdError::text)?;
         }
         if reply.is_resp3() {
             named("values", reply).array(0);
         }
-        self.end(document.key, row)
+        self.end(document.key, row).map(|()| steps)
     }
 
     /// Ends the row of `key`.

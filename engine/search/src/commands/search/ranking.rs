@@ -2,7 +2,7 @@
 
 use super::columns::{Columns, Data};
 use super::options::Options;
-use crate::catalog::Index;
+use crate::catalog::{Claim, Index};
 use crate::expression::Value;
 use crate::matching::Hit;
 use dovetail_context::CmdError;
@@ -16,6 +16,9 @@ const FETCHED_MAX: usize = 1024;
 /// When the heap reaches this many rows, it reserves all the room that it can need, because each growth would copy it
 /// in one piece.
 const GROWN_MAX: usize = 8192;
+
+/// Rows that point to at most so many bytes are claimed together, at the end of a slice.
+const SMALL_ROW: usize = 256;
 
 /// By what hits are sorted: the least comes first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -162,9 +165,10 @@ impl Ranking {
     #[inline]
     pub(super) fn offer(
         &mut self,
-        data @ (_, index, _): Data<'_>,
+        data @ (view, index, _): Data<'_>,
         columns: &Columns,
         hit: Hit<'_>,
+        claim: &mut Claim,
     ) -> Result<u64, CmdError> {
         if self.count == 0 {
             return Ok(0);
@@ -191,9 +195,10 @@ impl Ranking {
             }
             self.boxed -= self.best.pop().map_or(0, |it| it.boxed_bytes());
         } else if self.best.len() == GROWN_MAX {
-            let documents = usize::try_from(index.all_docs().len()).unwrap_or(usize::MAX);
-            self.best
-                .reserve_exact(wanted.min(documents).saturating_sub(GROWN_MAX));
+            let documents = usize::try_from(view.docs(index).len()).unwrap_or(usize::MAX);
+            let more = wanted.min(documents).saturating_sub(GROWN_MAX);
+            claim.resize(self.bytes() + more * size_of::<Row>())?;
+            self.best.reserve_exact(more);
         }
         let row = Row {
             order,
@@ -202,6 +207,9 @@ impl Ranking {
             distances: hit.distances.into(),
         };
         self.boxed += row.boxed_bytes();
+        if row.boxed_bytes() > SMALL_ROW {
+            claim.resize(self.bytes())?;
+        }
         self.best.push(row);
         Ok(steps + self.heap_steps())
     }
@@ -213,18 +221,25 @@ impl Ranking {
     }
 
     /// Continues to sort the hits, when there will be no more.
-    pub(super) fn sort(&mut self, steps: &mut Steps) -> Progress {
-        self.sorted
-            .reserve(self.best.len().saturating_sub(self.offset));
+    pub(super) fn sort(
+        &mut self,
+        steps: &mut Steps,
+        claim: &mut Claim,
+    ) -> Result<Progress, CmdError> {
+        let wanted = self.best.len().saturating_sub(self.offset);
+        if wanted > self.sorted.capacity() {
+            claim.resize(self.bytes() + wanted * size_of::<Row>())?;
+            self.sorted.reserve_exact(wanted);
+        }
         while let Some(row) = self.best.pop() {
             if self.best.len() >= self.offset {
                 self.sorted.push(row);
             }
             if !steps.spend(self.heap_steps()) {
-                return Progress::More;
+                return Ok(Progress::More);
             }
         }
-        Progress::Done
+        Ok(Progress::Done)
     }
 
     /// The keys of the next [`FETCHED_MAX`] rows. Returns no keys until the rows of the previous call are all taken.

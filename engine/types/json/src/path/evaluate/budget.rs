@@ -91,6 +91,12 @@ impl PathBudget {
         }
     }
 
+    /// The budget that it wraps.
+    #[must_use]
+    pub const fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
     /// Says that the next calls are about another document. `id` is the hash of its key.
     pub fn set_document(&self, id: u64) {
         self.document.set(id);

@@ -1,0 +1,238 @@
+//! Requests that make a lot from a little get an error, under small limits. The same request passes with smaller numbers.
+
+use crate::{await_index, named};
+use anyhow::{Result, ensure};
+use dovetail_tests::{Client, Server, Setup, one_poller};
+
+one_poller! {
+    a_row_cannot_multiply_its_document,
+    the_start_of_a_query_has_a_budget,
+    a_query_in_a_transaction_has_a_budget,
+    spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions,
+    an_index_cannot_multiply_a_document,
+    many_indexes_take_a_key_in_the_background_and_queries_wait,
+}
+
+/// Starts a server with a hash and a JSON document of 4 KB each, and with small limits.
+fn limited(setup: &Setup) -> Result<(Server, Client)> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    let text = "go ".repeat(1300);
+    let nested = format!("{}\"{text}\"{}", "[".repeat(100), "]".repeat(100));
+    must(
+        &mut client,
+        "FT.CREATE i SCHEMA t TEXT s TEXT SORTABLE n NUMERIC",
+    )?;
+    must(&mut client, "FT.CREATE j ON JSON SCHEMA $.n AS n NUMERIC")?;
+    client.call(&[
+        "HSET",
+        "h",
+        "t",
+        &text,
+        "s",
+        &"x".repeat(4000),
+        "list",
+        &"a,".repeat(200),
+    ])?;
+    client.call(&["JSON.SET", "j", "$", &nested])?;
+    must(
+        &mut client,
+        "CONFIG SET command-max-steps 20000 command-max-memory 200000",
+    )?;
+    Ok((server, client))
+}
+
+/// Sends `line`, in which `^` stands for a space inside a word.
+fn say(client: &mut Client, line: &str) -> Result<dovetail_tests::Value> {
+    let words: Vec<_> = line.split(' ').map(|it| it.replace('^', " ")).collect();
+    client.call(&words.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
+fn must(client: &mut Client, line: &str) -> Result<()> {
+    let reply = say(client, line)?;
+    ensure!(!reply.is_error(), "{line:.200}: {reply}");
+    Ok(())
+}
+
+/// `piece` so many times, each with its number in place of `#`.
+fn times(count: usize, piece: &str) -> String {
+    (0..count)
+        .map(|n| piece.replace('#', &n.to_string()))
+        .collect()
+}
+
+/// Checks that `request` passes with the number 1, and is over its budget with `large`.
+fn is_limited(client: &mut Client, large: usize, request: impl Fn(usize) -> String) -> Result<()> {
+    must(client, &request(1))?;
+    let reply = say(client, &request(large))?;
+    let is_refused = reply.is_error() && reply.text().contains("command-max-");
+    ensure!(is_refused, "{}: {:.200}", request(1), reply.to_string());
+    Ok(())
+}
+
+fn a_row_cannot_multiply_its_document(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = limited(setup)?;
+    let client = &mut client;
+    for (start, words, piece) in [
+        ("FT.SEARCH i * RETURN", 3, " t AS c#"),
+        ("FT.SEARCH j * RETURN", 3, " $ AS c#"),
+        ("FT.AGGREGATE i * LOAD", 3, " t AS c#"),
+    ] {
+        is_limited(client, 150, |n| {
+            format!("{start} {}{}", words * n, times(n, piece))
+        })?;
+    }
+    for (start, piece) in [
+        ("FT.AGGREGATE i *", " APPLY @s AS c#"),
+        ("FT.AGGREGATE i *", " APPLY upper(@s) AS s"),
+        (
+            "FT.AGGREGATE i * LOAD 1 list APPLY split(@list) AS l GROUPBY 1 @l",
+            " REDUCE COUNT 0 AS c#",
+        ),
+    ] {
+        is_limited(client, 100, |n| format!("{start}{}", times(n, piece)))?;
+    }
+    let path = |n| if n == 1 { "$[0]" } else { "$..*" };
+    is_limited(client, 2, |n| {
+        format!("FT.SEARCH j * RETURN 1 {} DIALECT 3", path(n))
+    })?;
+    is_limited(client, 1000, |n| {
+        format!("FT.SEARCH i go HIGHLIGHT TAGS {} >", "<".repeat(n))
+    })?;
+    is_limited(client, 60, |n| {
+        format!("FT.SEARCH i go{} HIGHLIGHT", times(n, "|%word#%"))
+    })?;
+    is_limited(client, 20, |n| {
+        format!("FT.SEARCH i \"go{}\" NOCONTENT", times(n, "^go"))
+    })
+}
+
+fn the_start_of_a_query_has_a_budget(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = limited(setup)?;
+    let (client, long) = (&mut client, "x".repeat(2000));
+    is_limited(client, 200, |n| {
+        format!(
+            "FT.SEARCH i go{} PARAMS 2 p {long} DIALECT 2",
+            times(n, "|$p")
+        )
+    })?;
+    is_limited(client, 2000, |n| {
+        format!("FT.EXPLAIN i go{}", times(n, "|x"))
+    })?;
+    is_limited(client, 900, |n| {
+        format!("FT.AGGREGATE i x LOAD {n}{}", times(n, " c#"))
+    })?;
+    is_limited(client, 200, |n| {
+        format!("FT.SYNUPDATE i {long}{}", times(n, " w#"))
+    })?;
+    must(client, &format!("FT.SEARCH i w'{long}*x' DIALECT 2"))?;
+    let reply = say(client, &format!("FT.SEARCH i w'*{long}' DIALECT 2"))?;
+    ensure!(reply.text().contains("at most 128 bytes"), "{reply}");
+    Ok(())
+}
+
+fn a_query_in_a_transaction_has_a_budget(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    must(client, "FT.CREATE i SCHEMA n NUMERIC SORTABLE")?;
+    must(
+        client,
+        "EVAL for^n=1,1000^do^redis.call('HSET',n,'n',n)^end 0",
+    )?;
+    // The blanks count as steps, but cost no time.
+    let filters = times(100, &format!(" FILTER @n{}", "^".repeat(3000)));
+    let query = format!("FT.AGGREGATE i *{filters} GROUPBY 0 REDUCE COUNT 0");
+    must(client, "MULTI")?;
+    must(client, &query)?;
+    ensure!(
+        client
+            .say("EXEC")?
+            .to_string()
+            .contains("command-max-steps")
+    );
+    must(client, &query)
+}
+
+fn spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions(setup: &Setup) -> Result<()> {
+    let (_server, mut client) = limited(setup)?;
+    let client = &mut client;
+    must(client, &format!("FT.DICTADD d{}", times(2000, " Word#")))?;
+    let check = format!(
+        "FT.SPELLCHECK i word7^word1999{} TERMS EXCLUDE d",
+        times(50, "^other#")
+    );
+    let reply = say(client, &format!("{check} TERMS INCLUDE d"))?;
+    ensure!(reply.items().is_some_and(|it| it.len() == 50), "{reply}");
+    is_limited(client, 4, |n| {
+        format!("FT.SPELLCHECK i wordx^wordy DISTANCE {n} TERMS INCLUDE d")
+    })
+}
+
+/// The number of documents of an index, and its last error.
+fn indexed(client: &mut Client, index: &str) -> Result<(i64, String)> {
+    let found = client.say(&format!("FT.SEARCH {index} * LIMIT 0 0"))?;
+    let count = found.items().and_then(|it| it.first()?.integer());
+    let errors = named(&client.say(&format!("FT.INFO {index}"))?, "Index Errors")?;
+    Ok((count.unwrap_or(-1), errors.to_string()))
+}
+
+fn an_index_cannot_multiply_a_document(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    must(
+        client,
+        &format!("FT.CREATE fields SCHEMA{}", times(20, " big AS f# TAG")),
+    )?;
+    must(client, "FT.CREATE once SCHEMA big TAG")?;
+    must(client, "FT.CREATE synonyms SCHEMA t TEXT")?;
+    must(
+        client,
+        &format!("FT.SYNUPDATE synonyms {} go", "g".repeat(10_000)),
+    )?;
+    must(client, "FT.CREATE paths ON JSON SCHEMA $..[0]..text TAG")?;
+    let big = "x".repeat(700_000);
+    must(client, &format!("HSET a big {big}"))?;
+    must(client, &format!("HSET b t {}", "go^".repeat(1000)))?;
+    must(
+        client,
+        &format!(
+            "JSON.SET c $ {}{{\"text\":\"{big}\"}}{}",
+            "[".repeat(50),
+            "]".repeat(50)
+        ),
+    )?;
+    ensure!(indexed(client, "once")?.0 == 2);
+    for (index, documents) in [("fields", 1), ("synonyms", 1), ("paths", 0)] {
+        let (count, error) = indexed(client, index)?;
+        ensure!(
+            count == documents && error.contains("repeat too much"),
+            "{index}: {count}, {error}"
+        );
+    }
+    Ok(())
+}
+
+fn many_indexes_take_a_key_in_the_background_and_queries_wait(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    for index in 0..9 {
+        must(client, &format!("FT.CREATE i{index} SCHEMA big TAG"))?;
+    }
+    let write = format!("HSET a big {}", "x".repeat(100_000));
+    for line in [
+        "MULTI",
+        &write,
+        "FT.INFO i0",
+        "FT.INFO i8",
+        "FT.SEARCH i7 * LIMIT 0 0",
+    ] {
+        must(client, line)?;
+    }
+    let replies = client.say("EXEC")?.items().unwrap_or_default();
+    let documents = |at: usize| named(&replies[at], "num_docs").map(|it| it.integer());
+    ensure!(documents(1)? == Some(1) && documents(2)? == Some(0));
+    ensure!(replies[3].encode() == b"*1\r\n:1\r\n", "{}", replies[3]);
+    await_index(client, "i8")?;
+    ensure!(indexed(client, "i8")?.0 == 1);
+    Ok(())
+}
