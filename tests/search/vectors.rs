@@ -1,8 +1,10 @@
 //! Searches for vectors: the nearest ones, with a filter, within a radius, in JSON, and of each type.
 
 use anyhow::{Context, Result, ensure};
+use dovetail_tests::durable::{await_no_child, start_in_dir};
 use dovetail_tests::generate::{Command, words};
-use dovetail_tests::{Client, Setup, Value, one_poller};
+use dovetail_tests::replicas::{await_replication, quick_replication, replicate_from};
+use dovetail_tests::{Client, Server, Setup, Value, one_poller};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -15,6 +17,7 @@ one_poller! {
     each_type_has_the_distances_of_redis,
     the_nearest_vector_of_a_json_document_counts,
     a_graph_finds_what_comparing_all_finds,
+    a_graph_outlasts_a_restart_and_a_full_resync,
 }
 
 const NEAREST: &str = "*=>[KNN 10 @v $q AS d]";
@@ -253,6 +256,43 @@ fn a_graph_finds_what_comparing_all_finds(setup: &Setup) -> Result<()> {
             hits += found.split_whitespace().filter(is_exact).count();
         }
         ensure!(hits >= 190, "{query}: {hits} of 200");
+    }
+    Ok(())
+}
+
+/// Writes a snapshot, and returns the length of the saved graph in it. That tells the number of links, which depends on
+/// the order in which the vectors were linked.
+fn saved_graph_length(server: &Server) -> Result<[u8; 2]> {
+    const NAME: &[u8] = b"cache:search:0:i";
+    let client = &mut server.client()?;
+    await_index(client, "i")?;
+    client.say("BGSAVE")?;
+    await_no_child(client)?;
+    let file = std::fs::read(server.dir().join("dump.rdb"))?;
+    let at = file.windows(NAME.len()).position(|it| it == NAME);
+    let at = at.context("the snapshot has no graph")? + NAME.len();
+    Ok([file[at], file[at + 1]])
+}
+
+fn a_graph_outlasts_a_restart_and_a_full_resync(setup: &Setup) -> Result<()> {
+    for way in ["fork", "slices"] {
+        let launch = quick_replication(setup.launch()).option("rdbcompression", "no");
+        let launch = launch.option("snapshot-by", way);
+        let (server, replica) = (launch.start()?, launch.start()?);
+        let (client, mut rng) = (&mut server.client()?, SmallRng::seed_from_u64(1));
+        let mut vector = || [(); 8].map(|()| rng.random::<f32>());
+        let writes = (0..100).map(|n| with_vector(&format!("HSET {n} v"), &vector()));
+        client.pipeline(&writes.collect::<Vec<_>>())?;
+        let attributes = "TYPE FLOAT32 DIM 8 DISTANCE_METRIC L2";
+        create(client, "i", "SCHEMA v VECTOR HNSW", attributes)?;
+        let length = saved_graph_length(&server)?;
+        let nearest = search(client, "i", NEAREST, &[0; 32])?;
+        replicate_from(&replica, server.port())?;
+        await_replication(&replica)?;
+        for copy in [replica, start_in_dir(&launch, server.into_dir())?] {
+            ensure!(search(&mut copy.client()?, "i", NEAREST, &[0; 32])? == nearest);
+            ensure!(saved_graph_length(&copy)? == length, "{way}");
+        }
     }
     Ok(())
 }

@@ -12,10 +12,12 @@
 //! 4. The work of a call is bounded: by the size of one document, or by the [`Steps`] that it gets.
 //! 5. The same calls give the same results. An index uses no clock and no randomness of its own.
 //! 6. A value or condition of another [`Kind`] never panics: it is ignored, or finds nothing.
+//! 7. A cache only saves time. Whatever bytes [`FieldIndex::load_cache`] gets, the other points hold.
 
 use std::any::Any;
 use std::fmt::Debug;
 use std::ops::{Bound, ControlFlow};
+use std::rc::Rc;
 
 /// The number of a document.
 pub type DocId = u32;
@@ -278,6 +280,20 @@ pub trait FieldIndex: Debug {
 
     /// Does work that a change has left for later, such as linking new vectors into a graph.
     fn work(&mut self, _steps: &mut Steps) {}
+
+    /// While `defers` is true, all keys are scanned and no query begins. The index should keep its [`Self::work`] for
+    /// afterwards, because queries wait for the scan.
+    fn defer_work(&mut self, _defers: bool) {}
+
+    /// The next part of a cache for snapshots: of what would take long to compute again. `None` after the last one. A
+    /// part takes a fraction of a millisecond, and the index may change between two.
+    fn save_cache(&self, _from: &mut Resume) -> Option<Rc<[u8]>> {
+        None
+    }
+
+    /// Takes a part of a cache, before any call of [`Self::work`]. It comes from a file, so it may be damaged. The
+    /// documents have other numbers now, and may have other values.
+    fn load_cache(&mut self, _part: Rc<[u8]>) {}
 
     /// What the index holds. Must cost O(1).
     fn sizes(&self) -> Sizes;

@@ -9,8 +9,8 @@ use dovetail_base::crc64::Crc64;
 use dovetail_base::map;
 use dovetail_config::{Encodings, RdbVersionCheck};
 use dovetail_dataset::rdb::{
-    Batch, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader, Source as _,
-    VerifyChecksum, value_types,
+    Batch, CACHE_FIELD_PREFIX, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader,
+    Source as _, VerifyChecksum, value_types,
 };
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
@@ -230,7 +230,7 @@ impl Counter {
         match event {
             Event::Keys(batch) => self.keys(batch),
             Event::Aux { name, value } => {
-                if self.snapshot.aux.len() < KEPT_MAX {
+                if self.snapshot.aux.len() < KEPT_MAX && !name.starts_with(CACHE_FIELD_PREFIX) {
                     let field = (Excerpt::of(name), Excerpt::of(value));
                     self.snapshot.aux.push(field);
                 }

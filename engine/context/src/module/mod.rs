@@ -7,6 +7,7 @@ pub mod shards;
 mod state;
 mod suspend;
 
+pub use dovetail_durability::{CachePart, CacheParts};
 pub use state::{
     ModuleState, ModuleStates, SharedState, StateRef, dataset_replaced, drop_blocks, propagate,
     state, state_changed,

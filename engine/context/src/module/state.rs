@@ -8,7 +8,7 @@ use super::Module;
 use crate::Ctx;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::Keyspace;
-use dovetail_durability::ModuleCommands;
+use dovetail_durability::{CachePart, CacheParts, ModuleCommands};
 use dovetail_seam::value_type::{ModuleId, ModuleValue as _};
 use std::any::{Any, TypeId};
 use std::cell::{Ref, RefCell, RefMut};
@@ -37,6 +37,16 @@ pub trait ModuleState: Any + Debug {
     /// Gives `out` the commands that build what the blocks of this state say, for a log that is rewritten without a
     /// snapshot. They run in database 0, before it has keys.
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+
+    /// What snapshots should have so that the state is built faster after a load. The parts are made later, while the
+    /// state is not borrowed, and perhaps in a child process.
+    fn cache(&self) -> CacheParts {
+        Box::new(std::iter::empty())
+    }
+
+    /// Offers a part from a snapshot, after [`Self::dataset_replaced`] and before [`Self::work`]. It may belong to
+    /// another state, be damaged, or not fit the keys.
+    fn load_cache(&mut self, _part: &CachePart) {}
 
     /// In a cluster: the request for a node that has got slots from this one, if it should know what this state knows.
     /// The node may have got it before. An error goes to the server's log.
@@ -122,6 +132,11 @@ impl ModuleCommands for ModuleStates {
 
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
         self.iter().for_each(|state| state.borrow().commands(out));
+    }
+
+    fn caches(&self) -> CacheParts {
+        let caches: Vec<_> = self.iter().map(|state| state.borrow().cache()).collect();
+        Box::new(caches.into_iter().flatten())
     }
 }
 

@@ -46,6 +46,8 @@ pub const VALKEY_VERSION: u16 = *VALKEY_VERSIONS.start();
 /// The RDB versions of Valkey that this server reads.
 pub const VALKEY_VERSIONS: RangeInclusive<u16> = 80..=81;
 
+/// The names of the auxiliary fields with the caches of modules begin with this. Other servers skip the fields.
+pub const CACHE_FIELD_PREFIX: &[u8] = b"cache:";
 /// The name of the auxiliary field that precedes a stream and holds the ids of its idempotent XADDs. Other servers
 /// skip the field, because they do not know it.
 const PRODUCERS_FIELD: &[u8] = b"stream-idmp";

@@ -5,7 +5,6 @@ use super::Loading;
 use crate::world::World;
 use dovetail_context::carried::describe;
 use dovetail_context::module;
-use dovetail_dataset::rdb::ModuleBlock;
 use dovetail_dataset::value::module::StoredType;
 use dovetail_seam::log_event;
 use dovetail_seam::value_type::ModuleValue as _;
@@ -24,12 +23,16 @@ pub(super) fn log_carried(world: &mut World, loading: &Loading) {
     }
 }
 
-/// Lets the states of modules read the `blocks` of the snapshot whose keys are now in place. Logs a line for each block that
-/// none of them can read.
-pub(super) fn install_blocks(world: &mut World, blocks: Vec<ModuleBlock>) {
+/// Lets the states of modules read the blocks and caches of the snapshot whose keys are now in place. Logs a line for each
+/// block that none of them can read.
+pub(super) fn install_blocks(world: &mut World, loading: &mut Loading) {
+    let blocks = std::mem::take(&mut loading.module_blocks);
     let ids: Vec<_> = blocks.iter().map(|block| block.data.id()).collect();
     world.keyspace.set_module_blocks(blocks);
     module::dataset_replaced(&mut world.ctx());
+    for part in std::mem::take(&mut loading.module_caches) {
+        (world.modules.iter()).for_each(|state| state.borrow_mut().load_cache(&part));
+    }
     let fate = match world.config.persistence.rdb_save_module_data {
         true => {
             "Snapshots contain them, and other servers need that module to load those (see rdb-save-module-data)"

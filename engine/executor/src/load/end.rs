@@ -11,7 +11,7 @@ use dovetail_seam::log_event;
 use dovetail_seam::persistence::{FileRole, LogStart};
 
 /// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
-pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Loaded> {
+pub(super) fn finish_loading(world: &mut World, mut loading: Loading) -> Option<Loaded> {
     end_loading(world, &loading);
     if loading.reason == LoadReason::Start {
         return continue_storing(world, loading);
@@ -19,7 +19,7 @@ pub(super) fn finish_loading(world: &mut World, loading: Loading) -> Option<Load
     if loading.reason == LoadReason::PrimaryStream {
         cancel_obsolete_save(world);
         world.keyspace.finish_async_load();
-        install_blocks(world, loading.module_blocks);
+        install_blocks(world, &mut loading);
         if let Some(functions) = loading.functions {
             world.scripts.functions = functions;
         }

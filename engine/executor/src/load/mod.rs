@@ -69,6 +69,7 @@ struct Loading {
     functions: Option<Functions>,
     /// The data that modules have written beside the keys, until the snapshot is complete.
     module_blocks: Vec<rdb::ModuleBlock>,
+    module_caches: Vec<module::CachePart>,
     /// The number of keys for each type that this server carries without reading it.
     carried: BTreeMap<StoredType, u64>,
     /// The number of empty keys that were skipped.

@@ -12,8 +12,8 @@ use dovetail_base::number::parse_u64;
 use dovetail_base::{DbIndex, Now};
 use dovetail_cluster::{NodeId, OpenSlot};
 use dovetail_dataset::keyspace::{Duplicate, Expired, LoadCounts};
-use dovetail_dataset::rdb::{Batch, Event, PushReader, ReadOptions, Reader};
-use dovetail_durability::{COLD_KEYS_FIELD, STORED_OFFSET_LIMIT};
+use dovetail_dataset::rdb::{Batch, CACHE_FIELD_PREFIX, Event, PushReader, ReadOptions, Reader};
+use dovetail_durability::{COLD_KEYS_FIELD, CachePart, STORED_OFFSET_LIMIT};
 use dovetail_replication::{Ancestors, ReplicationId};
 use dovetail_scripting::{Functions, Loader};
 use dovetail_seam::host::Host;
@@ -110,7 +110,13 @@ pub(super) fn load_keys(
                 name: COLD_KEYS_FIELD,
                 value,
             } => load_cold_keys(world, loading, part.db, value).map_err(located)?,
-            Event::Aux { name, value } => read_aux_field(world, &mut loading.place, name, value),
+            Event::Aux { name, value } => match name.strip_prefix(CACHE_FIELD_PREFIX) {
+                Some(label) => loading.module_caches.push(CachePart {
+                    label: label.to_vec(),
+                    bytes: value.into(),
+                }),
+                None => read_aux_field(world, &mut loading.place, name, value),
+            },
             Event::Function(source) => {
                 let functions = loading.functions.as_mut();
                 let functions = functions.unwrap_or(&mut world.scripts.functions);
@@ -242,7 +248,7 @@ pub(super) fn end_snapshot(
     log_carried(world, loading);
     // During an asynchronous load, the old dataset keeps its blocks until it is replaced.
     if loading.reason != LoadReason::PrimaryStream {
-        install_blocks(world, std::mem::take(&mut loading.module_blocks));
+        install_blocks(world, loading);
     }
     let skipped = match &part.reader {
         SnapshotReader::File(reader) => reader.empty_keys_skipped(),

@@ -21,6 +21,7 @@ use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
 use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
+use std::rc::Rc;
 
 /// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
 const BUCKET_STEPS: u64 = 30;
@@ -57,6 +58,8 @@ pub(crate) struct Index {
     scan: Option<Scan>,
     /// Whether a scan was ever begun. Without one (SKIPINITIALSCAN), older keys may be missing from the index.
     was_scanned: bool,
+    /// Whether the work that the indexes of fields have deferred during a scan may still go on.
+    is_catching_up: bool,
     /// The keys whose cold values could not be read. They may be documents.
     unread: BTreeSet<Vec<u8>>,
     /// Changed keys that other indexes have left no time for; see [`Self::defer`].
@@ -226,6 +229,11 @@ impl Index {
         self.scan.map(|scan| scan.seen)
     }
 
+    /// Whether a scan runs, or the work after it, such as linking vectors. Queries are slower during that work.
+    pub(crate) fn is_indexing(&self) -> bool {
+        self.scan.is_some() || (self.is_catching_up && self.has_work())
+    }
+
     /// The memory of the table of documents, of the values for sorting, and of the table of keys.
     pub(crate) fn table_bytes(&self) -> [usize; 3] {
         let (documents, keys) = self.documents.bytes();
@@ -248,6 +256,7 @@ impl Index {
             text: members.open_text(),
             scan: None,
             was_scanned: false,
+            is_catching_up: false,
             unread: BTreeSet::new(),
             deferred: BTreeSet::new(),
             pins: Pins::default(),
@@ -473,6 +482,19 @@ impl Index {
             ..Scan::default()
         });
         self.was_scanned = true;
+        self.defer_work(true);
+    }
+
+    fn defer_work(&mut self, defers: bool) {
+        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
+        (others.chain([&mut self.text])).for_each(|it| it.defer_work(defers));
+        self.is_catching_up = !defers && self.has_work();
+    }
+
+    pub(super) fn load_cache(&mut self, field: usize, part: Rc<[u8]>) {
+        if let Some(member) = self.fields.get_mut(field).and_then(|it| it.member.as_mut()) {
+            member.load_cache(part);
+        }
     }
 
     pub(super) const fn mark_rebuild(&mut self) {
@@ -524,6 +546,9 @@ impl Index {
                 }
             });
             self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
+            if self.scan.is_none() {
+                self.defer_work(false);
+            }
             if !steps.spend(BUCKET_STEPS) {
                 break;
             }
@@ -562,6 +587,7 @@ impl Index {
             }
             _ => self.scan(keyspace, buffers, steps),
         }
+        self.is_catching_up = self.is_catching_up && self.has_work();
     }
 
     /// Asserts that each document is a key. Also asserts that each fitting key is a document, unless a running or

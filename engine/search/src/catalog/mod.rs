@@ -44,7 +44,7 @@ pub(crate) use view::{Counter, DENSE, LOOKUP, View};
 use crate::schema::{Members, Schema};
 use copies::Copies;
 use dovetail_base::{DbIndex, Micros};
-use dovetail_context::module::{self, ModuleState};
+use dovetail_context::module::{self, CachePart, CacheParts, ModuleState};
 use dovetail_context::{CmdError, Ctx};
 use dovetail_dataset::keyspace::{EventClasses, Keyspace};
 use dovetail_dataset::rdb::ModuleBlock;
@@ -345,6 +345,21 @@ impl ModuleState for Catalog {
         }
         for (name, words) in &self.dictionaries {
             saved::dictionary_commands(name, words.iter(), out);
+        }
+    }
+
+    fn cache(&self) -> CacheParts {
+        let indexes: Vec<_> = self.indexes.values().cloned().collect();
+        Box::new(indexes.into_iter().flat_map(saved::cache_parts))
+    }
+
+    fn load_cache(&mut self, part: &CachePart) {
+        if let Some((field, name)) = saved::read_label(&part.label)
+            && let Some(shared) = self.indexes.get(name)
+        {
+            let mut index = shared.borrow_mut();
+            index.load_cache(field, Rc::clone(&part.bytes));
+            enqueue(&mut self.busy, shared, &mut index);
         }
     }
 

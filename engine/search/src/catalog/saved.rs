@@ -1,10 +1,13 @@
 //! What outlasts the process: the blocks of the module in snapshots, and the commands for a log without a snapshot.
 //!
 //! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count,
-//! then for each dictionary its name, a count, and its words, each with the score 1.
+//! then for each dictionary its name, a count, and its words, each with the score 1. The cache of the index of a field has
+//! the label `search:`, the position of the field, `:`, and the name of the index.
 
-use super::{Catalog, Definition};
+use super::{Catalog, Definition, SharedIndex};
 use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
+use dovetail_base::number::parse_u64;
+use dovetail_context::module::CachePart;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
 use dovetail_dataset::value::module::Opaque;
@@ -117,6 +120,30 @@ impl Catalog {
         }
         Ok(())
     }
+}
+
+/// The caches of the fields of an index. They end early if it is dropped.
+pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart> {
+    let (mut field, mut from) = (0, None);
+    std::iter::from_fn(move || {
+        let index = shared.borrow();
+        while !index.is_dropped() && field < index.schema().fields.len() {
+            if let Some(bytes) = (index.field_index(field)).and_then(|it| it.save_cache(&mut from))
+            {
+                let label = [format!("search:{field}:").as_bytes(), &index.schema().name].concat();
+                return Some(CachePart { label, bytes });
+            }
+            (field, from) = (field + 1, None);
+        }
+        None
+    })
+}
+
+/// The position of the field and the name of the index, if the label is one of [`cache_parts`].
+pub(super) fn read_label(label: &[u8]) -> Option<(usize, &[u8])> {
+    let mut pieces = (label.strip_prefix(b"search:")?).splitn(2, |&byte| byte == b':');
+    let field = parse_u64(pieces.next()?)?.try_into().ok()?;
+    Some((field, pieces.next()?))
 }
 
 /// Gives `out` the commands that add `words` to the dictionary `name`.

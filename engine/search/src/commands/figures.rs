@@ -56,7 +56,7 @@ impl Figures {
             bytes: [vectors, shapes, documents, sorted, table],
             keys: keys as u64,
             scanned: index.scanned().unwrap_or(keys) as u64,
-            scans: is_scanning.into(),
+            scans: index.is_indexing().into(),
             held_up: is_held_up.into(),
             dialects: [1, 2, 3, 4].map(|it| index.has_seen(it).into()),
             uses: index.uses(),

@@ -1,5 +1,6 @@
 //! Starts background saves, and chooses who writes them: a child process, or the event loop in slices.
 
+use super::caches::Caches;
 use super::save::SaveContext;
 use super::slices::Slices;
 use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
@@ -140,6 +141,7 @@ impl Persist {
         };
         if !parts.keys {
             options.module_blocks = Rc::default();
+            options.module_caches = Caches::default();
         }
         self.begin_background(None, context, &options)
     }

@@ -10,6 +10,7 @@
 #![forbid(unsafe_code)]
 
 mod begin_save;
+mod caches;
 mod key_commands;
 mod log_position;
 mod resume;
@@ -18,6 +19,7 @@ mod schedule;
 mod slices;
 mod write_dataset;
 
+pub use caches::{CachePart, CacheParts};
 pub use key_commands::{StringBatch, write_key, write_key_part};
 pub use log_position::STORED_OFFSET_LIMIT;
 pub use resume::{COLD_KEYS_FIELD, Resumable, Resuming};

@@ -251,6 +251,7 @@ fn write_contents(
     };
     let mut writer = Writer::new(sink, options.encoding);
     write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;
+    options.module_caches.write_all(&mut writer)?;
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
         write_database(&mut writer, context.keyspace, index, &options)?;
     }

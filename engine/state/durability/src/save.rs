@@ -2,6 +2,7 @@
 //!
 //! Not here: how a save in the background begins (`begin_save`).
 
+use super::caches::{CacheParts, Caches};
 use super::write_dataset::{SnapshotOptions, write_file};
 use super::{Persist, RunningSave, SaveHistory, SavedBy};
 use dovetail_base::{Micros, Now};
@@ -21,13 +22,16 @@ use std::task::Poll;
 /// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
 const SIGNAL_WITHOUT_FAILURE: i32 = 10;
 
-/// The states of modules, as a base file of commands needs them.
+/// The states of modules, as a save needs them.
 pub trait ModuleCommands {
     /// Whether [`Self::commands`] stand for the blocks with `id`.
     fn has_commands_for(&self, id: ModuleId) -> bool;
 
     /// Gives `out` the commands that build the states.
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+
+    /// The caches of all states.
+    fn caches(&self) -> CacheParts;
 }
 
 /// What a save needs from the engine.
@@ -102,6 +106,10 @@ impl SaveContext<'_> {
             module_blocks: match this.rdb_save_module_data {
                 true => self.keyspace.module_blocks(),
                 false => Rc::default(),
+            },
+            module_caches: match this.rdb_save_module_data {
+                true => Caches::new(self.modules.caches()),
+                false => Caches::default(),
             },
             module_commands: Vec::new(),
         }

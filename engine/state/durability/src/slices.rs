@@ -7,6 +7,7 @@
 //! are captured. 2. the file has its final name only when it is complete.
 //! Not here: when a slice runs, and for how long (`executor::durability::saves`).
 
+use super::caches::Caches;
 use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
 use bytes::Bytes;
 use dovetail_base::{DbIndex, Micros};
@@ -175,6 +176,7 @@ pub(super) struct Slices {
     sending_memory: usize,
     /// The data of modules as they were when the snapshot began. Some are written after the keys.
     module_blocks: Rc<[ModuleBlock]>,
+    module_caches: Caches,
     is_captured: bool,
     /// Set while the next cold values are being read. The store wakes the event loop when they are there.
     waits_for_store: bool,
@@ -233,6 +235,7 @@ impl Slices {
             sending: Bytes::new(),
             sending_memory: 0,
             module_blocks: Rc::clone(&options.module_blocks),
+            module_caches: options.module_caches.clone(),
             is_captured: false,
             waits_for_store: false,
             is_handed_over: false,
@@ -282,7 +285,7 @@ impl Slices {
                 let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
                 !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
             };
-            let has_more = keyspace.capture_some(&mut goes_on);
+            let has_more = self.write_caches(&mut goes_on) || keyspace.capture_some(&mut goes_on);
             let mut scanned = Scanned::More;
             while !has_more
                 && scanned == Scanned::More
@@ -297,6 +300,18 @@ impl Slices {
             }
         }
         self.peak_bytes = self.peak_bytes.max(self.encoded_bytes());
+    }
+
+    /// Encodes parts of the caches of modules. Returns whether more may follow. They come first, because they fit the
+    /// keys the better the less has changed.
+    fn write_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+        let write = |writer: &mut _| self.module_caches.write_next(writer) == Ok(true);
+        loop {
+            let has_written = (self.encoder.0.borrow_mut().writer.as_mut()).is_some_and(write);
+            if !has_written || !goes_on() {
+                return has_written;
+            }
+        }
     }
 
     /// Finishes the encoding, after all records have been captured.

@@ -4,6 +4,7 @@
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
 
 use super::ModuleCommands;
+use super::caches::Caches;
 use super::key_commands::{CommandOutput, write_key};
 use dovetail_aof::write as log;
 use dovetail_base::DbIndex;
@@ -51,6 +52,8 @@ pub(super) struct SnapshotOptions {
     pub(super) parts: SnapshotParts,
     /// The data of modules that are written beside the keys.
     pub(super) module_blocks: Rc<[ModuleBlock]>,
+    /// The caches of modules, which come before the keys.
+    pub(super) module_caches: Caches,
     /// The records that a base file of commands has instead of some blocks.
     pub(super) module_commands: Vec<u8>,
     /// The cold values of the snapshot; `None` if tiering is off.
@@ -359,6 +362,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     let options = dataset.options;
     let mut writer = Writer::new(sink, options.encoding);
     write_head(&mut writer, purpose, dataset.functions, options)?;
+    options.module_caches.write_all(&mut writer)?;
     let databases = match options.parts.keys {
         true => dataset.databases(),
         false => Vec::new(),

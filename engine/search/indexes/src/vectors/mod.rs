@@ -6,6 +6,7 @@
 //! | module | task |
 //! | --- | --- |
 //! | `search` | a search that can pause; it chooses between a walk and comparing all |
+//! | `saved` | the links of the graph in snapshots |
 //! | `store` | the vectors of each document, in the list or in the graph |
 //! | [`graph`] | the graph, which vector sets use too |
 //! | `space` | the types of components, and the distances |
@@ -13,6 +14,7 @@
 
 pub mod graph;
 mod rows;
+mod saved;
 mod search;
 mod space;
 mod store;
@@ -27,6 +29,8 @@ use dovetail_seam::index::{
     Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Nearest, Progress, Resume, Settings,
     Sizes, Steps, Value, VectorSettings,
 };
+use graph::Graph;
+use saved::Restore;
 use search::{Question, Ranking, Search, WALK_STEPS};
 use space::Space;
 use std::cell::RefCell;
@@ -59,11 +63,22 @@ const RANGE_EF_MIN: usize = 32;
 /// The vector of a question: as it was given, and in its stored form.
 type Query = (Vec<u8>, Rc<[u8]>);
 
+/// How far the graph is saved.
+enum Saving {
+    /// The next document; `None` after the last one.
+    From(Option<DocId>),
+    Loaded(std::vec::IntoIter<Rc<[u8]>>),
+}
+
 /// The index of a field of vectors.
 #[derive(Debug)]
 struct VectorIndex {
     settings: VectorSettings,
     store: Store,
+    /// See [`FieldIndex::defer_work`].
+    defers: bool,
+    /// A saved graph that is not in place and checked yet. Searches compare all vectors until then.
+    restore: Option<Box<Restore>>,
     /// The vector of the last question. A query may ask for its distance from many documents.
     last_query: RefCell<Option<Query>>,
 }
@@ -74,6 +89,8 @@ fn open(settings: &Settings, has_graph: bool) -> Box<dyn FieldIndex> {
     Box::new(VectorIndex {
         settings,
         store: Store::new(space, has_graph.then_some(settings.links)),
+        defers: false,
+        restore: None,
         last_query: RefCell::default(),
     })
 }
@@ -87,6 +104,14 @@ impl VectorIndex {
             *last = Some((vector.to_vec(), stored.into()));
         }
         last.as_ref().map(|it| Rc::clone(&it.1))
+    }
+
+    /// A search whose walk keeps `ef` documents, and also goes to all within `reach`.
+    fn search(&self, question: Question<'_>, ef: usize, reach: Option<f32>) -> Search {
+        match self.restore {
+            Some(_) => Search::default(),
+            None => Search::new(question, ef, reach),
+        }
     }
 
     /// Links a waiting vector, and returns about how many steps that has taken.
@@ -119,8 +144,11 @@ impl FieldIndex for VectorIndex {
         }
         self.store.remove(doc);
         self.store.add(doc, &vectors);
-        while self.store.backlog() > BACKLOG_MAX {
-            self.link_one();
+        if !self.defers && self.restore.is_none() {
+            let excess = self.store.backlog().saturating_sub(BACKLOG_MAX);
+            for _ in 0..excess.min(vectors.len()) {
+                self.link_one();
+            }
         }
     }
 
@@ -160,7 +188,7 @@ impl FieldIndex for VectorIndex {
         let reach = radius.max(radius + beyond) as f32;
         let ef = self.settings.ef_runtime.max(RANGE_EF_MIN);
         let mut search =
-            resume::<Option<_>>(from).unwrap_or_else(|| Search::new(question, ef, Some(reach)));
+            resume::<Option<_>>(from).unwrap_or_else(|| self.search(question, ef, Some(reach)));
         let visit = |doc, distance| {
             if distance <= *radius {
                 found.insert(doc);
@@ -194,7 +222,7 @@ impl FieldIndex for VectorIndex {
         };
         let ef = (search.effort.unwrap_or(self.settings.ef_runtime)).max(search.count);
         let mut ranking = resume::<Option<_>>(from)
-            .unwrap_or_else(|| Ranking::new(Search::new(question, ef, None)));
+            .unwrap_or_else(|| Ranking::new(self.search(question, ef, None)));
         match ranking.advance((question, search.count), steps, found) {
             Progress::Done => Progress::Done,
             Progress::More => pause(from, Some(ranking)),
@@ -206,11 +234,45 @@ impl FieldIndex for VectorIndex {
     }
 
     fn has_work(&self) -> bool {
-        self.store.backlog() > 0
+        !self.defers && (self.restore.is_some() || self.store.backlog() > 0)
     }
 
     fn work(&mut self, steps: &mut Steps) {
-        while self.has_work() && steps.spend(self.link_one()) {}
+        match &mut self.restore {
+            Some(restore) if !self.defers => {
+                if restore.advance(&mut self.store, steps) == Progress::Done {
+                    self.restore = None;
+                }
+            }
+            _ => while self.has_work() && steps.spend(self.link_one()) {},
+        }
+    }
+
+    fn defer_work(&mut self, defers: bool) {
+        self.defers = defers;
+    }
+
+    fn save_cache(&self, from: &mut Resume) -> Option<Rc<[u8]>> {
+        // A snapshot soon after a load gets the loaded graph, which would be lost otherwise.
+        let saving = from.get_or_insert_with(|| {
+            let loaded = self.restore.as_ref().and_then(|it| it.pending_parts());
+            Box::new(loaded.map_or(Saving::From(Some(0)), |it| Saving::Loaded(it.into_iter())))
+        });
+        match saving.downcast_mut()? {
+            Saving::Loaded(parts) => parts.next(),
+            Saving::From(doc) => {
+                let mut part = Vec::new();
+                *doc = saved::save(&self.store, (*doc)?, &mut part);
+                (!part.is_empty()).then(|| part.into())
+            }
+        }
+    }
+
+    fn load_cache(&mut self, part: Rc<[u8]>) {
+        if self.store.graph().is_some_and(Graph::is_empty) {
+            let restore = self.restore.get_or_insert_with(|| Box::new(Restore::new()));
+            restore.add_part(part);
+        }
     }
 
     fn sizes(&self) -> Sizes {
@@ -218,7 +280,10 @@ impl FieldIndex for VectorIndex {
     }
 
     fn drain(&mut self, steps: &mut Steps) -> Progress {
-        self.store.drain(steps)
+        match self.restore.as_mut().map(|it| it.drain(steps)) {
+            Some(Progress::More) => Progress::More,
+            _ => self.store.drain(steps),
+        }
     }
 
     fn check(&self) {

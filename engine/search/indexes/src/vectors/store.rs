@@ -24,7 +24,7 @@ enum Slot {
 }
 
 /// A document, and the position of a vector among those of the document.
-type Owner = (DocId, u32);
+pub(super) type Owner = (DocId, u32);
 
 /// The vectors of a field, in their stored form.
 #[derive(Debug)]
@@ -92,6 +92,33 @@ impl Store {
         self.linked_owners.get(node as usize)[0].0
     }
 
+    pub(super) fn owner_of(&self, node: Node) -> Owner {
+        self.linked_owners.get(node as usize)[0]
+    }
+
+    fn slot(&self, owner: Owner) -> Option<Slot> {
+        match owner {
+            (doc, 0) => self.first_slot(doc),
+            _ => self.further.get(&owner).copied(),
+        }
+    }
+
+    /// The node of a vector that is in the graph.
+    pub(super) fn node_of(&self, owner: Owner) -> Option<Node> {
+        match self.slot(owner)? {
+            Slot::Linked(node) => Some(node),
+            Slot::Listed(_) => None,
+        }
+    }
+
+    /// A vector that is in the list.
+    pub(super) fn waiting_vector(&self, owner: Owner) -> Option<&[u8]> {
+        match self.slot(owner)? {
+            Slot::Listed(row) => Some(self.list.get(row as usize)),
+            Slot::Linked(_) => None,
+        }
+    }
+
     #[inline]
     fn first_slot(&self, doc: DocId) -> Option<Slot> {
         *self.first.get(doc)?
@@ -154,15 +181,19 @@ impl Store {
     /// Appends the vectors of a document that has none to the list.
     pub(super) fn add(&mut self, doc: DocId, vectors: &[Vec<u8>]) {
         for (vector, position) in vectors.iter().zip(0..) {
-            let row = u32::try_from(self.list.len()).expect("no memory holds so many vectors");
-            self.list.push().copy_from_slice(vector);
-            self.listed_owners.push()[0] = (doc, position);
-            self.set_slot((doc, position), Some(Slot::Listed(row)));
+            self.add_to_list((doc, position), vector);
             self.docs.insert(doc);
-            if self.graph.is_some() {
-                self.waiting.insert(doc);
-            }
         }
+    }
+
+    fn add_to_list(&mut self, owner: Owner, vector: &[u8]) {
+        let row = u32::try_from(self.list.len()).expect("no memory holds so many vectors");
+        self.list.push().copy_from_slice(vector);
+        self.listed_owners.push()[0] = owner;
+        if self.graph.is_some() {
+            self.waiting.insert(owner.0);
+        }
+        self.set_slot(owner, Some(Slot::Listed(row)));
     }
 
     /// Removes all vectors of a document.
@@ -203,7 +234,36 @@ impl Store {
             return;
         };
         let node = graph.insert(self.list.get(last), self.levels.bits(), ef);
-        let owner = self.listed_owners.get(last)[0];
+        self.give_node(self.listed_owners.get(last)[0], node);
+    }
+
+    /// Moves a vector of the list into the graph, as a node without links whose highest level is `level`.
+    pub(super) fn add_to_graph(&mut self, owner: Owner, level: usize) {
+        if let (Some(Slot::Listed(row)), Some(graph)) = (self.slot(owner), &mut self.graph) {
+            let node = graph.load(self.list.get(row as usize), &vec![Vec::new(); level + 1]);
+            self.give_node(owner, node);
+        }
+    }
+
+    /// Links the nodes of two vectors, if that is possible. Returns whether it did.
+    pub(super) fn connect(&mut self, one: Owner, other: Owner, level: usize) -> bool {
+        match (self.node_of(one), self.node_of(other), &mut self.graph) {
+            (Some(one), Some(other), Some(graph)) => graph.try_connect(one, other, level),
+            _ => false,
+        }
+    }
+
+    /// Moves a vector back to the list, if it is in the graph.
+    pub(super) fn take_from_graph(&mut self, owner: Owner) {
+        if let Some(node) = self.node_of(owner) {
+            let vector = self.vector(Slot::Linked(node)).to_vec();
+            self.add_to_list(owner, &vector);
+            self.free(Slot::Linked(node));
+        }
+    }
+
+    /// Gives `owner` the new `node`, instead of its row in the list.
+    fn give_node(&mut self, owner: Owner, node: Node) {
         self.linked_owners.push()[0] = owner;
         if let Some(old) = self.set_slot(owner, Some(Slot::Linked(node))) {
             self.free(old);

@@ -1,11 +1,13 @@
 //! The graph finds what comparing all vectors finds: with each metric, with filters, and while it changes.
 
 use super::{BACKLOG_MAX, FLAT, HNSW, encode};
+use dovetail_base::crc64::checksum;
 use dovetail_base::rng::Rng;
 use dovetail_seam::index::{
     Component, Condition, DocId, DocSet, FieldIndex, Metric, Nearest, Progress, Settings, Steps,
     Value, VectorSettings,
 };
+use std::rc::Rc;
 
 const DOCS: DocId = 3000;
 
@@ -258,4 +260,97 @@ fn writers_link_vectors_when_too_many_wait() {
         left += 1;
     }
     assert_eq!(left, BACKLOG_MAX);
+}
+
+/// The saved graph of a pair. `between` runs after each part.
+fn saved(pair: &mut Pair, mut between: impl FnMut(&mut Pair)) -> Vec<Rc<[u8]>> {
+    let (mut from, mut parts) = (None, Vec::new());
+    while let Some(part) = pair.graph.save_cache(&mut from) {
+        parts.push(part);
+        between(pair);
+    }
+    parts
+}
+
+/// What a start makes of `parts`, if the keys have those vectors of [`Pair::filled`] that `keeps` allows. The documents
+/// have other numbers. Nothing is linked yet.
+fn loading(parts: &[Rc<[u8]>], keeps: impl Fn(DocId) -> bool) -> Pair {
+    let mut pair = Pair::new(Component::Float32, Metric::L2);
+    pair.graph.defer_work(true);
+    (parts.iter()).for_each(|it| pair.graph.load_cache(Rc::clone(it)));
+    for doc in 0..DOCS {
+        let vector = pair.vector();
+        if keeps(doc) {
+            pair.put_these(DOCS - doc, &[vector]);
+        }
+    }
+    assert!(!pair.graph.has_work());
+    pair.graph.defer_work(false);
+    pair
+}
+
+/// Does all work, and checks that walks find the nearest documents. Returns the number of calls that it has taken.
+fn settle(pair: &mut Pair) -> usize {
+    let mut calls = 0;
+    while pair.graph.has_work() {
+        pair.graph.work(&mut Steps(2000));
+        calls += 1;
+    }
+    let (hits, work) = pair.recall(None);
+    assert!(hits >= 930 && work < 0.5, "{hits}, {work}");
+    calls
+}
+
+#[test]
+fn a_saved_graph_saves_the_work_of_linking_and_is_repaired_where_it_does_not_fit() {
+    let mut original = Pair::filled(Component::Float32, Metric::L2, 1);
+    let parts = saved(&mut original, |_| {});
+    let mut loaded = loading(&parts, |_| true);
+    assert_eq!(saved(&mut loaded, |_| {}), parts);
+    assert_eq!(loaded.recall(None).0, 1000, "all vectors are compared");
+    // Linking a vector takes a call of its own.
+    assert!(settle(&mut loaded) < DOCS as usize / 5);
+
+    // Half of the keys have expired, and one part is lost.
+    settle(&mut loading(&parts[1..], |doc| doc % 2 == 0));
+
+    // Documents go while the graph is saved, and while it is restored.
+    let mut gone = (0..DOCS).step_by(7);
+    let parts = saved(&mut original, |it| {
+        gone.by_ref().take(5).for_each(|doc| it.remove(doc))
+    });
+    let mut loaded = loading(&parts, |_| true);
+    for doc in 0..300 {
+        loaded.graph.work(&mut Steps(2000));
+        loaded.put(doc * 10, doc as usize % 2);
+    }
+    assert!(settle(&mut loaded) < DOCS as usize / 2);
+}
+
+#[test]
+fn a_graph_with_wrong_links_or_damaged_bytes_is_linked_anew() {
+    let (mut pair, mut part) = (Pair::new(Component::Float32, Metric::L2), vec![1]);
+    // The format is right, but each node is linked to the four before it.
+    for node in 0..u64::from(DOCS) {
+        part.extend(
+            [node, checksum(&pair.vector())]
+                .map(u64::to_le_bytes)
+                .concat(),
+        );
+        part.extend([8, 0, 4].map(u16::to_le_bytes).concat());
+        part.extend((1..=4).flat_map(|back| node.wrapping_sub(back).to_le_bytes()));
+    }
+    settle(&mut loading(&[part.into()], |_| true));
+
+    let parts = saved(&mut Pair::filled(Component::Float32, Metric::L2, 1), |_| {});
+    let damage = |part: Rc<[u8]>| {
+        let mut part = part.to_vec();
+        for _ in 0..20 {
+            let at = usize::try_from(pair.rng.below(part.len() as u64)).unwrap();
+            part[at] ^= 1 << pair.rng.below(8);
+        }
+        part.into()
+    };
+    let parts: Vec<_> = parts.into_iter().map(damage).chain([[].into()]).collect();
+    settle(&mut loading(&parts, |_| true));
 }

@@ -90,6 +90,11 @@ impl<F: Measure> Graph<F> {
         self.entry.map_or(0, |entry| self.level(entry))
     }
 
+    /// The nodes that `node` is linked to on `level`, which it must be on.
+    pub(super) fn links(&self, node: Node, level: usize) -> &[Node] {
+        self.links.of(node, level)
+    }
+
     /// The nodes that `node` is linked to on `level`, which it must be on, with their distances from it.
     pub fn neighbours(&self, node: Node, level: usize) -> impl ExactSizeIterator<Item = Near> {
         let (vector, links) = (self.vector(node), self.links.of(node, level));
@@ -347,6 +352,17 @@ impl<F: Measure> Graph<F> {
         }
         self.offer_entry(node);
         node
+    }
+
+    /// Links two nodes, unless that would damage the graph. Returns whether it did.
+    pub(super) fn try_connect(&mut self, one: Node, other: Node, level: usize) -> bool {
+        let fits = |it| (level == 0 || level <= self.level(it)) && self.links.has_room(it, level);
+        let is_valid =
+            one != other && fits(one) && fits(other) && !self.links.is_linked(one, other, level);
+        if is_valid {
+            self.links.connect(one, other, level);
+        }
+        is_valid
     }
 
     /// Drops the loaded links that are invalid, or whose other half has found no room.
