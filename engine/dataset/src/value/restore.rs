@@ -444,7 +444,12 @@ impl HashLoader {
     /// An empty hash, in the encoding that fits `expected` fields.
     pub(crate) fn new(expected: u64, limits: &hash::Limits) -> Self {
         match expected <= limits.entries as u64 {
-            true => Self::Small(EMPTY.to_vec(), 0),
+            true => {
+                // Room for some short fields saves a reallocation for each.
+                let mut pack = Vec::with_capacity(256);
+                pack.extend_from_slice(&EMPTY);
+                Self::Small(pack, 0)
+            }
             false => Self::Large(Table::new(Kind::Hash, &limits.hasher)),
         }
     }

@@ -182,9 +182,12 @@ impl Block {
         let mut bytes = std::mem::take(&mut self.0).into_vec();
         let (old, from) = (bytes.len(), end - start);
         if to > from {
-            bytes.reserve_exact(to - from);
-            bytes.resize(old + to - from, 0);
-            bytes.copy_within(end..old, start + to);
+            // A block is small, so a copy is several times quicker than the allocator's `realloc`.
+            let mut grown = Vec::with_capacity(old + to - from);
+            grown.extend_from_slice(&bytes[..end]);
+            grown.resize(start + to, 0);
+            grown.extend_from_slice(&bytes[end..]);
+            bytes = grown;
         } else if to < from {
             bytes.copy_within(end.., start + to);
             bytes.truncate(old - (from - to));

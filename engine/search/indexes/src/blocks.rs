@@ -26,16 +26,22 @@ impl<T: Default> Blocks<T> {
     #[inline]
     pub fn slot(&mut self, number: u32) -> &mut T {
         let (block, at) = (number as usize / BLOCK, number as usize % BLOCK);
+        if self.get(number).is_none() {
+            self.grow(block, at);
+        }
+        &mut self.blocks[block][at]
+    }
+
+    /// Makes the absent item `at` of a block.
+    #[inline(never)]
+    fn grow(&mut self, block: usize, at: usize) {
         if self.blocks.len() <= block {
             self.blocks.resize_with(block + 1, Vec::new);
         }
         let items = &mut self.blocks[block];
-        if items.len() <= at {
-            self.len += at + 1 - items.len();
-            items.reserve_exact((at + 1).next_power_of_two() - items.len());
-            items.resize_with(at + 1, T::default);
-        }
-        &mut items[at]
+        self.len += at + 1 - items.len();
+        items.reserve_exact((at + 1).next_power_of_two() - items.len());
+        items.resize_with(at + 1, T::default);
     }
 
     /// Replaces the item of `number` by the default, without making it if it is absent.

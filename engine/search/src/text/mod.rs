@@ -11,7 +11,7 @@ mod words;
 
 pub(crate) use language::Language;
 pub(crate) use lists::{StopWords, Synonyms};
-pub(crate) use split::{is_escapable, lower, normalize, spans, tags, unescape};
+pub(crate) use split::{is_escapable, is_plain, lower, normalize, spans, tags, unescape};
 pub(crate) use words::{Analysis, TextField, Words};
 
 /// Stands before a stem.

@@ -42,6 +42,13 @@ pub(crate) fn spans(text: &[u8]) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
+/// Whether [`normalize`] does no more to the words of `text` than to turn ASCII letters into lower case.
+pub(crate) fn is_plain(text: &[u8]) -> bool {
+    // Without an early exit, the compiler tests many bytes at once.
+    let is_plain = |byte: u8| (matches!(byte, b' '..=b'~') && byte != b'\\') || is_space(byte);
+    text.iter().fold(true, |all, &byte| all & is_plain(byte))
+}
+
 /// Appends a word in lower case, without its escapes and control characters. The result may be empty.
 pub(crate) fn normalize(raw: &[u8], out: &mut Vec<u8>) {
     let start = out.len();

@@ -1,11 +1,18 @@
 //! The words of one document, as the text index gets them.
 
-use super::{Language, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, normalize, spans};
+use super::{Language, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize, spans};
+use dovetail_memory::prefetch;
 use dovetail_seam::index::Value;
 use std::ops::Range;
 
-/// The number of stems that are remembered: 1 MB.
-const KNOWN_STEMS: usize = 1 << 15;
+/// The cache of stems has so many sets, with room for so many words each: 1 MB.
+const STEM_SETS: usize = 1 << 13;
+const STEM_WAYS: usize = 4;
+/// The stems of so many words are looked up together, so that their cache misses overlap.
+const BATCH: usize = 32;
+/// The frequencies of up to so many occurrences are added up in a hash table. Clients can choose words that collide
+/// there, so more are sorted.
+const HASHED_MAX: usize = 256;
 /// A buffer is shrunk to this many entries before the next document.
 const KEPT_CAPACITY: usize = 1 << 16;
 
@@ -36,8 +43,17 @@ pub(crate) struct Words {
     length: u32,
     /// A cache of stems, indexed by the hash of the word. The stemmer takes several times as long as all other work on
     /// a word.
-    stems: Vec<KnownStem>,
+    stems: Vec<StemSet>,
+    batch: Batch,
 }
+
+/// Words in `Words::bytes` with their hashes.
+type Batch = Vec<(Range<usize>, u64)>;
+
+/// Words whose hashes have the same [`set_of`], the newest first.
+#[derive(Clone, Copy, Debug, Default)]
+#[repr(align(128))]
+struct StemSet([KnownStem; STEM_WAYS]);
 
 /// A [`Value::Word`].
 #[derive(Debug)]
@@ -54,11 +70,13 @@ struct Occurrence {
 #[derive(Clone, Copy, Debug, Default)]
 struct KnownStem {
     language: Language,
+    /// A byte of the word's hash, which saves most comparisons.
+    tag: u8,
     word_end: u8,
     /// How many bytes at the start of the word are also the start of the stem.
     shared: u8,
     stem_end: u8,
-    bytes: [u8; 28],
+    bytes: [u8; 27],
 }
 
 impl Words {
@@ -83,18 +101,59 @@ impl Words {
             self.count_word(weight);
             self.push(self.bytes.len(), field.number, weight);
         }
+        // Most words need only lower case, which is quicker for the whole text. They stay in this copy.
+        let (offset, is_all_plain) = (self.bytes.len(), is_plain(text));
+        self.bytes.extend_from_slice(text);
+        self.bytes[offset..].make_ascii_lowercase();
+        if field.has_stems && self.stems.is_empty() {
+            self.stems = vec![StemSet::default(); STEM_SETS];
+        }
+        let mut batch = std::mem::take(&mut self.batch);
         for span in spans(text) {
-            let start = self.bytes.len();
-            normalize(&text[span], &mut self.bytes);
-            let word = start..self.bytes.len();
-            if word.is_empty() || analysis.stop_words.contains(&self.bytes[start..]) {
-                self.bytes.truncate(start);
+            let mut word = offset + span.start..offset + span.end;
+            if !is_all_plain && !is_plain(&text[span.clone()]) {
+                word.start = self.bytes.len();
+                normalize(&text[span], &mut self.bytes);
+                word.end = self.bytes.len();
+            }
+            let bytes = &self.bytes[word.clone()];
+            if bytes.is_empty() || analysis.stop_words.contains(bytes) {
                 continue;
             }
+            let hash = hash_of(bytes);
+            if field.has_stems {
+                self.stems[set_of(hash)]
+                    .0
+                    .iter()
+                    .step_by(2)
+                    .for_each(prefetch);
+            }
+            batch.push((word, hash));
+            if batch.len() == BATCH {
+                self.add_batch(analysis, field, weight, &mut batch);
+            }
+        }
+        self.add_batch(analysis, field, weight, &mut batch);
+        self.batch = batch;
+    }
+
+    /// Adds the words of `batch`, each with its stem and its synonyms, and empties it.
+    fn add_batch(
+        &mut self,
+        analysis: &Analysis<'_>,
+        field: TextField,
+        weight: u32,
+        batch: &mut Batch,
+    ) {
+        for (word, hash) in batch.drain(..) {
             self.count_word(weight);
-            let hash = self.push(start, field.number, weight);
-            if field.has_stems && self.write_stem(analysis.language, start, hash) {
-                self.push(word.end, field.number, 1);
+            self.push_word(word.clone(), hash, field.number, weight);
+            let start = self.bytes.len();
+            if field.has_stems && self.write_stem(analysis.language, word.clone(), hash) {
+                self.push(start, field.number, 1);
+            }
+            if analysis.synonyms.is_empty() {
+                continue;
             }
             for group in analysis.synonyms.groups_of(&self.bytes[word]) {
                 let start = self.bytes.len();
@@ -129,6 +188,19 @@ impl Words {
     pub(crate) fn max_frequency(&self) -> u32 {
         // Two words with the same hash would only change a score a little.
         let weights = self.occurrences.iter().map(|it| (it.hash, it.weight));
+        if weights.len() <= HASHED_MAX {
+            let mut sums = vec![(0, 0); (2 * weights.len()).next_power_of_two()];
+            let mask = sums.len() - 1;
+            let add = |(hash, weight): (u64, u32)| {
+                let mut at = set_of(hash) & mask;
+                while sums[at].1 != 0 && sums[at].0 != hash {
+                    at = (at + 1) & mask;
+                }
+                sums[at] = (hash, weight.saturating_add(sums[at].1));
+                sums[at].1
+            };
+            return weights.map(add).max().unwrap_or(0);
+        }
         let mut weights: Vec<_> = weights.collect();
         weights.sort_unstable_by_key(|it| it.0);
         let words = weights.chunk_by(|a, b| a.0 == b.0);
@@ -142,33 +214,39 @@ impl Words {
         self.length = self.length.saturating_add(weight);
     }
 
-    /// Adds the bytes from `start` as a word at the current position. Returns their hash (FNV-1a).
-    fn push(&mut self, start: usize, field: u8, weight: u32) -> u64 {
-        let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
-        let hash = self.bytes[start..].iter().fold(0xcbf2_9ce4_8422_2325, mix);
+    /// Adds the bytes from `start` as a word at the current position.
+    fn push(&mut self, start: usize, field: u8, weight: u32) {
+        let hash = hash_of(&self.bytes[start..]);
+        self.push_word(start..self.bytes.len(), hash, field, weight);
+    }
+
+    #[inline]
+    fn push_word(&mut self, word: Range<usize>, hash: u64, field: u8, weight: u32) {
         self.occurrences.push(Occurrence {
-            word: start..self.bytes.len(),
+            word,
             hash,
             field,
             position: self.position,
             weight,
         });
-        hash
     }
 
-    /// Appends the marked stem of the word at `start`. Returns whether it is indexed with one.
-    fn write_stem(&mut self, language: Language, start: usize, hash: u64) -> bool {
-        if self.stems.is_empty() {
-            self.stems = vec![KnownStem::default(); KNOWN_STEMS];
-        }
-        let known = &mut self.stems[usize::from(((hash >> 24) & 0xffff) as u16) % KNOWN_STEMS];
-        let word = &self.bytes[start..];
+    /// Appends the marked stem of `word`. Returns whether it is indexed with one.
+    #[inline]
+    fn write_stem(&mut self, language: Language, word: Range<usize>, hash: u64) -> bool {
+        let (set, word) = (&mut self.stems[set_of(hash)].0, &self.bytes[word]);
+        let tag = hash.to_le_bytes()[4];
+        let is_known =
+            |it: &&KnownStem| it.tag == tag && it.language == language && it.word() == word;
         let found;
-        let stem = if known.language == language && known.word() == word {
+        let stem = if let Some(known) = set.iter().find(is_known) {
             known.stem()
         } else {
             found = language.indexed_stem(word).unwrap_or_default();
-            known.remember(language, word, found.as_bytes());
+            if let Some(known) = KnownStem::new(language, tag, word, found.as_bytes()) {
+                set.copy_within(..STEM_WAYS - 1, 1);
+                set[0] = known;
+            }
             [found.as_bytes(), b""]
         };
         if stem.iter().all(|it| it.is_empty()) {
@@ -191,17 +269,31 @@ impl KnownStem {
         [&self.bytes[..self.shared.into()], end]
     }
 
-    /// Takes another word, if it fits.
-    fn remember(&mut self, language: Language, word: &[u8], stem: &[u8]) {
+    /// `None` if they do not fit.
+    fn new(language: Language, tag: u8, word: &[u8], stem: &[u8]) -> Option<Self> {
         let shared = word.iter().zip(stem).take_while(|(a, b)| a == b).count();
-        let ends = [word.len(), shared, word.len() + stem.len() - shared];
-        if let Some(room) = self.bytes.get_mut(..ends[2])
-            && let [Ok(word_end), Ok(shared), Ok(stem_end)] = ends.map(u8::try_from)
-        {
-            room[..word.len()].copy_from_slice(word);
-            room[word.len()..].copy_from_slice(&stem[shared.into()..]);
-            (self.language, self.shared) = (language, shared);
-            (self.word_end, self.stem_end) = (word_end, stem_end);
-        }
+        let (mut bytes, end) = (Self::default().bytes, word.len() + stem.len() - shared);
+        (bytes.get_mut(word.len()..end)?).copy_from_slice(&stem[shared..]);
+        bytes[..word.len()].copy_from_slice(word);
+        Some(Self {
+            language,
+            tag,
+            word_end: word.len().try_into().ok()?,
+            shared: shared.try_into().ok()?,
+            stem_end: end.try_into().ok()?,
+            bytes,
+        })
     }
+}
+
+/// FNV-1a, and a product that lets the last byte change the high bits too.
+#[inline]
+fn hash_of(word: &[u8]) -> u64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
+    (word.iter().fold(0xcbf2_9ce4_8422_2325, mix)).wrapping_mul(0x9e37_79b9_7f4a_7c15)
+}
+
+#[inline]
+const fn set_of(hash: u64) -> usize {
+    (hash >> 48) as usize % STEM_SETS
 }

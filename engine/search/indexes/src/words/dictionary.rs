@@ -3,22 +3,76 @@
 use super::postings::Postings;
 use crate::blocks::Blocks;
 use crate::sorted::{Entry, Position, Sorted};
-use dovetail_memory::{PackedTable, Shape, heap_bytes};
+use dovetail_memory::{heap_bytes, prefetch};
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps, Word};
+use std::num::NonZeroU32;
 
-/// A word. One whose number is free has no bytes and no documents.
+/// The longest word that needs no allocation.
+const INLINE_MAX: usize = 30;
+/// The hash table has this many buckets for each word, so most lookups read one term.
+const BUCKETS_PER_WORD: usize = 2;
+
+/// The bytes of a word.
+#[derive(Debug)]
+enum Text {
+    Inline(u8, [u8; INLINE_MAX]),
+    Boxed(Box<[u8]>),
+}
+
+impl Default for Text {
+    fn default() -> Self {
+        Self::Inline(0, [0; INLINE_MAX])
+    }
+}
+
+impl Text {
+    fn new(text: &[u8]) -> Self {
+        match u8::try_from(text.len()) {
+            Ok(len) if text.len() <= INLINE_MAX => {
+                let mut bytes = [0; INLINE_MAX];
+                bytes[..text.len()].copy_from_slice(text);
+                Self::Inline(len, bytes)
+            }
+            _ => Self::Boxed(text.into()),
+        }
+    }
+
+    #[inline]
+    fn bytes(&self) -> &[u8] {
+        match self {
+            Self::Inline(len, bytes) => &bytes[..usize::from(*len)],
+            Self::Boxed(bytes) => bytes,
+        }
+    }
+
+    fn heap_bytes(&self) -> usize {
+        match self {
+            Self::Inline(..) => 0,
+            Self::Boxed(bytes) => heap_bytes(bytes.len()),
+        }
+    }
+}
+
+/// The number of a word plus 1, in the chain of a bucket.
+type Link = Option<NonZeroU32>;
+
+/// A word, in one line of the processor's cache. One whose number is free has no bytes and no documents.
 #[derive(Debug, Default)]
+#[repr(align(64))]
 struct Term {
-    text: Box<[u8]>,
+    text: Text,
     postings: Postings,
+    hash: u32,
+    next: Link,
 }
 
 /// The words that some document has.
 #[derive(Debug)]
 pub(super) struct Dictionary {
     terms: Blocks<Term>,
-    /// The number of each word.
-    ids: PackedTable,
+    /// A hash table with chains. It grows by linear hashing, which splits one bucket at a time.
+    buckets: Blocks<Link>,
+    bucket_count: u32,
     hasher: ahash::RandomState,
     /// The numbers in the order of their words. The keys are their [`head`]s, so few comparisons read a word.
     order: Sorted,
@@ -40,7 +94,8 @@ impl Dictionary {
     pub(super) fn new(seed: u64) -> Self {
         Self {
             terms: Blocks::default(),
-            ids: PackedTable::new(Shape::Pairs),
+            buckets: Blocks::default(),
+            bucket_count: 1,
             hasher: dovetail_base::map::hasher(seed),
             order: Sorted::default(),
             free: DocSet::new(),
@@ -54,9 +109,10 @@ impl Dictionary {
 
     /// The memory without that of the postings.
     pub(super) const fn bytes(&self) -> usize {
-        self.terms.bytes() + self.ids.memory() + self.order.bytes() + self.text_bytes
+        self.terms.bytes() + self.buckets.bytes() + self.order.bytes() + self.text_bytes
     }
 
+    #[inline]
     fn term(&self, id: u32) -> &Term {
         self.terms.get(id).expect("the number was given to a word")
     }
@@ -66,18 +122,84 @@ impl Dictionary {
     }
 
     pub(super) fn word(&self, id: u32) -> Word<'_> {
-        let Term { text, postings } = self.term(id);
+        let Term { text, postings, .. } = self.term(id);
         let documents = postings.len();
         Word {
-            text,
+            text: text.bytes(),
             id,
             documents,
         }
     }
 
+    #[inline]
+    #[expect(clippy::cast_possible_truncation, reason = "words have 32 bits")]
+    pub(super) fn hash(&self, text: &[u8]) -> u32 {
+        self.hasher.hash_one(text) as u32
+    }
+
+    #[inline]
+    fn bucket_of(&self, hash: u32) -> u32 {
+        let mask = u32::MAX >> self.bucket_count.leading_zeros();
+        let is_split = hash & mask < self.bucket_count;
+        hash & (mask >> u32::from(!is_split))
+    }
+
+    /// The numbers and terms of the words in the bucket of `hash`.
+    #[inline]
+    fn chain(&self, hash: u32) -> impl Iterator<Item = (u32, &Term)> {
+        let mut next = self.buckets.get(self.bucket_of(hash)).copied().flatten();
+        std::iter::from_fn(move || {
+            let id = next?.get() - 1;
+            next = self.term(id).next;
+            Some((id, self.term(id)))
+        })
+    }
+
+    #[inline]
+    fn find(&self, hash: u32, text: &[u8]) -> Option<u32> {
+        let mut chain = self.chain(hash);
+        Some(
+            chain
+                .find(|(_, it)| it.hash == hash && it.text.bytes() == text)?
+                .0,
+        )
+    }
+
     pub(super) fn id(&self, text: &[u8]) -> Option<u32> {
-        let id = self.ids.get(self.hasher.hash_one(text), text)?;
-        Some(u32::from_le_bytes(*id.first_chunk()?))
+        self.find(self.hash(text), text)
+    }
+
+    /// Loads what the lookups of these hashes read into the processor's cache. The loads overlap.
+    pub(super) fn prefetch(&self, hashes: &[u32]) {
+        let buckets = || (hashes.iter()).filter_map(|&it| self.buckets.get(self.bucket_of(it)));
+        buckets().for_each(prefetch);
+        let terms = buckets().filter_map(|link| self.terms.get(link.as_ref()?.get() - 1));
+        terms.for_each(prefetch);
+    }
+
+    /// Puts a word at the start of the chain of its bucket.
+    fn link(&mut self, id: u32) {
+        let bucket = self.buckets.slot(self.bucket_of(self.term(id).hash));
+        self.terms.slot(id).next = std::mem::replace(bucket, NonZeroU32::new(id + 1));
+    }
+
+    fn unlink(&mut self, id: u32) {
+        let Term { hash, next, .. } = *self.term(id);
+        let before = self.chain(hash).take_while(|it| it.0 != id).last();
+        match before.map(|it| it.0) {
+            Some(before) => self.terms.slot(before).next = next,
+            None => *self.buckets.slot(self.bucket_of(hash)) = next,
+        }
+    }
+
+    /// Adds a bucket, which gets a part of the words of an older one.
+    fn split_bucket(&mut self) {
+        let mut next = (self.buckets).take(self.bucket_count - (1 << self.bucket_count.ilog2()));
+        self.bucket_count += 1;
+        while let Some(link) = next {
+            next = self.term(link.get() - 1).next;
+            self.link(link.get() - 1);
+        }
     }
 
     /// The place of `text` in the order.
@@ -85,7 +207,7 @@ impl Dictionary {
         let wanted = head(text);
         self.order.seek(|Entry { key, id }| {
             if key == wanted {
-                *self.term(id).text < *text
+                self.term(id).text.bytes() < text
             } else {
                 key < wanted
             }
@@ -98,27 +220,36 @@ impl Dictionary {
         first: &[u8],
     ) -> impl Iterator<Item = (u32, &'d [u8])> + use<'d> {
         let entries = self.order.iter_from(self.position(first));
-        entries.map(|entry| (entry.id, &*self.term(entry.id).text))
+        entries.map(|entry| (entry.id, self.term(entry.id).text.bytes()))
     }
 
     /// The number of a word, which is added if it is new. A new word must get a document before anything is removed.
-    pub(super) fn intern(&mut self, text: &[u8]) -> u32 {
-        if let Some(id) = self.id(text) {
-            return id;
-        }
-        let unused = u32::try_from(self.len()).expect("no memory holds 2^32 words");
-        let id = self.free.min().unwrap_or(unused);
+    #[inline]
+    pub(super) fn intern(&mut self, hash: u32, text: &[u8]) -> u32 {
+        let id = (self.find(hash, text)).unwrap_or_else(|| self.add_word(hash, text));
+        self.postings(id).prefetch();
+        id
+    }
+
+    #[inline(never)]
+    fn add_word(&mut self, hash: u32, text: &[u8]) -> u32 {
+        let unused = i32::try_from(self.len()).expect("no memory holds 2^31 words");
+        let id = self.free.min().unwrap_or(unused.cast_unsigned());
         self.free.remove(id);
+        while (self.bucket_count as usize) < BUCKETS_PER_WORD * self.len() {
+            self.split_bucket();
+        }
         let key = head(text);
         self.order.insert(self.position(text), Entry { key, id });
-        let hash = |text: &[u8]| self.hasher.hash_one(text);
-        self.ids.insert(hash(text), text, &id.to_le_bytes(), &hash);
-        self.terms.slot(id).text = text.into();
-        self.text_bytes += heap_bytes(text.len());
+        let term = self.terms.slot(id);
+        (term.text, term.hash) = (Text::new(text), hash);
+        self.text_bytes += term.text.heap_bytes();
+        self.link(id);
         id
     }
 
     /// Adds a document to those of a word.
+    #[inline]
     pub(super) fn add(&mut self, id: u32, doc: DocId) {
         self.terms.slot(id).postings.add(doc);
     }
@@ -130,22 +261,17 @@ impl Dictionary {
         if !matches!(postings, Postings::None) {
             return;
         }
-        self.order.remove(self.position(&self.term(id).text));
-        let text = std::mem::take(&mut self.terms.slot(id).text);
-        self.ids.remove(self.hasher.hash_one(&*text), &text);
-        self.text_bytes -= heap_bytes(text.len());
+        self.order.remove(self.position(self.term(id).text.bytes()));
+        self.unlink(id);
+        self.text_bytes -= self.terms.take(id).text.heap_bytes();
         self.free.insert(id);
     }
 
     /// Frees a part.
     pub(super) fn drain(&mut self, steps: &mut Steps) -> Progress {
-        while !self.ids.is_empty() {
-            self.ids.drain(&mut 16);
-            if !steps.spend(32) {
-                return Progress::More;
-            }
-        }
-        if self.order.drain(steps) == Progress::More {
+        if self.buckets.drain(steps, |_| 1) == Progress::More
+            || self.order.drain(steps) == Progress::More
+        {
             return Progress::More;
         }
         self.terms.drain(steps, |it| 8 + it.postings.len() / 256)
@@ -153,8 +279,9 @@ impl Dictionary {
 
     /// Asserts that the dictionary is consistent, and that it has `pairs` pairs of a word and a document.
     pub(super) fn check(&self, pairs: u64) {
-        self.order.check(|entry| &self.term(entry.id).text);
-        assert_eq!(self.ids.len(), self.len());
+        self.order.check(|entry| self.term(entry.id).text.bytes());
+        let chained = (0..self.bucket_count).map(|bucket| self.chain(bucket).count());
+        assert_eq!(chained.sum::<usize>(), self.len());
         for (id, text) in self.iter_from(&[]) {
             assert_eq!(self.id(text), Some(id));
         }

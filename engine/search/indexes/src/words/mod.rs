@@ -39,6 +39,34 @@ pub(crate) static TAGS: IndexType = IndexType {
 const SEEK_STEPS: u64 = 20;
 /// About how much memory a document takes among those of a word.
 const POSTING_BYTES: usize = 4;
+/// So many words of a document are looked up together, so that their cache misses overlap.
+const BATCH: usize = 32;
+
+/// The bytes of a value of this kind, and its occurrence without the number of the word.
+#[inline]
+fn word_of<'v>(value: &Value<'v>, kind: Kind) -> Option<(&'v [u8], Occurrence)> {
+    match (*value, kind) {
+        (Value::Tag(tag), Kind::Tag) => Some((tag, Occurrence::default())),
+        (
+            Value::Word {
+                word,
+                field,
+                position,
+                weight,
+            },
+            Kind::Text,
+        ) => Some((
+            word,
+            Occurrence {
+                word: 0,
+                position,
+                weight,
+                field,
+            },
+        )),
+        _ => None,
+    }
+}
 
 #[derive(Debug)]
 struct Words {
@@ -64,30 +92,21 @@ impl Words {
 
     /// The record for `values`. Adds their words to the dictionary; each must then get a document.
     fn record(&mut self, values: &[Value<'_>]) -> Record {
-        let mut all = Vec::with_capacity(values.len());
-        for value in values {
-            let (text, field, position, weight) = match (*value, self.kind) {
-                (Value::Tag(tag), Kind::Tag) => (tag, 0, 0, 0),
-                (
-                    Value::Word {
-                        word,
-                        field,
-                        position,
-                        weight,
-                    },
-                    Kind::Text,
-                ) => (word, field, position, weight),
-                _ => continue,
-            };
-            let word = self.dictionary.intern(text);
-            all.push(Occurrence {
-                word,
-                position,
-                weight,
-                field,
-            });
+        let (mut all, kind) = (Vec::with_capacity(values.len()), self.kind);
+        for batch in values.chunks(BATCH) {
+            let words = || batch.iter().filter_map(|value| word_of(value, kind));
+            let (mut hashes, mut count) = ([0; BATCH], 0);
+            for (hash, (text, _)) in hashes.iter_mut().zip(words()) {
+                *hash = self.dictionary.hash(text);
+                count += 1;
+            }
+            self.dictionary.prefetch(&hashes[..count]);
+            for (&hash, (text, occurrence)) in hashes.iter().zip(words()) {
+                let word = self.dictionary.intern(hash, text);
+                all.push(Occurrence { word, ..occurrence });
+            }
         }
-        Record::new(&mut all, self.kind == Kind::Text)
+        Record::new(&all, self.kind == Kind::Text)
     }
 
     /// The number of the word that `condition` asks for.
@@ -158,7 +177,8 @@ impl FieldIndex for Words {
         if *old == new {
             return;
         }
-        for word in new.words().filter(|&word| old.find(word).is_none()) {
+        let is_added = |word: &u32| old.len() == 0 || old.find(*word).is_none();
+        for word in new.words().filter(is_added) {
             self.dictionary.add(word, doc);
         }
         for word in old.words().filter(|&word| new.find(word).is_none()) {

@@ -1,10 +1,13 @@
 //! The documents of one word, in the form that is smallest for their number.
 
 use crate::search::add_all;
+use dovetail_memory::prefetch;
 use dovetail_seam::index::{DocId, DocSet, Steps};
 
 /// The most documents in a list.
 const LISTED: usize = 1024;
+/// A compressed set with at most so many documents consists of arrays.
+const ARRAY_MAX: u64 = 4096;
 /// How many documents of a compressed set are copied in one step.
 const COPIED: u64 = 8;
 
@@ -38,6 +41,16 @@ impl Postings {
         }
     }
 
+    /// Loads the place to which a new document will probably go into the processor's cache.
+    #[inline]
+    pub(super) fn prefetch(&self) {
+        match self {
+            Self::List(docs) => docs.last().into_iter().for_each(prefetch),
+            Self::Set(docs) => prefetch(&**docs),
+            Self::None | Self::One(_) => {}
+        }
+    }
+
     /// Adds a document that it does not have.
     pub(super) fn add(&mut self, doc: DocId) {
         match self {
@@ -58,7 +71,10 @@ impl Postings {
                 }
             }
             Self::Set(docs) => {
-                docs.insert(doc);
+                // Appending saves the search in an array, but in a bitmap it has to search for the highest bit.
+                if docs.len() > ARRAY_MAX || docs.try_push(doc).is_err() {
+                    docs.insert(doc);
+                }
             }
         }
     }

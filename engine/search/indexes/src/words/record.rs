@@ -17,7 +17,7 @@ use dovetail_seam::index::{Occurrences, TextFields};
 const HEADER: usize = 6;
 
 /// A word at one position.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Occurrence {
     pub(super) word: u32,
     pub(super) position: u32,
@@ -29,6 +29,7 @@ pub(super) struct Occurrence {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Record(Box<[u8]>);
 
+#[inline]
 fn push(out: &mut Vec<u8>, mut number: u128) {
     while number >= 0x80 {
         out.push(number.to_le_bytes()[0] | 0x80);
@@ -57,9 +58,10 @@ fn narrow(number: impl TryInto<u32>) -> u32 {
 }
 
 /// Appends the details of one word.
-fn push_details(out: &mut Vec<u8>, all: &[Occurrence]) {
+#[inline]
+fn push_details<'o>(out: &mut Vec<u8>, all: impl Iterator<Item = &'o Occurrence> + Clone) {
     let (mut frequency, mut fields): (u32, TextFields) = (0, 0);
-    for one in all {
+    for one in all.clone() {
         frequency = frequency.saturating_add(one.weight);
         fields |= 1 << (one.field % 128);
     }
@@ -75,15 +77,19 @@ fn push_details(out: &mut Vec<u8>, all: &[Occurrence]) {
 }
 
 impl Record {
-    /// The record of `all` occurrences, which it sorts.
-    pub(super) fn new(all: &mut [Occurrence], has_details: bool) -> Self {
-        all.sort_unstable_by_key(|one| u64::from(one.word) << 32 | u64::from(one.position));
+    /// The record of `all` occurrences, which are in the order of their positions.
+    pub(super) fn new(all: &[Occurrence], has_details: bool) -> Self {
+        // Plain numbers are sorted fastest: each has a word, and the index of its occurrence.
+        let key = |(at, one): (usize, &Occurrence)| u64::from(one.word) << 32 | at as u64;
+        let mut keys: Vec<_> = all.iter().enumerate().map(key).collect();
+        keys.sort_unstable();
+        let occurrence = |key: &u64| &all[narrow(key & 0xffff_ffff) as usize];
         let mut details = Vec::with_capacity(if has_details { 4 * all.len() } else { 0 });
         let mut cells = Vec::with_capacity(all.len());
-        for same in all.chunk_by(|a, b| a.word == b.word) {
-            cells.push((same[0].word, narrow(details.len())));
+        for same in keys.chunk_by(|a, b| a >> 32 == b >> 32) {
+            cells.push((narrow(same[0] >> 32), narrow(details.len())));
             if has_details {
-                push_details(&mut details, same);
+                push_details(&mut details, same.iter().map(occurrence));
             }
         }
         let Some(&(last_word, last_offset)) = cells.last() else {
@@ -93,14 +99,16 @@ impl Record {
         let offset_bits = bits(last_offset);
         let width = (bits(last_word) + offset_bits).div_ceil(8).max(2);
         let len = HEADER + cells.len() * usize::from(width) + details.len();
-        let mut bytes = Vec::with_capacity(len);
-        bytes.extend(narrow(cells.len()).to_le_bytes());
-        bytes.extend([width, offset_bits]);
-        for (word, offset) in cells {
+        let (mut bytes, mut end) = (vec![0; len], len - details.len());
+        bytes[end..].copy_from_slice(&details);
+        // Each cell is written as the end of a `u64`, which is quicker than a copy of any length. So the last is first.
+        for &(word, offset) in cells.iter().rev() {
             let cell = u64::from(word) << offset_bits | u64::from(offset);
-            bytes.extend_from_slice(&cell.to_le_bytes()[..usize::from(width)]);
+            bytes[end - 8..end].copy_from_slice(&(cell << (64 - 8 * width)).to_le_bytes());
+            end -= usize::from(width);
         }
-        bytes.extend_from_slice(&details);
+        bytes[..4].copy_from_slice(&narrow(cells.len()).to_le_bytes());
+        bytes[4..HEADER].copy_from_slice(&[width, offset_bits]);
         Self(bytes.into())
     }
 
