@@ -50,6 +50,7 @@ macro_rules! conforms {
                 closing::graceful_close_sends_a_reply_of_the_same_turn,
                 closing::close_now_overrides_a_graceful_close,
                 closing::closing_twice_gives_one_closed_event,
+                closing::a_failed_send_drops_no_input,
                 closing::a_reset_gives_a_closed_event,
                 closing::a_reset_with_unsent_output_gives_a_closed_event,
                 closing::replies_reach_a_half_closed_peer,

@@ -203,8 +203,11 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             None | Some(libc::EAGAIN | libc::EINTR | libc::ECANCELED) => {}
             Some(errno) => {
                 self.ring.recycle(over.reply);
-                self.fail(id, SystemError { op: "send", errno });
-                return;
+                let fault = SystemError { op: "send", errno };
+                return match conn.outlives(fault) {
+                    true => self.sockets.report(Event::Drained { conn: id }),
+                    false => self.fail(id, fault),
+                };
             }
         }
         if over.sent == over.reply.len() {

@@ -12,6 +12,7 @@ pub mod io_uring;
 pub mod poll;
 pub mod readiness;
 pub mod select;
+mod send_failure;
 pub mod sockets;
 pub mod threads;
 pub mod tls;

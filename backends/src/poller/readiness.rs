@@ -179,7 +179,9 @@ impl<S: ReadySource> Readiness<S> {
             return;
         };
         let waited = conn.output.unsent > 0;
-        if let Err(fault) = send_output(conn, &mut self.calls) {
+        if let Err(fault) = send_output(conn, &mut self.calls)
+            && !conn.outlives(fault)
+        {
             return self.fail(id, fault);
         }
         if conn.output.unsent == 0 && waited {
@@ -213,6 +215,7 @@ impl<S: ReadySource> Readiness<S> {
             None => socket::recv(fd, &mut self.receive_buffer),
         };
         match got {
+            Ok(0) if conn.fault.is_some() => self.end_connection(id),
             Ok(0) => {
                 self.sockets.report_end_of_input(id);
                 // A socket at the end of its stream stays readable, so stop watching it.
@@ -556,7 +559,11 @@ impl<S: ReadySource> Poller for Readiness<S> {
                 match send_first(conn, reply, &mut self.calls) {
                     Ok(()) if conn.output.unsent > 0 => self.update_interest(id),
                     Ok(()) => {}
-                    Err(fault) => self.fail(id, fault),
+                    Err(fault) => {
+                        if !conn.outlives(fault) {
+                            self.fail(id, fault);
+                        }
+                    }
                 }
             }
             _ => conn.output.push(reply, 0),

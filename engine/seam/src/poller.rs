@@ -24,6 +24,8 @@
 //! 8. *Failures stay local.* A failed connection ends in `Closed` with the error. A failed accept causes
 //!    one `AcceptFailed`; the poller then leaves the listener alone until a connection closes or some time
 //!    has passed, so that the loop does not spin.
+//! 9. *Input outlives its peer.* If a send fails because the peer has gone, the input that the kernel has is still
+//!    delivered, and output is dropped meanwhile. So a paused connection may end only after it is read again.
 
 pub use dovetail_base::Endpoint;
 use dovetail_base::{ConnId, ListenerId, Micros};

@@ -105,11 +105,31 @@ pub(crate) fn a_reset_with_unsent_output_gives_a_closed_event<S: Environment>() 
         rig.pause(conn, reading);
         rig.fill_output(conn);
         peer.reset();
+        rig.run_idle_turns();
+        rig.pause(conn, Reading::On);
         assert!(
             rig.until_closed(conn).is_err(),
             "a reset connection has an error"
         );
     }
+}
+
+pub(crate) fn a_failed_send_drops_no_input<S: Environment>() {
+    let (mut rig, at) = Rig::<S>::new();
+    let (mut peer, conn) = rig.client(&at);
+    rig.pause(conn, Reading::Off);
+    rig.run_idle_turns();
+    rig.peer_sends(&mut peer, b"last words");
+    rig.run_idle_turns();
+    drop(peer);
+    // The first reply makes the peer's kernel reset the connection. The next ones fail.
+    for _ in 0..3 {
+        rig.send(conn, b"for a closed connection");
+        rig.run_idle_turns();
+    }
+    rig.pause(conn, Reading::On);
+    let _ = rig.until_closed(conn);
+    assert_eq!(rig.received(conn), b"last words");
 }
 
 pub(crate) fn replies_reach_a_half_closed_peer<S: Environment>() {

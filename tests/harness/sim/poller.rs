@@ -378,7 +378,11 @@ impl SimPoller {
                 }
             }
             Transfer::WouldBlock => {}
-            Transfer::End | Transfer::Broken => self.fail(id, "send"),
+            Transfer::End | Transfer::Broken => match self.sockets.get_mut(id) {
+                // The connection fails when its input is read.
+                Some(conn) if conn.phase == Phase::Open => conn.output = VecDeque::new(),
+                _ => self.fail(id, "send"),
+            },
         }
     }
 

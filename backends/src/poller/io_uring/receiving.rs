@@ -109,7 +109,19 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         match -result {
             0 => self.on_end_of_input(id),
             libc::ENOBUFS | libc::ECANCELED | libc::EAGAIN | libc::EINTR => {}
-            errno => self.fail(id, SystemError { op: "recv", errno }),
+            errno => self.on_receive_failed(id, errno),
+        }
+    }
+
+    /// Ends a connection that has failed. If it has buffered input, that is delivered first.
+    fn on_receive_failed(&mut self, id: ConnId, errno: i32) {
+        let fault = SystemError { op: "recv", errno };
+        match self.sockets.table.get_open(id) {
+            Some(conn) if conn.has_kept() => {
+                conn.note_fault(fault);
+                conn.is_at_end = true;
+            }
+            _ => self.fail(id, fault),
         }
     }
 
@@ -128,9 +140,10 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             return;
         };
         // A reset looks like a normal end of input if a send has already consumed its error. So check for one.
-        if conn.unsent() > 0 && !self.is_releasing && poll::is_over(conn.fd.as_fd()) {
-            let errno = libc::ECONNRESET;
-            return self.fail(id, SystemError { op: "recv", errno });
+        let is_reset =
+            conn.fault.is_some() || (conn.unsent() > 0 && poll::is_over(conn.fd.as_fd()));
+        if is_reset && !self.is_releasing {
+            return self.on_receive_failed(id, libc::ECONNRESET);
         }
         conn.is_at_end = true;
         if !conn.has_kept() && !self.is_releasing {

@@ -231,7 +231,7 @@ impl NetworkState {
     ) -> Transfer {
         let was_full = self.room(line, side.other()) == 0;
         let end = self.end_mut(line, side);
-        if end.is_broken {
+        if end.is_broken && end.received.is_empty() {
             return Transfer::Broken;
         }
         if end.received.is_empty() {
@@ -416,7 +416,8 @@ impl NetworkState {
             Packet::Bytes(bytes) if end.received.is_empty() => end.received = bytes.into(),
             Packet::Bytes(bytes) => end.received.extend(bytes),
             Packet::Finish => end.is_finished = true,
-            Packet::Reset => return self.reset_end(line, to),
+            // As on Linux, the bytes that have arrived can still be read.
+            Packet::Reset => end.is_broken = true,
         }
         self.note_arrival(line, to);
     }
