@@ -2,7 +2,8 @@
 
 use super::{CmdError, Ctx};
 use dovetail_base::DbIndex;
-use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_base::double::parse_score;
+use dovetail_base::number::parse_i64;
 use dovetail_resp::Args;
 
 /// The words of a request that have not been read yet.
@@ -165,5 +166,5 @@ pub fn existing_db(ctx: &Ctx<'_>, number: i64) -> Option<DbIndex> {
 /// # Errors
 /// [`CmdError::NotFloat`].
 pub fn double(word: &[u8]) -> Result<f64, CmdError> {
-    parse_double(word).ok_or(CmdError::NotFloat)
+    parse_score(word).ok_or(CmdError::NotFloat)
 }

@@ -2,7 +2,7 @@
 
 use super::geometry::{Point, Shape};
 use super::{meters_per_unit, point_at};
-use dovetail_base::number::parse_double;
+use dovetail_base::double::parse_score;
 use dovetail_context::options::{is, parse_as};
 use dovetail_context::{CmdError, Options, refuse};
 use dovetail_dataset::value::zset::ZsetRef;
@@ -227,7 +227,7 @@ impl<'a> Reader<'a, '_> {
 
     /// Reads a length, which may be negative.
     fn length(&mut self, error: &'static str) -> Result<f64, CmdError> {
-        parse_double(self.options.value()?).ok_or(CmdError::fixed(error))
+        parse_score(self.options.value()?).ok_or(CmdError::fixed(error))
     }
 
     fn read_circle(&mut self) -> Result<(), CmdError> {

@@ -96,7 +96,7 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if end > args.len() {
         return Err(CmdError::Syntax);
     }
-    let options = SetOptions::read(args, end, Accepts::Presence)?;
+    let options = SetOptions::read(ctx, args, end, Accepts::Presence)?;
     let deadline = options.deadline(ctx)?;
     let may_write = match options.when {
         When::Absent => count_existing(ctx, args, 2..end) == 0,

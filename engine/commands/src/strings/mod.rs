@@ -73,7 +73,7 @@ fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Effects: the expire time changes; one in the past removes the key. Notifies `expire`, `persist` or
 /// `del`. Errors: an invalid expire time is only an error if the key exists.
 fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let options = SetOptions::read(args, 2, Accepts::Persist)?;
+    let options = SetOptions::read(ctx, args, 2, Accepts::Persist)?;
     let key = ctx.key(args.get(1));
     let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
         reply_missing(ctx, &key);

@@ -47,13 +47,23 @@ pub(super) struct SetOptions<'a> {
     pub(super) when: When<'a>,
     pub(super) returns_old: bool,
     pub(super) timing: Timing<'a>,
+    /// Another server has accepted and recorded the command.
+    is_replayed: bool,
 }
 
 impl<'a> SetOptions<'a> {
     /// Reads the words from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
-    /// the last one counts. MSETEX refuses repeated options.
-    pub(super) fn read(args: &Args<'a>, from: usize, accepts: Accepts) -> Result<Self, CmdError> {
-        let mut found = Self::default();
+    /// the last one counts. MSETEX refuses repeated options from clients; Redis 8.8 and Valkey record them.
+    pub(super) fn read(
+        ctx: &Ctx<'_>,
+        args: &Args<'a>,
+        from: usize,
+        accepts: Accepts,
+    ) -> Result<Self, CmdError> {
+        let mut found = Self {
+            is_replayed: ctx.replays_records(),
+            ..Self::default()
+        };
         let mut options = Options::from(args, from);
         while let Some(word) = options.next() {
             if accepts != Accepts::Persist && found.read_condition(word, accepts, &mut options)? {
@@ -70,7 +80,9 @@ impl<'a> SetOptions<'a> {
                 (Timing::Set(known, _), Timing::Set(unit, _)) => known == unit,
                 (known, _) => known == timing,
             };
-            if found.timing != Timing::Plain && (!is_repeated || accepts == Accepts::Presence) {
+            // In a record, only the last of several expire times has become PXAT.
+            let may_replace = found.is_replayed || (is_repeated && accepts != Accepts::Presence);
+            if found.timing != Timing::Plain && !may_replace {
                 return Err(CmdError::Syntax);
             }
             found.timing = timing;
@@ -91,7 +103,19 @@ impl<'a> SetOptions<'a> {
         options: &mut Options<'a>,
     ) -> Result<bool, CmdError> {
         let extended = accepts == Accepts::Everything;
-        let allows = |when: When<'_>| self.when == When::Always || extended && self.when == when;
+        // Redis 8.8 also records NX, XX or the same comparison behind a comparison, and any digest for a missing key.
+        if extended && self.is_replayed {
+            if let Some(comparison) = Comparison::read(word, options)? {
+                self.when = When::Compared(comparison);
+                return Ok(true);
+            }
+            if matches!(self.when, When::Compared(_)) && (is(word, "nx") || is(word, "xx")) {
+                // The command was recorded because it has written, so this condition holds.
+                return Ok(true);
+            }
+        }
+        let may_repeat = extended || self.is_replayed;
+        let allows = |when: When<'_>| self.when == When::Always || may_repeat && self.when == when;
         if is(word, "nx") && allows(When::Absent) {
             self.when = When::Absent;
         } else if is(word, "xx") && allows(When::Present) {

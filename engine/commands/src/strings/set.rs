@@ -69,7 +69,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         ctx.reply.ok();
         return Ok(());
     }
-    let options = SetOptions::read(args, 3, Accepts::Everything)?;
+    let options = SetOptions::read(ctx, args, 3, Accepts::Everything)?;
     let deadline = options.deadline(ctx)?;
     let db = ctx.keyspace.peek_db(ctx.db);
     let old = match (options.returns_old, options.when) {

@@ -5,9 +5,11 @@ use super::{
     named_elements, remove_where,
 };
 use crate::expire::{ExpireCondition, Unit};
+use crate::options::parse_positive;
 use crate::{Ctx, Outcome};
 use dovetail_dataset::value::expiring::{deadline_of, is_expiring_tag};
 use dovetail_resp::Args;
+use std::ops::Range;
 
 /// HEXPIRE key time [NX | XX | GT | LT] FIELDS numfields field [field ...]
 ///
@@ -20,13 +22,12 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let at = element_deadline(ctx, args.get(2), unit)?;
-    let condition = ExpireCondition::named(args.get(3));
-    let first = 3 + usize::from(condition.is_some());
+    let (conditions, place) = read_conditions(ctx, args);
     let not_positive = "ERR Parameter `numFields` should be greater than 0";
-    let elements = named_elements(family, args, first, not_positive)?;
+    let elements = named_elements(family, args, place, not_positive)?;
     // `old` is `None` for a missing element, and `Some(None)` for an element without a deadline.
     let is_meant = |old: Option<Option<u64>>| {
-        old.is_some_and(|old| condition.is_none_or(|it| it.allows(old, at.into())))
+        old.is_some_and(|old| conditions.iter().all(|it| it.allows(old, at.into())))
     };
     let unchanged = |old: Option<Option<u64>>| if old.is_some() { 0 } else { -2 };
 
@@ -62,6 +63,24 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
     finish(ctx, &key, family, &changed, at);
     answers.iter().for_each(|answer| ctx.reply.integer(*answer));
     Ok(())
+}
+
+/// The conditions of HEXPIRE, and the place of the other arguments after the time. A client may give one condition. Redis
+/// 8.8 and Valkey also record several, and Redis records them behind the elements too.
+fn read_conditions(ctx: &Ctx<'_>, args: &Args<'_>) -> (Vec<ExpireCondition>, Range<usize>) {
+    let most = if ctx.replays_records() { usize::MAX } else { 1 };
+    let conditions_from = |at| args.iter_from(at).map_while(ExpireCondition::named);
+    let mut conditions: Vec<_> = conditions_from(3).take(most).collect();
+    let mut place = 3 + conditions.len()..args.len();
+    if ctx.replays_records()
+        && let Some(count) = args.try_get(place.start + 1).and_then(parse_positive)
+        && count < place.len() - 2
+    {
+        let before = conditions.len();
+        conditions.extend(conditions_from(place.start + 2 + count));
+        place.end -= conditions.len() - before;
+    }
+    (conditions, place)
 }
 
 /// HPERSIST key FIELDS numfields field [field ...]

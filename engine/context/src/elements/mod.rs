@@ -21,6 +21,7 @@ use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
 use dovetail_dataset::value::expiring::{DEADLINE_MAX, Editor, deadline_of, edit, is_expiring_tag};
 use dovetail_dataset::value::{Kind, elements_of, hash, kind_of, set};
 use dovetail_resp::Args;
+use std::ops::Range;
 
 /// The differences between the commands for hash fields and those for set members.
 #[derive(Debug, PartialEq, Eq)]
@@ -67,19 +68,20 @@ pub const MEMBERS: &Family = &Family {
     mismatch: "ERR The `nummembers` parameter must match the number of arguments",
 };
 
-/// Like [`elements_at`]. `not_positive` is the error for a number that is not above 0.
+/// Like [`elements_at`], for the arguments in `place`. `not_positive` is the error for a number that is not above 0.
 fn named_elements<'a>(
     family: &Family,
     args: &Args<'a>,
-    at: usize,
+    place: Range<usize>,
     not_positive: &'static str,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
+    let at = place.start;
     if !Options::from(args, at).take(family.keyword) {
         return refuse(family.no_keyword);
     }
     let count = args.try_get(at + 1).and_then(parse_positive);
     let count = count.ok_or(not_positive)?;
-    let elements = args.iter_from(at + 2);
+    let elements = args.iter_from(at + 2).take(place.len().saturating_sub(2));
     match elements.len() == count {
         true => Ok(elements),
         false => refuse(family.mismatch),
@@ -96,7 +98,7 @@ pub fn elements_at<'a>(
     at: usize,
 ) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
     let not_positive = "ERR Number of fields must be a positive integer";
-    named_elements(family, args, at, not_positive)
+    named_elements(family, args, at..args.len(), not_positive)
 }
 
 /// Parses the deadline of an element. Returns unix milliseconds, which may have passed.

@@ -12,6 +12,7 @@ use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::expiring::{KeptDeadline, deadline_of, is_expiring_tag};
 use dovetail_dataset::value::{Kind, hash, kind_of, set};
 use dovetail_resp::Args;
+use std::ops::Range;
 
 /// The option of HSETEX or SADDEX that sets, keeps or removes the deadlines of the written elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -39,48 +40,70 @@ const TWO_DEADLINES: CmdError =
     CmdError::fixed("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
 
 impl WriteOptions {
-    /// Reads the options and the number of elements. Also returns the index of the first element in the request.
-    fn read(ctx: &Ctx<'_>, args: &Args<'_>, family: &Family) -> Result<(Self, usize), CmdError> {
+    /// Reads the options and the number of elements. Also returns the place of the elements in the request.
+    fn read(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        family: &Family,
+    ) -> Result<(Self, Range<usize>), CmdError> {
         let mut found = Self::default();
         let mut options = Options::from(args, 2);
         let too_few = || ctx.arity_error();
-        loop {
-            let word = options.next().ok_or_else(too_few)?;
-            if is(word, family.keyword) {
-                break;
-            }
-            if let Some(unit) = Unit::named(word) {
-                if found.deadline.is_some() {
-                    return Err(TWO_DEADLINES);
-                }
-                let at = options.next().ok_or_else(too_few)?;
-                found.deadline = Some(NewDeadline::At(element_deadline(ctx, at, unit)?));
-            } else if is(word, "keepttl") {
-                if found.deadline.replace(NewDeadline::Kept).is_some() {
-                    return Err(TWO_DEADLINES);
-                }
-            } else {
-                found.read_condition(word, family)?;
-            }
+        while !options.take(family.keyword) {
+            found.read_option(ctx, &mut options, family)?;
         }
         let count = parse_positive(options.next().ok_or_else(too_few)?);
         let count = count.ok_or(match family.kind {
             Kind::Hash => "ERR invalid number of fields",
             _ => "ERR invalid number of members",
         })?;
-        if count.checked_mul(family.width) != Some(options.left()) {
+        let (first, len) = (options.position(), count.saturating_mul(family.width));
+        // Redis 8.8 also records options behind the elements.
+        if len > options.left() || (len < options.left() && !ctx.replays_records()) {
             return Err(too_few());
         }
-        Ok((found, options.position()))
+        options.skip(len);
+        while options.left() > 0 {
+            found.read_option(ctx, &mut options, family)?;
+        }
+        Ok((found, first..first + len))
     }
 
-    fn read_condition(&mut self, word: &[u8], family: &Family) -> Result<(), CmdError> {
+    fn read_option(
+        &mut self,
+        ctx: &Ctx<'_>,
+        options: &mut Options<'_>,
+        family: &Family,
+    ) -> Result<(), CmdError> {
+        let mut next = || options.next().ok_or_else(|| ctx.arity_error());
+        let word = next()?;
+        let unit = Unit::named(word);
+        if unit.is_none() && !is(word, "keepttl") {
+            return self.read_condition(word, family, ctx.replays_records());
+        }
+        // Valkey records repeated options.
+        if self.deadline.is_some() && !ctx.replays_records() {
+            return Err(TWO_DEADLINES);
+        }
+        self.deadline = Some(match unit {
+            Some(unit) => NewDeadline::At(element_deadline(ctx, next()?, unit)?),
+            None => NewDeadline::Kept,
+        });
+        Ok(())
+    }
+
+    fn read_condition(
+        &mut self,
+        word: &[u8],
+        family: &Family,
+        may_repeat: bool,
+    ) -> Result<(), CmdError> {
         let (absent, present) = match family.kind {
             Kind::Hash => ("fnx", "fxx"),
             _ => ("mnx", "mxx"),
         };
         if is(word, absent) || is(word, present) {
-            if self.elements.replace(is(word, present)).is_some() {
+            if self.elements.replace(is(word, present)).is_some() && !may_repeat {
                 return refuse(match family.kind {
                     Kind::Hash => "ERR Only one of FXX or FNX arguments can be specified",
                     _ => "ERR Only one of MXX or MNX arguments can be specified",
@@ -88,7 +111,7 @@ impl WriteOptions {
             }
         } else if family.kind == Kind::Hash && (is(word, "nx") || is(word, "xx")) {
             // Valkey adds NX and XX to HSETEX; Redis does not have them.
-            if self.key.replace(is(word, "xx")).is_some() {
+            if self.key.replace(is(word, "xx")).is_some() && !may_repeat {
                 return Err(CmdError::Syntax);
             }
         } else {
@@ -106,8 +129,8 @@ impl WriteOptions {
 /// # Errors
 /// When the key holds another type, or an argument is wrong.
 pub fn add_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
-    let (options, first) = WriteOptions::read(ctx, args, family)?;
-    let words = args.iter_from(first);
+    let (options, place) = WriteOptions::read(ctx, args, family)?;
+    let words = args.iter_from(place.start).take(place.len());
     let key = ctx.key(args.get(1));
     let is_there = has_collection(ctx, &key, family)?;
     let elements = words.clone().step_by(family.width);
