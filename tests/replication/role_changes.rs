@@ -23,7 +23,7 @@ one_poller! {
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
-    a_paused_replica_says_what_it_drops_when_it_is_promoted,
+    a_paused_replica_executes_what_it_has_received_when_it_is_promoted,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
     a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already,
 }
@@ -279,9 +279,9 @@ fn the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill(setup: &Setup
     Ok(())
 }
 
-fn a_paused_replica_says_what_it_drops_when_it_is_promoted(setup: &Setup) -> Result<()> {
+fn a_paused_replica_executes_what_it_has_received_when_it_is_promoted(setup: &Setup) -> Result<()> {
     let launch = without_pings(setup.launch());
-    let (primary, mut replica) = (launch.start()?, launch.start()?);
+    let (primary, replica) = (launch.start()?, launch.start()?);
     replicate_from(&replica, primary.port())?;
     await_same_offset(&[&primary, &replica])?;
     let mut client = replica.client()?;
@@ -293,7 +293,7 @@ fn a_paused_replica_says_what_it_drops_when_it_is_promoted(setup: &Setup) -> Res
         Ok((now > received + 1000).then_some(()))
     })?;
     client.expect("REPLICAOF NO ONE", "+OK\r\n")?;
-    replica.wait_log("CLIENT PAUSE has held back")
+    client.expect("STRLEN k", ":1000\r\n")
 }
 
 /// Containers are killed ten seconds after SIGTERM, and a replica that stands still can take all of that time.

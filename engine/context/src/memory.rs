@@ -6,7 +6,7 @@ use dovetail_config::MaxmemoryPolicy;
 use dovetail_connections::Clients;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_durability::Persist;
-use dovetail_replication::{PrimaryConn, Replication, Stage};
+use dovetail_replication::{Replication, Stage, Stream};
 use dovetail_seam::cold::Refusal;
 
 /// If the store for cold values refuses values, a replica still applies changes until memory exceeds `maxmemory` by
@@ -47,10 +47,7 @@ fn bytes_in_transit(clients: &Clients, replication: &Replication) -> usize {
     // online share the buffers of one snapshot, so only the largest amount counts.
     let syncing = (replication.replicas.iter()).filter(|it| it.stage != Stage::Online);
     let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
-    let received = match replication.primary.as_deref().map(|it| &it.conn) {
-        Some(PrimaryConn::Online(_, stream)) => stream.memory(),
-        _ => 0,
-    };
+    let received = replication.received().map_or(0, Stream::memory);
     sent.unwrap_or(0) + received
 }
 

@@ -1,7 +1,8 @@
 //! Changes of the server's role: becoming a primary, becoming a replica, and fencing.
 //!
 //! Not here: connections, blocked clients and snapshots. The executor handles them after the command
-//! ([`Effects::close_primaries`], [`Effects::role_changed`]).
+//! ([`Effects::close_primaries`], [`Effects::role_changed`]). Before the command, it executes the changes that a replica has
+//! received.
 //!
 //! [`Effects::close_primaries`]: super::Effects::close_primaries
 
@@ -11,8 +12,7 @@ use dovetail_base::Micros;
 use dovetail_config::{ReplicaOf, ShutdownOptions, Text};
 use dovetail_connections::{Clients, SessionFlags, WritePause};
 use dovetail_replication::{
-    Fence, History, PendingShutdown, Primary, PrimaryConn, Replica, ReplicationId, RestartCheck,
-    Sacrifice,
+    Fence, History, PendingShutdown, Primary, Replica, ReplicationId, RestartCheck, Sacrifice,
 };
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Endpoint;
@@ -28,17 +28,6 @@ pub fn become_primary(ctx: &mut Ctx<'_>) {
     let Some(primary) = ctx.replication.primary.take() else {
         return (ctx.replication).update_restriction(ctx.now.monotonic, ctx.config);
     };
-    if let PrimaryConn::Online(_, stream) = &primary.conn
-        && ctx.clients.pause.is_some()
-        && stream.pending_bytes() > 0
-    {
-        // Only warn. The operator may have paused this replica on purpose, so that it never runs a harmful command.
-        let line = format!(
-            "CLIENT PAUSE has held back {} bytes of the former master. Their changes are not executed",
-            stream.pending_bytes()
-        );
-        ctx.host.log(log_event::WRITES_MAY_BE_LOST, &line);
-    }
     if primary.host.as_bytes() == LINK_HOST.as_bytes() && primary.loan.is_none() {
         // This server followed a shared log instead of a primary, and that log may hold changes that it has not
         // read.
@@ -216,4 +205,11 @@ pub fn replica_address(replica: &Replica, clients: &Clients) -> Option<String> {
         Endpoint::Unix(_) if replica.conn.is_link() => LINK_HOST.to_owned(),
         Endpoint::Unix(_) => String::new(),
     })
+}
+
+/// The address and port of a replica, which stay the same when it reconnects. Empty when it has disconnected.
+#[must_use]
+pub fn replica_name(replica: &Replica, clients: &Clients) -> String {
+    let address = replica_address(replica, clients);
+    address.map_or_else(String::new, |address| format!("{address}:{}", replica.port))
 }

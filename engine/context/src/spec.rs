@@ -95,6 +95,8 @@ bit_set! {
         /// A read whose reply the executor does not limit: it shows each stored element at most once, as that of LRANGE does, or
         /// the handler takes it from its budget.
         BOUNDS_OWN_REPLY = 16, "bounds_own_reply";
+        /// May make a replica leave its primary, so the changes that it has received run first: REPLICAOF, SHUTDOWN.
+        LEAVES_PRIMARY = 17, "leaves_primary";
     }
 }
 

@@ -16,15 +16,17 @@ use crate::memory_keeping::{
     limit_clients,
 };
 use crate::modules::{next_module_work, work_for_modules};
+use crate::replication::execute_received;
 use crate::run::{
-    ScriptClient, announce_own_changes, next_end_of_wait, next_relay, relay_to_children,
-    retry_due_clients, run_script_slice,
+    announce_own_changes, next_end_of_wait, next_relay, relay_to_children, retry_due_clients,
+    run_script_slice,
 };
 use crate::shutdown::{begin_last_save, continue_shutdown, next_shutdown_step};
 use crate::waiting::{answer_unblocked_clients, continue_computation, unblock_satisfied_waits};
-use crate::world::Shutdown;
+use crate::world::{Shutdown, World};
 use crate::{AT_ONCE, Engine, NEVER};
 use dovetail_base::Micros;
+use dovetail_connections::WritePause;
 use dovetail_seam::machine::Outbox;
 
 /// The value of `Duty::when` for a duty that runs in every turn.
@@ -47,7 +49,12 @@ struct Duty {
 const DUTIES: &[Duty] = &[
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.signals.turn(&mut engine.world),
+        run: |engine| {
+            if engine.signals.due(&engine.world) == AT_ONCE {
+                execute_received(&mut engine.world);
+                engine.signals.turn(&mut engine.world);
+            }
+        },
         due: |engine| engine.signals.due(&engine.world),
     },
     // This row only sets a wakeup time. Replication links are served before all duties, like the events of sockets.
@@ -149,8 +156,8 @@ const DUTIES: &[Duty] = &[
     // replicas are served and before clients get their replies.
     Duty {
         when: BETWEEN_SCRIPTS,
-        run: |engine| engine.replicator.make_changes(&mut engine.world),
-        due: |_| NEVER,
+        run: Engine::make_changes,
+        due: |engine| at_once_if(may_leave_primary(&engine.world)),
     },
     Duty {
         when: ALWAYS,
@@ -208,7 +215,9 @@ const DUTIES: &[Duty] = &[
         when: ALWAYS,
         run: |engine| {
             limit_clients(&mut engine.world);
-            close_marked_connections(&mut engine.world);
+            for conn in close_marked_connections(&mut engine.world) {
+                engine.on_closed(conn);
+            }
         },
         due: |engine| {
             let world = &engine.world;
@@ -276,10 +285,8 @@ impl Engine {
     /// Runs a slice of the suspended script. If the script ends, its client goes on.
     #[cold]
     fn continue_slow_script(&mut self) {
-        match run_script_slice(&mut self.world) {
-            Some(ScriptClient::Gone(conn)) => self.on_closed(conn),
-            Some(ScriptClient::Waiting(conn)) => self.requests.resume_client(&mut self.world, conn),
-            None => {}
+        if let Some(conn) = run_script_slice(&mut self.world) {
+            self.requests.resume_client(&mut self.world, conn);
         }
     }
 
@@ -297,6 +304,16 @@ impl Engine {
             // When the computation finishes, its client is resumed in the same turn.
             continue_computation(world);
             self.requests.resume_postponed(world);
+        }
+    }
+
+    /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.
+    fn make_changes(&mut self) {
+        let world = &mut self.world;
+        self.replicator.make_changes(world);
+        if may_leave_primary(world) {
+            execute_received(world);
+            self.requests.resume_after_changes(world);
         }
     }
 
@@ -356,6 +373,12 @@ impl Engine {
             None => self.replicator.due(world).min(next_shutdown_step(world)),
         }
     }
+}
+
+/// Whether a request waits for the primary's changes, and they may run now. MIGRATE must not find its keys changed.
+fn may_leave_primary(world: &World) -> bool {
+    world.clients.postponed.awaits_changes()
+        && !world.clients.has_write_pause(WritePause::Migration)
 }
 
 fn at_once_if(has_work: bool) -> Micros {

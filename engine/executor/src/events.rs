@@ -2,7 +2,9 @@
 
 use crate::Engine;
 use crate::cluster::{is_for_bus, on_slot_source_closed};
-use crate::connections::{Origin, on_accept_failed, on_drained, on_stalled, remove_client};
+use crate::connections::{
+    Origin, on_accept_failed, on_drained, on_end_of_input, on_stalled, remove_client,
+};
 use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
 use crate::replication::forget_replica;
 use dovetail_base::{ConnId, ListenerPurpose};
@@ -81,7 +83,7 @@ impl Engine {
             }
             Event::AcceptFailed { error, .. } => return on_accept_failed(world, error),
             Event::Woken => return self.signals.on_woken(world),
-            Event::EndOfInput { conn } => world.clients.half_close(conn),
+            Event::EndOfInput { conn } => on_end_of_input(world, conn),
             Event::Stalled { conn, unsent } => on_stalled(world, conn, unsent),
             Event::Drained { conn } => on_drained(world, conn),
             Event::Closed { conn, .. } => self.on_closed(conn),

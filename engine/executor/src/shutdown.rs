@@ -18,8 +18,8 @@ use dovetail_seam::persistence::SaveKind;
 /// Handles the signals that end the process.
 #[derive(Debug, Default)]
 pub(crate) struct Signals {
-    /// The shutdown that a signal has asked for while a script was suspended.
-    after_script: Option<ShutdownOptions>,
+    /// The shutdown that a signal has asked for while a script was suspended, or changes of the primary were waiting.
+    deferred: Option<ShutdownOptions>,
 }
 
 impl Signals {
@@ -38,16 +38,18 @@ impl Signals {
                 // A debugged script might never end.
                 script.detach_debugger();
                 // The script has made only some of its changes: a snapshot now would be inconsistent.
-                self.after_script = Some(options);
+                self.deferred = Some(options);
+            } else if world.scripts.busy.is_none() && world.replication.has_unexecuted_changes() {
+                self.deferred = Some(options);
             } else if world.orders.shutdown == Shutdown::Running {
                 shut_down_by_signal(world, options);
             }
         }
     }
 
-    /// Begins a shutdown that was waiting for a script to end, or for the log's first base file to be written.
+    /// Begins a shutdown that was waiting for a script, for the primary's changes, or for the log's first base file to be written.
     pub(crate) fn turn(&mut self, world: &mut World) {
-        if let Some(options) = self.after_script.take() {
+        if let Some(options) = self.deferred.take() {
             shut_down_by_signal(world, options);
         }
         if has_awaited_base(world)
@@ -59,7 +61,7 @@ impl Signals {
 
     /// When [`Self::turn`] must run next.
     pub(crate) fn due(&self, world: &World) -> Micros {
-        match self.after_script.is_some() || has_awaited_base(world) {
+        match self.deferred.is_some() || has_awaited_base(world) {
             true => AT_ONCE,
             false => NEVER,
         }
@@ -68,7 +70,7 @@ impl Signals {
     /// Asserts that a shutdown waits for a script only while a script is running.
     pub(crate) fn check(&self, world: &World) {
         assert!(
-            self.after_script.is_none() || world.scripts.busy.is_some(),
+            self.deferred.is_none() || world.scripts.busy.is_some(),
             "a signal has asked for a shutdown, but nothing will begin it"
         );
     }

@@ -21,6 +21,7 @@ mod migrate;
 mod modules;
 mod older_servers;
 mod propagation;
+mod received;
 mod received_files;
 mod replication;
 mod reply_limits;

@@ -210,7 +210,7 @@ log_events! {
     FAILOVER_ABORTED Notice "failover-aborted" "The failover was cancelled, and this server stays the primary.";
     FENCED Notice "fenced" "For a failover, this server accepts no changes until a sentinel sets its role.";
     RESTART_FENCED Warning "restart-fenced" "After a crash, commands are refused, because a replica may have newer writes.";
-    WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, and may lack the newest writes: after a crash, or a pause as a replica.";
+    WRITES_MAY_BE_LOST Warning "writes-may-be-lost" "This server is the primary, and may lack the newest writes after a crash.";
 
     // The cluster.
     CLUSTER_MEMBERS Notice "cluster-members" "A node has joined the cluster, or has left it.";

@@ -49,6 +49,9 @@ struct State {
     /// The path of the configuration file, if there is one.
     config_file: Option<PathBuf>,
     used_memory: u64,
+    available_memory: u64,
+    /// The signals that the engine has not taken yet.
+    signals: Vec<StopSignal>,
     meter: Option<Rc<Meter>>,
 }
 
@@ -82,6 +85,8 @@ impl SimProcess {
             is_ready: false,
             config_file: None,
             used_memory: 0,
+            available_memory: 0,
+            signals: Vec::new(),
             meter: None,
         })))
     }
@@ -89,6 +94,16 @@ impl SimProcess {
     /// Sets how many bytes the process seems to use.
     pub fn set_used_memory(&self, bytes: u64) {
         self.0.borrow_mut().used_memory = bytes;
+    }
+
+    /// Sets how many bytes the machine seems to have.
+    pub fn set_available_memory(&self, bytes: u64) {
+        self.0.borrow_mut().available_memory = bytes;
+    }
+
+    /// Sends the process SIGTERM. The caller must wake the engine.
+    pub fn terminate(&self) {
+        self.0.borrow_mut().signals.push(StopSignal::Terminate);
     }
 
     /// Adds the reading of `meter` to the bytes that the process seems to use.
@@ -175,12 +190,13 @@ impl Host for SimHost {
     }
 
     fn take_signals(&mut self) -> Vec<StopSignal> {
-        Vec::new()
+        std::mem::take(&mut self.state().signals)
     }
 
     fn process_stats(&mut self) -> ProcessStats {
         ProcessStats {
             used_memory: self.used_memory(),
+            available_memory: self.state().available_memory,
             ..ProcessStats::default()
         }
     }

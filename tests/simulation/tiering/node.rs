@@ -249,6 +249,17 @@ impl Node {
         }
     }
 
+    /// Sends the process SIGTERM.
+    pub(super) fn terminate(&mut self) {
+        self.process.terminate();
+        self.event(Event::Woken);
+    }
+
+    /// The peer closes its sending side.
+    pub(super) fn half_close(&mut self, conn: ConnId) {
+        self.event(Event::EndOfInput { conn });
+    }
+
     pub(super) fn deliver(&mut self, conn: ConnId, bytes: &mut [u8]) {
         if !bytes.is_empty() {
             self.event(Event::Received { conn, bytes });

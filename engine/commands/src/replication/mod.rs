@@ -8,7 +8,7 @@ use dovetail_base::number::parse_u64;
 use dovetail_config::Text;
 use dovetail_connections::SessionFlags;
 use dovetail_context::options::{integer, is};
-use dovetail_context::spec::{Categories, Handler};
+use dovetail_context::spec::{Categories, Handler, Traits};
 use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, refuse, roles};
 use dovetail_replication::{
     COMPLETE, Failover, Offer, PrimaryConn, Replica, ReplicationId, Sacrifice, SnapshotParts, Stage,
@@ -38,17 +38,21 @@ const REPLICAS: Flags = Flags::ADMIN
     .union(Flags::NO_ASYNC_LOADING);
 
 pub(crate) const SPECS: &[Spec] = &[
-    row("replicaof", 3, "5.0.0", OPERATORS, replicaof).doc(
-        "<host port | NO ONE>",
-        "Makes this server a replica of another, or a primary.",
-    ),
+    row("replicaof", 3, "5.0.0", OPERATORS, replicaof)
+        .traits(Traits::LEAVES_PRIMARY)
+        .doc(
+            "<host port | NO ONE>",
+            "Makes this server a replica of another, or a primary.",
+        ),
     row("slaveof", 3, "1.0.0", OPERATORS, replicaof)
+        .traits(Traits::LEAVES_PRIMARY)
         .deprecated("5.0.0", "`REPLICAOF`")
         .doc(
             "<host port | NO ONE>",
             "Makes this server a replica of another, or a primary.",
         ),
     Spec::new("failover", -1, failover::failover)
+        .traits(Traits::LEAVES_PRIMARY)
         .of(Group::Server, "6.2.0", "O(1)")
         .flags(Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE))
         .doc(
@@ -65,10 +69,12 @@ pub(crate) const SPECS: &[Spec] = &[
             "",
             "Exchanges settings and offsets between replicas and primaries.",
         ),
-    row("psync", -3, "2.8.0", REPLICAS, psync).doc(
-        "replicationid offset",
-        "Starts replication from an offset, or with a full resync.",
-    ),
+    row("psync", -3, "2.8.0", REPLICAS, psync)
+        .traits(Traits::LEAVES_PRIMARY)
+        .doc(
+            "replicationid offset",
+            "Starts replication from an offset, or with a full resync.",
+        ),
     row("sync", 1, "1.0.0", REPLICAS, |ctx, _| {
         start_sync(ctx, Stage::SyncRequested)
     })

@@ -9,7 +9,7 @@ use dovetail_context::{CmdError, Ctx, Flags, Group, Outcome, Spec, Wait, refuse,
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[Spec::new("shutdown", -1, shutdown)
-    .traits(Traits::SAVES_UNLESS_NOSAVE)
+    .traits(Traits::SAVES_UNLESS_NOSAVE.union(Traits::LEAVES_PRIMARY))
     .of(Group::Server, "1.0.0", "O(1)")
     .flags(ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY))
     .history(&[("7.0.0", "`NOW`, `FORCE` and `ABORT`.")])

@@ -31,7 +31,8 @@ group! {
         /// Maximum number of bytes of unsent replies per client, for each class of clients (normal,
         /// replica, pubsub). The server disconnects a client at once above the hard limit, or after the
         /// given seconds above the soft limit; 0 is no limit. Setting one class does not change the
-        /// others.
+        /// others. The snapshot for a replica does not count. If the changes during a full resync exceed the
+        /// limit, the next attempt of that replica may keep them in a quarter of the free memory.
         output_buffer: OutputLimits = STANDARD_OUTPUT_LIMITS,
         "client-output-buffer-limit",
         Kind::List { shape: "class, hard limit, soft limit, soft seconds; for one or more classes" },

@@ -132,8 +132,8 @@ group! {
         replica_ignore_disk_write_errors: bool = true,
         "replica-ignore-disk-write-errors", Kind::Bool, Mutable, Missing(REPLICAS_CONTINUE);
 
-        /// What a replica does when a command from its primary fails: `ignore` logs the error and
-        /// continues; `panic-on-replicas` shuts the replica down; `panic` does so too, and refuses to start
+        /// What a replica does when a command from its primary fails: `ignore` keeps the server running. It
+        /// never skips a write: it stops before it, and asks for a full resync. `panic-on-replicas` shuts the replica down; `panic` does so too, and refuses to start
         /// on an append-only file with a command that fails.
         propagation_error_behavior: PropagationError = PropagationError::Ignore,
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;

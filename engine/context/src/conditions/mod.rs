@@ -48,6 +48,7 @@ type Check = fn(&Look<'_, '_>) -> Option<String>;
 const CHECKS: &[(&str, Check)] = &[
     ("clients-refused", clients_refused),
     ("writes-refused", writes_refused),
+    ("replica-stopped", replica_stopped),
     ("tiered-replica-stopped", tiering::replica_stopped),
     ("tiered-failed", tiering::failed),
     ("tiered-read-errors", tiering::read_errors),
@@ -237,6 +238,13 @@ fn replication_log(view: &Look<'_, '_>) -> Option<String> {
     let mut links = view.ctx.replication.added_links.iter();
     let problem = links.find_map(|link| link.status().map(|status| status.problem))?;
     (!problem.is_empty()).then(|| format!("The log between the servers: {problem}"))
+}
+
+fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
+    // The reason may quote arguments, which visitors must not see.
+    let primary = view.ctx.replication.primary.as_ref()?;
+    let text = "This replica cannot execute a change of its primary, and needs a full resync. INFO and the log say why";
+    primary.stop_reason.is_some().then(|| text.to_owned())
 }
 
 fn primary_lost(view: &Look<'_, '_>) -> Option<String> {

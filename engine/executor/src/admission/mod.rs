@@ -12,6 +12,7 @@
 //! | role of the server, number of replicas | yes | at EXEC | first write | | |
 //! | stale data | yes | at EXEC | as at the start of the script | | |
 //! | pause, long computation | yes | at EXEC | | | |
+//! | a replica leaves its primary | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
 //! When the command of a blocked client runs again, only the rules of its user are checked. Imported keys are checked like the
@@ -38,7 +39,7 @@ use crate::request_info::{
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
-use dovetail_connections::{PauseScope, SessionFlags};
+use dovetail_connections::{Awaited, PauseScope, SessionFlags};
 use dovetail_context::keys::find_key;
 use dovetail_context::spec::{Flags, Traits};
 use dovetail_context::{CmdError, CommandId, Ctx, Group};
@@ -86,8 +87,9 @@ pub(crate) struct ScriptLimits<'a> {
 pub(crate) enum Refusal {
     /// The client gets this error as its reply.
     Error(CmdError),
-    /// The request must wait for the end of a pause, of a long computation, or of a SCRIPT DEBUG session.
-    Postponed,
+    /// The request must wait: for the end of a pause, of a long computation or of a SCRIPT DEBUG session, or for the
+    /// primary's changes.
+    Postponed(Awaited),
     /// The connection is being closed: there is no reply.
     Closing,
 }
@@ -130,7 +132,7 @@ pub(crate) fn admit(
 #[inline]
 pub(crate) fn has_special_mode(ctx: &Ctx<'_>, command: CommandId) -> bool {
     let may_write = || {
-        let writes = Flags::WRITE.union(Flags::SKIP_MONITOR);
+        let writes = Flags::WRITE.union(Flags::SKIP_MONITOR).union(Flags::ADMIN);
         ctx.commands.row(command).flags.intersects(writes)
     };
     ctx.replication.may_restrict(may_write)
@@ -170,6 +172,10 @@ pub(crate) fn admit_client(
     if flags.intersects(SessionFlags::CLOSING) {
         return Err(Refusal::Closing);
     }
+    if flags.intersects(SessionFlags::ABANDONED) && takes_or_blocks(ctx, flags, command) {
+        ctx.clients.close_after_reply(ctx.conn);
+        return Err(Refusal::Closing);
+    }
     let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
     if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
         return Err(CmdError::NoAuth.into());
@@ -190,11 +196,22 @@ pub(crate) fn admit_client(
             || writes_held_slot(ctx, request, command, args)
             || changes_computed_string(ctx, command, args))
     {
-        return Err(Refusal::Postponed);
+        return Err(Refusal::Postponed(Awaited::EndOfPause));
+    }
+    if overtakes_changes(ctx, command, args) {
+        return Err(Refusal::Postponed(Awaited::Changes));
     }
     // Check the memory last, because this evicts keys: a command that is refused must not cause
     // that.
     Ok(check_memory(ctx, eviction, request)?)
+}
+
+/// Whether a command takes data if there are some, and otherwise blocks: BLPOP outside of a transaction, for example.
+fn takes_or_blocks(ctx: &Ctx<'_>, session: SessionFlags, command: CommandId) -> bool {
+    let flags = ctx.commands.row(command).flags;
+    flags.intersects(Flags::BLOCKING)
+        && flags.intersects(Flags::WRITE)
+        && !session.intersects(SessionFlags::MULTI)
 }
 
 /// Checks a command of a client that was accepted beyond `maxclients`, which may run only server and connection
@@ -242,7 +259,7 @@ fn check_modes(
     match &ctx.scripts.busy {
         Some(script) if !may_run_during_script(ctx, command, args) => {
             Err(match script.is_debugged {
-                true => Refusal::Postponed,
+                true => Refusal::Postponed(Awaited::EndOfPause),
                 false => CmdError::fixed(script.error()).into(),
             })
         }
@@ -334,6 +351,25 @@ fn must_wait_for_pause(ctx: &Ctx<'_>, request: RequestFlags) -> bool {
     }
     let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
     request.any.intersects(writes)
+}
+
+/// Whether a request may make this replica leave its primary while received changes are not executed yet.
+fn overtakes_changes(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    // The changes cannot run during a script, and SHUTDOWN NOSAVE must be able to end it.
+    if !ctx.replication.has_unexecuted_changes() || ctx.scripts.busy.is_some() {
+        return false;
+    }
+    let leaves = |command| {
+        let traits = ctx.commands.row(command).spec.traits;
+        traits.intersects(Traits::LEAVES_PRIMARY)
+    };
+    let mut queue = commands_of_exec(ctx, command).iter();
+    // PSYNC changes the role only with its option FAILOVER.
+    let is_resync = ctx.commands.row(command).spec.name == "psync" && args.len() == 3;
+    match ctx.multi() {
+        None => leaves(command) && !is_resync,
+        Some(_) => queue.any(|it| leaves(it.command)),
+    }
 }
 
 /// Whether a command may write to a hash slot whose writes are paused.

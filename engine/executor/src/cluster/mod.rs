@@ -16,7 +16,7 @@ pub(crate) use inquiries::Inquiries;
 pub(crate) use moves::on_slot_source_closed;
 
 use crate::messages::deliver;
-use crate::replication::primary_in_cluster;
+use crate::replication::{execute_received, primary_in_cluster};
 use crate::run::as_server;
 use crate::shutdown::shut_down_now;
 use crate::world::{Shutdown, World};
@@ -152,6 +152,7 @@ impl Node {
             (None, None) => return,
             (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
         };
+        execute_received(world);
         world.host.log(log_event::ROLE_CHANGED, &line);
         let has_moved = std::mem::replace(&mut self.primary, id) == id;
         let had_data = has_moved && was_online;

@@ -1,24 +1,29 @@
 //! Removes clients that have disconnected, or that the server disconnects.
+//!
+//! Invariant: the requests that a client has delivered are executed, whatever they wait for and however the client ends
+//! its connection. There are two exceptions. A command such as BLPOP takes no data for a client that may never read them,
+//! and the requests behind it are dropped with it. And a client that the server disconnects runs no further request.
 
 use super::replies::is_close_delayed;
 use crate::messages::{drop_subscriptions, forget_caching_client};
 use crate::run::end_debug_child;
-use crate::waiting::{cancel_computation, is_computing_for};
+use crate::waiting::cancel_computation;
 use crate::world::World;
 use dovetail_base::ConnId;
-use dovetail_connections::{Awaited, SessionFlags};
+use dovetail_connections::SessionFlags;
+use dovetail_context::ctx::{BlockedOn, UnblockReason};
 use dovetail_seam::log_event::{self, LogLevel};
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Close;
 
 /// Removes a client that has disconnected, and returns its flags. `None` if it is no client, or cannot be removed yet.
 pub(crate) fn remove_client(world: &mut World, id: ConnId) -> Option<SessionFlags> {
-    if let Some(suspended) = &mut world.suspended_script
-        && suspended.conn == id
-    {
-        // The client's script is still running: the connection is removed when it has ended.
-        suspended.is_closed = true;
+    let runs_script = (world.suspended_script.as_ref()).is_some_and(|it| it.conn == id);
+    let is_server = id.is_link() || world.clients.has_flag(id, SessionFlags::REPLICA);
+    let goes_on = !is_server && !world.clients.is_closing(id) && has_requests_left(world, id);
+    if runs_script || goes_on {
         world.clients.detach(id);
+        end_wait_for_acks(world, id);
         return None;
     }
     cancel_waits_and_subscriptions(world, id);
@@ -57,39 +62,66 @@ fn cancel_waits_and_subscriptions(world: &mut World, id: ConnId) {
     }
 }
 
-/// If the client has closed its sending side, closes the connection after the pending replies. A blocked command
-/// such as BLPOP might never end, so it is cancelled. Scripts, MIGRATE, DEBUG RELOAD, long computations and reads of
-/// cold values do end, so the connection is closed only after them.
-fn close_if_peer_finished(world: &mut World, id: ConnId) {
+/// Whether a client has requests that must still run, although it sends no more. A blocked command alone does not count.
+fn has_requests_left(world: &World, id: ConnId) -> bool {
     let Some(conn) = world.clients.get(id) else {
-        return;
+        return false;
     };
-    let flags = conn.session.flags;
-    let is_behind = flags.intersects(SessionFlags::PAUSED) && world.clients.pause.is_none();
-    let is_busy = is_behind
-        || world.clients.awaits(id, Awaited::Store)
-        || is_computing_for(world, id)
-        || world.blocked.waits_for_migration(id)
-        || world.orders.reload.is_some_and(|(_, conn)| conn == id)
-        || world.debug_children.contains(&id)
-        || world
-            .suspended_script
-            .as_ref()
-            .is_some_and(|it| it.conn == id);
-    if !flags.intersects(SessionFlags::HALF_CLOSED)
-        || flags.intersects(SessionFlags::CLOSING)
-        || is_busy
-    {
-        return;
-    }
-    cancel_waits_and_subscriptions(world, id);
-    if let Some(conn) = world.clients.get_mut(id) {
-        conn.session.flags.set(SessionFlags::CLOSE_AFTER_REPLY);
+    let is_blocked = conn.session.flags.intersects(SessionFlags::BLOCKED);
+    let has_input = !conn.input.is_empty();
+    match world.blocked.awaited_by(id) {
+        Some(BlockedOn::Keys { .. }) => false,
+        Some(BlockedOn::Migration) => true,
+        Some(_) => has_input,
+        // The client waits for its script, or for DEBUG RELOAD.
+        None if is_blocked => !world.debug_children.contains(&id),
+        None => conn.session.awaited.is_some() || (has_input && world.blocked.is_resuming(id)),
     }
 }
 
-/// Closes the connections that were marked for closing in this turn.
-pub(crate) fn close_marked_connections(world: &mut World) {
+/// Ends WAIT or WAITAOF like a timeout, because it might hold back the requests behind it forever.
+fn end_wait_for_acks(world: &mut World, id: ConnId) {
+    if let Some(BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }) =
+        world.blocked.awaited_by(id)
+    {
+        world.blocked.unblock(id, UnblockReason::Timeout);
+    }
+}
+
+/// Handles the end of a client's input.
+pub(crate) fn on_end_of_input(world: &mut World, id: ConnId) {
+    world.clients.half_close(id);
+    // Do not wait for the end of the turn: another client might push an element before.
+    close_if_peer_finished(world, id);
+}
+
+/// If the client has closed its sending side and all its requests have run, closes the connection after the replies.
+fn close_if_peer_finished(world: &mut World, id: ConnId) {
+    if !world.clients.has_flag(id, SessionFlags::HALF_CLOSED)
+        || world.clients.has_flag(id, SessionFlags::CLOSING)
+        || world.debug_children.contains(&id)
+    {
+        return;
+    }
+    let flag = if !has_requests_left(world, id) {
+        cancel_waits_and_subscriptions(world, id);
+        SessionFlags::CLOSE_AFTER_REPLY
+    } else if world.clients.may_delay() || world.clients.has_flag(id, SessionFlags::BLOCKED) {
+        // A half-close looks like a close. During a long wait, it is more likely a client that has timed out.
+        end_wait_for_acks(world, id);
+        SessionFlags::ABANDONED
+    } else {
+        return;
+    };
+    if let Some(conn) = world.clients.get_mut(id) {
+        conn.session.flags.set(flag);
+    }
+}
+
+/// Closes the connections that were marked for closing in this turn. Returns the clients whose connection has ended
+/// before: the poller has no further event for them.
+pub(crate) fn close_marked_connections(world: &mut World) -> Vec<ConnId> {
+    let mut gone = Vec::new();
     for id in std::mem::take(&mut world.clients.to_close) {
         close_if_peer_finished(world, id);
         let Some(conn) = world.clients.get(id) else {
@@ -113,9 +145,12 @@ pub(crate) fn close_marked_connections(world: &mut World) {
         let Some(conn) = world.clients.get_mut(id) else {
             continue;
         };
-        if !conn.closing || how == Close::Now {
+        if conn.session.flags.intersects(SessionFlags::GONE) {
+            gone.push(id);
+        } else if !conn.closing || how == Close::Now {
             conn.closing = true;
             world.out.actions.push(Action::Close(id, how));
         }
     }
+    gone
 }

@@ -3,7 +3,7 @@
 use crate::world::World;
 use dovetail_base::{ConnId, Micros};
 use dovetail_connections::{Awaited, Partial, SessionFlags};
-use dovetail_replication::Replica;
+use dovetail_context::roles::replica_name;
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 use dovetail_seam::poller::Reading;
@@ -63,6 +63,9 @@ pub(super) fn pace_input(world: &mut World, id: ConnId) {
     let Some(conn) = world.clients.get_mut(id) else {
         return;
     };
+    if conn.session.flags.intersects(SessionFlags::GONE) {
+        return;
+    }
     let waits = conn.session.awaited == Some(Awaited::Store);
     let (held, flags) = (conn.input.len(), &mut conn.session.flags);
     let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
@@ -103,6 +106,7 @@ pub(crate) fn check_output_limit(world: &mut World, id: ConnId) {
         world.observed.stats.output_limit_closes += 1;
         let reason = format!("output of {used} bytes is over client-output-buffer-limit");
         world.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+        note_overrun(world, id);
     }
 }
 
@@ -124,18 +128,45 @@ pub(crate) fn is_idle(world: &World, id: ConnId) -> bool {
 
 /// The bytes of output that use memory only for this connection: its `unsent` bytes and, for a replica, the unsent
 /// changes that exceed the normal size of the backlog. If that is `auto`, the changes of the last second never count.
+/// A snapshot does not count: it is read only as fast as the replica takes it.
 fn unshared_output_bytes(world: &World, id: ConnId, unsent: u64) -> u64 {
     let replication = &world.replication;
-    let row = replication.replicas.iter().find(|row| row.conn == id);
-    row.and_then(Replica::needed_offset)
-        .map_or(unsent, |place| {
-            let lacks = replication.backlog.end().saturating_sub(place) + unsent;
-            let burst = match world.config.replication.repl_backlog_size.0 {
-                None => (replication.backlog_sizer).newest_bytes(replication.backlog.end()),
-                Some(_) => 0,
-            };
-            lacks.saturating_sub(replication.backlog_bytes(&world.config).max(burst))
-        })
+    let mut rows = replication.replicas.iter();
+    let Some(row) = rows.find(|row| row.conn == id && row.stage.has_offset()) else {
+        return unsent;
+    };
+    let Some(place) = row.needed_offset() else {
+        return 0;
+    };
+    let (unsent, allowance) = match row.full_resync {
+        Some(resync) => (unsent.min(place - resync.offset), resync.allowance),
+        None => (unsent, 0),
+    };
+    let lacks = replication.backlog.end().saturating_sub(place) + unsent;
+    let burst = match world.config.replication.repl_backlog_size.0 {
+        None => (replication.backlog_sizer).newest_bytes(replication.backlog.end()),
+        Some(_) => 0,
+    };
+    let shared = replication.backlog_bytes(&world.config).max(burst);
+    lacks.saturating_sub(shared.max(allowance))
+}
+
+/// If the client that has exceeded its output limit is a replica in a full resync, keeps the next one from failing too.
+fn note_overrun(world: &mut World, id: ConnId) {
+    let mut rows = world.replication.replicas.iter();
+    let Some(row) = rows.find(|row| row.conn == id && row.full_resync.is_some()) else {
+        return;
+    };
+    let replica = replica_name(row, &world.clients);
+    let overruns = &mut world.replication.overruns;
+    let next = match overruns.add(replica.clone(), world.now.monotonic).as_secs() {
+        0 => "Its next attempt may keep more changes".to_owned(),
+        secs => format!("Its next attempt waits for {secs} s. Raise the limit, or write less"),
+    };
+    let line = format!(
+        "The changes during the full resync of replica {replica} are over client-output-buffer-limit. {next}"
+    );
+    world.host.log(log_event::REPLICA_DROPPED, &line);
 }
 
 /// Stores bytes received from a blocked connection, to run later. The connection must have no stored input yet.

@@ -213,6 +213,13 @@ impl Requests {
         }
     }
 
+    /// Runs the requests again that have waited for the changes of the primary.
+    pub(crate) fn resume_after_changes(&mut self, world: &mut World) {
+        for conn in world.clients.postponed.take_after_changes() {
+            self.retry(world, conn);
+        }
+    }
+
     /// Runs the next slices of requests that do long work, one client after the other.
     pub(crate) fn resume_unfinished(&mut self, world: &mut World) {
         if !world.clients.postponed.wants_slice() {
@@ -269,6 +276,7 @@ impl Requests {
 
     /// Runs the requests that a connection sent while it was blocked.
     pub(crate) fn resume_client(&mut self, world: &mut World, id: ConnId) {
+        world.clients.close_if_half_closed(id);
         let Some(conn) = world.clients.get_mut(id) else {
             return;
         };
@@ -325,6 +333,8 @@ impl Requests {
                 (start, parser)
             }
             RunEnd::Halted(from) if from < len => (from, Parser::default()),
+            // The rest of the word will never arrive.
+            RunEnd::Large(_) if world.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
             RunEnd::Large(word) => {
                 return receive_large_word(world, id, chunk.contents(), word, parser);
             }

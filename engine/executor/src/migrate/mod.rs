@@ -22,6 +22,7 @@ use dovetail_aof::write;
 use dovetail_base::number::Digits;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_connections::WritePause;
+use dovetail_context::ctx::BlockedOn;
 use dovetail_context::migration::{Migration, OnConflict, SourceKeys};
 use dovetail_context::propagation::RemovalCommand;
 use dovetail_context::{CmdError, Outcome};
@@ -267,7 +268,8 @@ impl Migrator {
             migrating.check();
             let client = migrating.conn;
             assert!(
-                world.clients.get(client).is_none() || world.blocked.waits_for_migration(client),
+                world.clients.get(client).is_none()
+                    || world.blocked.awaited_by(client) == Some(&BlockedOn::Migration),
                 "{client:?} does not wait for its MIGRATE"
             );
         }

@@ -4,7 +4,8 @@
 //! transaction runs when it was received completely. Executed changes are appended to this server's own
 //! stream, byte for byte, so that offsets are the same on all servers.
 //! Invariants: 1. no key expires while a command of the primary runs: it finds the same keys as on the
-//! primary; 2. no change is skipped: if this server cannot execute one, it stops before it.
+//! primary; 2. no change is skipped: if this server cannot execute one, it stops before it; 3. a change that was
+//! received is executed, even if the connection ends or this server leaves its primary while the change waits.
 
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::follow::{BEHIND_BYTES_MAX, Follower};
@@ -12,36 +13,49 @@ use crate::admission::Source;
 use crate::memory_keeping::{ReadAhead, is_store_refusing};
 use crate::monitoring::error_text;
 use crate::run::{ReplayError, Runner, find_command, replay_change, shown};
+use crate::waiting::cancel_computation;
 use crate::world::{Shutdown, World};
-use dovetail_aof::LogItem;
+use dovetail_aof::{LogItem, Reader};
 use dovetail_base::number::parse_u64;
 use dovetail_config::PropagationError;
 use dovetail_connections::{PRIMARY, SessionFlags};
-use dovetail_context::error::UNSUPPORTED;
 use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, carried};
-use dovetail_replication::{PrimaryConn, Stream};
+use dovetail_replication::{Primary, PrimaryConn, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
 
 /// Why no more changes of the primary can be executed.
 #[derive(Debug)]
-enum StreamError {
-    /// The bytes are not commands, or only a part of a transaction or script could be executed.
-    Malformed(String),
-    /// The change that begins at offset `start` cannot be executed here. The dataset is as it was before it.
-    Unsupported { start: u64, why: String },
+struct StreamError {
+    /// The offset at which the change begins that cannot be executed.
+    start: u64,
+    why: String,
+    /// Whether the dataset is as it was at `start`. It is not after a part of a transaction or script.
+    keeps_place: bool,
+}
+
+impl StreamError {
+    /// The change at `start` was not begun.
+    const fn before(start: u64, why: String) -> Self {
+        Self {
+            start,
+            why,
+            keeps_place: true,
+        }
+    }
 }
 
 impl Follower {
-    /// Whether changes of the primary have waited for the store for cold values, and can be executed now.
+    /// Whether changes of the primary have waited, and can be executed now.
     pub(super) fn can_continue_stream(&self, world: &World) -> bool {
         let waits_for_store = || {
             self.ahead.is_waiting(&world.keyspace)
                 || (self.lacks_room && is_store_refusing(&world.keyspace))
         };
-        self.has_stopped() && !waits_for_store() && !world.must_stream_wait()
+        let has_work = self.has_stopped() || world.replication.has_unexecuted_changes();
+        has_work && !waits_for_store() && !world.must_stream_wait()
     }
 
     /// Whether received changes are not executed yet, because they wait for the store for cold values.
@@ -49,114 +63,156 @@ impl Follower {
         self.lacks_room || self.ahead.has_stopped()
     }
 
-    /// Executes the changes that were received from the primary.
+    /// Whether the next change of `reader` must wait for the store for cold values.
+    fn must_wait(&mut self, ctx: &mut Ctx<'_>, reader: &Reader) -> bool {
+        self.lacks_room = ctx.reason_to_stop_replica().is_some();
+        if self.lacks_room {
+            self.ahead = ReadAhead::default();
+        }
+        self.lacks_room || self.ahead.must_wait(ctx, reader)
+    }
+
+    /// Executes the changes that were received from the primary, as far as they need not wait.
     pub(super) fn apply_stream(&mut self, world: &mut World) {
         if world.must_stream_wait() {
             return;
         }
-        let Some(PrimaryConn::Online(_, stream)) = world.replication.primary_conn_mut() else {
+        let Some(stream) = world.replication.received() else {
             (self.ahead, self.lacks_room) = (ReadAhead::default(), false);
             return;
         };
         if !stream.has_news() && !self.has_stopped() || self.ahead.is_waiting(&world.keyspace) {
             return;
         }
-        let mut stream = stream.lend();
-        debug_assert!(
-            !world.is_loading_any(),
-            "these changes belong to the snapshot that is being loaded"
-        );
-        world.keyspace.suspend_expiry(true);
-        let changes = world.keyspace.change_count();
-        let mut replies = ReplyBuf::new();
-        let mut runner = world.runner(PRIMARY, &mut replies);
-        let done = apply_commands(&mut runner, &mut stream, self);
-        drop(runner);
-        world.keyspace.suspend_expiry(false);
-        let executed = match (&done, &stream.postponed) {
-            (Err(StreamError::Unsupported { start, .. }), _) | (_, Some((start, _))) => *start,
-            _ => stream.reader.cut_at(),
-        };
-        stream.pass_on(executed, &mut world.replication.backlog);
-        debug_assert_eq!(
-            world.replication.backlog.end(),
-            executed,
-            "offsets differ from those of the primary"
-        );
-        if world.keyspace.change_count() != changes {
-            world.replication.last_change = Some(executed);
-        }
-        if let Some(conn) = world.clients.get(PRIMARY) {
-            world.replication.db = conn.session.db;
-        }
+        run_stream(world, Some(self));
         if world.persist.keeps_log() {
             let place = world.replication.backlog.end();
             self.logged.add(world.propagation.end_offset(), place);
         }
-        if let Some(PrimaryConn::Online(ticket, lender)) = world.replication.primary_conn_mut() {
-            let is_behind = self.has_stopped() && stream.pending_bytes() > BEHIND_BYTES_MAX;
-            if !is_behind && std::mem::take(&mut stream.is_paused) {
-                (world.outbound).read(*ticket, Reading::On, &mut world.out.actions);
-            }
-            **lender = stream;
-        }
-        if let Err(error) = done {
-            stop_following(world, error);
-        }
     }
+}
+
+/// Executes all received changes now, because this server is about to leave its primary. They wait for nothing: not for a
+/// pause or for room, and cold values are read while all clients wait. Do not call it while a script is suspended.
+pub(crate) fn execute_received(world: &mut World) {
+    debug_assert!(
+        world.scripts.busy.is_none(),
+        "the dataset of a suspended script must not change"
+    );
+    if world.replication.has_unexecuted_changes() {
+        cancel_computation(world, PRIMARY);
+        run_stream(world, None);
+    }
+}
+
+/// Executes received changes, and passes them on. Without a `follower`, no change waits.
+fn run_stream(world: &mut World, follower: Option<&mut Follower>) {
+    let primary = world.replication.primary.as_deref_mut();
+    let Some(mut stream) = primary.and_then(Primary::stream_mut).map(Stream::lend) else {
+        return;
+    };
+    debug_assert!(
+        !world.is_loading_any(),
+        "these changes belong to the snapshot that is being loaded"
+    );
+    world.keyspace.suspend_expiry(true);
+    let changes = world.keyspace.change_count();
+    let mut replies = ReplyBuf::new();
+    let done = apply_commands(
+        &mut world.runner(PRIMARY, &mut replies),
+        &mut stream,
+        follower,
+    );
+    world.keyspace.suspend_expiry(false);
+    let executed = match (&done, &stream.postponed) {
+        (Err(StreamError { start, .. }), _) | (_, Some((start, _))) => *start,
+        _ => stream.reader.cut_at(),
+    };
+    stream.pass_on(executed, &mut world.replication.backlog);
+    debug_assert_eq!(
+        world.replication.backlog.end(),
+        executed,
+        "offsets differ from those of the primary"
+    );
+    if world.keyspace.change_count() != changes {
+        world.replication.last_change = Some(executed);
+    }
+    if let Some(conn) = world.clients.get(PRIMARY) {
+        world.replication.db = conn.session.db;
+    }
+    match done {
+        Ok(()) => return_stream(world, stream),
+        Err(error) => stop_following(world, error),
+    }
+}
+
+/// Puts a lent stream back, and reads from the primary again if that was paused and there is room.
+fn return_stream(world: &mut World, mut stream: Stream) {
+    let Some(primary) = world.replication.primary.as_deref_mut() else {
+        return;
+    };
+    let PrimaryConn::Online(ticket, lender) = &mut primary.conn else {
+        primary.leftover = stream.has_unexecuted().then(|| Box::new(stream));
+        return;
+    };
+    let is_behind = stream.waits_for_store && stream.pending_bytes() > BEHIND_BYTES_MAX;
+    if !is_behind && std::mem::take(&mut stream.is_paused) {
+        (world.outbound).read(*ticket, Reading::On, &mut world.out.actions);
+    }
+    **lender = stream;
 }
 
 /// Closes the connection to a primary whose changes cannot be executed. Only a snapshot can help.
 fn stop_following(world: &mut World, error: StreamError) {
+    let StreamError {
+        why, keeps_place, ..
+    } = error;
+    let dataset = match keeps_place {
+        true => "keeps the dataset as it was before that",
+        false => "may have a part of that change",
+    };
+    let line = format!(
+        "{why}. This replica {dataset}, and asks for a snapshot less and less often. REPLICAOF with the same \
+         address makes it ask at once"
+    );
     if let Some(primary) = world.replication.primary.as_deref_mut() {
-        primary.needs_snapshot = true;
+        (primary.stop_reason, primary.leftover) = (Some(why), None);
     }
-    let lost = match error {
-        StreamError::Malformed(line) => PrimaryLost {
-            keeps_place: false,
-            ..PrimaryLost::unsupported(line)
-        },
-        StreamError::Unsupported { why, .. } => PrimaryLost::unsupported(format!(
-            "{why}. This replica keeps the dataset as it was before that, and asks for a snapshot \
-             less and less often. REPLICAOF with the same address makes it ask at once"
-        )),
+    let lost = PrimaryLost {
+        keeps_place,
+        ..PrimaryLost::unsupported(line)
     };
     on_primary_lost(world, &lost);
 }
 
-/// Executes all complete commands that were received, unless one must wait for a computation or for cold values.
+/// Executes all complete commands that were received. With a `follower`, it stops at one that must wait for a computation
+/// or for cold values.
 ///
 /// # Errors
 /// Why the connection must be closed.
 fn apply_commands(
     runner: &mut Runner<'_>,
     stream: &mut Stream,
-    follower: &mut Follower,
+    mut follower: Option<&mut Follower>,
 ) -> Result<(), StreamError> {
+    let may_wait = follower.is_some();
     if let Some((start, args)) = stream.postponed.take()
-        && apply_lone_change(runner, start, &args.args())?
+        && apply_lone_change(runner, start, &args.args(), may_wait)?
     {
         stream.postponed = Some((start, args));
         return Ok(());
     }
     loop {
-        if let Some(word) = runner.ctx.scripts.unknown_command.take() {
-            // Report `Malformed`, not `Unsupported`: the script may have made some of its changes already.
-            return Err(StreamError::Malformed(format!(
-                "MASTER runs a script that calls '{}', which this version does not support",
-                shown(&word)
-            )));
-        }
-        follower.lacks_room = runner.ctx.reason_to_stop_replica().is_some();
-        if follower.lacks_room {
-            follower.ahead = ReadAhead::default();
+        stream.waits_for_store =
+            (follower.as_mut()).is_some_and(|it| it.must_wait(&mut runner.ctx, &stream.reader));
+        if stream.waits_for_store {
             return Ok(());
         }
-        if follower.ahead.must_wait(&mut runner.ctx, &stream.reader) {
-            return Ok(());
-        }
-        let item = stream.reader.next_item().map_err(|error| {
-            StreamError::Malformed(format!("Protocol error from MASTER: {error}"))
+        let start = stream.reader.cut_at();
+        let item = stream.reader.next_item().map_err(|error| StreamError {
+            start,
+            why: format!("Protocol error from MASTER: {error}"),
+            keeps_place: false,
         })?;
         let Some(item) = item else {
             return Ok(());
@@ -177,7 +233,7 @@ fn apply_commands(
             apply_transaction(runner, start, &queue)?;
         } else if let Some((_, queue)) = &mut stream.queue {
             queue.push(OwnedArgs::copy_of(&args));
-        } else if apply_lone_change(runner, start, &args)? {
+        } else if apply_lone_change(runner, start, &args, may_wait)? {
             stream.postponed = Some((start, OwnedArgs::copy_of(&args)));
             return Ok(());
         }
@@ -189,19 +245,25 @@ fn apply_lone_change(
     runner: &mut Runner<'_>,
     start: u64,
     args: &Args<'_>,
+    may_wait: bool,
 ) -> Result<bool, StreamError> {
-    let unsupported = |why| StreamError::Unsupported { start, why };
-    let command = find_change(&runner.ctx, args).map_err(unsupported)?;
-    if runner.ctx.commands.row(command).spec.group != Group::Scripting {
+    let command = find_change(&runner.ctx, args).map_err(|why| StreamError::before(start, why))?;
+    let is_script = runner.ctx.commands.row(command).spec.group == Group::Scripting;
+    if may_wait && !is_script {
         runner.ctx.session().flags.set(SessionFlags::LONE_CHANGE);
     }
+    let changes = runner.ctx.keyspace.change_count();
     let done = apply_command(runner, command, args);
     if let Some(conn) = runner.ctx.clients.get_mut(PRIMARY) {
         conn.session.flags.clear(SessionFlags::LONE_CHANGE);
     }
-    // Report a failure as `Unsupported`: a single command that fails leaves the dataset unchanged.
-    done.map_err(unsupported)?;
-    Ok(runner.ctx.clients.computation().is_some())
+    done.map_err(|why| StreamError {
+        start,
+        why,
+        keeps_place: runner.ctx.keyspace.change_count() == changes,
+    })?;
+    let computation = runner.ctx.clients.computation();
+    Ok(computation.is_some_and(|it| it.client == PRIMARY))
 }
 
 /// Executes a transaction whose MULTI is at offset `start`, unless this server lacks one of its commands.
@@ -213,7 +275,7 @@ fn apply_transaction(
     let mut changes = Vec::with_capacity(queue.len());
     for args in queue {
         let command = find_change(&runner.ctx, &args.args());
-        let command = command.map_err(|why| StreamError::Unsupported { start, why })?;
+        let command = command.map_err(|why| StreamError::before(start, why))?;
         changes.push((command, args));
         if let Some(source) = sent_script(&args.args()) {
             // Load the script before the transaction runs, or `find_change` would refuse a later EVALSHA of it in this
@@ -227,7 +289,11 @@ fn apply_transaction(
         done = done.and(apply_command(runner, command, &args.args()));
     }
     runner.ctx.propagation.end_unit();
-    done.map_err(StreamError::Malformed)
+    done.map_err(|why| StreamError {
+        start,
+        why,
+        keeps_place: false,
+    })
 }
 
 /// Looks up the command of a change from the primary.
@@ -267,8 +333,7 @@ fn find_change(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<CommandId, String> {
 /// Runs one command of the primary.
 ///
 /// # Errors
-/// If this server cannot store or read the value, or lacks the database, that the command needs. Other failures are
-/// only logged: as in Redis, the replica continues.
+/// Why a change was not made. A primary sends only the writes that have succeeded there.
 fn apply_command(
     runner: &mut Runner<'_>,
     command: CommandId,
@@ -277,7 +342,14 @@ fn apply_command(
     let session = runner.ctx.session();
     session.commands += 1;
     session.last_command = command;
-    let error = match replay_change(runner, Source::Primary, command, args) {
+    let done = replay_change(runner, Source::Primary, command, args);
+    if let Some(word) = runner.ctx.scripts.unknown_command.take() {
+        return Err(format!(
+            "MASTER runs a script that calls '{}', which this version does not support",
+            shown(&word)
+        ));
+    }
+    let error = match done {
         Ok(()) => return Ok(()),
         Err(ReplayError::Failed(error)) => error,
         Err(ReplayError::Unreadable(error)) => {
@@ -295,6 +367,11 @@ fn apply_command(
     report_failed_command(runner, command, args, &error)
 }
 
+/// Counts and logs a command of the primary that has failed.
+///
+/// # Errors
+/// If it would have changed the dataset. Others do no harm: CLUSTER SETSLOT, for example, may name a node that this
+/// server does not know yet.
 #[cold]
 fn report_failed_command(
     runner: &mut Runner<'_>,
@@ -302,6 +379,7 @@ fn report_failed_command(
     args: &Args<'_>,
     error: &CmdError,
 ) -> Result<(), String> {
+    runner.ctx.observed.stats.failed_changes += 1;
     let name = shown(args.get(0));
     if let Some(reason) = carried::reason_for_error(&runner.ctx, command, args, error) {
         return Err(format!(
@@ -310,15 +388,6 @@ fn report_failed_command(
     }
     let error_line = error.line();
     let error = error_text(&error_line);
-    let is_unsupported = |known: &CmdError| error_line.starts_with(&known.line());
-    // A failed FUNCTION LOAD or similar command stops replication: no later change would bring the missing library.
-    let row = runner.ctx.commands.row(command);
-    let is_library = row.spec.group == Group::Scripting && row.flags.intersects(Flags::WRITE);
-    if is_library || UNSUPPORTED.iter().any(is_unsupported) {
-        return Err(format!(
-            "MASTER has sent the command '{name}', which fails here: {error}"
-        ));
-    }
     let line = format!(
         "== CRITICAL == This replica is sending an error to its master: '{error}' after processing the \
              command '{name}'"
@@ -328,7 +397,16 @@ fn report_failed_command(
     if behavior != PropagationError::Ignore {
         runner.orders.shutdown = Shutdown::Failed(line);
     }
-    Ok(())
+    let row = runner.ctx.commands.row(command);
+    let changes_data = row.flags.intersects(Flags::WRITE)
+        || row.spec.group == Group::Scripting
+        || row.spec.traits.intersects(Traits::SELECTS_DATABASE);
+    match changes_data {
+        true => Err(format!(
+            "MASTER has sent the command '{name}', which fails here: {error}"
+        )),
+        false => Ok(()),
+    }
 }
 
 /// The source of the script that this command adds to the script cache, if it adds one.

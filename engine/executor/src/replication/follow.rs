@@ -99,7 +99,7 @@ impl Follower {
         if now < primary.next_ack {
             return;
         }
-        primary.next_ack = now.plus(Micros::from_secs(1));
+        primary.next_ack = now.plus(primary.ack_period(now));
         match primary.conn {
             PrimaryConn::Online(..) => self.send_ack(world, world.replication.backlog.end()),
             PrimaryConn::Receiving(..) | PrimaryConn::Loading(..) => {
@@ -195,6 +195,7 @@ impl Follower {
                 PrimaryConn::Receiving(..) => self.on_snapshot_bytes(world, loader, &mut bytes)?,
                 PrimaryConn::Online(_, stream) => {
                     stream.take(std::mem::take(&mut bytes));
+                    primary.awaits_first_change = false;
                     // While changes cannot be executed (during CLIENT PAUSE, for example), stop reading once enough
                     // are buffered, so that the primary buffers the rest.
                     if !stream.is_paused && stream.pending_bytes() > pending_max {
@@ -212,16 +213,21 @@ impl Follower {
     }
 }
 
-/// When the next attempt to connect to the primary is due.
-pub(super) fn next_reconnect(world: &World) -> Micros {
-    match world.replication.primary_conn() {
-        Some(PrimaryConn::Down(again)) => *again,
+/// When the next attempt to connect to the primary is due, or the next acknowledgement.
+pub(super) fn next_contact(world: &World) -> Micros {
+    let Some(primary) = world.replication.primary.as_deref() else {
+        return NEVER;
+    };
+    match primary.conn {
+        PrimaryConn::Down(again) if primary.leftover.is_none() => again,
+        PrimaryConn::Online(..) if primary.awaits_first_change => primary.next_ack,
         _ => NEVER,
     }
 }
 
 fn connect_to_primary(world: &mut World, links: &mut Links) {
-    if world.is_loading_any() {
+    // The request for a partial resync names the offset after the last executed change.
+    if world.is_loading_any() || world.replication.received().is_some() {
         return;
     }
     let lacks_room = world.ctx().reason_to_stop_replica().is_some();

@@ -22,7 +22,7 @@ mod resync;
 mod send_changes;
 mod stall;
 
-pub(crate) use apply::has_word;
+pub(crate) use apply::{execute_received, has_word};
 pub(crate) use links::Links;
 pub(crate) use restart::primary_in_cluster;
 pub(crate) use resync::forget_replica;
@@ -35,7 +35,7 @@ use dovetail_base::Micros;
 use dovetail_durability::FinishedSave;
 use dovetail_seam::machine::ConnectTicket;
 use failover::{continue_failover, next_failover_step, note_final_offset};
-use follow::{Follower, next_reconnect};
+use follow::{Follower, next_contact};
 use missing_modules::warn_of_missing_modules;
 use receive_snapshot::fail_loading_from_primary;
 use restart::{begin_role, continue_restart_check, next_restart_check};
@@ -180,7 +180,7 @@ impl Replicator {
             .min(next_stall_wakeup(world))
             .min(next_restart_check(world));
         match world.replication.primary.is_some() || !world.replication.replicas.is_empty() {
-            true => due.min(self.next_second).min(next_reconnect(world)),
+            true => due.min(self.next_second).min(next_contact(world)),
             false => due,
         }
     }

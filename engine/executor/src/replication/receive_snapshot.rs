@@ -164,10 +164,14 @@ impl Follower {
             self.adopt_position(world, place);
             begin_streaming(world, ticket);
             set_reading(world, ticket, Reading::On);
-            self.send_ack(world, world.replication.backlog.end());
             let line = "MASTER <-> REPLICA sync: Finished with success";
             world.host.log(log_event::PRIMARY_SYNCED, line);
         }
+        let offset = world.replication.backlog.end();
+        if let Some(primary) = world.replication.primary.as_deref_mut() {
+            primary.end_loading(offset, world.now.monotonic);
+        }
+        self.send_ack(world, offset);
         if let Some(bus) = &mut world.cluster {
             // Replace the known migrating and importing slots, which may be out of date. Valkey lists them in the
             // snapshot, and Dovetail in the changes after it.

@@ -6,6 +6,7 @@
 //! Sentinel promotes the replica.
 //! Not here: the errors that clients get, which are in `dovetail_replication`.
 
+use super::apply::execute_received;
 use super::stall::sentinel_clients;
 use crate::NEVER;
 use crate::run::as_server;
@@ -164,6 +165,7 @@ fn continue_loan(world: &mut World) {
         return;
     };
     world.host.log(event, line);
+    execute_received(world);
     as_server(world, roles::become_primary);
     world.replication.must_compare = !has_all;
 }

@@ -11,11 +11,11 @@ use crate::durability::{check_save, report_fork, start_save};
 use crate::world::World;
 use bytes::Bytes;
 use dovetail_base::{ConnId, Micros};
-use dovetail_context::roles::{self, replica_address};
+use dovetail_context::roles;
 use dovetail_dataset::rdb::Format;
 use dovetail_durability::FinishedSave;
 use dovetail_replication::{
-    FileTransfer, Primary, Replica, ReplicationId, SnapshotParts, Stage, SyncCommand,
+    FileTransfer, FullResync, Primary, Replica, ReplicationId, SnapshotParts, Stage, SyncCommand,
 };
 use dovetail_seam::disk::{DiskResult, Open};
 use dovetail_seam::log_event::{self, LogValue};
@@ -27,6 +27,9 @@ const WINDOW_BYTES: usize = 2 << 20;
 const PIECE_BYTES: u64 = 256 << 10;
 /// A diskless snapshot is given up when it has held back writes for this long.
 const WRITES_HELD_MAX: Micros = Micros::from_secs(2);
+/// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
+/// The rest is left for the dataset, and for copy-on-write.
+const FREE_MEMORY_SHARE: u64 = 4;
 
 /// Makes and sends the snapshots that replicas need.
 #[derive(Debug, Default)]
@@ -101,6 +104,9 @@ impl Snapshots {
     fn begin_replica_snapshot(&mut self, world: &mut World) -> bool {
         let mut waiting: Vec<_> = (world.replication.replicas.iter())
             .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
+            .filter(|row| {
+                retry_after_overrun(world, row).is_none_or(|at| at <= world.now.monotonic)
+            })
             .cloned()
             .collect();
         let first = waiting.iter().min_by_key(|row| row.sync_since);
@@ -170,8 +176,13 @@ impl Snapshots {
             let line = format!("$EOF:{mark}\r\n");
             world.append_output(row.conn, line.as_bytes());
         }
+        let allowance = retry_after_overrun(world, row).map_or(0, |_| {
+            let available = world.host.process_stats().available_memory;
+            available.saturating_sub(world.used_memory()) / FREE_MEMORY_SHARE
+        });
         if let Some(known) = world.replication.replicas.get_mut(row.conn) {
             known.sent_offset = offset;
+            known.full_resync = Some(FullResync { offset, allowance });
             known.stage = match is_sent {
                 true => Stage::ReceivingSnapshot(child),
                 false => Stage::WaitingForFile(child),
@@ -394,8 +405,13 @@ fn drop_replicas_without_snapshot(world: &mut World) {
 pub(super) fn replica_name(world: &World, id: ConnId) -> String {
     let mut rows = world.replication.replicas.iter();
     let row = rows.find(|row| row.conn == id);
-    let address = row.and_then(|row| Some((replica_address(row, &world.clients)?, row.port)));
-    address.map_or_else(String::new, |(address, port)| format!("{address}:{port}"))
+    row.map_or_else(String::new, |row| roles::replica_name(row, &world.clients))
+}
+
+/// The earliest time for the next snapshot of a replica whose last full resync has exceeded the output limit.
+fn retry_after_overrun(world: &World, row: &Replica) -> Option<Micros> {
+    let name = roles::replica_name(row, &world.clients);
+    world.replication.overruns.retry_at(&name)
 }
 
 /// Why a replica needs a full resync; `None` if a partial one is possible. `place` is its replication id and offset.

@@ -5,7 +5,8 @@ use crate::world::World;
 use dovetail_aof::write::command;
 use dovetail_base::{ConnId, Micros};
 use dovetail_connections::WritePause;
-use dovetail_replication::{ReplicationId, Stage};
+use dovetail_context::roles::replica_name;
+use dovetail_replication::{Replica, ReplicationId, Stage};
 use dovetail_seam::log_event;
 
 /// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
@@ -183,9 +184,23 @@ pub(super) fn check_replicas(world: &mut World) {
             _ => {}
         }
         check_output_limit(world, row.conn);
+        end_full_resync(world, &row);
     }
     world.update_restriction();
     free_unused_backlog(world);
+}
+
+/// Ends the full resync of a replica that executes changes, and has been sent all of them.
+fn end_full_resync(world: &mut World, row: &Replica) {
+    let replication = &mut world.replication;
+    let is_loaded = (row.full_resync).is_some_and(|resync| row.acked_offset > resync.offset);
+    if is_loaded
+        && row.sent_offset == replication.backlog.end()
+        && let Some(known) = replication.replicas.get_mut(row.conn)
+    {
+        known.full_resync = None;
+        (replication.overruns).forget(&replica_name(row, &world.clients));
+    }
 }
 
 /// Frees the backlog if there has been no replica for `repl-backlog-ttl`.

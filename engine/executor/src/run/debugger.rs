@@ -72,9 +72,8 @@ pub(super) fn next_debugger_step(
     ctx: &mut Ctx<'_>,
     script: &mut SuspendedScript,
 ) -> Option<Resume> {
-    let SuspendedScript {
-        running, is_closed, ..
-    } = script;
+    let running = &mut script.running;
+    let is_gone = ctx.session().flags.intersects(SessionFlags::GONE);
     let debugging = running.debugging.as_mut()?;
     debugging.waits = false;
     if !debugging.is_stopped {
@@ -92,7 +91,7 @@ pub(super) fn next_debugger_step(
         });
     }
     let step = match take_debugger_command(ctx, &mut running.vm.buffers().words.borrow_mut()) {
-        _ if debugging.is_detached || *is_closed => Resume::Detach,
+        _ if debugging.is_detached || is_gone => Resume::Detach,
         Ok(true) => Resume::Command,
         Err(()) => Resume::Kill(KillReason::BadInput),
         Ok(false) if has_input_ended(ctx) => Resume::Detach,

@@ -32,7 +32,7 @@ pub(crate) use check::are_replies_whole;
 pub(crate) use debugger::{end_debug_child, next_relay, relay_to_children};
 pub(crate) use replay::{ReplayError, find_command, replay_change, replay_logged, shown};
 pub(crate) use role::abort_shutdown;
-pub(crate) use script::{ScriptClient, SuspendedScript, is_script_ready, run_script_slice};
+pub(crate) use script::{SuspendedScript, is_script_ready, run_script_slice};
 pub(crate) use wake::{announce_own_changes, next_end_of_wait, retry_due_clients};
 
 use crate::admission::{Source, admit};

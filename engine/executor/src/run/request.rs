@@ -113,7 +113,7 @@ impl Runner<'_> {
                 send_own_messages(ctx);
                 return flow;
             }
-            Err(Refusal::Postponed) => return postpone(ctx, Awaited::EndOfPause),
+            Err(Refusal::Postponed(awaited)) => return postpone(ctx, awaited),
             Err(Refusal::Closing) => return Flow::Halt,
         }
         let traits = ctx.commands.row(command).spec.traits;

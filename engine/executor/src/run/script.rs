@@ -101,8 +101,6 @@ pub(crate) struct SuspendedScript {
     args: OwnedArgs,
     /// The transaction that continues after the script.
     pub(super) transaction: Option<InterruptedTransaction>,
-    /// The client has disconnected in the meantime.
-    pub(crate) is_closed: bool,
     /// Messages for the client itself, which are sent after its reply.
     own_messages: ReplyBuf,
 }
@@ -116,14 +114,6 @@ enum VmEnd {
     Stopped,
     /// The VM has failed and cannot be used again.
     Failed,
-}
-
-/// The state of the client whose slow script has just ended.
-pub(crate) enum ScriptClient {
-    /// The client has its reply, and its next requests may run.
-    Waiting(ConnId),
-    /// The client has disconnected meanwhile, and can be removed now.
-    Gone(ConnId),
 }
 
 /// The result of starting a script: its command has ended, or the script was suspended.
@@ -505,7 +495,6 @@ impl Runner<'_> {
             command,
             args: OwnedArgs::copy_of(args),
             transaction: None,
-            is_closed: false,
             own_messages: std::mem::take(&mut self.ctx.own_messages),
         }));
     }
@@ -670,20 +659,15 @@ pub(crate) fn is_script_ready(world: &World) -> bool {
 }
 
 /// Runs this turn's slice of the suspended script. Returns its client if the script has ended.
-pub(crate) fn run_script_slice(world: &mut World) -> Option<ScriptClient> {
+pub(crate) fn run_script_slice(world: &mut World) -> Option<ConnId> {
     let suspended = world.suspended_script.take()?;
-    let (conn, is_closed) = (suspended.conn, suspended.is_closed);
+    let conn = suspended.conn;
     world.as_client(conn, |runner| runner.continue_script(suspended));
-    if let Some(again) = &mut world.suspended_script {
-        again.is_closed = is_closed;
+    if world.suspended_script.is_some() {
         return None;
-    }
-    if is_closed {
-        return Some(ScriptClient::Gone(conn));
     }
     if let Some(row) = world.clients.get_mut(conn) {
         row.session.last_active = world.now.monotonic;
     }
-    world.clients.close_if_half_closed(conn);
-    Some(ScriptClient::Waiting(conn))
+    Some(conn)
 }

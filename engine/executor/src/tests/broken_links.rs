@@ -6,15 +6,13 @@ use super::replication::{
 };
 use super::*;
 use crate::embed::NullHost;
-use dovetail_replication::Stage;
+use dovetail_replication::{FullResync, Stage};
 
 #[test]
 fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
     for words in [
-        "SET",
-        "SET a",
         "GET",
         "REPLICAOF NO ONE",
         "FAILOVER FENCE 9",
@@ -30,7 +28,6 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
         "BLPOP list 1",
         "BLPOP list 1",
         "WAIT 1 1",
-        "MIGRATE 127.0.0.1 7001 a 0 1000",
         "EVAL return 0",
         "CLIENT KILL TYPE master",
     ] {
@@ -193,6 +190,33 @@ fn the_backlog_does_not_count_for_a_replicas_output_limit() {
         rig.peers[replica].unread_bytes = None;
         rig.advance_ms(1_000);
         assert_eq!(rig.is_closed(replica), is_closed, "{kept}");
+    }
+}
+
+#[test]
+fn a_snapshot_does_not_count_for_a_replicas_output_limit() {
+    // After a file, the replica is online while the end of the snapshot is still unsent.
+    for (stage, wants_snapshot_only) in [
+        (Stage::Loading, false),
+        (Stage::Loading, true),
+        (Stage::Online, false),
+    ] {
+        let (mut rig, _) = rig_with(&[
+            (b"repl-backlog-size", b"16kb"),
+            (b"client-output-buffer-limit", b"replica 1mb 0 0"),
+        ]);
+        let replica = attach_replica(&mut rig, 7001);
+        let conn = rig.peers[replica].id;
+        let row = rig.engine.world.replication.replicas.get_mut(conn).unwrap();
+        (row.stage, row.wants_snapshot_only) = (stage, wants_snapshot_only);
+        row.full_resync = Some(FullResync {
+            offset: row.sent_offset,
+            allowance: 0,
+        });
+        let unsent = 2 << 20;
+        rig.event(Event::Stalled { conn, unsent });
+        rig.advance_ms(1_000);
+        assert!(!rig.is_closed(replica), "{stage:?}");
     }
 }
 

@@ -260,19 +260,6 @@ fn a_half_closed_connection_does_not_stay_blocked() {
 }
 
 #[test]
-fn a_half_closed_connection_does_not_wait_for_a_pause() {
-    let mut rig = Rig::new();
-    let (one, two) = (rig.connect(), rig.connect());
-    rig.run(one, &["CLIENT PAUSE 1000 ALL"]);
-    rig.run(two, &["SET k v"]);
-    rig.finish(two);
-    assert!(rig.is_closed(two));
-    rig.advance_ms(2000);
-    assert_eq!(rig.run(one, &["EXISTS k"]), ":0\r\n");
-    assert_eq!(rig.engine.world.clients.blocked, 0);
-}
-
-#[test]
 fn output_over_the_hard_limit_closes() {
     let limit: (&[u8], &[u8]) = (
         b"client-output-buffer-limit",

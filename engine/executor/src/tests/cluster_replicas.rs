@@ -99,6 +99,17 @@ fn a_client_that_waits_for_a_key_is_sent_to_the_primary_that_this_node_follows_n
 }
 
 #[test]
+fn a_replica_executes_the_waiting_changes_before_the_cluster_promotes_it() {
+    let (mut rig, client, primary) = replica();
+    rig.run(client, &["client pause 100000 write"]);
+    hear(&mut rig, primary, "SET b 1");
+    assert_eq!(rig.run(client, &["cluster failover takeover"]), "+OK\r\n");
+    rig.advance_ms(1);
+    assert!(rig.run(client, &["role"]).contains("master"));
+    assert_eq!(rig.run(client, &["dbsize"]), ":1\r\n");
+}
+
+#[test]
 fn open_slots_are_noted_although_the_replica_knows_other_owners() {
     let (mut rig, client, primary) = replica();
     // The primary has lost B, and got A. The replica has not heard it from their owners yet.

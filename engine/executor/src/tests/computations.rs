@@ -236,13 +236,13 @@ fn a_command_of_the_log_does_not_wait() {
 }
 
 #[test]
-fn a_computation_ends_with_its_client() {
+fn a_computation_outlives_the_connection_of_its_client() {
     let (mut rig, [one, two, three]) = rig();
     rig.run(one, &["CLIENT SETNAME one", "BITOP OR d a b"]);
     assert_eq!(rig.run(two, &["DEL a"]), WAITS);
     rig.closed(one);
-    assert_eq!(rig.received(two), ":1\r\n");
-    assert_eq!(rig.run(two, &["EXISTS d"]), ":0\r\n");
+    assert_eq!(rig.wait_for(two).0, ":1\r\n");
+    assert_eq!(rig.run(two, &["DEL d"]), ":1\r\n");
     // One that has only ended its input still gets the reply.
     rig.run(two, &["BITOP NOT d b"]);
     rig.finish(two);
@@ -338,13 +338,13 @@ fn a_replica_answers_clients_while_it_computes_a_change_of_the_primary() {
         ":1000000\r\n$1\r\nv\r\n"
     );
     assert_eq!(rig.received(watcher).matches("BITOP").count(), 1);
-    // The change is forgotten with the primary.
+    // A promotion does not wait for the slices.
     rig.send(primary, &wire(&[b"BITOP", b"NOT", b"e", b"a"]));
     rig.end_turn();
     assert_eq!(rig.run(one, &["REPLICAOF NO ONE"]), "+OK\r\n");
     rig.end_turn();
     assert!(rig.engine.world.clients.computation().is_none());
-    assert_eq!(rig.run(one, &["EXISTS e"]), ":0\r\n");
+    assert_eq!(rig.run(one, &["EXISTS e"]), ":1\r\n");
 }
 
 #[test]

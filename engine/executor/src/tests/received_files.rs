@@ -135,3 +135,22 @@ fn the_old_data_stay_if_the_primary_disconnects_while_a_script_is_suspended() {
     assert_eq!(rig.received(client), "$1\r\n1\r\n");
     assert_eq!(rig.run(client, &["KEYS *"]), "*1\r\n$3\r\nold\r\n");
 }
+
+#[test]
+fn changes_behind_a_snapshot_are_executed_if_the_primary_disconnects_while_it_is_loaded() {
+    let bytes = snapshot(&["MSET a 1 b 2"]);
+    let (mut rig, client) = rig();
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    rig.send(primary, &[&bytes[..], &wire(&[b"INCR", b"a"])].concat());
+    // Begin to load, but leave the rest to later turns.
+    let Engine {
+        replicator,
+        world,
+        loader,
+        ..
+    } = &mut rig.engine;
+    replicator.load_received_file(world, loader);
+    rig.closed(primary);
+    rig.end_turn();
+    assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
+}

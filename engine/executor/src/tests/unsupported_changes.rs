@@ -21,6 +21,12 @@ fn change(rig: &mut Rig, primary: usize, line: &str) {
 fn a_replica_stops_before_a_change_that_it_cannot_execute() {
     for unsupported in [
         "ARSET array 0 a",
+        "SET key",
+        "SET key other NEWOPTION",
+        "INCR key",
+        "LPUSH key a",
+        "RENAME missing key",
+        "EVAL return(nil+1) 0",
         "SELECT 99",
         "SELECT x",
         "MOVE key 99",
@@ -39,7 +45,11 @@ fn a_replica_stops_before_a_change_that_it_cannot_execute() {
         assert_eq!(rig.run(client, &["GET key"]), "$5\r\nvalue\r\n");
         assert_eq!(stream_position(&rig), place, "{unsupported}");
         assert!(!rig.is_closed(replica), "its replicas have the same data");
+        let reason = info(&mut rig, client, "replica_stop_reason");
+        assert!(reason.starts_with("MASTER "), "{unsupported}: {reason}");
         rig.advance_ms(1000);
+        let conditions = rig.run(client, &["INFO everything"]);
+        assert!(conditions.contains("replica-stopped"), "{conditions}");
         let (_, asked) = greet(&mut rig);
         assert!(
             asked.ends_with("PSYNC\r\n$1\r\n?\r\n$2\r\n-1\r\n"),
@@ -59,6 +69,54 @@ fn a_transaction_with_an_unsupported_command_is_not_executed_by_half() {
     assert!(rig.is_closed(primary));
     assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
     assert_eq!(stream_position(&rig), place);
+}
+
+#[test]
+fn a_transaction_with_a_failing_command_is_neither_acknowledged_nor_counted() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    rig.received(primary);
+    let lines = ["MULTI", "SET a x", "INCR a", "EXEC", "REPLCONF GETACK *"];
+    for line in lines {
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        rig.send(primary, &wire(&words));
+    }
+    rig.end_turn();
+    assert!(rig.is_closed(primary));
+    assert_eq!(rig.received(primary), "");
+    assert_eq!(rig.run(client, &["FAILOVER FENCE 1"]), ":0\r\n");
+    assert_ne!(stream_position(&rig).0, HISTORY, "the data fit no offset");
+}
+
+#[test]
+fn a_replica_applies_the_forms_that_redis_8_8_and_valkey_record_and_clients_may_not_use() {
+    let (new, later) = ("$3\r\nnew\r\n", "*1\r\n:9000000\r\n");
+    let (value, deadline) = ("GET k", "HPEXPIRETIME h FIELDS 1 f");
+    for (line, read, expected) in [
+        ("SET k new IFEQ old XX", value, new),
+        ("SET k new IFNE other XX GET", value, new),
+        ("SET k new IFEQ other IFEQ old", value, new),
+        ("SET missing new IFNE other NX", "GET missing", new),
+        ("SET missing new IFDNE 1", "GET missing", new),
+        ("MSETEX 1 k new XX KEEPTTL XX KEEPTTL", value, new),
+        ("MSETEX 1 k new PX 5 PXAT 9000000", value, new),
+        (
+            "HSETEX h FXX FXX PX 5 PXAT 9000000 FIELDS 1 f new",
+            deadline,
+            later,
+        ),
+        ("HPEXPIREAT h 9000000 NX LT FIELDS 1 f", deadline, later),
+        ("HPEXPIREAT h 9000000 FIELDS 1 f NX", deadline, later),
+        ("HSETEX h FIELDS 1 f new FXX PXAT 9000000", deadline, later),
+    ] {
+        let (mut rig, client) = rig_with(&[]);
+        assert!(rig.run(client, &[line]).starts_with("-ERR"), "{line}");
+        let primary = follow_primary(&mut rig, client);
+        for line in ["SET k old", "HSET h f old", line] {
+            change(&mut rig, primary, line);
+        }
+        assert_eq!(rig.run(client, &[read]), expected, "{line}");
+    }
 }
 
 /// Lets a primary accept the engine's connection and send a snapshot with one key. Returns the connection.
@@ -96,19 +154,37 @@ fn attempts_to_follow_a_primary_with_unsupported_changes_become_rare() {
 }
 
 #[test]
-fn a_replica_that_has_followed_for_a_while_asks_again_soon() {
+fn only_a_replica_that_has_followed_for_long_asks_again_soon() {
     let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
     rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
-    for _ in 0..5 {
+    for (followed_secs, pause_secs) in [(20, 1), (20, 2), (20, 4), (1200, 1)] {
         let primary = resync(&mut rig);
-        for _ in 0..20 {
-            rig.advance_ms(1000);
+        for _ in 0..followed_secs / 20 {
+            rig.advance_ms(20_000);
             change(&mut rig, primary, "PING");
         }
         change(&mut rig, primary, "ARSET a 0 b");
         let peers = rig.peers.len();
-        rig.advance_ms(1000);
+        rig.advance_ms(pause_secs * 1000 - 1);
+        assert_eq!(rig.peers.len(), peers);
+        rig.advance_ms(1);
         assert_eq!(rig.peers.len(), peers + 1);
+    }
+}
+
+#[test]
+fn after_a_full_resync_a_replica_acknowledges_often_until_the_first_change() {
+    let (mut rig, client) = rig_with(&[]);
+    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
+    let primary = resync(&mut rig);
+    for is_waiting in [true, true, true, false] {
+        if !is_waiting {
+            change(&mut rig, primary, "PING");
+            rig.advance_ms(50);
+        }
+        rig.received(primary);
+        rig.advance_ms(50);
+        assert_eq!(rig.received(primary).contains("ACK"), is_waiting);
     }
 }
 

@@ -282,10 +282,14 @@ impl Blocked {
         self.ack_waits > 0
     }
 
-    /// Whether `conn` is blocked by its own MIGRATE.
-    pub(crate) fn waits_for_migration(&self, conn: ConnId) -> bool {
-        let waiting = self.waiting.get(&conn);
-        waiting.is_some_and(|waiting| waiting.on == BlockedOn::Migration)
+    /// What the blocked command of `conn` waits for.
+    pub(crate) fn awaited_by(&self, conn: ConnId) -> Option<&BlockedOn> {
+        self.waiting.get(&conn).map(|waiting| &waiting.on)
+    }
+
+    /// Whether `conn` was blocked, and its next requests have not run yet.
+    pub(crate) fn is_resuming(&self, conn: ConnId) -> bool {
+        self.to_resume.contains(&conn)
     }
 
     /// Forgets a client that has disconnected. Returns what it has waited for.

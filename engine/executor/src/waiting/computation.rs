@@ -4,7 +4,6 @@ use crate::world::{Slice, World};
 use dovetail_base::ConnId;
 use dovetail_connections::{PRIMARY, SessionFlags};
 use dovetail_monitoring::jobs::Job;
-use dovetail_replication::PrimaryConn;
 
 /// How long a computation runs in a turn, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;
@@ -42,16 +41,12 @@ pub(crate) fn continue_computation(world: &mut World) {
 
 /// Whether a command from the primary waits for the result of a long computation, such as a large BITOP.
 fn has_postponed_change(world: &World) -> bool {
-    let connection = world
-        .replication
-        .primary
-        .as_deref()
-        .map(|primary| &primary.conn);
-    matches!(connection, Some(PrimaryConn::Online(_, stream)) if stream.postponed.is_some())
+    let stream = world.replication.received();
+    stream.is_some_and(|stream| stream.postponed.is_some())
 }
 
 /// Whether a client waits for the result of the running computation.
-pub(crate) fn is_computing_for(world: &World, client: ConnId) -> bool {
+fn is_computing_for(world: &World, client: ConnId) -> bool {
     let running = world.clients.computation();
     running.is_some_and(|computation| computation.client == client)
 }

@@ -10,7 +10,6 @@ mod unblock;
 pub(crate) use blocked::Blocked;
 pub(crate) use computation::{
     cancel_computation, check_computation, continue_computation, drop_unused_result,
-    is_computing_for,
 };
 pub(crate) use reply_kind::{
     ReplyStart, classify_reply, end_late_reply, note_reply_start, queue_shows_nothing,

@@ -42,7 +42,7 @@ impl Clients {
         );
         for conn in &self.detached {
             assert!(
-                conn.session.flags.intersects(EXEMPT),
+                conn.session.flags.intersects(EXEMPT | SessionFlags::GONE),
                 "{:?} has no slot, so it cannot be closed to free memory",
                 conn.id
             );

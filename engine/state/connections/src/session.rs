@@ -110,6 +110,10 @@ impl SessionFlags {
     pub const LONE_CHANGE: Self = Self(1 << 37);
     /// The poller does not read from the client, because many of its requests wait for the store for cold values.
     pub const INPUT_STOPPED: Self = Self(1 << 38);
+    /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.
+    pub const GONE: Self = Self(1 << 45);
+    /// The client may have given up waiting for its replies, so a command such as BLPOP must not take data for it.
+    pub const ABANDONED: Self = Self(1 << 46);
 
     /// The connection's requests are not run for now.
     pub const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
@@ -136,7 +140,8 @@ impl SessionFlags {
             | Self::CLOSE_AFTER_REPLY.0
             | Self::CLOSE_ASAP.0
             | Self::REPLICA.0
-            | Self::OPERATOR.0,
+            | Self::OPERATOR.0
+            | Self::ABANDONED.0,
     );
     /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
     /// TRACKING.

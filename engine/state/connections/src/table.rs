@@ -46,7 +46,7 @@ pub struct Clients {
     pub(super) computations: Computations,
     /// Connections that use MONITOR.
     pub monitors: Vec<ConnId>,
-    /// Connections without a slot in the poller: a closed one whose script is still running, and the internal ones
+    /// Connections without a slot in the poller: closed ones whose requests still wait, and the internal ones
     /// on which the server runs commands itself.
     #[expect(
         clippy::vec_box,
@@ -110,7 +110,9 @@ impl Clients {
     /// delayed.
     pub fn assign_write_replies(&mut self) {
         for (conn, place) in std::mem::take(&mut self.write_replies) {
-            if let Some(conn) = self.get_mut(conn) {
+            if let Some(conn) = self.get_mut(conn)
+                && !conn.session.flags.intersects(SessionFlags::GONE)
+            {
                 conn.delayed.note_write_reply(place);
             }
         }
@@ -156,27 +158,20 @@ impl Clients {
         self.rows[index] = Some(conn);
     }
 
-    /// Frees the slot of a closed connection, but keeps the connection until it is removed, because its
-    /// script is still running.
+    /// Frees the slot of a closed connection and drops its replies, but keeps the client until its requests have run.
     pub fn detach(&mut self, id: ConnId) {
         let row = self.rows.get_mut(id.index());
         let gone = row.and_then(|row| row.take_if(|conn| conn.id == id));
-        debug_assert!(
-            gone.is_some(),
-            "{id:?} runs a script but has no slot to give up"
-        );
-        if let Some(conn) = gone {
-            self.detached.push(conn);
-            self.protect_from_eviction(id);
-        }
-    }
-
-    /// Exempts a connection from `maxmemory-clients`. For a closed connection, whose eviction would free no memory.
-    fn protect_from_eviction(&mut self, id: ConnId) {
-        if let Some(conn) = self.get_mut(id) {
-            conn.session.flags.set(SessionFlags::NO_EVICT);
-            self.update_memory(id);
-        }
+        self.detached.extend(gone);
+        self.with_replies.retain(|other| *other != id);
+        let Some(conn) = self.get_mut(id) else {
+            return;
+        };
+        let flags = SessionFlags::GONE | SessionFlags::HALF_CLOSED | SessionFlags::ABANDONED;
+        conn.session.flags.set(flags);
+        (conn.output, conn.delayed) = Default::default();
+        (conn.has_replies, conn.unsent) = (false, 0);
+        self.update_memory(id);
     }
 
     /// Adds an internal connection. It has no slot in the poller, and cannot be found by CLIENT ID.
@@ -289,12 +284,14 @@ impl Clients {
         self.get(id).map(|conn| &conn.session)
     }
 
-    /// All client connections, by CLIENT ID. The connection to the primary is included.
+    /// All client connections, by CLIENT ID. The connection to the primary is included, and so are closed ones whose
+    /// requests still wait.
     #[must_use]
     pub fn in_order(&self) -> Vec<&Conn> {
         let mut all: Vec<&Conn> = self.rows.iter().filter_map(Option::as_deref).collect();
         let detached = self.detached.iter().map(|conn| &**conn);
-        all.extend(detached.filter(|conn| conn.session.is_primary()));
+        let is_gone = |conn: &Conn| conn.session.flags.intersects(SessionFlags::GONE);
+        all.extend(detached.filter(|conn| conn.session.is_primary() || is_gone(conn)));
         all.sort_unstable_by_key(|conn| conn.session.client_id);
         all
     }

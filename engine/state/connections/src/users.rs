@@ -15,7 +15,7 @@ impl Clients {
     pub fn update_users(&mut self, acl: &Acl) -> Vec<ConnId> {
         let mut lost = Vec::new();
         let needs_login = acl.default_user().needs_login();
-        let rows = self.rows.iter_mut().flatten();
+        let rows = self.rows.iter_mut().flatten().chain(&mut self.detached);
         for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
             let session = &mut conn.session;
             if !needs_login {
@@ -43,7 +43,7 @@ impl Clients {
     /// # Panics
     /// When a client has outdated rules.
     pub fn check_users(&self, acl: &Acl) {
-        for conn in self.rows.iter().flatten() {
+        for conn in self.all() {
             let Some(user) = &conn.session.user else {
                 continue;
             };

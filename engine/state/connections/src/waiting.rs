@@ -18,6 +18,8 @@ pub enum Awaited {
     Nodes,
     /// The time for the next slice of its own long work.
     Slice,
+    /// The changes that this replica has received, because the request may make it leave its primary.
+    Changes,
 }
 
 /// The queues of postponed requests. The store and the inquiries to other nodes list their waiting clients themselves.
@@ -29,6 +31,8 @@ pub struct Postponed {
     is_woken: bool,
     /// The clients that wait for [`Awaited::Slice`], the next one first.
     slices: VecDeque<ConnId>,
+    /// The clients that wait for [`Awaited::Changes`].
+    after_changes: Vec<ConnId>,
 }
 
 impl Postponed {
@@ -73,6 +77,17 @@ impl Postponed {
     pub fn take_next_slice(&mut self) -> Option<ConnId> {
         self.slices.pop_front()
     }
+
+    /// Whether a request waits for the changes of the primary.
+    #[must_use]
+    pub const fn awaits_changes(&self) -> bool {
+        !self.after_changes.is_empty()
+    }
+
+    /// Removes and returns the clients that wait for the changes of the primary.
+    pub fn take_after_changes(&mut self) -> Vec<ConnId> {
+        std::mem::take(&mut self.after_changes)
+    }
 }
 
 impl Clients {
@@ -82,6 +97,7 @@ impl Clients {
         match awaited {
             Awaited::EndOfPause => self.postponed.paused.push(id),
             Awaited::Slice => self.postponed.slices.push_back(id),
+            Awaited::Changes => self.postponed.after_changes.push(id),
             Awaited::Store | Awaited::Nodes => {}
         }
     }
@@ -162,6 +178,7 @@ impl Clients {
     pub fn cancel_wait(&mut self, id: ConnId) {
         self.postponed.paused.retain(|other| *other != id);
         self.postponed.slices.retain(|other| *other != id);
+        self.postponed.after_changes.retain(|other| *other != id);
         self.unfinished.drop_ended(id, u64::MAX);
         self.end_wait(id);
     }
@@ -188,7 +205,11 @@ impl Clients {
         }
         let Postponed { paused, slices, .. } = &self.postponed;
         let slices = Vec::from(slices.clone());
-        for (awaited, queue) in [(Awaited::EndOfPause, paused), (Awaited::Slice, &slices)] {
+        for (awaited, queue) in [
+            (Awaited::EndOfPause, paused),
+            (Awaited::Slice, &slices),
+            (Awaited::Changes, &self.postponed.after_changes),
+        ] {
             assert!(
                 queue.iter().all(|id| self.awaits(*id, awaited))
                     && queue.len() == self.awaiting(awaited).count(),

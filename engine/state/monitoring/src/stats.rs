@@ -109,6 +109,8 @@ pub struct ServerStats {
     pub evicted_clients: u64,
     /// How often a client's writes got an error because too few replicas acknowledged them in time.
     pub ack_timeouts: u64,
+    /// Commands of the primary that have failed on this replica.
+    pub failed_changes: u64,
     /// Number of failed authentications.
     pub auth_failures: u64,
     /// Number of requests whose command is not allowed to the user.

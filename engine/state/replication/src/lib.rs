@@ -17,6 +17,7 @@ mod handover;
 mod handshake;
 mod history;
 mod keep_data;
+mod overruns;
 mod primary;
 mod received_stream;
 mod replicas;
@@ -29,9 +30,12 @@ pub use handover::{Failover, Handover, PendingShutdown, Promotion};
 pub use handshake::{COMPLETE, Handshake, ReplicaInfo, Step};
 pub use history::{History, ReplicationId};
 pub use keep_data::{Ancestors, Holdings, Objection, Sacrifice, ServerReport};
+pub use overruns::Overruns;
 pub use primary::{FailureKind, Loan, Primary, PrimaryConn, ReceivedFile, Receiving};
 pub use received_stream::Stream;
-pub use replicas::{FileTransfer, Replica, Replicas, SnapshotParts, Stage, SyncCommand};
+pub use replicas::{
+    FileTransfer, FullResync, Replica, Replicas, SnapshotParts, Stage, SyncCommand,
+};
 pub use restart_check::{Offer, REPLICA_WAIT, RestartCheck};
 pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
 
@@ -166,6 +170,8 @@ pub struct Replication {
     pub available_memory: u64,
     /// Counts of resyncs, for INFO.
     pub resyncs: ResyncCounts,
+    /// The replicas whose last full resync has exceeded the output limit.
+    pub overruns: Overruns,
     /// Replication links other than the stream to replicas, such as a log shared between the servers.
     pub added_links: Vec<Box<dyn ReplicationLink>>,
     /// While slots move to other nodes: the changes that `executor::cluster::moves` has not read yet.
@@ -233,6 +239,7 @@ impl Replication {
             backlog_sizer: BacklogSizer::default(),
             available_memory: 0,
             resyncs: ResyncCounts::default(),
+            overruns: Overruns::default(),
             added_links: Vec::new(),
             slot_changes: None,
             ack_policies,
@@ -281,6 +288,18 @@ impl Replication {
     /// Like [`Self::primary_conn`], to change the connection.
     pub fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
         Some(&mut self.primary.as_mut()?.conn)
+    }
+
+    /// The changes that this replica has received from its primary.
+    #[must_use]
+    pub fn received(&self) -> Option<&Stream> {
+        self.primary.as_ref()?.stream()
+    }
+
+    /// Whether this replica has received changes that it has not executed yet.
+    #[must_use]
+    pub fn has_unexecuted_changes(&self) -> bool {
+        self.received().is_some_and(Stream::has_unexecuted)
     }
 
     /// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
@@ -414,12 +433,12 @@ impl Replication {
     }
 
     /// Whether the replication state may refuse a command or delay its reply, so that it cannot take the fast path.
-    /// `writes` tells whether the command may write.
+    /// `writes` tells whether the command may write, or change the role.
     #[must_use]
     #[inline]
     pub fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
         match self.restriction {
-            ReplicationRestriction::None => self.waits_for_acks(),
+            ReplicationRestriction::None if self.primary.is_none() => self.policy_waits,
             ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
             _ => writes(),
         }

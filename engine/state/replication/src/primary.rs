@@ -98,6 +98,10 @@ const RETRY: Micros = Micros::from_secs(1);
 const TRANSIENT_DOUBLINGS_MAX: u32 = 3;
 const UNSUPPORTED_DOUBLINGS_MAX: u32 = 10;
 
+/// The time between two acknowledgements, and between the first ones after a full resync.
+const ACK_PERIOD: Micros = Micros::from_secs(1);
+const FIRST_ACK_PERIOD: Micros = Micros::from_millis(5);
+
 /// Why the connection to the primary has ended. The kind decides when the next attempt is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureKind {
@@ -115,16 +119,17 @@ struct SyncFailures {
     count: u32,
     /// Why the last attempt failed.
     last_error: String,
-    /// The time between the last failure and the next attempt.
-    last_wait: Micros,
+    /// How long the replica must stay online until these failures are forgotten.
+    probation: Micros,
 }
 
 impl SyncFailures {
     /// Counts a failure. Returns the time until the next attempt.
     fn back_off(&mut self, doublings_max: u32) -> Micros {
-        self.last_wait = Micros(RETRY.0 << self.count.min(doublings_max));
+        let wait = Micros(RETRY.0 << self.count.min(doublings_max));
         self.count = self.count.saturating_add(1);
-        self.last_wait
+        self.probation = self.probation.max(wait);
+        wait
     }
 }
 
@@ -157,8 +162,10 @@ pub struct Primary {
     pub down_since: Micros,
     /// When the replica last came online.
     online_since: Micros,
-    /// Whether the next connection must ask for a full resync, because this replica cannot execute the next changes.
-    pub needs_snapshot: bool,
+    /// Why this replica cannot execute the next change. The next connection then asks for a full resync.
+    pub stop_reason: Option<String>,
+    /// The changes that were received and not executed when the connection ended. The next connection waits for them.
+    pub leftover: Option<Box<Stream>>,
     /// Whether this replica has completed a sync with this primary since it was configured. If so, it still has
     /// every write that it has acknowledged.
     pub was_online: bool,
@@ -167,6 +174,8 @@ pub struct Primary {
     pub predecessor_contact: Option<Micros>,
     /// When the next acknowledgement (REPLCONF ACK) is due.
     pub next_ack: Micros,
+    /// Set from the end of a full resync until the primary sends something.
+    pub awaits_first_change: bool,
     failures: SyncFailures,
     /// Changes that arrived while the snapshot was being loaded. They are executed after it.
     unapplied: Vec<u8>,
@@ -199,10 +208,12 @@ impl Primary {
             last_heard: now,
             down_since: now,
             online_since: now,
-            needs_snapshot: false,
+            stop_reason: None,
+            leftover: None,
             was_online: false,
             predecessor_contact: None,
             next_ack: now,
+            awaits_first_change: false,
             failures: SyncFailures::default(),
             unapplied: Vec::new(),
             promotion: Promotion::NotNeeded,
@@ -253,7 +264,7 @@ impl Primary {
         if self.promotion == Promotion::Pending {
             self.promotion = Promotion::Requested;
         }
-        let is_partial = promotes || !self.needs_snapshot;
+        let is_partial = promotes || self.stop_reason.is_none();
         handshake.send_psync(is_partial.then_some(place), promotes, out);
         Ok(is_partial)
     }
@@ -269,12 +280,17 @@ impl Primary {
     /// Asserts that the flags agree with the state of the connection.
     pub(super) fn check(&self) {
         assert!(
-            self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
+            self.unapplied.is_empty()
+                || matches!(self.conn, PrimaryConn::Loading(..) | PrimaryConn::Down(_)),
             "{} bytes of an older connection would be executed as changes",
             self.unapplied.len()
         );
         assert!(
-            !self.is_online() || (self.was_online && !self.needs_snapshot),
+            self.leftover.is_none() || matches!(self.conn, PrimaryConn::Down(_)),
+            "the primary would send changes again that are still to be executed"
+        );
+        assert!(
+            !self.is_online() || (self.was_online && self.stop_reason.is_none()),
             "this replica follows its primary, but would not continue after a lost connection"
         );
         assert!(
@@ -307,6 +323,8 @@ impl Primary {
     /// Notes that the connection `ticket` to `peer` is being opened. A replication link has no `peer`.
     pub fn begin_connecting(&mut self, ticket: ConnectTicket, peer: Option<Endpoint>, now: Micros) {
         (self.conn, self.peer, self.last_heard) = (PrimaryConn::Connecting(ticket), peer, now);
+        // These changes follow a snapshot that was not loaded.
+        self.unapplied = Vec::new();
     }
 
     /// Ends the handshake: the next byte from the primary belongs to its snapshot.
@@ -346,23 +364,54 @@ impl Primary {
             self.unapplied.is_empty() || matches!(self.conn, PrimaryConn::Loading(..)),
             "these changes belong to another connection"
         );
-        // Accept values of any length: the primary has applied its own limit.
-        let mut stream = Stream::new(Reader::for_stream(offset).with_word_limit(u64::MAX));
-        stream.take(&std::mem::take(&mut self.unapplied));
-        self.conn = PrimaryConn::Online(ticket, Box::new(stream));
-        (self.was_online, self.needs_snapshot) = (true, false);
+        self.conn = PrimaryConn::Online(ticket, self.take_early_changes(offset));
+        (self.was_online, self.stop_reason) = (true, None);
         self.sacrifice = Sacrifice::Nothing;
         (self.online_since, self.last_heard) = (now, now);
     }
 
+    /// Notes that the snapshot at `offset` is loaded. The connection may have ended meanwhile.
+    pub fn end_loading(&mut self, offset: u64, now: Micros) {
+        (self.stop_reason, self.awaits_first_change) = (None, true);
+        self.next_ack = now.plus(FIRST_ACK_PERIOD);
+        if !self.unapplied.is_empty() {
+            self.leftover = Some(self.take_early_changes(offset));
+        }
+    }
+
+    /// A stream that begins at `offset` with the changes that have arrived while the snapshot was being loaded.
+    fn take_early_changes(&mut self, offset: u64) -> Box<Stream> {
+        // Accept values of any length: the primary has applied its own limit.
+        let mut stream = Stream::new(Reader::for_stream(offset).with_word_limit(u64::MAX));
+        stream.take(&std::mem::take(&mut self.unapplied));
+        Box::new(stream)
+    }
+
+    /// The received changes: those of the present connection, or those that the last one has left.
+    #[must_use]
+    pub fn stream(&self) -> Option<&Stream> {
+        match &self.conn {
+            PrimaryConn::Online(_, stream) => Some(stream),
+            _ => self.leftover.as_deref(),
+        }
+    }
+
+    /// Like [`Self::stream`], to execute the changes.
+    pub fn stream_mut(&mut self) -> Option<&mut Stream> {
+        match &mut self.conn {
+            PrimaryConn::Online(_, stream) => Some(stream),
+            _ => self.leftover.as_deref_mut(),
+        }
+    }
+
     /// Disconnects, and schedules the next attempt at `again`. Returns the old connection, which the caller
-    /// closes.
+    /// closes. The received changes stay: this replica may have their only copy.
     pub fn disconnect(&mut self, now: Micros, again: Micros) -> PrimaryConn {
         debug_assert!(now <= again, "the next attempt to connect is in the past");
-        if self.is_online() {
+        if let PrimaryConn::Online(_, stream) = &mut self.conn {
             self.down_since = now;
+            self.leftover = stream.has_unexecuted().then(|| Box::new(stream.lend()));
         }
-        self.unapplied.clear();
         std::mem::replace(&mut self.conn, PrimaryConn::Down(again))
     }
 
@@ -373,15 +422,18 @@ impl Primary {
             !error.is_empty(),
             "the log would not say why the connection has ended"
         );
-        // Reset the backoff if the replica stayed online for at least as long as the last backoff delay.
-        if self.is_online() && now.minus(self.online_since) >= self.failures.last_wait {
+        if self.is_online() && now.minus(self.online_since) >= self.failures.probation {
             self.failures = SyncFailures::default();
         }
         let wait = match kind {
             FailureKind::Transient if self.is_online() => Micros(0),
             FailureKind::Transient if !self.is_syncing() => RETRY,
             FailureKind::Transient => self.failures.back_off(TRANSIENT_DOUBLINGS_MAX),
-            FailureKind::Unsupported => self.failures.back_off(UNSUPPORTED_DOUBLINGS_MAX),
+            FailureKind::Unsupported => {
+                // Otherwise a change that fails every few seconds would cost a full resync each time.
+                self.failures.probation = Micros(RETRY.0 << UNSUPPORTED_DOUBLINGS_MAX);
+                self.failures.back_off(UNSUPPORTED_DOUBLINGS_MAX)
+            }
         };
         let is_news = std::mem::replace(&mut self.failures.last_error, error.to_owned()) != error;
         (self.disconnect(now, now.plus(wait)), is_news)
@@ -400,6 +452,16 @@ impl Primary {
             (true, true) => Some(now),
             (true, false) => Some(self.down_since),
             (false, _) => self.predecessor_contact,
+        }
+    }
+
+    /// The time between two acknowledgements. After a diskless snapshot, Redis and Valkey hold back their changes until
+    /// an acknowledgement arrives after their child has ended. So it is short while no change has come.
+    #[must_use]
+    pub fn ack_period(&self, now: Micros) -> Micros {
+        match self.is_online() && self.awaits_first_change {
+            true => Micros(now.minus(self.online_since).0 / 4).clamp(FIRST_ACK_PERIOD, ACK_PERIOD),
+            false => ACK_PERIOD,
         }
     }
 

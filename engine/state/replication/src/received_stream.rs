@@ -18,6 +18,8 @@ pub struct Stream {
     pub ack_requested_at: Option<u64>,
     /// Reading from the connection is paused, because too many bytes are waiting.
     pub is_paused: bool,
+    /// The next change waits for the store for cold values.
+    pub waits_for_store: bool,
     /// Received bytes that are not in the backlog yet.
     pending: Vec<u8>,
     has_news: bool,
@@ -35,6 +37,7 @@ impl Stream {
             postponed: None,
             ack_requested_at: None,
             is_paused: false,
+            waits_for_store: false,
             pending: Vec::new(),
             has_news: false,
             lent_memory: 0,
@@ -72,6 +75,12 @@ impl Stream {
     #[must_use]
     pub const fn has_news(&self) -> bool {
         self.has_news || self.postponed.is_some()
+    }
+
+    /// Whether complete changes may have been received that are not executed yet.
+    #[must_use]
+    pub const fn has_unexecuted(&self) -> bool {
+        self.has_news() || (self.waits_for_store && !self.pending.is_empty())
     }
 
     /// Moves the executed bytes, those before offset `until`, to `backlog`. The backlog must end where the pending

@@ -106,6 +106,15 @@ impl Stage {
     }
 }
 
+/// A full resync, from the start of its snapshot until the replica has caught up with the changes made meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FullResync {
+    /// The offset of the snapshot.
+    pub offset: u64,
+    /// So many bytes of changes do not count towards the output limit, because the last attempt has exceeded it.
+    pub allowance: u64,
+}
+
 /// One replica.
 #[derive(Clone, Debug)]
 pub struct Replica {
@@ -115,6 +124,8 @@ pub struct Replica {
     pub stage: Stage,
     /// When the replica requested the sync.
     pub sync_since: Micros,
+    /// The full resync that is not over yet.
+    pub full_resync: Option<FullResync>,
     /// The port on which the replica listens. 0 if unknown.
     pub port: u16,
     /// The announced address. If it is empty, the address of the connection is used.
@@ -154,6 +165,7 @@ impl Replica {
             conn,
             stage: Stage::Handshaking,
             sync_since: now,
+            full_resync: None,
             port: 0,
             address: Bytes::new(),
             supports_eof: false,

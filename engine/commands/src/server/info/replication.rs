@@ -3,7 +3,7 @@
 use super::{InfoFields, View};
 use dovetail_config::ReplicationMode;
 use dovetail_context::roles::replica_address;
-use dovetail_replication::{Primary, PrimaryConn, ReplicationId};
+use dovetail_replication::{Primary, PrimaryConn, ReplicationId, Stream};
 
 /// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
 pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
@@ -100,7 +100,8 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     let silence = if is_up { silence } else { -1 };
     out.put("master_last_io_seconds_ago", silence);
     out.put("master_sync_in_progress", u8::from(primary.is_syncing()));
-    out.put("slave_read_repl_offset", offset);
+    let unexecuted = primary.stream().map_or(0, Stream::pending_bytes);
+    out.put("slave_read_repl_offset", offset + unexecuted as u64);
     out.put("slave_repl_offset", offset);
     if primary.is_syncing() {
         sync_fields(view, primary, out);
@@ -110,6 +111,9 @@ fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) 
     }
     if let Some(objection) = &primary.objection {
         out.put("master_lost_data", &objection.reason);
+    }
+    if let Some(reason) = &primary.stop_reason {
+        out.put("replica_stop_reason", reason);
     }
     out.put("slave_priority", config.replica_priority);
     out.put("slave_read_only", u8::from(config.replica_read_only));

@@ -84,7 +84,7 @@ fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
 
 fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
     let stats = &view.ctx.observed.stats;
-    out.put("unexpected_error_replies", 0);
+    out.put("unexpected_error_replies", stats.failed_changes);
     out.put("total_error_replies", stats.errors);
     out.put("dump_payload_sanitizations", 0);
     out.put("total_reads_processed", stats.reads);
