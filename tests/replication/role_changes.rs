@@ -1,5 +1,6 @@
 //! Promotions, failovers and restarts must not cause a full resync.
 
+use dovetail_tests::proxy::Proxy;
 use std::{fs, thread};
 
 use anyhow::{Result, anyhow, ensure};
@@ -22,6 +23,7 @@ one_poller! {
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
+    a_replica_that_stops_before_its_resync_still_follows_its_primary,
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
     a_paused_replica_executes_what_it_has_received_when_it_is_promoted,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
@@ -231,6 +233,25 @@ fn a_replica_that_has_missed_several_restarts_follows_its_primary(setup: &Setup)
         ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])?;
     }
     Ok(())
+}
+
+/// After a crash, its AOF tells the replica no replication ID. It must not save the random one that it has instead.
+fn a_replica_that_stops_before_its_resync_still_follows_its_primary(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch()).option("appendonly", "yes");
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    fill(&mut primary.client()?)?;
+    replicate_from(&replica, primary.port())?;
+    ensure_same_data(&[&primary, &replica])?;
+    await_no_child(&mut replica.client()?)?;
+    replica.signal("KILL")?;
+    // The restart gives the primary a previous replication ID, which the replica compares with its own.
+    let primary = start_in_dir(&launch, stop_with_snapshot(primary)?)?;
+    let proxy = Proxy::to(primary.port())?;
+    proxy.refuse(true);
+    let launch = launch.option("replicaof", &format!("127.0.0.1 {}", proxy.port()));
+    let dir = stop_with_snapshot(start_in_dir(&launch, replica.into_dir())?)?;
+    proxy.refuse(false);
+    ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])
 }
 
 fn restart_primary(primary: &Launch, replica: &Launch) -> Result<()> {

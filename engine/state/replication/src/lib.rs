@@ -559,10 +559,13 @@ impl Replication {
     }
 
     /// The position of this dataset in the replication stream. `None` for a primary that has never had a
-    /// replica.
+    /// replica, and for a replica whose replication ID is only a random one: a restart would take that for the history of the data.
     #[must_use]
     pub fn position(&self) -> Option<StreamPosition> {
-        let has_one = self.is_streaming || self.primary.is_some();
+        let has_one = match &self.primary {
+            Some(primary) => self.last_change.is_some() || primary.is_online(),
+            None => self.is_streaming,
+        };
         has_one.then(|| StreamPosition {
             id: self.history.id,
             offset: self.backlog.end(),
