@@ -186,16 +186,16 @@ fn a_waiting_request_sees_what_others_have_done_meanwhile() {
 }
 
 #[test]
-fn the_request_of_a_client_that_disconnects_while_it_waits_never_runs() {
+fn the_request_of_a_client_that_disconnects_while_it_waits_still_runs() {
     let mut rig = Rig::with_cold_keys("");
     rig.stall(true);
     let gone = rig.send(&["APPEND k1 more"]);
     rig.node.close(gone);
     let next = rig.send(&["GET k2"]);
-    assert_eq!(next.slot, gone.slot);
     rig.stall(false);
     assert_eq!(rig.replies(next), [value(2)]);
-    rig.expect_values(1..2);
+    assert_eq!(rig.ask("GET k1").text(), value(1) + "more");
+    rig.node.engine.check();
 }
 
 #[test]

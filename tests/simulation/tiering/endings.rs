@@ -57,8 +57,11 @@ impl Writes {
             lengths[key] += 1;
             ends.push((bytes.len(), lengths));
         }
-        bytes.truncate(bytes.len() - usize::try_from(rng.below(150)).unwrap());
-        let (complete, lengths) = *ends.iter().rfind(|it| it.0 <= bytes.len()).unwrap();
+        bytes.truncate(bytes.len() - usize::try_from(rng.below(150)).expect("few bytes"));
+        let (complete, lengths) = *ends
+            .iter()
+            .rfind(|it| it.0 <= bytes.len())
+            .expect("the stream begins at 0");
         Self {
             bytes,
             lengths,
@@ -138,7 +141,7 @@ impl Run {
         }
         let mut first = self.writes.bytes.clone();
         let at = self.rng.below(first.len() as u64);
-        let mut second = first.split_off(usize::try_from(at).unwrap());
+        let mut second = first.split_off(usize::try_from(at).expect("an index"));
         for piece in [&mut first, &mut second] {
             self.node.deliver(conn, piece);
             for _ in 0..self.rng.below(3) {
@@ -230,7 +233,7 @@ fn end_link_to_primary(seed: u64) {
             return run.expect_writes(&ending);
         }
         ["FAILOVER FENCE 1"] => {
-            let offset = Value::Integer(i64::try_from(run.writes.complete).unwrap());
+            let offset = Value::Integer(i64::try_from(run.writes.complete).expect("an offset"));
             assert_eq!(run.node.ask_all(run.admin, order), [offset], "{ending}");
         }
         _ => drop(run.node.ask_all(run.admin, order)),

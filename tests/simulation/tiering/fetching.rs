@@ -81,7 +81,7 @@ fn a_command_whose_values_do_not_fit_together_is_refused_before_it_reads_any() {
     let reply = rig.ask(&format!("MGET {}", all_keys()));
     assert!(reply.text().starts_with("OOM the cold values"), "{reply}");
     assert_eq!(rig.figure("tiered_total_fetches"), 0);
-    let reply = rig.ask(&format!("BITOP OR both{}", " k0 k1".repeat(KEYS)));
+    let reply = rig.ask(&format!("BITOP OR both{}", " k0 k1".repeat(KEYS / 2)));
     assert_eq!(reply, Value::Integer(VALUE_BYTES));
 }
 

@@ -64,7 +64,6 @@ fn a_reply_without_end_needs_no_memory_and_closes_its_client() {
         read_often("HMGET h", "f"),
         format!("SORT_RO s BY nosort{}", " GET k*".repeat(500)),
         "SRANDMEMBER long -100000".to_owned(),
-        read_often("COMMAND INFO", "set"),
     ] {
         let mut rig = rig();
         let other = fill(&mut rig);

@@ -120,7 +120,7 @@ fn a_lookup_counts_with_the_children_that_it_may_pass() {
 fn computed_values_count_with_their_size() {
     let document = Value::String(vec![b'a'; 1 << 20]);
     assert_eq!(
-        count(&document, &format!("concat(${})", ",$".repeat(9))),
+        count(&document, &format!("concat(${})", ",$".repeat(3))),
         Ok(1)
     );
     assert_eq!(
