@@ -11,6 +11,7 @@ one_poller! {
     spelling_reads_a_dictionary_in_slices_and_limits_its_suggestions,
     an_index_cannot_multiply_a_document,
     many_indexes_take_a_key_in_the_background_and_queries_wait,
+    a_transaction_finds_its_own_long_writes_in_each_index,
 }
 
 /// Starts a server with a hash and a JSON document of 4 KB each, and with small limits.
@@ -232,7 +233,24 @@ fn many_indexes_take_a_key_in_the_background_and_queries_wait(setup: &Setup) -> 
     let documents = |at: usize| named(&replies[at], "num_docs").map(|it| it.integer());
     ensure!(documents(1)? == Some(1) && documents(2)? == Some(0));
     ensure!(replies[3].encode() == b"*1\r\n:1\r\n", "{}", replies[3]);
+    ensure!(named(&replies[2], "indexing")?.integer() == Some(1));
     await_index(client, "i8")?;
     ensure!(indexed(client, "i8")?.0 == 1);
+    Ok(())
+}
+
+fn a_transaction_finds_its_own_long_writes_in_each_index(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let client = &mut server.client()?;
+    for index in 0..9 {
+        must(client, &format!("FT.CREATE i{index} SCHEMA big TAG"))?;
+    }
+    must(client, "MULTI")?;
+    for key in 0..30 {
+        must(client, &format!("HSET {key} big {}", "x".repeat(100_000)))?;
+    }
+    must(client, "FT.SEARCH i8 * LIMIT 0 0")?;
+    let replies = client.say("EXEC")?.items().unwrap_or_default();
+    ensure!(replies[30].encode() == b"*1\r\n:30\r\n", "{}", replies[30]);
     Ok(())
 }

@@ -229,9 +229,10 @@ impl Index {
         self.scan.map(|scan| scan.seen)
     }
 
-    /// Whether a scan runs, or the work after it, such as linking vectors. Queries are slower during that work.
+    /// Whether keys are still to be indexed, or the work after a scan runs, such as linking vectors. Queries are slower during
+    /// that work.
     pub(crate) fn is_indexing(&self) -> bool {
-        self.scan.is_some() || (self.is_catching_up && self.has_work())
+        self.has_keys_to_take() || (self.is_catching_up && self.has_work())
     }
 
     /// The memory of the table of documents, of the values for sorting, and of the table of keys.
@@ -524,8 +525,13 @@ impl Index {
         Ok(())
     }
 
-    /// Continues the scan.
-    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+    /// Takes the keys whose writes were [deferred](Self::defer), as far as `steps` allow.
+    pub(super) fn take_deferred(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        steps: &mut Steps,
+    ) -> Progress {
         let store = keyspace.peek_db(DB).store();
         while let Some(key) = self.deferred.pop_first() {
             let entry = store.find(keyspace.key(&key).hash, &key);
@@ -533,9 +539,18 @@ impl Index {
             // An error is noted in `unread`.
             let _is_document = self.take(keyspace, &key, entry, buffers, false);
             if !steps.spend(scan_steps(buffers)) {
-                return;
+                return Progress::More;
             }
         }
+        Progress::Done
+    }
+
+    /// Continues the scan.
+    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+        if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
+            return;
+        }
+        let store = keyspace.peek_db(DB).store();
         while let Some(mut scan) = self.scan {
             scan.cursor = store.scan(scan.cursor, &mut |entry| {
                 scan.seen += 1;

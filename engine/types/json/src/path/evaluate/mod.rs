@@ -130,6 +130,7 @@ impl<'a, 'b, N: Node<'a>> Evaluator<'b, N> {
     }
 
     /// Applies `segments` to a child of the current value, which comes with its position.
+    #[inline]
     fn enter(
         &mut self,
         segments: &[Segment],
