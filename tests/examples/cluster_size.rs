@@ -62,7 +62,7 @@ fn main() -> Result<()> {
         line("kilobytes per second", &|row| {
             format!("{:.0}", row.kilobytes_per_second)
         }),
-        line("processor time, %", &|row| format!("{:.2}", row.cpu_share)),
+        line("CPU time, %", &|row| format!("{:.2}", row.cpu_share)),
         line("seconds until all nodes agree on the failure", &|row| {
             secs(row.agreed_after)
         }),
