@@ -129,9 +129,9 @@ function changes(before, now) {
 const STATES = {
   loading: "The server is loading its data and refuses most commands",
   indexing: "The server is building its search indexes, and queries wait",
-  syncing: "This replica is receiving the data of its primary",
+  syncing: "This replica is in a full resync with its primary",
   connecting: "This replica has no connection to its primary, and no data from it",
-  cluster: "This node of a cluster serves no keys",
+  cluster: "This cluster node serves no keys",
   busy: "A slow script is running, and all other commands are refused",
   stopping: "The server is stopping",
 };
@@ -166,13 +166,13 @@ function showTiles(now, last) {
   const totals = last.totals;
   const rate = (number) => count(number / last.secs);
   fill("rate", rate(totals.requests), "/s", `${bytes(totals.bytes_out / last.secs)}/s sent`);
-  fill("latency", duration(last.slowest), "", last.slowest === null ? "no requests" : "99% are faster");
+  fill("latency", duration(last.slowest), "", last.slowest === null ? "no requests" : "p99");
   fill("load", percent(last.busy), "", "of the event loop");
   const limit = memory.max > 0 ? `${percent(memory.used / memory.max)} of maxmemory` : "no limit";
   fill("memory", bytes(memory.used), "", limit);
   const keys = databases.reduce((sum, db) => sum + db.keys, 0);
   const reads = totals.hits + totals.misses;
-  fill("keys", count(keys), "", reads > 0 ? `${percent(totals.hits / reads)} of reads find one` : "no reads");
+  fill("keys", count(keys), "", reads > 0 ? `${percent(totals.hits / reads)} hit ratio` : "no reads");
   const waiting = clients.blocked > 0 ? `, ${count(clients.blocked)} blocked` : "";
   fill("clients", count(clients.connected), "", `of ${count(clients.max)}${waiting}`);
 }
@@ -238,16 +238,16 @@ function showCommands(now, recent) {
 
 const PURPOSES = {
   data: "Keys and values",
-  key_index: "Table of keys",
+  key_index: "Main hash table",
   expiry_index: "Expire times",
-  tiered_index: "Index of the cold values",
-  tiered_buffers: "Buffers for the cold values",
+  tiered_index: "Cold store index",
+  tiered_buffers: "Cold store buffers",
   clients: "Clients and their buffers",
-  cluster_links: "Connections between nodes",
+  cluster_links: "Cluster bus links",
   replication: "Replication backlog",
-  append_only_file: "Buffers of the log file",
+  append_only_file: "AOF buffers",
   scripts: "Scripts and functions",
-  tracked_keys: "Keys that clients cache",
+  tracked_keys: "Tracking table",
   startup: "The server itself",
 };
 
@@ -288,19 +288,19 @@ function showTiering({ tiered, memory }, recent) {
   const share = memory.max > 0 ? `, ${percent(tiered.keys_memory_bytes / memory.max)} of maxmemory` : "";
   facts("tiered-sizes", [
     ["Store", `${tiered.store}: ${STORE_STATES[tiered.state]}`],
-    ["Values only on disk", count(tiered.cold_values)],
-    ["Values in memory that may move", `${count(tiered.hot_values)}, ${count(tiered.copied_values)} with a copy on disk`],
+    ["Cold values", count(tiered.cold_values)],
+    ["Hot values that can spill", `${count(tiered.hot_values)}, ${count(tiered.copied_values)} with a copy on disk`],
     ["Space on disk", `${bytes(tiered.disk_bytes)}${limit}, for ${bytes(tiered.live_bytes)} of values`],
     ["Memory for keys and tables", bytes(tiered.keys_memory_bytes) + share],
-    ["Values that move", `${each(done.spills + done.skipped_spills)} out of memory, ${each(done.fetches)} back`],
+    ["Spills and fetches", `${each(done.spills + done.skipped_spills)} out of memory, ${each(done.fetches)} back`],
   ]);
   facts("tiered-costs", [
-    ["Served from memory", done.requests > 0 ? percent(Math.max(0, 1 - done.misses / done.requests)) : "-"],
+    ["Memory hit ratio", done.requests > 0 ? percent(Math.max(0, 1 - done.misses / done.requests)) : "-"],
     ["Readers wait", waits(done.read_waits, done.read_wait_us)],
     ["Writers wait", waits(done.write_waits, done.write_wait_us)],
-    ["All clients wait", done.blocking_reads > 0 ? each(done.blocking_reads) : "none"],
+    ["Blocking reads", done.blocking_reads > 0 ? each(done.blocking_reads) : "none"],
     ["Written to disk", `${bytes(done.written_bytes / recent.secs)}/s`],
-    ["Written per byte stored", tiered.spilled_bytes > 0 ? (tiered.written_bytes / tiered.spilled_bytes).toFixed(2) : "-"],
+    ["Write amplification", tiered.spilled_bytes > 0 ? (tiered.written_bytes / tiered.spilled_bytes).toFixed(2) : "-"],
   ]);
 }
 
@@ -333,7 +333,7 @@ function showWaiting(now, recent) {
     ["Waits per second", count(loop.waits / recent.secs)],
     ["Events per wait", each(loop.events, loop.waits)],
     ["System calls per event", each(loop.syscalls, loop.events)],
-    ["Work per turn", loop.turns > 0 ? duration(loop.busy_us * 1000 / loop.turns) : "-"],
+    ["Busy time per iteration", loop.turns > 0 ? duration(loop.busy_us * 1000 / loop.turns) : "-"],
   ]);
 }
 
