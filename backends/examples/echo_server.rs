@@ -22,7 +22,7 @@ struct Client {
 struct EchoServer {
     clients: Vec<Client>,
     answered: Vec<u32>,
-    /// The number of clients that have sent something in this turn. The next field counts the previous turn.
+    /// The number of clients that have sent something in this iteration. The next field counts the previous iteration.
     active: u32,
     active_before: u32,
     tick_ends: Micros,

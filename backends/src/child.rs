@@ -1,4 +1,4 @@
-//! A forked child process that runs one job, such as writing a snapshot, and reports its progress.
+//! A forked child process that runs one job, such as BGSAVE or an AOF rewrite, and reports its progress.
 //!
 //! Shape: the child reports progress in messages of [`MESSAGE_BYTES`] through a non-blocking pipe. A
 //! message that finds the pipe full is dropped; the next one replaces it. If the job fails, the last
@@ -115,7 +115,7 @@ impl Child {
             }
             Forked::Child => {
                 let output = output.map(|(_, to)| to);
-                // If no replica waits for the result, leave the processor to the parent.
+                // If no replica waits for the result, leave the CPU to the parent.
                 if output.is_none() && !self.keeps_priority {
                     process::set_nice(NICE);
                 }

@@ -1,4 +1,4 @@
-//! How much memory and processor time this process may use: the limits of its control groups, which containers and
+//! How much memory and CPU time this process may use: the limits of its cgroups, which containers and
 //! services have.
 //!
 //! Source: cgroups(7), the kernel's cgroup-v2.rst and cgroup-v1/, proc(5) for mountinfo.
@@ -15,7 +15,7 @@ const UNLIMITED_BYTES: u64 = 1 << 60;
 pub struct Allowance {
     /// Bytes of memory. When the processes of the group need more, the kernel kills one of them.
     pub memory_bytes: Option<u64>,
-    /// Processor time in percent of one core; 150 is one core and a half.
+    /// CPU time in percent of one core; 150 is one core and a half.
     pub cpu_percent: Option<u64>,
 }
 
@@ -59,7 +59,7 @@ impl Allowance {
 }
 
 /// How many more bytes this process can use without taking memory from others: what the machine has available, and what
-/// the limits of its control groups and of its address space leave.
+/// the limits of its cgroups and of its address space leave.
 #[must_use]
 pub fn free_memory_bytes() -> u64 {
     let free = [free_below(Path::new("/")), process::address_space_limit()];
@@ -92,7 +92,7 @@ fn free_below(root: &Path) -> Option<u64> {
     free.into_iter().flatten().min()
 }
 
-/// The folders of the process's control group and of its parent groups, as far as they are visible here.
+/// The directories of the process's control group and of its parent groups, as far as they are visible here.
 fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec<PathBuf> {
     let Some((mount_root, mount)) = mounts.lines().find_map(|line| mounted(line, hierarchy)) else {
         return Vec::new();
@@ -107,7 +107,7 @@ fn folders(root: &Path, groups: &str, mounts: &str, hierarchy: Hierarchy) -> Vec
         is_wanted.then_some(path)
     });
     let top = root.join(mount.trim_start_matches('/'));
-    // In a container, the mounted folder may be the group itself.
+    // In a container, the mounted directory may be the group itself.
     let below = group.and_then(|path| Path::new(path).strip_prefix(mount_root).ok());
     let own = below.map_or_else(|| top.clone(), |below| top.join(below));
     let own = own.ancestors().take_while(|path| path.starts_with(&top));
@@ -144,14 +144,14 @@ fn memory_limit(folder: &Path) -> Option<u64> {
     number_in(&folder.join("memory.limit_in_bytes")).filter(|bytes| *bytes < UNLIMITED_BYTES)
 }
 
-/// The processor limit under cgroup version 2. The file has `QUOTA PERIOD`, or `max PERIOD`.
+/// The CPU limit under cgroup version 2. The file has `QUOTA PERIOD`, or `max PERIOD`.
 fn cpu_max(folder: &Path) -> Option<u64> {
     let text = fs::read_to_string(folder.join("cpu.max")).ok()?;
     let (quota, period) = text.trim().split_once(' ')?;
     percent(quota.parse().ok()?, period.parse().ok()?)
 }
 
-/// The processor limit under cgroup version 1. A quota of -1 means no limit.
+/// The CPU limit under cgroup version 1. A quota of -1 means no limit.
 fn cpu_quota(folder: &Path) -> Option<u64> {
     let [quota, period] =
         ["cpu.cfs_quota_us", "cpu.cfs_period_us"].map(|name| number_in(&folder.join(name)));
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
     use std::sync::atomic::{AtomicU32, Ordering};
 
-    /// A folder with files as the kernel has them.
+    /// A directory with files as the kernel has them.
     struct Kernel(PathBuf);
 
     impl Kernel {

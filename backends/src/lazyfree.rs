@@ -1,4 +1,4 @@
-//! A thread that frees large values, so that the event loop does not spend time on them.
+//! Lazy free: a thread that frees large values, so that the event loop does not spend time on them.
 
 use crate::sys::cpus::spawn_background;
 use std::sync::Arc;

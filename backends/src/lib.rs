@@ -1,10 +1,10 @@
 //! Implementations of the engine's traits (pollers, disk, persistence, eviction), and system calls.
 //!
-//! | folder | what it holds |
+//! | directory | what it holds |
 //! | --- | --- |
 //! | [`child`] | forked child processes, in which the engine writes snapshots |
 //! | [`cold`] | the stores for values that do not fit into memory |
-//! | [`container`] | how much memory and processor time the process may use |
+//! | [`container`] | how much memory and CPU time the process may use |
 //! | [`debug_children`] | forked child processes, in which clients debug scripts |
 //! | [`disk`] | files, with threads for syncs, removals and other jobs |
 //! | [`eviction`] | the eviction policies |

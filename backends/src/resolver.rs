@@ -1,4 +1,4 @@
-//! Looks up host names in threads, because the system may take seconds to answer.
+//! DNS: looks up host names in threads, because the system may take seconds to answer.
 //!
 //! Shape: a table of names, shared with the threads. Each lookup has its own thread, so that a slow
 //! name server delays only one name. Each answer wakes the event loop.

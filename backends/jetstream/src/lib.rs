@@ -1,4 +1,4 @@
-//! Changes travel to other servers through a log of NATS JetStream.
+//! The replication backend that sends the replication stream through NATS JetStream.
 //!
 //! | module | what it does |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! Stores for cold values that use an embedded database: `tiered-store lmdb` and `tiered-store redb`.
+//! Cold stores for tiering that use an embedded database: `tiered-store lmdb` and `tiered-store redb`.
 //!
 //! Such a library waits for the disk in each call, so [`open`] runs it on threads and makes a `ColdStore` of it. To add
 //! a library, implement [`Library`] and describe it in a [`Kind`].
@@ -90,11 +90,11 @@ pub trait Library: Send + Sync {
 /// Describes a library.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// The name of the file with the records, in the folder of the store.
+    /// The name of the file with the records, in the directory of the store.
     pub file: &'static str,
     /// The names of the other files that the library makes there.
     pub other_files: &'static [&'static str],
-    /// Makes an empty database. The folder is locked, and has none of the library's files.
+    /// Makes an empty database. The directory is locked, and has none of the library's files.
     pub create: fn(file: &Path) -> Outcome<Box<dyn Library>>,
     /// The bytes that a record of this length takes in the file, with its share of the unused space in its page.
     /// The limit for the disk is kept by this estimate.

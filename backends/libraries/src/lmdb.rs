@@ -1,4 +1,4 @@
-//! The store `lmdb`: a B-tree in a file that is mapped into memory, through the crate `heed`.
+//! The store `lmdb`: a B-tree in a memory-mapped file, through the crate `heed`.
 //!
 //! LMDB has no cache of its own. The pages that were read count as resident memory of the process, although the kernel
 //! takes them back when it needs them. The file never shrinks; its free pages are used again. A read that the disk
@@ -79,7 +79,7 @@ fn map(file: &Path, bytes: usize) -> heed::Result<Env<WithoutTls>> {
     let flags = EnvFlags::NO_SUB_DIR | EnvFlags::NO_SYNC | EnvFlags::NO_READ_AHEAD;
     // SAFETY: without syncs, a crash of the machine can damage the file. No later process opens it.
     unsafe { options.flags(flags) };
-    // SAFETY: only LMDB may change the mapped file. The file is new, its folder is locked against other servers,
+    // SAFETY: only LMDB may change the mapped file. The file is new, its directory is locked against other servers,
     // and the store never calls the library in a forked child.
     unsafe { options.open(file) }
 }

@@ -57,7 +57,7 @@ struct Store {
     settings: ColdSettings,
     /// `None` before the start.
     threads: Option<Threads>,
-    /// The folder, once it is locked.
+    /// The directory, once it is locked.
     lock: Option<File>,
     account: Account,
     /// Whether the engine counts the memory of the whole process. An engine with its own [`Account`] does not count the
@@ -65,9 +65,9 @@ struct Store {
     is_counted_by_engine: bool,
     table: Table,
     writes: Writes,
-    /// Whether a write has ended in this turn.
+    /// Whether a write has ended in this iteration.
     has_written: bool,
-    /// The reads that the threads get at the end of this turn.
+    /// The reads that the threads get at the end of this iteration.
     wanted: Vec<Read>,
     /// The records of the reads that have ended.
     ready: Vec<(Handle, ColdResult<Vec<u8>>)>,
@@ -308,7 +308,7 @@ impl ColdStore for Store {
             self.start_write();
             due = Micros::NEVER;
         }
-        // The end of a write may have ended a refusal that the engine has seen in this turn.
+        // The end of a write may have ended a refusal that the engine has seen in this iteration.
         match std::mem::take(&mut self.has_written) || !self.ready.is_empty() {
             true => now,
             false => due,

@@ -16,7 +16,7 @@ pub(crate) struct Place {
     pub(crate) len: u32,
 }
 
-/// The places of all values, at 12 bytes each. A free entry has the length 0, and the next free handle as its key.
+/// The locations of all values, at 12 bytes each. A free entry has the length 0, and the next free handle as its key.
 #[derive(Debug)]
 pub(crate) struct Table {
     chunks: Vec<Box<[Place]>>,

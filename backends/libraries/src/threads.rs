@@ -174,7 +174,7 @@ impl Shared {
                 Read::Value(handle, place) => Done::Value(handle, self.read_value(place)),
                 Read::Chunk(scan, keys) => Done::Chunk(scan, self.read_chunk(keys)),
             };
-            // One wake is enough for many values: each turn of the event loop takes all results.
+            // One wake is enough for many values: each iteration of the event loop takes all results.
             if self.done.push([done]) || is_for_scan {
                 self.wake.wake();
             }

@@ -1,9 +1,10 @@
-//! The file system of this machine, with a thread for syncs, one for removals, and one for other jobs.
+//! The file system of this machine, with background I/O threads (`bio` in Redis): for fsync, for unlink, and for other
+//! jobs.
 //!
 //! Shape: most calls run at once, on the caller's thread. [`Disk::start_sync`], [`Disk::start_job`] and the
 //! closing of removed files can take long, so [`worker::Worker`] threads do them. A worker starts with its first
 //! job and is joined when the disk is dropped. Jobs share the open file with the disk, so the engine
-//! may close a file while a sync of it runs.
+//! may close a file while an fsync of it runs.
 //! Not here: what to do when a call fails; the caller decides.
 
 mod worker;
@@ -64,7 +65,7 @@ impl SystemDisk {
         }
     }
 
-    /// Returns the handle for setting the waker that is called when a sync or a job ends.
+    /// Returns the handle for setting the waker that is called when an fsync or a job ends.
     #[must_use]
     pub fn waker(&self) -> DiskWaker {
         self.finished_syncs.waker.clone()
@@ -230,7 +231,7 @@ impl Disk for SystemDisk {
         let done = retry_interrupted(|| file::open(path, file::Purpose::Folder))
             .and_then(|folder| retry_interrupted(|| file::sync_all(&folder)));
         match done {
-            // Some file systems cannot sync folders and answer EINVAL.
+            // Some file systems cannot sync directories and answer EINVAL.
             Err(fault) if fault.op == "fsync" && fault.errno == libc::EINVAL => Ok(()),
             other => other.map_err(|fault| error_at(path, fault)),
         }
@@ -252,7 +253,7 @@ impl Disk for SystemDisk {
     }
 }
 
-/// The names of the files in a folder. Skips names that are not UTF-8: this server creates none.
+/// The names of the files in a directory. Skips names that are not UTF-8: this server creates none.
 fn names_in(path: &Path) -> std::io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(path)? {

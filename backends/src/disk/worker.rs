@@ -1,8 +1,8 @@
 //! A thread that syncs and closes files and does other jobs, one after the other, and wakes the event loop
-//! when a sync or a job of the engine has ended.
+//! when an fsync or a job of the engine has ended.
 //!
 //! Shape: a queue behind a lock and a condition variable; the first job starts the thread. Each file
-//! has at most one sync queued or running. Requests that arrive meanwhile are merged into one, which
+//! has at most one fsync queued or running. Requests that arrive meanwhile are merged into one, which
 //! is queued when the first sync has ended.
 
 use super::{OpenFile, sync_now};
@@ -54,7 +54,7 @@ pub(super) enum Job {
     Other(DiskJob),
 }
 
-/// Wakes the event loop after a sync or a job. All handles to the file system share it. Get it before the engine owns
+/// Wakes the event loop after an fsync or a job. All handles to the file system share it. Get it before the engine owns
 /// the disk.
 #[derive(Clone, Debug, Default)]
 pub struct DiskWaker(Arc<Mutex<WakerState>>);
@@ -62,7 +62,7 @@ pub struct DiskWaker(Arc<Mutex<WakerState>>);
 #[derive(Debug, Default)]
 struct WakerState {
     wake: Option<Arc<dyn Wake>>,
-    /// Set if a sync or a job has ended before there was a waker.
+    /// Set if an fsync or a job has ended before there was a waker.
     is_late: bool,
 }
 
@@ -75,7 +75,7 @@ impl DiskWaker {
         }
     }
 
-    /// Sets the waker, and calls it at once if a sync or a job has ended already.
+    /// Sets the waker, and calls it at once if an fsync or a job has ended already.
     pub fn set(&self, wake: Arc<dyn Wake>) {
         let mut state = lock(&self.0);
         if std::mem::take(&mut state.is_late) {
@@ -100,7 +100,7 @@ impl FinishedSyncs {
         }
     }
 
-    /// Queues the result of a sync, and wakes the event loop.
+    /// Queues the result of an fsync, and wakes the event loop.
     pub(super) fn push(&self, end: FinishedSync) {
         lock(&self.queue).push_back(end);
         self.waker.wake();
@@ -124,7 +124,7 @@ struct JobQueue {
 struct JobQueueState {
     jobs: VecDeque<Job>,
     is_running: bool,
-    /// Each file with a queued or running sync, and its next sync if one was requested since.
+    /// Each file with a queued or running fsync, and its next fsync if one was requested since.
     syncing: Vec<(FileId, Option<SyncRequest>)>,
     is_closing: bool,
 }
@@ -144,7 +144,7 @@ impl JobQueueState {
         }
     }
 
-    /// Called when a sync of `file` has ended. Queues the next sync of that file, if one was requested meanwhile.
+    /// Called when an fsync of `file` has ended. Queues the next fsync of that file, if one was requested meanwhile.
     fn sync_finished(&mut self, file: FileId) {
         let at = self.syncing.iter().position(|it| it.0 == file);
         if let Some(again) = at.and_then(|at| self.syncing.swap_remove(at).1) {
@@ -256,7 +256,7 @@ fn run_jobs(queue: &JobQueue, finished_syncs: &FinishedSyncs) {
         match job {
             Job::Sync(request) => {
                 let end = request.run();
-                // First queue the next sync of this file, then report the end: the report wakes the event
+                // First queue the next fsync of this file, then report the end: the report wakes the event
                 // loop, which may request another sync.
                 lock(&queue.state).sync_finished(end.file);
                 finished_syncs.push(end);

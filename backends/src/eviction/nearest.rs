@@ -1,4 +1,4 @@
-//! The policy `ttl`: evicts the key that expires next. The keyspace's index of deadlines finds it exactly.
+//! The policy `ttl`: evicts the key that expires next. The keyspace's expiry index finds it exactly.
 
 use super::sized_queue::victim;
 use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents};

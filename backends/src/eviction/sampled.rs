@@ -1,4 +1,4 @@
-//! Policies that compare a few random keys and remember the best candidates, as Redis does.
+//! Approximated LRU, LFU and other policies that sample a few keys and keep an eviction pool, as Redis does.
 //!
 //! The pool holds sixteen candidates. A candidate keeps the score that it had when it was sampled.
 

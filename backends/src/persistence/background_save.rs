@@ -1,4 +1,4 @@
-//! Writes the file of a save on a thread of the disk.
+//! Writes the RDB file of a forkless save on a background I/O thread.
 //!
 //! Shape: either the event loop or a job of the disk has the [`FileWriter`]. A job gets a part of the data, and returns
 //! the writer with the result.
@@ -49,7 +49,7 @@ impl FileWriter {
     }
 }
 
-/// A save whose file is written by background jobs on a thread of the disk.
+/// A save whose file is written by background jobs on a background I/O thread.
 #[derive(Debug)]
 pub(super) struct JobSave {
     jobs: Jobs<(Box<FileWriter>, DiskResult<()>)>,

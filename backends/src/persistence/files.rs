@@ -22,7 +22,7 @@ impl Files {
         crate::lock(&self.0)
     }
 
-    /// Takes the result of a sync that has ended. The disk is not locked any more when the caller looks at it.
+    /// Takes the result of an fsync that has ended. The disk is not locked any more when the caller looks at it.
     pub(super) fn take_finished_sync(&self) -> Option<FinishedSync> {
         self.disk().take_finished_sync()
     }
@@ -114,7 +114,7 @@ impl Files {
         Ok(())
     }
 
-    /// Writes and syncs a new file. Its name is durable only after the caller syncs the folder. After a failure the
+    /// Writes and syncs a new file. Its name is durable only after the caller syncs the directory. After a failure the
     /// file is removed.
     pub(super) fn make(&self, path: &Path, bytes: &[u8]) -> DiskResult<()> {
         let made = self.with(path, Open::Create, |file| {
@@ -125,7 +125,7 @@ impl Files {
     }
 
     /// Copies and syncs a file, and returns its length. The new name is durable only after the caller
-    /// syncs the folder.
+    /// syncs the directory.
     pub(super) fn copy(&self, from: &Path, to: &Path) -> DiskResult<u64> {
         let copied = self.with(from, Open::Read, |source| {
             self.with(to, Open::Create, |copy| {
@@ -161,8 +161,8 @@ impl Files {
 
     /// Removes the unfinished files of ended processes from `dir`. `own` is the id of this process.
     ///
-    /// The files of running processes stay, because two servers may share a folder. A file also stays while a process
-    /// is writing it: that may be a child, or a server in another container, where process ids differ.
+    /// The files of running processes stay, because two servers may share a directory. A file also stays while a
+    /// process is writing it: that may be a child, or a server in another container, where process ids differ.
     pub(super) fn remove_leftovers(&self, dir: &Path, own: u32, writer: &WriterOf<'_>) {
         for (path, pid) in self.unfinished(dir, own, writer) {
             if self.is_being_written(&path) {

@@ -1,10 +1,10 @@
-//! The folder of the log: its files, and the manifest that lists the ones to load.
+//! The directory of the AOF: its files, and the manifest that lists the ones to load.
 //!
 //! **Invariant:** the manifest lists a file only after the file and its name are durable. A file is
 //! removed only after a manifest without it is durable. So a crash always leaves a manifest that can be
 //! loaded.
-//! An empty manifest means that a new log was about to start: other files in the folder are leftovers.
-//! Files without any manifest are different: they are a log whose manifest was lost, so loading fails.
+//! An empty manifest means that a new AOF was about to start: other files in the directory are leftovers.
+//! Files without any manifest are different: they are an AOF whose manifest was lost, so loading fails.
 
 use super::files::Files;
 use dovetail_aof::names::{self, BaseFormat, FileKind as Kind};
@@ -24,7 +24,7 @@ const EMPTY_MANIFEST: &[u8] = b"# This log has not begun.\n";
 #[derive(Debug)]
 #[must_use]
 pub(super) struct Committed {
-    /// The result of the folder sync after the rename. After an error, a power loss may bring the old manifest back.
+    /// The result of the directory sync after the rename. After an error, a power loss may bring the old manifest back.
     pub(super) synced: DiskResult<()>,
 }
 
@@ -48,14 +48,14 @@ pub(super) struct InstalledBase {
     pub(super) manifest: Committed,
 }
 
-/// The AOF folder (`appenddirname`) and its manifest.
+/// The AOF directory (`appenddirname`) and its manifest.
 #[derive(Clone, Debug)]
 pub(super) struct Folder {
     files: Files,
-    /// The parent folder, where snapshots and unfinished files are.
+    /// The parent directory, where snapshots and unfinished files are.
     pub(super) dir: PathBuf,
     path: PathBuf,
-    /// The name of this folder (`appenddirname`).
+    /// The name of this directory (`appenddirname`).
     name: String,
     /// The beginning of the names of its files (`appendfilename`).
     prefix: String,
@@ -76,7 +76,7 @@ impl Folder {
         }
     }
 
-    /// Opens the log that the manifest at `path` lists, in any folder.
+    /// Opens the AOF that the manifest at `path` lists, in any directory.
     pub(super) fn of_manifest(
         files: Files,
         settings: &Settings,
@@ -93,7 +93,7 @@ impl Folder {
         &self.manifest
     }
 
-    /// The path of the file `name` in this folder.
+    /// The path of the file `name` in this directory.
     pub(super) fn at(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }
@@ -103,7 +103,7 @@ impl Folder {
         self.at(&names::incr_temporary(&self.prefix))
     }
 
-    /// Reads the manifest. Log files without a manifest are an error.
+    /// Reads the manifest. AOF files without a manifest are an error.
     pub(super) fn load(&mut self) -> PersistResult<()> {
         let found = self.files.names(&self.path)?;
         let name = names::manifest(&self.prefix);
@@ -132,7 +132,7 @@ impl Folder {
         }
         let manifest = Manifest::parse(&text).map_err(|error| unusable(error.to_string()))?;
         if manifest.is_empty() && text != EMPTY_MANIFEST {
-            // Refuse an empty manifest that this server did not write: the folder may still hold AOF data.
+            // Refuse an empty manifest that this server did not write: the directory may still hold AOF data.
             return Err(unusable("it names no file".to_owned()));
         }
         Ok(manifest)
@@ -167,8 +167,8 @@ impl Folder {
         .collect()
     }
 
-    /// Moves a single-file log of Redis 6 or older into this folder and lists it as the base. Returns
-    /// its old path. Called only if the folder has no log.
+    /// Moves a single-file AOF of Redis 6 or older into this directory and lists it as the base. Returns
+    /// its old path. Called only if the directory has no AOF.
     pub(super) fn adopt_single_file_log(&mut self) -> PersistResult<Option<PathBuf>> {
         let old = self.dir.join(&self.prefix);
         let new = self.at(&self.prefix);
@@ -199,7 +199,7 @@ impl Folder {
     }
 
     /// Finishes an interrupted upgrade of a single-file AOF: Redis writes the manifest first, and then moves the
-    /// file into this folder. Returns the file's old path if this call has moved it.
+    /// file into this directory. Returns the file's old path if this call has moved it.
     pub(super) fn finish_adoption(&mut self) -> PersistResult<Option<PathBuf>> {
         let is_lone = self.manifest.incrs.is_empty();
         let base = self.manifest.base.as_ref().filter(|_| is_lone);
@@ -217,14 +217,14 @@ impl Folder {
         Ok(Some(old))
     }
 
-    /// Creates the folder if needed, and makes all file names durable: a killed process may not have synced them.
+    /// Creates the directory if needed, and makes all file names durable: a killed process may not have synced them.
     pub(super) fn make(&self) -> DiskResult<()> {
         self.files.disk().make_folder(&self.path)?;
         self.files.sync_folder(&self.dir)?;
         self.sync_names()
     }
 
-    /// Makes the file names in this folder durable.
+    /// Makes the file names in this directory durable.
     pub(super) fn sync_names(&self) -> DiskResult<()> {
         self.files.sync_folder(&self.path)
     }
@@ -248,7 +248,7 @@ impl Folder {
     }
 
     /// Writes an empty manifest if there is none. Without it, the next start would mistake the files of an
-    /// unfinished log for a log whose manifest was lost.
+    /// unfinished AOF for an AOF whose manifest was lost.
     pub(super) fn ensure_manifest(&mut self) -> PersistResult<()> {
         if self.has_manifest {
             return Ok(());
@@ -272,7 +272,7 @@ impl Folder {
         self.skip_used_names(listed, |seq| names::base(&self.prefix, seq, format))
     }
 
-    /// The file names for writing a new base. These files are in the parent folder.
+    /// The file names for writing a new base. These files are in the parent directory.
     pub(super) fn base_save(&self, settings: &Settings) -> Save {
         let (dir, folder, log, pid) = (&self.dir, &self.name, &self.prefix, settings.pid);
         Save {

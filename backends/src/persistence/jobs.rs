@@ -1,4 +1,4 @@
-//! Runs one job at a time on a thread of the disk, and keeps its result for the event loop.
+//! Runs one job at a time on a background I/O thread, and keeps its result for the event loop.
 
 use dovetail_seam::disk::Disk;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! The mode `rdb`: snapshots without a log. The other modes use its functions for their snapshots.
+//! The mode `rdb`: snapshots without an AOF. The other modes use its functions for their snapshots.
 //!
 //! It chooses the names of the files. The engine writes the snapshots (`dovetail_durability`).
 
@@ -53,7 +53,7 @@ pub(super) fn remove_aborted(files: &Files, save: &Save) {
 }
 
 /// The name of a snapshot while it is being written. It contains `dbfilename`, because servers in different
-/// containers may share a folder and have the same process id.
+/// containers may share a directory and have the same process id.
 fn temporary_name(settings: &Settings) -> String {
     let stem = unfinished_stem(&settings.snapshot);
     format!("temp-{stem}.{}.rdb", settings.pid)

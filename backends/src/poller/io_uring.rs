@@ -1,4 +1,4 @@
-//! The poller over io_uring(7): requests that stay active, and one system call per turn.
+//! The poller over io_uring(7): multishot requests, and one system call per iteration.
 //!
 //! Shape: each connection has a multishot receive into a small shared pool of buffers, and each listener a
 //! multishot accept. Replies are submitted together with the next wait, as try-sends: they complete only if
@@ -6,7 +6,7 @@
 //! Invariants: the kernel has at most one send of a connection. A connection never has a receive into the pool
 //! and one into the engine's buffer at the same time. The `Closed` event of a connection waits until the ring
 //! has no request for it: otherwise a request could hit a new client with the same descriptor number.
-//! Cost: one system call per turn, none per message, and two requests per large value.
+//! Cost: one system call per iteration, none per message, and two requests per large value.
 //! If the process is killed, the kernel ends the requests of the ring before it closes the listeners. That takes some
 //! milliseconds, in which the kernel still accepts connections. The connections of existing clients close later.
 
@@ -57,7 +57,7 @@ pub struct Uring<const MINIMAL: bool> {
     kept: Vec<u8>,
     /// Number of the current batch: the requests between two waits. Starts at 1.
     batch: u64,
-    /// Connections to close gracefully, after the replies of this turn were submitted.
+    /// Connections to close gracefully, after the replies of this iteration were submitted.
     closing: Vec<ConnId>,
     /// Connections that need a new receive request.
     to_receive: Vec<ConnId>,
@@ -395,7 +395,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
             self.receive(id);
         }
         if !self.closing.is_empty() {
-            // First submit the replies of this turn, then end their connections.
+            // First submit the replies of this iteration, then end their connections.
             self.submit_and_wait(WaitOptions::AT_ONCE)?;
             self.finish_closing();
         }
@@ -489,7 +489,7 @@ impl<const MINIMAL: bool> Poller for Uring<MINIMAL> {
         };
         match (how, conn.phase) {
             (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
-                // Close at the end of the turn, so replies that the engine adds until then are still sent.
+                // Close at the end of the iteration, so replies that the engine adds until then are still sent.
                 conn.begin_closing();
                 self.stop_receiving(id);
                 self.closing.push(id);

@@ -7,7 +7,7 @@
 //! receive buffer, which is filled inside `next`.
 //! Invariants: `Conn::registered` is what the source knows of the socket. A connection in the phase `Ended` is
 //! not registered, and its `Closed` event is pending.
-//! Cost: one receive and one send per connection and turn.
+//! Cost: one receive and one send per connection and iteration.
 
 mod listeners;
 
@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 /// Size of the shared receive buffer.
 const RECEIVE_BUFFER_BYTES: usize = 32 * 1024;
-/// How many times in one turn a connection may fill the receive buffer before the next connection is served.
+/// How many times in one iteration a connection may fill the receive buffer before the next connection is served.
 const FULL_RECEIVES_MAX: u32 = 4;
 /// The token under which the waker's eventfd is registered.
 const WAKER_TOKEN: u64 = u64::MAX;
@@ -100,9 +100,9 @@ pub struct Readiness<S> {
     at: usize,
     /// How many times the current connection has filled the receive buffer.
     full_receives: u32,
-    /// How many more clients the current listener may accept in this turn.
+    /// How many more clients the current listener may accept in this iteration.
     accepts_left: Option<u32>,
-    /// Connections to close gracefully, after the replies of this turn were sent.
+    /// Connections to close gracefully, after the replies of this iteration were sent.
     closing: Vec<ConnId>,
     accept_pause: AcceptPause,
     receive_buffer: Box<[u8]>,
@@ -596,7 +596,7 @@ impl<S: ReadySource> Poller for Readiness<S> {
         };
         match (how, conn.phase) {
             (Close::Graceful, Phase::Open | Phase::EndOfInput) => {
-                // Close at the end of the turn, so replies that the engine adds until then are still sent.
+                // Close at the end of the iteration, so replies that the engine adds until then are still sent.
                 conn.begin_closing();
                 self.closing.push(id);
             }

@@ -100,7 +100,7 @@ enum Step {
     Bytes(ConnId, usize),
     /// The event loop's own poller has received the bytes in `received`.
     OwnBytes(ConnId),
-    /// This turn has no more events.
+    /// This iteration has no more events.
     End,
 }
 

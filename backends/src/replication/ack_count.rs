@@ -1,4 +1,4 @@
-//! The policy that waits for a fixed number of replicas.
+//! The acknowledgement policy that waits for a fixed number of replicas.
 
 use dovetail_base::ConnId;
 use dovetail_seam::replication::AckPolicy;

@@ -279,7 +279,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// The allocator's own figures, in bytes.
+/// The allocator's own statistics, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Figures {
     /// Bytes in use, rounded up to size classes.
@@ -292,7 +292,7 @@ pub struct Figures {
     pub muzzy: usize,
 }
 
-/// Reads the allocator's figures; zeros if it keeps no statistics.
+/// Reads the allocator's statistics; zeros if it keeps no statistics.
 #[must_use]
 pub fn figures() -> Figures {
     if epoch::advance().is_err() {

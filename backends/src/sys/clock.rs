@@ -1,6 +1,6 @@
-//! The wall clock, the monotonic clock, and a stopwatch.
+//! The wall clock, the monotonic clock, and a cheap clock for durations.
 //!
-//! The stopwatch is read before and after every command, so it must be cheap. It uses the processor's
+//! The stopwatch is read before and after every command, so it must be cheap. It uses the CPU's
 //! time-stamp counter if that has a constant rate, and the kernel's clock otherwise.
 
 use dovetail_base::{Micros, Now};
@@ -39,7 +39,7 @@ pub fn monotonic() -> Micros {
     Micros(read(libc::CLOCK_MONOTONIC) / 1_000)
 }
 
-/// The total time that this thread has waited for a processor core while ready to run. 0 if the kernel does not say.
+/// The total time that this thread has waited for a CPU core while ready to run. 0 if the kernel does not say.
 #[must_use]
 pub fn time_without_core() -> Micros {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
@@ -48,13 +48,13 @@ pub fn time_without_core() -> Micros {
     Micros(nanos.unwrap_or(0) / 1000)
 }
 
-/// The processor time that the calling thread has used.
+/// The CPU time that the calling thread has used.
 #[must_use]
 pub fn thread_time() -> Micros {
     Micros(read(libc::CLOCK_THREAD_CPUTIME_ID) / 1_000)
 }
 
-/// A clock that measures the processor time of another thread.
+/// A clock that measures the CPU time of another thread.
 #[derive(Clone, Copy, Debug)]
 pub struct ThreadClock(libc::clockid_t);
 
@@ -70,7 +70,7 @@ impl ThreadClock {
         (error == 0).then_some(Self(clock))
     }
 
-    /// The processor time that the thread has used. `None` if it has ended.
+    /// The CPU time that the thread has used. `None` if it has ended.
     #[must_use]
     pub fn read(self) -> Option<Micros> {
         Some(Micros(try_read(self.0)? / 1_000))
@@ -187,7 +187,7 @@ fn calibrate() -> u64 {
 #[cfg(target_arch = "x86_64")]
 #[inline]
 fn ticks() -> u64 {
-    // SAFETY: every x86-64 processor has the instruction.
+    // SAFETY: every x86-64 CPU has the instruction.
     unsafe { std::arch::x86_64::_rdtsc() }
 }
 

@@ -1,7 +1,7 @@
-//! The processors that each part of the server may use: sched_setaffinity(2).
+//! CPU affinity of each part of the server: sched_setaffinity(2).
 //!
-//! Shape: threads and child processes inherit the processors of the thread that starts them. So the I/O threads
-//! run on the processors of the event loop. A background thread switches to its own processors when it starts.
+//! Shape: threads and child processes inherit the CPUs of the thread that starts them. So the I/O threads
+//! run on the CPUs of the event loop. A background thread switches to its own CPUs when it starts.
 
 use super::alloc::Account;
 use super::{checked, process};
@@ -9,7 +9,7 @@ use dovetail_seam::poller::SystemError;
 use std::sync::OnceLock;
 use std::thread::{Builder, JoinHandle};
 
-/// A group of threads or child processes that can be pinned to its own processors.
+/// A group of threads or child processes that can be pinned to its own CPUs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// The event loop and the I/O threads.
@@ -22,7 +22,7 @@ pub enum Part {
     Rewrite,
 }
 
-/// Processors by number.
+/// CPUs by number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CpuSet(Vec<usize>);
 
@@ -45,7 +45,7 @@ impl CpuSet {
         Some(Self(all))
     }
 
-    /// The processors that the calling thread may use.
+    /// The CPUs that the calling thread may use.
     fn of_this_thread() -> Result<Self, SystemError> {
         // SAFETY: all-zero bytes are an empty set.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
@@ -58,7 +58,7 @@ impl CpuSet {
         Ok(Self(all.filter(is_in).collect()))
     }
 
-    /// Lets the calling thread use these processors only.
+    /// Lets the calling thread use these CPUs only.
     fn enter(&self) -> Result<(), SystemError> {
         // SAFETY: all-zero bytes are an empty set.
         let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
@@ -72,14 +72,14 @@ impl CpuSet {
     }
 }
 
-/// The processor sets of background threads, saves and rewrites, in that order. Unset if nothing is pinned.
+/// The CPU sets of background threads, saves and rewrites, in that order. Unset if nothing is pinned.
 static OTHERS: OnceLock<[CpuSet; 3]> = OnceLock::new();
 
-/// Pins each `Part` of this process to its set of processors. A part without a set keeps the processors of the
+/// Pins each `Part` of this process to its set of CPUs. A part without a set keeps the CPUs of the
 /// calling thread. The calling thread itself is pinned as [`Part::Server`].
 ///
 /// # Errors
-/// When the system allows none of the processors in a set. Then nothing has changed.
+/// When the system allows none of the CPUs in a set. Then nothing has changed.
 pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
     let before = CpuSet::of_this_thread().map_err(|error| (Part::Server, error))?;
     let of = |part| {
@@ -88,7 +88,7 @@ pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
     };
     for (part, set) in sets {
         if let Err(error) = set.enter() {
-            // Restore the previous processors. That should not fail: they were in use a moment ago.
+            // Restore the previous CPUs. That should not fail: they were in use a moment ago.
             let _ignored = before.enter();
             return Err((*part, error));
         }
@@ -100,7 +100,7 @@ pub fn assign(sets: &[(Part, CpuSet)]) -> Result<(), (Part, SystemError)> {
         .map_err(|error| (Part::Server, error))
 }
 
-/// Restricts the calling thread, which has just started, to the processors of `part`.
+/// Restricts the calling thread, which has just started, to the CPUs of `part`.
 pub fn enter(part: Part) {
     if part == Part::Background {
         // Undo the scheduling policy inherited from `set_patient`: clients may be waiting for this work.
@@ -115,11 +115,11 @@ pub fn enter(part: Part) {
         Part::Save => save,
         Part::Rewrite => rewrite,
     };
-    // `assign` has checked this set. If the system has withdrawn it since, the thread just runs on other processors.
+    // `assign` has checked this set. If the system has withdrawn it since, the thread just runs on other CPUs.
     let _ignored = set.enter();
 }
 
-/// Starts a thread that runs on the processors of [`Part::Background`]. Its memory is charged to the [`Account`] of
+/// Starts a thread that runs on the CPUs of [`Part::Background`]. Its memory is charged to the [`Account`] of
 /// the calling thread.
 ///
 /// # Errors

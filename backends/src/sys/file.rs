@@ -1,4 +1,4 @@
-//! Files and folders. Most functions are those of `std::fs`, with errors that name the system call.
+//! Files and directories. Most functions are those of `std::fs`, with errors that name the system call.
 
 use super::{checked, checked_len, retry_interrupted};
 use dovetail_seam::poller::SystemError;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// Permissions of new files, before the umask.
 const FILE_MODE: libc::c_uint = 0o644;
-/// Permissions of new folders, before the umask.
+/// Permissions of new directories, before the umask.
 const FOLDER_MODE: libc::mode_t = 0o755;
 
 /// The mode in which a file is opened. Writes always append to the end of the file.
@@ -25,7 +25,7 @@ pub(crate) enum Purpose {
     Create,
     /// Reading and writing. Creates the file, and fails if it exists.
     CreateNew,
-    /// Opens a folder, in order to sync it.
+    /// Opens a directory, in order to sync it.
     Folder,
     /// No reading or writing: only keeps the file's blocks allocated after its name was removed.
     Keep,
@@ -102,7 +102,7 @@ pub(crate) fn modified(file: &File) -> Result<u64, SystemError> {
     Ok(nanos.wrapping_add(metadata.mtime_nsec()).cast_unsigned())
 }
 
-/// Checks that this is a regular file, and not a folder, a pipe or a device.
+/// Checks that this is a regular file, and not a directory, a pipe or a device.
 pub(crate) fn expect_regular(file: &File) -> Result<(), SystemError> {
     match metadata(file)?.mode() & libc::S_IFMT {
         libc::S_IFREG => Ok(()),
@@ -175,7 +175,7 @@ pub(super) fn chmod(path: &Path, mode: u32) -> Result<(), SystemError> {
     converted("chmod", fs::set_permissions(path, permissions))
 }
 
-/// Creates a folder.
+/// Creates a directory.
 pub(crate) fn make_folder(path: &Path) -> Result<(), SystemError> {
     converted("mkdir", DirBuilder::new().mode(FOLDER_MODE).create(path))
 }

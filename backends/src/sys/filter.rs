@@ -1,4 +1,4 @@
-//! Filters of system calls (seccomp), with which tests imitate older kernels, containers and services.
+//! Seccomp filters, with which tests imitate older kernels, containers and services.
 
 /// Lets the kernel kill this process when this thread makes system call `number`, as systemd's filters do.
 pub(super) fn kill_at(number: libc::c_long) {

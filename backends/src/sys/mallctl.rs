@@ -1,4 +1,4 @@
-//! The allocator's own figures, settings and actions, by their names in the manual of jemalloc.
+//! The allocator's own statistics, settings and actions, by their names in the manual of jemalloc.
 //!
 //! The names come from clients. Only names that cannot damage the memory of the process are used.
 

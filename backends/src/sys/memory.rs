@@ -75,8 +75,8 @@ impl MappedPages {
     }
 
     /// Reuses the most recently released chunk of this size and kind. It searches all released chunks: if sizes
-    /// alternate, the last one would rarely fit, and the mapped memory would grow until the turn ends. The kind must
-    /// match because only chunks of the key table use huge pages.
+    /// alternate, the last one would rarely fit, and the mapped memory would grow until the iteration ends. The kind
+    /// must match because only chunks of the key table use huge pages.
     fn take_released(&self, bytes: usize, kind: ChunkKind) -> Option<NonNull<u8>> {
         let mut released = self.released.borrow_mut();
         let fits = |one: &Mapping| one.bytes == bytes && one.kind == kind;

@@ -7,7 +7,7 @@ use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The processes or threads whose processor time is counted.
+/// The processes or threads whose CPU time is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CpuScope {
     /// The whole process.
@@ -18,7 +18,7 @@ pub enum CpuScope {
     Thread,
 }
 
-/// Processor time in seconds: system, user.
+/// CPU time in seconds: system, user.
 #[must_use]
 pub fn cpu_seconds(scope: CpuScope) -> [f64; 2] {
     let who = match scope {
@@ -161,7 +161,7 @@ pub fn set_timer_slack(nanos: u32) {
 }
 
 /// Sets whether this thread is "patient": on waking up, it does not preempt another thread, but waits for a free
-/// processor or the end of that thread's time slice. With few processors, threads then work in larger batches. Does
+/// CPU or the end of that thread's time slice. With few CPUs, threads then work in larger batches. Does
 /// nothing if the operator has chosen a scheduling policy, or if a system call filter would kill the process.
 pub(crate) fn set_patient(is_patient: bool) {
     if may_change_priority() {

@@ -1,4 +1,4 @@
-//! The title of the process, which programs such as `ps` show. It overwrites the memory in which the kernel has put
+//! The process title, which programs such as `ps` show. It overwrites the memory in which the kernel has put
 //! the command line.
 //!
 //! Shape: the environment follows the command line there. [`ProcessTitle::take`] copies the environment elsewhere,

@@ -265,7 +265,7 @@ fn read_trust(
     if !folder.is_empty() {
         let refuse = |why: &str| format!("tls-ca-cert-dir {folder}: {why}");
         let all = files.read_folder(folder).map_err(|why| refuse(&why))?;
-        // Skip files without certificates: the folder may also contain keys and revocation lists.
+        // Skip files without certificates: the directory may also contain keys and revocation lists.
         let lists = all.iter().filter_map(|pem| read_certificates(pem).ok());
         certificates.extend(lists.flatten());
         if certificates.is_empty() {

@@ -25,7 +25,7 @@ impl Files {
             .map_err(|error| reason(&error))
     }
 
-    /// Reads all files in a folder, but not those in its subfolders.
+    /// Reads all files in a directory, but not those in its subdirectories.
     ///
     /// # Errors
     /// When reading fails. The text says why.

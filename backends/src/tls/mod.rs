@@ -40,7 +40,7 @@ const HANDSHAKES_MAX: usize = 1000;
 pub trait TlsHost: Send + Sync {
     /// The certificates and rules for new connections; `None` if TLS is off.
     fn credentials(&self) -> Option<Arc<Credentials>>;
-    /// Called once in each turn of the event loop: the host may look for new certificates.
+    /// Called once in each iteration of the event loop: the host may look for new certificates.
     fn on_turn(&self, _now: Micros) {}
     /// A connection has ended because of an error of TLS. The engine never learns of a client whose handshake
     /// failed.

@@ -1,4 +1,4 @@
-//! Says in plain words why a connection has failed: for the log, and for the errors of outgoing connections.
+//! Explains why a TLS connection has failed: for the log, and for the errors of outgoing connections.
 
 use dovetail_seam::poller::SystemError;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage, PeerIncompatible};

@@ -32,7 +32,7 @@ fn server(certificate: &str, key: &str) -> Tls {
     }
 }
 
-/// The reason for which these settings are refused, without the folder.
+/// The reason for which these settings are refused, without the directory.
 fn refusal(tls: &Tls) -> String {
     let reason = Credentials::load(tls).unwrap_err();
     reason.replace(FOLDER, "")

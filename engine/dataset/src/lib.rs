@@ -1,4 +1,4 @@
-//! The dataset: the types of values, the databases, and the format of snapshots.
+//! The dataset: the data types, the databases, and the RDB format.
 
 #![forbid(unsafe_code)]
 

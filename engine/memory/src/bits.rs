@@ -1,4 +1,4 @@
-//! Counting bits.
+//! Counting bits (popcount).
 
 vectorized! {
     /// How many bits of `bytes` are set.

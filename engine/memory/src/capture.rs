@@ -1,4 +1,4 @@
-//! Captures the records of a store as they are at one instant, while the store goes on changing.
+//! Forkless snapshots: captures the records of a store as they are at one instant, while the store goes on changing.
 //!
 //! Shape: to *show* a record is to pass it to the receiver of the capture. The owner of the store calls
 //! [`Store::capture_some`](crate::Store::capture_some) to show the records in small steps. Before anything changes
@@ -267,7 +267,7 @@ impl<T> Captures<T> {
     }
 }
 
-/// Loads the records of a home bucket into the processor's cache, if there is such a bucket.
+/// Loads the records of a home bucket into the CPU cache, if there is such a bucket.
 fn prefetch_home<T>(table: &Table<T>, segment: &Segment, home: usize) {
     if home < HOME_BUCKETS {
         segment.each_of_home(home, |place| table.prefetch_at(segment, place));

@@ -1,4 +1,4 @@
-//! The counts of records whose bodies the owner keeps somewhere else.
+//! Tiering: the counts of cold records, whose bodies the owner keeps somewhere else.
 //!
 //! The owner names such a body by a handle of 32 bits. A *cold* record has the handle instead of its body. A record
 //! that has got its body back keeps the handle as that of a *copy*, until it is opened for a change. A record is

@@ -1,4 +1,4 @@
-//! The checksum CRC-16 (XMODEM) of short texts.
+//! CRC-16 (XMODEM) of short strings, from which the hash slot of a key is computed.
 //!
 //! The bytes are the coefficients of a polynomial, the highest first. The checksum is this polynomial times x^16, modulo
 //! P = x^16 + x^12 + x^5 + 1. All arithmetic is modulo 2. Neither version needs a table.
@@ -14,7 +14,7 @@ const HIGH_BITS: u64 = LOW_BITS << 7;
 pub fn crc16_without(bytes: &[u8], stop: u8) -> Option<u16> {
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("pclmulqdq") {
-        // SAFETY: the processor has the instruction.
+        // SAFETY: the CPU has the instruction.
         return unsafe { x86::crc16_without(bytes, stop) };
     }
     crc16_in_words(bytes, stop)
@@ -79,7 +79,7 @@ fn find(word: u64, stop: u8) -> u64 {
     differences.wrapping_sub(LOW_BITS) & !differences & HIGH_BITS
 }
 
-/// Computes `sum` times x^64 plus `word`, reduced to 64 bits. This version runs on all processors.
+/// Computes `sum` times x^64 plus `word`, reduced to 64 bits. This version runs on all CPUs.
 ///
 /// P^2 and P^4 have four terms, like P: x^32 + x^24 + x^10 + 1 and x^64 + x^48 + x^20 + 1. Modulo P they are 0. So a
 /// few shifts replace the bits above bit 64, 32 or 16 by equivalent lower bits.

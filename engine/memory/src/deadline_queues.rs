@@ -1,4 +1,4 @@
-//! The two queues of an index by deadline: the current queue, and the old queue that a running rebuild empties.
+//! The two queues of an expiry index: the current queue, and the old queue that a running rebuild empties.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::table::Position;
 
 /// How many steps of the work budget it costs to read one record. Moving an item within a queue costs one step.
 pub(crate) const STEPS_PER_LOOK: u32 = 16;
-/// While the queue is being rebuilt, each change of a deadline moves this many items from the old queue to the new
+/// While the queue is being rebuilt, each change of an expire time moves this many items from the old queue to the new
 /// one.
 pub(crate) const REBUILT_PER_CHANGE: u32 = 4;
 /// A rebuild starts when the queue has more than twice the items that it needs, plus this many.
@@ -59,7 +59,7 @@ impl DeadlineQueues {
         Some(locator)
     }
 
-    /// A lower bound of the deadlines of all items; `None` if there are none.
+    /// A lower bound of the expire times of all items; `None` if there are none.
     #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
         let bounds = self.old.earliest().into_iter();
@@ -73,7 +73,7 @@ impl DeadlineQueues {
         self.old.is_empty() && self.present.is_empty()
     }
 
-    /// Asserts the invariants of both queues. Returns the earliest queued deadline of each locator.
+    /// Asserts the invariants of both queues. Returns the earliest queued expire time of each locator.
     pub(crate) fn check(&self) -> BTreeMap<Locator, u64> {
         let mut earliest = BTreeMap::new();
         for queue in [&self.present, &self.old] {

@@ -1,16 +1,16 @@
-//! The index by deadline: finds expired entries, the entry with the nearest deadline, and random ones.
+//! The expiry (TTL) index: finds expired entries, the entry that expires next, and random ones.
 //!
-//! The index is a queue of locators, ordered by deadline. To keep changes cheap, it may have outdated items.
-//! Extending a deadline leaves the key's item where it is; shortening it adds a second item; removing a key leaves
+//! The index is a queue of locators, ordered by expire time. To keep changes cheap, it may have outdated items.
+//! Extending a TTL leaves the key's item where it is; shortening it adds a second item; removing a key leaves
 //! its items in the queue. An item can therefore be due too early, but never too late. When an item is due, the
-//! index reads the record, and queues the item again if the real deadline is later.
-//! When there are more than twice as many items as keys with deadlines, the index rebuilds the queue in small steps:
-//! it moves every key to a new queue once. A bit beside the deadline in the record says to which of the two queues
+//! index reads the record, and queues the item again if the real expire time is later.
+//! When there are more than twice as many items as keys with TTLs, the index rebuilds the queue in small steps:
+//! it moves every key to a new queue once. A bit beside the expire time in the record says to which of the two queues
 //! the key belongs.
-//! Invariants: 1. each record with a deadline has an item at this deadline or earlier, or in `prefetched`. 2. When
+//! Invariants: 1. each record with a TTL has an item at its expire time or earlier, or in `prefetched`. 2. When
 //! no rebuild is running, that bit of every record equals `mark`.
 //! Cost: adding an item is a push. While a rebuild is running, each change also moves a few items.
-//! Units: deadlines in unix milliseconds, below 2^63.
+//! Units: expire times in unix milliseconds, below 2^63.
 
 use std::ptr::NonNull;
 
@@ -25,23 +25,23 @@ use crate::table::{Newcomers, Position, Table};
 
 /// How many expired items are taken from the queue together, so that their cache misses overlap.
 const PREFETCHED_MAX: usize = 16;
-/// Sampling a key with a deadline tries up to this many random items of the queue, because some are outdated.
+/// Sampling a key with a TTL tries up to this many random items of the queue, because some are outdated.
 const DRAWS: u64 = 16;
 
-/// The result of choosing a random entry with a deadline.
+/// The result of choosing a random entry with a TTL.
 pub(crate) enum Drawn {
     Expired(Position),
     Alive,
     Nothing,
 }
 
-/// The index by deadline of one store: it finds the keys that have expired.
+/// The expiry index of one store: it finds the keys that have expired.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
-    /// Number of records with a deadline.
+    /// Number of records with a TTL.
     count: usize,
     pub(crate) queues: DeadlineQueues,
-    /// The value of the top bit of the stored deadline for keys in the current queue. Keys that a rebuild has not
+    /// The value of the top bit of the stored expire time for keys in the current queue. Keys that a rebuild has not
     /// moved yet have the opposite value.
     mark: u64,
     /// Expired items that were taken from the queue, and whose records are being prefetched.
@@ -62,13 +62,13 @@ impl Deadlines {
         deadline | self.mark
     }
 
-    /// Updates the number of records with a deadline after a record was removed.
+    /// Updates the number of records with a TTL after a record was removed.
     #[inline]
     pub(crate) fn forget(&mut self, had_deadline: bool) {
         self.count -= usize::from(had_deadline);
     }
 
-    /// Updates the index when the deadline of the record at `locator` changes. `old_word` is the deadline word that
+    /// Updates the index when the expire time of the record at `locator` changes. `old_word` is the deadline word that
     /// the record has now. Returns the new word, which the caller must write to the record.
     #[inline]
     pub(crate) fn note_change<T>(
@@ -84,7 +84,7 @@ impl Deadlines {
                 self.count -= 1;
                 return None;
             }
-            // The new deadline is not earlier, so the item that is already in the queue is due in time.
+            // The new expire time is not earlier, so the item that is already in the queue is due in time.
             (Some(word), Some(new)) if new >= word & !DEADLINE_MARK => {
                 debug_assert_eq!(new & DEADLINE_MARK, 0, "a deadline is below 2^63");
                 return Some(new | word & DEADLINE_MARK);
@@ -134,7 +134,7 @@ impl Deadlines {
         }
     }
 
-    /// If the record has a deadline, adds an item for it to the current queue. Also marks the record as belonging to
+    /// If the record has a TTL, adds an item for it to the current queue. Also marks the record as belonging to
     /// this queue, so that the next rebuild does not lose it.
     fn add_item<T>(&mut self, table: &mut Table<T>, id: EntryId, locator: Locator) {
         let record = table.record(id);
@@ -150,7 +150,7 @@ impl Deadlines {
         self.queues.present.insert(deadline, locator);
     }
 
-    /// Finds the next entry whose deadline is `now_ms` or earlier. Its item leaves the queue, so the caller must
+    /// Finds the next entry whose expire time is `now_ms` or earlier. Its item leaves the queue, so the caller must
     /// remove the entry.
     pub(crate) fn next_due<T>(
         &mut self,
@@ -224,7 +224,7 @@ impl Deadlines {
         }
     }
 
-    /// The entry with the nearest deadline; `None` if no entry has one, or `steps` is used up.
+    /// The entry with the nearest expire time; `None` if no entry has one, or `steps` is used up.
     pub(crate) fn nearest_entry<'a, T>(
         &mut self,
         table: &'a mut Table<T>,
@@ -249,7 +249,7 @@ impl Deadlines {
             + self.queues.present.due_len(now_ms)
     }
 
-    /// A lower bound of all deadlines; `None` if there are no items.
+    /// A lower bound of all expire times; `None` if there are no items.
     #[inline]
     pub(crate) fn lower_bound(&self) -> Option<u64> {
         if !self.prefetched.is_empty() {
@@ -258,14 +258,14 @@ impl Deadlines {
         self.queues.lower_bound()
     }
 
-    /// Like [`Self::lower_bound`], but reads the exact deadlines of the prefetched entries from their records.
+    /// Like [`Self::lower_bound`], but reads the exact expire times of the prefetched entries from their records.
     pub(crate) fn estimate_earliest<T>(&self, table: &Table<T>) -> Option<u64> {
         let deadline_at = |locator: &Locator| with_deadline_at(table, *locator)?.deadline();
         let prefetched = self.prefetched.iter().filter_map(deadline_at);
         prefetched.chain(self.queues.lower_bound()).min()
     }
 
-    /// A random entry with a deadline. `None` if there is none, or if all tried items are outdated.
+    /// A random entry with a TTL. `None` if there is none, or if all tried items are outdated.
     pub(crate) fn sample<'a, T>(
         &self,
         table: &'a Table<T>,
@@ -289,7 +289,7 @@ impl Deadlines {
         }
     }
 
-    /// Chooses a random entry with a deadline. If it has expired, its item leaves the queue, so the caller must
+    /// Chooses a random entry with a TTL. If it has expired, its item leaves the queue, so the caller must
     /// remove the entry.
     pub(crate) fn draw<T>(&mut self, table: &mut Table<T>, random: u64, now_ms: u64) -> Drawn {
         self.return_prefetched(table);
@@ -337,7 +337,7 @@ impl Deadlines {
     }
 }
 
-/// Finds an entry that has a deadline among the entries with this locator.
+/// Finds an entry that has a TTL among the entries with this locator.
 fn with_deadline_at<T>(table: &Table<T>, locator: Locator) -> Option<EntryRef<'_, T>> {
     let mut found = None;
     table.each_located(locator, |segment, place| {

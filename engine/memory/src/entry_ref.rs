@@ -84,7 +84,7 @@ impl<'a, T> EntryRef<'a, T> {
         self.record.copy()
     }
 
-    /// The deadline in unix milliseconds, if there is one.
+    /// The expire time in unix milliseconds, if there is one.
     #[inline]
     pub fn deadline(&self) -> Option<u64> {
         self.record.deadline()

@@ -1,4 +1,4 @@
-//! The index by group: it counts and lists the entries of one group without a walk over all entries.
+//! The index by group, such as a hash slot: it counts and lists the entries of one group without a full scan.
 //!
 //! The caller decides the group of a key, such as its hash slot in a cluster. The table is ordered by hash, so the
 //! entries of a group are all over it. The index therefore has, for each entry, 32 bits that lead to its bucket: its

@@ -1,10 +1,10 @@
-//! The index of entries whose values have deadlines inside, such as a hash with fields that expire.
+//! The index of entries whose elements have TTLs, for hash field expiration.
 //!
-//! The store cannot read the values. So the caller reports the earliest deadline inside an entry, and passes a
+//! The store cannot read the values. So the caller reports the earliest expire time inside an entry, and passes a
 //! function that reads it again. As in `deadlines`, the queue may have outdated items: an item can be due too early,
 //! but never too late. Only entries with a tag of [`INNER_TAGS`] or higher are indexed. The lowest bit of such a tag
 //! is the mark: it says which of the two queues has the item while a rebuild runs.
-//! Invariant: each entry with a deadline inside has an item at this deadline or earlier.
+//! Invariant: each entry with a TTL inside has an item at its expire time or earlier.
 //! Cost: a store without such entries pays nothing. Units: unix milliseconds, below 2^63.
 
 use std::ptr::NonNull;
@@ -15,17 +15,17 @@ use crate::radix_queue::Locator;
 use crate::segment::{Place, Segment};
 use crate::table::{Position, Table};
 
-/// The lowest tag for values with deadlines inside, such as hashes with expiring fields. The store changes the
+/// The lowest tag for values with TTLs inside, such as hashes with expiring fields. The store changes the
 /// lowest bit of these tags, so ignore that bit when comparing them.
 pub const INNER_TAGS: u8 = 12;
 
 /// The bit of a tag that says whether the entry is in the current queue or, during a rebuild, in the old one.
 const MARK: u8 = 1;
 
-/// A function that reads the earliest deadline inside an entry; `None` if there is none.
+/// A function that reads the earliest expire time inside an entry; `None` if there is none.
 pub type Earliest<T> = fn(EntryRef<'_, T>) -> Option<u64>;
 
-/// The index of those entries of a store whose values have deadlines inside, such as hash fields.
+/// The index of those entries of a store whose values have TTLs inside, such as hash fields.
 #[derive(Debug, Default)]
 pub(crate) struct InnerDeadlines {
     pub(crate) queues: DeadlineQueues,
@@ -34,12 +34,12 @@ pub(crate) struct InnerDeadlines {
     mark: u8,
     /// The length of the queue after its last rebuild. The next rebuild starts when it has more than doubled.
     rebuilt_len: usize,
-    /// The number of entries whose elements may have deadlines: those with a tag of [`INNER_TAGS`] or higher.
+    /// The number of entries whose elements may have TTLs: those with a tag of [`INNER_TAGS`] or higher.
     entries: usize,
 }
 
 impl InnerDeadlines {
-    /// Updates the count of entries with inner deadlines when a tag changes. Pass 0 as the tag of an entry that does
+    /// Updates the count of entries with inner expire times when a tag changes. Pass 0 as the tag of an entry that does
     /// not exist.
     #[inline]
     pub(crate) fn count(&mut self, old_tag: u8, new_tag: u8) {
@@ -60,7 +60,7 @@ impl InnerDeadlines {
         tag & !MARK | self.mark
     }
 
-    /// Queues the entry at `locator` for time `at`, the earliest deadline inside its value. The entry must already
+    /// Queues the entry at `locator` for time `at`, the earliest expire time inside its value. The entry must already
     /// have the tag from [`Self::marked_tag`].
     pub(crate) fn note_earliest<T>(
         &mut self,
@@ -109,7 +109,7 @@ impl InnerDeadlines {
         }
     }
 
-    /// Adds the entry at `place` to the current queue with deadline `at`, and marks the entry as belonging to that
+    /// Adds the entry at `place` to the current queue with expire time `at`, and marks the entry as belonging to that
     /// queue.
     fn add_item<T>(&mut self, table: &mut Table<T>, segment: &Segment, place: Place, at: u64) {
         let id = segment.slot(place).id();
@@ -162,7 +162,7 @@ impl InnerDeadlines {
         due
     }
 
-    /// Whether any entry has a deadline inside its value.
+    /// Whether any entry has a TTL inside its value.
     pub(crate) fn has_any<T>(&self, table: &Table<T>, earliest: Earliest<T>) -> bool {
         let mut has_deadline = |locator: Locator| {
             let mut found = false;
@@ -194,7 +194,7 @@ impl InnerDeadlines {
     }
 }
 
-/// The earliest deadline inside an entry's value. Calls `earliest` only if the tag is [`INNER_TAGS`] or higher.
+/// The earliest expire time inside an entry's value. Calls `earliest` only if the tag is [`INNER_TAGS`] or higher.
 fn earliest_inside<T>(entry: EntryRef<'_, T>, earliest: Earliest<T>) -> Option<u64> {
     (entry.tag() >= INNER_TAGS)
         .then(|| earliest(entry))

@@ -1,13 +1,13 @@
 //! The data structures of the keyspace: a [`Store`] holds the keys and values of one database.
 //!
 //! This package knows nothing of Redis. A record is a key, a tag of four bits for the caller, a body (an
-//! integer, bytes, or a boxed object) and an optional deadline in unix milliseconds.
+//! integer, bytes, or a boxed object) and an optional expire time in unix milliseconds.
 //!
 //! The store is a hash table. A two-level directory, indexed by the top bits of the hash, points to segments
 //! of 64 buckets. A bucket is one cache line with seven slots. A slot has the id of a record, and those bits
 //! of the hash that a split, a merge or a scan needs. The records are in slabs of size classes.
 //!
-//! [`Store`] inserts, changes and removes entries, and has the indexes by deadline and by group. Its [`Table`] finds, scans
+//! [`Store`] inserts, changes and removes entries, and has the expiry indexes and by group. Its [`Table`] finds, scans
 //! and samples entries. [`EntryRef`] and [`EntryMut`] are the handles for one entry. An argument `hash` is always the caller's
 //! 64-bit hash of the key, well mixed.
 //!

@@ -1,4 +1,4 @@
-//! Linear hashing: a table that grows and shrinks by one bucket at a time.
+//! Linear hashing: incremental rehashing, which adds or removes one bucket at a time.
 //!
 //! Of N = 2^L + s buckets, the first s and the last s use L + 1 low bits of the hash, the others use L. To
 //! grow, the table splits bucket s into s and N; to shrink, it joins them again. The table does not know what

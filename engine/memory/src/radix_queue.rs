@@ -1,4 +1,4 @@
-//! A priority queue of locators, each with a number such as a deadline: a radix heap, which sorts its items
+//! A priority queue of locators, each with a number such as an expire time: a radix heap, which sorts its items
 //! as late as possible.
 //!
 //! `base` is not greater than the smallest number. The queue compares a number with `base` in digits of six
@@ -135,7 +135,7 @@ struct BucketPosition {
     bucket: usize,
 }
 
-/// A priority queue of locators, ordered by a number such as a deadline.
+/// A priority queue of locators, ordered by a number such as an expire time.
 #[derive(Default)]
 pub struct RadixQueue {
     base: u64,

@@ -125,7 +125,7 @@ fn width(form: u8) -> usize {
 /// The layout of a record: which fields it has and how long they are. All offsets follow from it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
-    /// The layout byte. From the lowest bit: whether there is a deadline (1 bit), the width of the body length (2
+    /// The layout byte. From the lowest bit: whether there is an expire time (1 bit), the width of the body length (2
     /// bits), the width of the key length (2 bits), the kind of body (2 bits), whether a copy exists (1 bit).
     forms: u8,
     pub(crate) key_len: usize,
@@ -156,7 +156,7 @@ impl Plan {
         }
     }
 
-    /// Returns this layout with the deadline field added or removed, as `has_deadline` says.
+    /// Returns this layout with the expire time field added or removed, as `has_deadline` says.
     pub(crate) fn with_deadline(self, has_deadline: bool) -> Self {
         Self {
             forms: self.forms & !HAS_DEADLINE | u8::from(has_deadline),
@@ -538,7 +538,7 @@ impl<'a> RecordMut<'a> {
         }
     }
 
-    /// Writes the deadline word, including the bit [`DEADLINE_MARK`]. The layout must have a deadline.
+    /// Writes the deadline word, including the bit [`DEADLINE_MARK`]. The layout must have a TTL.
     #[inline]
     pub(crate) fn write_deadline(&mut self, plan: &Plan, word: u64) {
         debug_assert!(plan.has_deadline(), "the layout has a deadline");

@@ -22,7 +22,7 @@ pub fn raise(registers: &mut [u8], packed: &[u8]) {
     debug_assert_eq!(registers.len() % 64, 0, "all registers are raised");
     #[cfg(target_arch = "x86_64")]
     if std::arch::is_x86_feature_detected!("avx2") {
-        // SAFETY: the processor has the instructions.
+        // SAFETY: the CPU has the instructions.
         unsafe { avx2::raise(registers, packed) };
         return;
     }

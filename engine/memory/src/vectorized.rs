@@ -1,6 +1,6 @@
-//! Compiles a function twice from the same code: a portable version, and a faster one for processors with AVX2.
+//! SIMD: compiles a function twice from the same code: a portable version, and a faster one for CPUs with AVX2.
 
-/// Declares a function that chooses its fastest version for this processor.
+/// Declares a function that chooses its fastest version for this CPU.
 macro_rules! vectorized {
     ($(#[$attribute:meta])* pub fn $name:ident($($arg:ident: $type:ty),*) $(-> $result:ty)? $body:block) => {
         $(#[$attribute])*
@@ -14,7 +14,7 @@ macro_rules! vectorized {
                     any($($arg),*)
                 }
                 if std::arch::is_x86_feature_detected!("avx2") {
-                    // SAFETY: the processor has the instructions.
+                    // SAFETY: the CPU has the instructions.
                     return unsafe { avx2($($arg),*) };
                 }
             }

@@ -18,7 +18,7 @@ pub(crate) fn bad(option: &str, problem: &str) -> String {
     format!("Bad arguments for {option}: {problem}")
 }
 
-/// The error for a word that is no option of `place`.
+/// The error for an argument that is no option of `place`.
 pub(crate) fn unknown(word: &[u8], position: usize, place: &str) -> String {
     let word = shown(word);
     format!("Unknown argument `{word}` at position {position} for {place}")
@@ -34,7 +34,7 @@ pub(crate) fn whole_number(
     number.filter(|it| bounds.contains(it)).ok_or(OUT_OF_BOUNDS)
 }
 
-/// Reads a count of at most `most`, and then that many words.
+/// Reads a count of at most `most`, and then that many arguments.
 pub(crate) fn counted<'a>(
     words: &mut Options<'a>,
     most: usize,

@@ -1,4 +1,4 @@
-//! The value type of `FT.SUGADD`: texts with scores, which are found by their beginning.
+//! The value type of `FT.SUGADD`: autocomplete strings with scores, which are found by prefix.
 //!
 //! The saved form is that of Redis: the number of suggestions, and for each one its text, its score and its payload.
 //! Both strings end with a NUL.

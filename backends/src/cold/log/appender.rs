@@ -37,7 +37,7 @@ struct Head {
     file: Option<FileId>,
     /// The buffer with the last records of `file`. It has at least one record.
     open: Option<Buffer>,
-    /// When `open` is sealed at the latest. It is set in the first turn that sees the buffer.
+    /// When `open` is sealed at the latest. It is set in the first iteration that sees the buffer.
     seal_at: Option<Micros>,
     /// The capacity of this stream's sealed buffers.
     sealed_bytes: usize,

@@ -1,4 +1,5 @@
-//! Reclaims the space of dead records: copies the live ones out of the emptiest file, a part at a time.
+//! Compaction (garbage collection) reclaims the space of dead records: copies the live ones out of the emptiest file, a
+//! part at a time.
 //!
 //! The emptied file is then obsolete, and the module `files` removes it. If some records of a file cannot be read, the
 //! file stays, and is tried again after a pause that doubles each time.
@@ -18,7 +19,7 @@ const LIVE_PERCENT_MAX: u64 = 90;
 /// The bytes that one step passes.
 const STEP_BYTES: usize = 128 << 10;
 /// The pause after a step, unless compaction is behind the puts. Without pauses, compaction would use the whole speed
-/// of the disk and the processors, and a container or virtual machine with a quota would be throttled for that.
+/// of the disk and the CPUs, and a container or virtual machine with a quota would be throttled for that.
 const REST: Micros = Micros::from_millis(4);
 /// For each byte that is put while it runs, compaction must go through this many bytes of a file. It then frees more
 /// space than the puts take, as long as less than three quarters of the bytes in the files are live.

@@ -19,7 +19,7 @@ pub(super) fn is_out_of_space(fault: SystemError) -> bool {
 pub(super) struct Device {
     pub(super) io: Box<dyn BlockIo>,
     pub(super) pool: Pool,
-    /// The time of the last turn of the event loop.
+    /// The time of the last iteration of the event loop.
     pub(super) now: Micros,
     in_flight: usize,
 }

@@ -150,7 +150,7 @@ impl Files {
         self.files[index] = Some(file);
     }
 
-    /// Counts a record of `size` bytes at the end of a file, and returns its place.
+    /// Counts a record of `size` bytes at the end of a file, and returns its location.
     pub(super) fn add_record(&mut self, id: FileId, size: usize) -> Place {
         let file = &mut self[id];
         let (place, before) = (Place::new(id, file.len, size), file.live_bytes());

@@ -1,7 +1,7 @@
 //! The index file, from which the next process gets all values back without reading the data files.
 //!
 //! `docs/formats/cold-log.md` has the format. The file is not trusted: a count never decides how much memory is
-//! allocated, and each place is checked against its data file.
+//! allocated, and each location is checked against its data file.
 
 use super::buffer::Buffer;
 use super::device::Device;

@@ -14,7 +14,7 @@ pub const BLOCK_BYTES: usize = crate::sys::aligned::ALIGNMENT;
 pub struct FileId(pub u16);
 
 impl FileId {
-    /// The file that holds the table of places between a clean shutdown and the next start.
+    /// The file that holds the location table between a clean shutdown and the next start.
     pub const INDEX: Self = Self(u16::MAX);
     /// The file that occupies space, which compaction gets when the disk is full. All lower ids are data files.
     pub const RESERVE: Self = Self(u16::MAX - 1);
@@ -64,16 +64,16 @@ pub struct Completion {
     pub result: IoResult,
 }
 
-/// Asynchronous block I/O on the files of one folder.
+/// Asynchronous block I/O on the files of one directory.
 ///
 /// Requests may run and end in any order: the log starts a request only after those that it depends on have ended.
 /// Each request ends exactly once, and the implementation then wakes the event loop.
 pub trait BlockIo: fmt::Debug {
-    /// Creates and locks the folder, and opens the files that an earlier log has left. Returns them with their
+    /// Creates and locks the directory, and opens the files that an earlier log has left. Returns them with their
     /// lengths. It is the first call, and may wait for the disk.
     ///
     /// # Errors
-    /// When the folder is not writable, or another process uses it.
+    /// When the directory is not writable, or another process uses it.
     fn open(&mut self) -> ColdResult<Vec<(FileId, u64)>>;
 
     /// Queues a request. It begins with the next [`Self::submit`] or [`Self::wait`] at the latest.

@@ -1,4 +1,4 @@
-//! The store `log`, which appends values to files of its own, and copies the live ones out of the emptiest file.
+//! The cold store `log`, a value log: it appends values to files of its own, and compacts the emptiest file.
 //!
 //! `docs/formats/cold-log.md` describes the files. All modules but `system` are deterministic, and reach the files
 //! only through [`BlockIo`].
@@ -6,7 +6,7 @@
 //! | module | task |
 //! | --- | --- |
 //! | `store` | implements the seam with the parts below |
-//! | `index` | writes the table of places at a clean shutdown, and loads it |
+//! | `index` | writes the location table at a clean shutdown, and loads it |
 //! | `compaction` | chooses a file, and copies its live records |
 //! | `scan` | shows all values |
 //! | `reserve` | keeps room for compaction on a full disk |

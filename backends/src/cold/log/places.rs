@@ -1,4 +1,4 @@
-//! The table that says where the value of each handle lies, in six bytes for each.
+//! The location table: where the value of each handle is, in six bytes for each.
 //!
 //! Shape: an entry has 16 bits for the file, 23 for the offset in units of [`ALIGNMENT`], and 9 for the size class.
 //! A free entry has the size class 0, and the next free handle in its lowest 32 bits. The table grows by chunks, so
@@ -22,7 +22,7 @@ const NO_HANDLE: u32 = u32::MAX;
 pub(super) struct Place(u64);
 
 impl Place {
-    /// The place of a record of `size` bytes. `offset` must be below 64 MB.
+    /// The location of a record of `size` bytes. `offset` must be below 64 MB.
     pub(super) fn new(file: FileId, offset: usize, size: usize) -> Self {
         debug_assert!(offset / ALIGNMENT < 1 << (CLASS_SHIFT - OFFSET_SHIFT));
         // A size class is like a floating-point number with five significant bits, rounded up.
@@ -33,7 +33,7 @@ impl Place {
         Self(u64::from(file.0) | offset << OFFSET_SHIFT | class << CLASS_SHIFT)
     }
 
-    /// The place in `entry`, or `None` if the entry is free.
+    /// The location in `entry`, or `None` if the entry is free.
     pub(super) fn from_entry(entry: Entry) -> Option<Self> {
         let bits = bits_of(entry);
         (bits >> CLASS_SHIFT != 0).then_some(Self(bits))
@@ -64,7 +64,7 @@ fn entry_of(bits: u64) -> Entry {
     entry
 }
 
-/// The places of all values.
+/// The locations of all values.
 #[derive(Debug)]
 pub(super) struct Places {
     chunks: Vec<Box<[Entry]>>,
@@ -112,7 +112,7 @@ impl Places {
         self.values += 1;
     }
 
-    /// Adds an entry for the first handle that was never used. Without a place, that handle is free.
+    /// Adds an entry for the first handle that was never used. Without a location, that handle is free.
     pub(super) fn push(&mut self, place: Option<Place>) {
         let handle = self.end;
         if (handle as usize).is_multiple_of(CHUNK_ENTRIES) {
@@ -134,12 +134,12 @@ impl Places {
         Place::from_entry(chunk[index % CHUNK_ENTRIES])
     }
 
-    /// Changes the place of a handle that is in use.
+    /// Changes the location of a handle that is in use.
     pub(super) fn set(&mut self, handle: Handle, place: Place) {
         *self.entry_mut(handle.0) = entry_of(place.0);
     }
 
-    /// Frees a handle, and returns its place. A large table gives its memory back with its last value.
+    /// Frees a handle, and returns its location. A large table gives its memory back with its last value.
     pub(super) fn remove(&mut self, handle: Handle) -> Option<Place> {
         let place = self.get(handle)?;
         self.free(handle.0);

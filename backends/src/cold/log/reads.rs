@@ -12,7 +12,7 @@ use std::collections::VecDeque;
 
 /// The number of reads in flight.
 const READS_MAX: usize = 256;
-/// One turn of the event loop starts at most this many reads, and takes at most as many results. Each costs some
+/// One iteration of the event loop starts at most this many reads, and takes at most as many results. Each costs some
 /// microseconds, and requests for values in memory wait meanwhile.
 const READS_PER_TURN: usize = 32;
 /// Marks the token of the read of a single value. Bits 32 to 47 of such a token have the start of the record in the
@@ -124,7 +124,7 @@ impl Reads {
         self.queued.push_back(handle);
     }
 
-    /// Whether the next turn can take results or start reads.
+    /// Whether the next iteration can take results or start reads.
     pub(super) fn has_work(&self) -> bool {
         !self.ended.is_empty() || (!self.queued.is_empty() && self.has_room())
     }
@@ -133,9 +133,9 @@ impl Reads {
         self.in_flight < READS_MAX && self.bytes < self.bytes_max
     }
 
-    /// Starts the queued reads of one turn, as far as the limits allow.
+    /// Starts the queued reads of one iteration, as far as the limits allow.
     pub(super) fn start_queued(&mut self, contents: &mut Contents, device: &mut Device) {
-        // All places are looked up first, so that their misses of the processor's cache overlap.
+        // All locations are looked up first, so that their CPU cache misses overlap.
         let mut places = [None; READS_PER_TURN];
         for (place, handle) in places.iter_mut().zip(&self.queued) {
             *place = contents.places.get(*handle);

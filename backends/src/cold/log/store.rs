@@ -303,7 +303,7 @@ impl ColdStore for LogStore {
         });
         self.contents.places.add(place);
         self.compaction.on_put(size);
-        // The disk gets a full buffer at once: loading a snapshot puts many values in one turn.
+        // The disk gets a full buffer at once: loading a snapshot puts many values in one iteration.
         if appender.queued() > queued {
             self.take_completions();
             self.start_requests();

@@ -1,4 +1,4 @@
-//! Reads files from front to back, and finds their live records. Scans and compaction use it.
+//! Reads files sequentially, and finds their live records. Scans and compaction use it.
 //!
 //! A record is live if [`Places`](super::places::Places) has its position for its handle. The walk skips a dead record
 //! by its length only if its checksum is right. After anything else (padding or damage), the walk tries each aligned
@@ -19,7 +19,7 @@ use std::sync::Arc;
 /// What a walk has found in one step.
 #[derive(Debug)]
 pub(super) enum Step<'b> {
-    /// A live and intact record, with its place.
+    /// A live and intact record, with its location.
     Live(Record<'b>, Place),
     /// Bytes that belong to no live and intact record.
     Skipped,

@@ -1,4 +1,4 @@
-//! Finds the stored files, and opens the log for appending.
+//! Finds the stored files, and opens the AOF for appending.
 
 use super::super::files::Files;
 use super::super::folder::Folder;
@@ -71,8 +71,8 @@ impl Opener<'_> {
         Ok(StoredFiles { files, notes })
     }
 
-    /// Opens the log for appending after the files `loaded` were read. `end` describes the end of the last one.
-    /// Creates a log if there is none.
+    /// Opens the AOF for appending after the files `loaded` were read. `end` describes the end of the last one.
+    /// Creates an AOF if there is none.
     pub(super) fn open_loaded(
         mut self,
         loaded: Option<Vec<StoredFile>>,
@@ -141,7 +141,7 @@ impl Opener<'_> {
         earlier_bytes: u64,
     ) -> PersistResult<Opened> {
         // Sync even if the manifest is unchanged: the last process may have died between renaming it and syncing the
-        // folder.
+        // directory.
         let mut listed = self.folder.sync_names();
         if listed.is_ok() && manifest != *self.folder.manifest() {
             listed = self.folder.commit(manifest).and_then(|new| new.synced);
@@ -156,7 +156,7 @@ impl Opener<'_> {
         })
     }
 
-    /// Creates a new log. Its base is a copy of the loaded snapshot, or an empty dataset.
+    /// Creates a new AOF. Its base is a copy of the loaded snapshot, or an empty dataset.
     fn create_log(
         mut self,
         snapshot: Option<&StoredFile>,
@@ -196,7 +196,7 @@ impl Opener<'_> {
     }
 }
 
-/// Fails if the stored files differ from the loaded ones. The length of a log's last file is not compared: its
+/// Fails if the stored files differ from the loaded ones. The length of an AOF's last file is not compared: its
 /// torn end may have been cut off after loading.
 fn expect_same(loaded: &[StoredFile], stored: &[StoredFile], folder: &Folder) -> PersistResult<()> {
     for (index, part) in loaded.iter().enumerate() {

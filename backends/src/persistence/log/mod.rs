@@ -1,14 +1,14 @@
-//! The modes `aof` and `hybrid`: a base file with the dataset, and an append-only log of the changes since then.
+//! The modes `aof` and `hybrid`: a base file with the dataset, and an AOF of the changes since then.
 //!
 //! | file | what it does |
 //! | --- | --- |
-//! | `begin` | finds and opens the log at startup, or starts one while the server runs |
+//! | `begin` | finds and opens the AOF at startup, or starts one while the server runs |
 //! | `open_log` | decides when to write, sync and rewrite |
 //! | `writer` | appends batches to the last file, and retries after a failed write |
-//! | `syncs` | knows which part of the log survives a power loss |
-//! | `rewrite` | the job that starts a new increment |
+//! | `syncs` | knows which part of the AOF survives a power loss |
+//! | `rewrite` | the job that starts a new incremental file |
 //!
-//! The event loop owns the log, and gives single operations to threads of the disk (decision 0023).
+//! The event loop owns the AOF, and gives single operations to background I/O threads (decision 0023).
 
 mod begin;
 mod open_log;
@@ -40,10 +40,10 @@ pub(super) const fn name(base_format: Format) -> &'static str {
 /// The persistence modes `aof` and `hybrid`: they write an AOF, and snapshots on request.
 #[derive(Debug)]
 pub(super) struct Log {
-    /// The disk handle of the event loop. The jobs of the open log use other handles.
+    /// The disk handle of the event loop. The jobs of the open AOF use other handles.
     files: Files,
     settings: Settings,
-    /// The files that were loaded, to notice if they change before the log is opened.
+    /// The files that were loaded, to notice if they change before the AOF is opened.
     loaded_files: Option<Vec<StoredFile>>,
     open: Option<OpenLog>,
 }

@@ -1,8 +1,8 @@
-//! A log that is open for appending: decides when to write, sync and rewrite, and which replies may be sent.
+//! An AOF that is open for appending: decides when to write, sync and rewrite, and which replies may be sent.
 //!
 //! Shape: the event loop owns all state. [`OpenLog::work`] collects finished work and starts what is due. The event loop
 //! writes changes itself; if the disk is busy, a disk thread does, except under `appendfsync always`. A disk thread also
-//! creates, installs and removes the files. No changes are written while the log switches to a new file (a rotation).
+//! creates, installs and removes the files. No changes are written while the AOF switches to a new file (a rotation).
 
 use super::super::files::Files;
 use super::super::folder::{Folder, InstalledBase, KeptIncrement};
@@ -30,7 +30,7 @@ enum Listing {
     Listed,
     /// The file is temporary until the first rewrite ends, because `appendonly` was switched on at run time.
     NewLog,
-    /// The file is temporary until the next rewrite ends, because a sync has failed. The listed files end at this
+    /// The file is temporary until the next rewrite ends, because an fsync has failed. The listed files end at this
     /// offset, so replies to later changes wait for that rewrite.
     AfterFailedSync(u64),
 }
@@ -57,7 +57,7 @@ struct HeldChanges {
     since_and_end: Option<(Now, u64)>,
 }
 
-/// A log that is open for appending.
+/// An AOF that is open for appending.
 #[derive(Debug)]
 pub(super) struct OpenLog {
     settings: Settings,
@@ -69,17 +69,17 @@ pub(super) struct OpenLog {
     syncs: Syncs,
     listing: Listing,
     /// Set after `appendonly` was switched on at run time, until the first base file is durable. Meanwhile this
-    /// offset, where the log began, is reported as the durable offset.
+    /// offset, where the AOF began, is reported as the durable offset.
     durable_limit: Option<u64>,
     /// Replies to changes before this offset may be sent.
     released: u64,
     /// The total size of the AOF files that come before the current incremental file.
     earlier_bytes: u64,
-    /// Size of the log at startup, or after the last rewrite.
+    /// Size of the AOF at startup, or after the last rewrite.
     size_after_rewrite: u64,
     running_snapshots: u32,
     folder: Folder,
-    /// The jobs that change the folder. Each returns the new state of the folder.
+    /// The jobs that change the directory. Each returns the new state of the directory.
     folder_jobs: Jobs<(Folder, FolderChange)>,
     rewrite: Rewrite,
     /// The changes held back for each pending switch to a new incremental file. Several only after aborted rewrites.
@@ -91,7 +91,7 @@ pub(super) struct OpenLog {
 }
 
 impl Drop for OpenLog {
-    /// Waits for the running job: it must not change the AOF folder while the next AOF is opened.
+    /// Waits for the running job: it must not change the AOF directory while the next AOF is opened.
     fn drop(&mut self) {
         self.folder_jobs.wait();
     }
@@ -235,7 +235,7 @@ impl OpenLog {
         self.folder.stored_files()
     }
 
-    /// Writes and syncs all changes. A log that was just switched on and has no base yet is removed.
+    /// Writes and syncs all changes. An AOF that was just switched on and has no base yet is removed.
     pub(super) fn close(&mut self, now: Now) -> PersistResult<()> {
         self.now = now;
         self.finish_jobs();
@@ -307,14 +307,14 @@ impl OpenLog {
         self.syncs.poll(self.now.monotonic, &self.files, path);
     }
 
-    /// The time of the next sync. `None` while a switch to a new incremental file is pending, because that switch
+    /// The time of the next fsync. `None` while a switch to a new incremental file is pending, because that switch
     /// syncs the file itself.
     fn next_sync(&self) -> Option<Micros> {
         let start = self.syncs.next_start(self.fsync(), self.writer.written());
         start.filter(|_| self.rotations.is_empty())
     }
 
-    /// Starts the next job on the folder. Returns false if none is due.
+    /// Starts the next job on the directory. Returns false if none is due.
     fn start_folder_job(&mut self) -> bool {
         if !self.rotations.is_empty() {
             return self.start_rotation();
@@ -323,7 +323,7 @@ impl OpenLog {
             self.start_installation(base.clone());
             return true;
         }
-        // Keep the replaced files after a failed sync: a power loss may bring back a manifest that lists them.
+        // Keep the replaced files after a failed fsync: a power loss may bring back a manifest that lists them.
         let is_due = std::mem::take(&mut self.is_history_removal_due)
             && !self.folder.manifest().history.is_empty()
             && self.syncs.failure().is_none();

@@ -1,7 +1,9 @@
-//! The jobs that change the folder of an open log. They wait for the disk, and change no state of the log.
+//! AOF rewrite: the jobs that change the directory of an open AOF. They wait for the disk, and change no state of the
+//! AOF.
 //!
-//! A rewrite has two jobs. [`Rotation`] lets the log continue in a new increment, so that the new base and that increment
-//! do not overlap. When the base is written, [`Folder::install_base`] lists it instead of the older files.
+//! A rewrite has two jobs. [`Rotation`] lets the AOF continue in a new incremental file, so that the new base and that
+//! incremental file do not overlap. When the base is written, [`Folder::install_base`] lists it instead of the older
+//! files.
 
 use super::super::files::Files;
 use super::super::folder::{Committed, Folder, InstalledBase};
@@ -9,7 +11,7 @@ use super::writer::Increment;
 use dovetail_seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_seam::persistence::PersistResult;
 
-/// The result of a job on the folder.
+/// The result of a job on the directory.
 #[derive(Debug)]
 pub(super) enum FolderChange {
     Rotated {
@@ -44,7 +46,7 @@ pub(super) struct NextIncrement {
 
 impl Rotation {
     pub(super) fn run(self, folder: &mut Folder) -> FolderChange {
-        // Sync first: only the last file of a log may have a torn end.
+        // Sync first: only the last file of an AOF may have a torn tail.
         let synced = (self.is_intact).then(|| self.files.sync(self.file, Sync::All));
         let next = match synced {
             Some(Ok(())) => self.list_next(folder),

@@ -1,7 +1,7 @@
-//! Syncs the log, and knows which part of it survives a power loss.
+//! The AOF fsync (`appendfsync`), with group commit: fsyncs the AOF, and knows which part of it survives a power loss.
 //!
-//! Shape: one sync runs in the background at a time. After a failed sync nothing more becomes durable, until a new base
-//! replaces the file that may have lost data.
+//! Shape: one fsync runs in the background at a time. After a failed fsync nothing more becomes durable, until a new
+//! base replaces the file that may have lost data.
 
 use super::super::files::Files;
 use dovetail_base::Micros;
@@ -13,40 +13,40 @@ use std::path::{Path, PathBuf};
 const SYNC_EVERY: Micros = Micros::from_secs(1);
 /// Under `appendfsync always` there is a pause between two syncs: a quarter of the time that the last
 /// one took, 200 us at most. Clients that just got their replies send new writes meanwhile, and the
-/// next sync covers them all.
+/// next fsync covers them all.
 const ALWAYS_PAUSE_DIVISOR: u64 = 4;
 const ALWAYS_PAUSE_MAX: Micros = Micros(200);
 
-/// A sync that a thread of the disk is doing.
+/// An fsync that a background I/O thread is doing.
 #[derive(Debug)]
 struct RunningSync {
     file: FileId,
-    /// The path of the file being synced. Set only if the log has since continued in another file.
+    /// The path of the file being synced. Set only if the AOF has since continued in another file.
     earlier_path: Option<PathBuf>,
     since: Micros,
-    /// If the sync succeeds, all changes before this offset are synced.
+    /// If the fsync succeeds, all changes before this offset are synced.
     offset: u64,
 }
 
 #[derive(Debug)]
 struct Failure {
     error: DiskError,
-    /// The durable offset at the time of the failed sync. Later syncs do not advance it, even if they succeed.
+    /// The durable offset at the time of the failed fsync. Later syncs do not advance it, even if they succeed.
     durable: u64,
 }
 
-/// Tracks the syncs of the AOF, and the offset up to which it is durable.
+/// Tracks the fsyncs of the AOF, and the offset up to which it is durable.
 #[derive(Debug, Default)]
 pub(super) struct Syncs {
     /// The offset up to which the last successful sync has covered the changes.
     synced: u64,
     running: Option<RunningSync>,
     failure: Option<Failure>,
-    /// A sync of the current file has failed. The file may have lost data, so it is not synced again.
+    /// An fsync of the current file has failed. The file may have lost data, so it is not synced again.
     is_file_lost: bool,
-    /// The earliest start of the next sync under `appendfsync everysec`.
+    /// The earliest start of the next fsync under `appendfsync everysec`.
     next_everysec: Micros,
-    /// The earliest start of the next sync under `appendfsync always`.
+    /// The earliest start of the next fsync under `appendfsync always`.
     next_always: Micros,
     /// The duration of the slowest sync since the last call of [`Self::take_slowest`].
     slowest: Micros,
@@ -67,7 +67,7 @@ impl Syncs {
         failure.map_or(self.synced, |failure| failure.durable)
     }
 
-    /// The error of the failed sync, if any. No later change counts as durable until a rewrite succeeds.
+    /// The error of the failed fsync, if any. No later change counts as durable until a rewrite succeeds.
     pub(super) fn failure(&self) -> Option<&DiskError> {
         self.failure.as_ref().map(|failure| &failure.error)
     }
@@ -84,7 +84,7 @@ impl Syncs {
         std::mem::take(&mut self.slowest)
     }
 
-    /// When to sync the changes before the offset `written`. `None` while a sync runs, or if none is needed.
+    /// When to sync the changes before the offset `written`. `None` while an fsync runs, or if none is needed.
     pub(super) fn next_start(&self, fsync: Fsync, written: u64) -> Option<Micros> {
         if written <= self.synced || self.is_file_lost || self.is_running() {
             return None;
@@ -96,7 +96,7 @@ impl Syncs {
         }
     }
 
-    /// Starts a sync of the current file, which has all changes before `offset`.
+    /// Starts an fsync of the current file, which has all changes before `offset`.
     pub(super) fn start(&mut self, now: Micros, files: &Files, file: FileId, offset: u64) {
         files.disk().start_sync(file, Sync::Data);
         self.next_everysec = now.plus(SYNC_EVERY);
@@ -108,7 +108,7 @@ impl Syncs {
         });
     }
 
-    /// Takes the result of the running sync, if it has ended. `path` is the path of the current file.
+    /// Takes the result of the running fsync, if it has ended. `path` is the path of the current file.
     pub(super) fn poll(&mut self, now: Micros, files: &Files, path: &Path) {
         while self.is_running()
             && let Some(end) = files.take_finished_sync()
@@ -132,7 +132,7 @@ impl Syncs {
         }
     }
 
-    /// Notes the result of a blocking sync of the current file, which has all changes before `offset`.
+    /// Notes the result of a blocking fsync of the current file, which has all changes before `offset`.
     pub(super) fn on_blocking_sync(&mut self, result: DiskResult<()>, offset: u64) {
         match (result, &mut self.running) {
             // Count `offset` as synced only if the background sync succeeds too: the kernel reports lost data to
@@ -146,13 +146,13 @@ impl Syncs {
         }
     }
 
-    /// Notes that the sync of a file or of the manifest has failed.
+    /// Notes that the fsync of a file or of the manifest has failed.
     pub(super) fn fail(&mut self, error: DiskError) {
         let durable = self.synced;
         self.failure.get_or_insert(Failure { error, durable });
     }
 
-    /// Notes that the log continues in a new file. `earlier_path` is the path of the previous file.
+    /// Notes that the AOF continues in a new file. `earlier_path` is the path of the previous file.
     pub(super) fn on_new_file(&mut self, earlier_path: PathBuf) {
         if let Some(sync) = &mut self.running {
             sync.earlier_path.get_or_insert(earlier_path);

@@ -1,4 +1,4 @@
-//! Appends changes to the last file of the log.
+//! Appends changes to the last file of the AOF.
 //!
 //! Shape: changes gather in a batch, which is written as a whole: by the event loop, or by a job while the next batch
 //! gathers. A batch that cannot be written is kept, and later changes are added to it.
@@ -71,7 +71,7 @@ impl Batch {
     }
 }
 
-/// Writes to the end of the log.
+/// Writes to the end of the AOF.
 #[derive(Debug)]
 pub(super) struct Writer {
     files: Files,

@@ -8,7 +8,7 @@ use dovetail_base::ConnId;
 use dovetail_seam::poller::{Reading, SystemError};
 use std::os::fd::AsFd;
 
-/// A client that is limited to one receive buffer per turn stays limited while its receives have this many bytes.
+/// A client that is limited to one receive buffer per iteration stays limited while its receives have this many bytes.
 const FLOOD_BYTES: usize = 16 * 1024;
 
 impl<const MINIMAL: bool> Uring<MINIMAL> {
@@ -125,7 +125,7 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
         }
     }
 
-    /// Limits a connection to one receive buffer per turn for a while. Called when the buffer pool was empty: this
+    /// Limits a connection to one receive buffer per iteration for a while. Called when the buffer pool was empty: this
     /// client may be flooding, and its multishot receive would take all buffers again.
     fn share_pool(&mut self, id: ConnId) {
         if let Some(conn) = self.sockets.table.get_mut(id) {

@@ -36,7 +36,7 @@ pub(super) fn unregister(
 }
 
 impl<S: ReadySource> Readiness<S> {
-    /// Accepts the next client of a listener; `None` when none waits or the limit for this turn is reached.
+    /// Accepts the next client of a listener; `None` when none waits or the limit for this iteration is reached.
     pub(super) fn accept(&mut self, number: u32) -> Option<Event<'static>> {
         let (at, listener) = self.sockets.find_listener(number)?;
         let left = self

@@ -1,6 +1,6 @@
 //! Decides whether I/O threads serve the connections, or the event loop alone.
 //!
-//! Threads help if the event loop is busy all the time and other processors are free. Whether processors are free is
+//! Threads help if the event loop is busy all the time and other CPUs are free. Whether CPUs are free is
 //! not known in advance: clients may run on the same machine, and containers share it. So threads are tried for a
 //! moment, and stay only if the server receives more bytes with them. Now and then, the event loop is tried alone
 //! again.
@@ -37,13 +37,13 @@ pub(super) struct Load {
     pub(super) received: u64,
     /// The time that the event loop has spent inside its poller while no I/O threads ran.
     pub(super) waited: Micros,
-    /// The processor time of the thread.
+    /// The CPU time of the thread.
     pub(super) busy: Micros,
 }
 
 impl Load {
     /// An upper bound on how long the thread has slept in the `time` since the measurement `before`. It is the
-    /// smaller of the time in the poller (which includes the I/O of `io_uring`) and the time off the processor
+    /// smaller of the time in the poller (which includes the I/O of `io_uring`) and the time off the CPU
     /// (which includes preemption).
     fn slept_since(&self, before: &Self, time: u64) -> u64 {
         let busy = self.busy.minus(before.busy).0;
@@ -213,7 +213,7 @@ mod tests {
         // The poller works while it waits.
         assert_eq!(slept(load(all, all)), 0);
         assert_eq!(slept(load(all, half)), half.0);
-        // Another program has the processor.
+        // Another program has the CPU.
         assert_eq!(slept(load(none, half)), 0);
     }
 
@@ -265,7 +265,7 @@ mod tests {
         assert!(shared > 7900, "{shared} of 8000 windows");
     }
 
-    /// What two processors receive in a window, without a thread and with one, if the clients run there too. A request costs
+    /// What two CPUs receive in a window, without a thread and with one, if the clients run there too. A request costs
     /// the server ten units of time, and a twelfth more with a thread.
     fn on_two_processors(client_cost: u64) -> [u64; 2] {
         let both = 2 * WINDOW.0;

@@ -33,7 +33,7 @@ pub(super) enum Order {
     MakeRoom,
 }
 
-/// All orders from one turn of the event loop to one thread, in order.
+/// All orders from one iteration of the event loop to one thread, in order.
 #[derive(Debug, Default)]
 pub(super) struct Orders {
     pub(super) list: Vec<Order>,
@@ -97,7 +97,7 @@ impl Batch for Orders {
 }
 
 /// A report of an I/O thread about one of its connections. It is small, because each cache line that another
-/// processor has written is a cache miss for the event loop.
+/// CPU has written is a cache miss for the event loop.
 #[derive(Debug)]
 pub(super) enum Note {
     /// The connection has received this many bytes. They come next in [`Notes::received`].

@@ -1,4 +1,5 @@
-//! The running I/O threads, and which of them serves each connection. This code does not depend on the poller.
+//! The I/O thread pool: the running threads, and which of them serves each connection. This code does not depend on the
+//! poller.
 
 use super::batches::Order;
 use super::exchange::Sleeper;

@@ -1,7 +1,7 @@
 //! Hands batches from one thread to another, and wakes the receiver only if it sleeps.
 //!
 //! Shape: a mailbox holds one batch. The sender appends its own batch and gets an empty one back, usually with
-//! reused memory. The receiver takes everything at once. So each holds the lock for a moment, once per turn.
+//! reused memory. The receiver takes everything at once. So each holds the lock for a moment, once per iteration.
 //! Invariants: a receiver announces that it will sleep, and then checks its mailboxes once more. The lock then
 //! guarantees that either the receiver finds the batch, or the sender sees that it sleeps. `tests/model` checks this
 //! for all interleavings.

@@ -19,7 +19,7 @@ const LEFT_MAX: u32 = 3000;
 /// costs less than sending the buffer to the thread and back.
 pub(super) const DIRECT_BYTES: usize = 16 * 1024;
 
-/// The state of a connection is prefetched into the processor's cache this many events ahead.
+/// The state of a connection is prefetched into the CPU cache this many events ahead.
 const AHEAD: usize = 6;
 
 /// The event loop's handle to an I/O thread.
@@ -29,7 +29,7 @@ pub(super) struct IoThread {
     pub(super) thread: Option<Thread>,
     waker: Arc<Waker>,
     pub(super) queues: Arc<Queues>,
-    /// The orders collected in this turn. `hand_over` sends them to the thread.
+    /// The orders collected in this iteration. `hand_over` sends them to the thread.
     pub(super) orders: Orders,
     /// The thread's batch of reports that the event loop is delivering to the engine.
     pub(super) notes: Notes,
@@ -91,7 +91,7 @@ impl IoThread {
         }
     }
 
-    /// Adds an order to those of this turn.
+    /// Adds an order to those of this iteration.
     pub(super) fn order(&mut self, order: Order) {
         self.orders.list.push(order);
     }
@@ -102,7 +102,7 @@ impl IoThread {
         &mut self.notes.received[self.from - len..self.from]
     }
 
-    /// Gives the thread the orders of this turn.
+    /// Gives the thread the orders of this iteration.
     pub(super) fn hand_over(&mut self) {
         if !self.orders.is_empty() {
             self.queues.orders.put(&mut self.orders);

@@ -1,11 +1,11 @@
-//! Measures the processor utilization of a thread.
+//! Measures the CPU utilization of a thread.
 
 use dovetail_base::Micros;
 
 /// How often the threads are measured.
 const INTERVAL: Micros = Micros::from_secs(1);
 
-/// The processor time of a thread at its last measurement.
+/// The CPU time of a thread at its last measurement.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Meter {
     at: Micros,
@@ -18,8 +18,8 @@ impl Meter {
         now.minus(self.at) >= INTERVAL
     }
 
-    /// The share of the time since the last measurement in which the thread used a processor, in percent. `busy` is its
-    /// processor time so far.
+    /// The share of the time since the last measurement in which the thread used a CPU, in percent. `busy` is its
+    /// CPU time so far.
     pub(super) fn read(&mut self, now: Micros, busy: Micros) -> u8 {
         let last = std::mem::replace(self, Self { at: now, busy });
         if last.at == Micros(0) {

@@ -1,7 +1,7 @@
 //! An I/O thread, which serves some of the connections with a poller of its own.
 //!
 //! Shape: the poller gives the connections other ids than the engine, so that its table has no gaps. `ConnIds`
-//! knows both. Received bytes are copied into a batch for the event loop; the replies of a turn arrive in another
+//! knows both. Received bytes are copied into a batch for the event loop; the replies of an iteration arrive in another
 //! batch. A large value is received into a buffer of the event loop, which travels to the thread and back. Before
 //! that, the thread pauses the input of the connection, and reports the pause after all bytes that it has received.
 //! Invariants: the thread receives nothing while the event loop has too much unread input, so that a flood stays in
@@ -271,7 +271,7 @@ impl<P: SystemPoller> Worker<P> {
         orders.clear();
     }
 
-    /// Takes the events of this turn, and tells the event loop. Returns whether there were any.
+    /// Takes the events of this iteration, and tells the event loop. Returns whether there were any.
     fn take_events(&mut self) -> bool {
         let mut has_events = false;
         while self.ending.is_none()

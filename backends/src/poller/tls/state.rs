@@ -31,7 +31,7 @@ pub(super) enum Step {
     Bytes(ConnId),
     /// Nothing to deliver: handle the next event.
     Again,
-    /// This turn has no more events.
+    /// This iteration has no more events.
     End,
 }
 
@@ -53,7 +53,7 @@ pub struct TlsState {
     pub(super) refused: Vec<ConnId>,
     /// The deadline of each handshake, the earliest first.
     deadlines: VecDeque<(Micros, ConnId)>,
-    /// Clients whose handshake is put off to a later turn, because only a few may begin in each turn.
+    /// Clients whose handshake is put off to a later iteration, because only a few may begin in each iteration.
     pub(super) waiting: VecDeque<ConnId>,
     begun_in_turn: u32,
     pub(super) handshakes_per_turn: u32,
@@ -444,8 +444,8 @@ impl TlsState {
         std::mem::replace(&mut self.tried, transmitted)
     }
 
-    /// Begins a turn: ends handshakes that take too long, and begins some of the waiting ones. Returns how long the
-    /// poller below may sleep.
+    /// Begins an iteration: ends handshakes that take too long, and begins some of the waiting ones. Returns how long
+    /// the poller below may sleep.
     pub(super) fn begin_turn(
         &mut self,
         timeout: Option<Micros>,

@@ -2,7 +2,7 @@
 //!
 //! Shape: one memory mapping: first the ring of free buffers, which the kernel reads, then the buffers.
 //! In incremental mode (kernel 6.12), the kernel puts several messages into one buffer, so few buffers serve
-//! many connections and stay in the processor's cache. In plain mode each message uses up a buffer.
+//! many connections and stay in the CPU cache. In plain mode each message uses up a buffer.
 //! Invariants: `lent` counts the leases of a buffer. A buffer goes back to the kernel's ring when the kernel
 //! has used it up and no lease is left.
 

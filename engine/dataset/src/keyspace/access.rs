@@ -1,5 +1,5 @@
-//! Tracks when and how often each key was used. Every key has a 16-bit access clock and a 16-bit mark. The eviction
-//! policy defines what the mark holds, such as the LFU counter.
+//! LRU and LFU: tracks when and how often each key was used. Every key has a 16-bit access clock and a 16-bit mark. The
+//! eviction policy defines what the mark holds, such as the LFU counter.
 //!
 //! The clock counts seconds for keys used within the last [`RECENT_SECS`], and hours for all others.
 //! [`refreshed_clock`] converts seconds to hours; it runs often enough that no clock wraps around.

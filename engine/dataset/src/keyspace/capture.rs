@@ -1,4 +1,4 @@
-//! Captures the whole dataset as it is at one instant, while commands go on changing it.
+//! Forkless snapshots: captures the whole dataset as it is at one instant, while commands go on changing it.
 //!
 //! Shape: each database passes its records to a `DatasetCapture` in steps; a record that is about to change is
 //! passed at once (`dovetail_memory::Capture`). The contents of a flushed database are kept until they are captured.

@@ -1,5 +1,5 @@
 //! Collects changes of keys. The databases add them. The executor reads them after each command, to serve WATCH,
-//! blocked clients, client-side caching, keyspace notifications, the states of modules, the log and the replicas.
+//! blocked clients, client-side caching, keyspace notifications, the states of modules, the AOF and the replicas.
 //!
 //! Shape: a database tells its [`Observers`] about each change. They add to [`Changes`] only what a feature in use
 //! needs, so an unused feature costs nothing. After a command, the executor tests one flag. If it is set, the
@@ -28,11 +28,11 @@ pub type KeyName = (DbIndex, Box<[u8]>);
 pub enum Change {
     /// A key that this client watches has changed: its next EXEC must fail.
     Watched(ConnId),
-    /// An event for keyspace notifications, or a removal that the log and the replicas must repeat.
+    /// An event for keyspace notifications, or a removal that the AOF and the replicas must repeat.
     Event(KeyEvent),
-    /// Expired elements that the log and the replicas must remove as well.
+    /// Expired elements that the AOF and the replicas must remove as well.
     ElementsExpired(ExpiredElements),
-    /// The server has removed this key while emptying its hash slot. The log and the replicas must remove the key as
+    /// The server has removed this key while emptying its hash slot. The AOF and the replicas must remove the key as
     /// well.
     Dropped(KeyName),
     /// A key has changed that a client may have cached (client-side caching).
@@ -57,8 +57,8 @@ pub struct KeyEvent {
 }
 
 impl KeyEvent {
-    /// Whether the server removed the key by itself (expiry or eviction). No command in the log causes that removal,
-    /// so the log and the replicas need a DEL.
+    /// Whether the server removed the key by itself (expiry or eviction). No command in the AOF causes that removal,
+    /// so the AOF and the replicas need a DEL.
     #[must_use]
     pub fn is_removal(&self) -> bool {
         self.class == EventClasses::EXPIRED || self.class == EventClasses::EVICTED
@@ -77,7 +77,7 @@ pub(super) struct Changes {
     /// Changed keys that blocked clients wait for, numbered in the order of their first change. The executor reads
     /// them only when the whole transaction or script has ended, not after each of its commands.
     ready: RefCell<BTreeMap<KeyName, usize>>,
-    /// Keeps `is_unread` set until the turn ends; see [`super::Keyspace::collect_until_end_of_turn`].
+    /// Keeps `is_unread` set until the event loop iteration ends; see [`super::Keyspace::collect_until_end_of_turn`].
     is_collecting: Cell<bool>,
 }
 

@@ -1,4 +1,5 @@
-//! Checks the invariants that the databases must meet between two turns. Only tests call these functions.
+//! Checks the invariants that the databases must meet between two event loop iterations. Only tests call these
+//! functions.
 
 use super::{Db, Keyspace, Watched};
 use dovetail_base::{ConnId, DbIndex};

@@ -11,7 +11,7 @@ use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// A value with more allocations than this is freed over several turns, not at once.
+/// A value with more allocations than this is freed over several event loop iterations, not at once.
 const ALLOCATIONS_AT_ONCE: usize = 64;
 
 /// The longest time that freeing one value has taken, for expired and for evicted keys, in nanoseconds.
@@ -26,7 +26,7 @@ pub struct SlowestRemovals {
 /// State that all databases share.
 #[derive(Debug, Default)]
 pub(super) struct Common {
-    /// The current time in unix milliseconds, against which deadlines are compared.
+    /// The current time in unix milliseconds, against which expire times are compared.
     pub(super) now_ms: Cell<u64>,
     /// The current time, shared with the stores: code that reads a value needs it to hide expired elements.
     pub(super) clock: Rc<Cell<u64>>,
@@ -49,7 +49,7 @@ pub(super) struct Common {
     /// The clock (in nanoseconds) that times the freeing of expired and evicted values; `None` if timing is off.
     pub(super) stopwatch: Cell<Option<fn() -> u64>>,
     pub(super) slowest_removals: Cell<SlowestRemovals>,
-    /// On a writable replica, the deadlines that its own clients have set; `None` on other servers.
+    /// On a writable replica, the expire times that its own clients have set; `None` on other servers.
     pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
     /// The types of modules, and their data beside the keys.
     pub(super) modules: RefCell<Modules>,
@@ -75,7 +75,7 @@ impl Common {
         self.access.set_now(now.monotonic.0);
     }
 
-    /// Sets the time against which deadlines are compared. With 0, nothing counts as expired.
+    /// Sets the time against which expire times are compared. With 0, nothing counts as expired.
     pub(super) fn set_now_ms(&self, now_ms: u64) {
         self.now_ms.set(now_ms);
         self.clock.set(now_ms);
@@ -101,7 +101,7 @@ impl Common {
         }));
     }
 
-    /// On a writable replica, records that a command has given `key` a deadline. Does nothing on other servers.
+    /// On a writable replica, records that a command has given `key` an expire time. Does nothing on other servers.
     #[inline]
     pub(super) fn note_deadline(&self, db: DbIndex, key: &[u8], at: u64) {
         if let Some(noted) = &mut *self.own_deadlines.borrow_mut()
@@ -111,7 +111,8 @@ impl Common {
         }
     }
 
-    /// Frees a value that was deleted or overwritten. A large one is queued and freed over several turns.
+    /// Frees a value that was deleted or overwritten. A large one is queued and freed over several event loop
+    /// iterations.
     #[inline]
     pub(super) fn discard(&self, object: Option<Box<Value>>) {
         if let Some(object) = object
@@ -172,7 +173,7 @@ impl Common {
         gone
     }
 
-    /// Queues the label index of a flushed database, so that it is freed over several turns.
+    /// Queues the label index of a flushed database, so that it is freed over several event loop iterations.
     pub(super) fn discard_labels(&self, labels: LabelIndex) {
         if !labels.is_empty() {
             self.discarded_labels.borrow_mut().push(labels);

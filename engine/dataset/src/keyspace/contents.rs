@@ -1,10 +1,10 @@
-//! The value and deadline of a key, detached from its name, for RENAME, MOVE and COPY.
+//! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
 use super::{Db, Deadline, Entry, Key, Stored};
 use crate::value::Value;
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
-/// The value and deadline of a key.
+/// The value and expire time of a key.
 #[derive(Debug)]
 pub struct Contents {
     tag: u8,
@@ -30,7 +30,7 @@ impl OwnedBody {
 }
 
 impl Contents {
-    /// Copies the value and the deadline of `entry`.
+    /// Copies the value and the expire time of `entry`.
     #[must_use]
     pub fn copy_of(entry: Entry<'_>) -> Self {
         Self {
@@ -67,7 +67,7 @@ impl Contents {
 }
 
 impl Db {
-    /// Removes a key, signals the clients that watch it, and returns its value and deadline. The change is counted
+    /// Removes a key, signals the clients that watch it, and returns its value and expire time. The change is counted
     /// later, when [`Self::place`] stores them under the new key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
@@ -100,7 +100,7 @@ impl Db {
         }
     }
 
-    /// Stores a value and a deadline at a key, replacing what was there.
+    /// Stores a value and an expire time at a key, replacing what was there.
     pub fn place(&mut self, key: &Key<'_>, contents: Contents) -> Stored {
         debug_assert!(
             contents.deadline.is_none_or(|at| at > self.now_ms()),

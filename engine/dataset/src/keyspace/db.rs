@@ -2,7 +2,7 @@
 //!
 //! Invariants: 1. an expired key is never visible; 2. every change is counted and marks the clients that
 //! watch the key; 3. reading changes nothing but the access clock.
-//! Cost: a lookup is one search in the store. A change is two searches while any key has a deadline.
+//! Cost: a lookup is one search in the store. A change is two searches while any key has a TTL.
 
 use super::access;
 use super::changes::Observers;
@@ -22,7 +22,8 @@ use std::cell::Cell;
 use std::convert::Infallible;
 use std::rc::Rc;
 
-/// [`Db::check_data`] looks at every key of a database only up to this size: tests call it after each turn.
+/// [`Db::check_data`] looks at every key of a database only up to this size: tests call it after each event loop
+/// iteration.
 const CHECKED_KEYS_MAX: usize = 256;
 
 /// The assertion message for a new key that was hashed with the wrong hasher.
@@ -33,14 +34,14 @@ pub type Entry<'a> = EntryRef<'a, Value>;
 /// A key's record, for changes in place.
 pub type Edited<'a> = EntryMut<'a, Value>;
 
-/// How a write changes the key's deadline.
+/// How a write changes the key's expire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deadline {
-    /// Removes the deadline, as SET does.
+    /// Removes the TTL, as SET does.
     Clear,
-    /// Keeps the current deadline, as SET with KEEPTTL does.
+    /// Keeps the current expire time, as SET with KEEPTTL does.
     Keep,
-    /// Sets the deadline to this time, in unix milliseconds.
+    /// Sets the expire time to this time, in unix milliseconds.
     At(u64),
 }
 
@@ -67,7 +68,7 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
     store
 }
 
-/// Whether the deadline of the key of `entry` has passed.
+/// Whether the expire time of the key of `entry` has passed.
 #[inline]
 fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
     entry.deadline().is_some_and(|deadline| deadline <= now_ms)
@@ -89,7 +90,7 @@ pub struct Db {
     pub(super) observers: Observers,
     hits: Cell<u64>,
     misses: Cell<u64>,
-    /// Moving average of the time to live of keys with a deadline, in milliseconds.
+    /// Moving average of the time to live of keys with a TTL, in milliseconds.
     pub(super) ttl_mean_ms: f64,
     /// The eviction policy of this database.
     pub(super) evictor: Option<Evictor>,
@@ -137,13 +138,13 @@ impl Db {
         self.store.is_empty()
     }
 
-    /// The number of keys with a deadline.
+    /// The number of keys with a TTL.
     #[must_use]
     pub fn with_deadline(&self) -> usize {
         self.store.with_deadline()
     }
 
-    /// Average time to live of keys with a deadline, in milliseconds, as sampled by the expiry cycle.
+    /// Average time to live of keys with a TTL, in milliseconds, as sampled by the expiry cycle.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -177,7 +178,7 @@ impl Db {
     }
 
     /// The value of `key` if it is stored outside its record. For prefetching only: it counts no hit or miss, does
-    /// not update the access clock, and ignores the deadline.
+    /// not update the access clock, and ignores the expire time.
     #[must_use]
     #[inline]
     pub fn large(&self, key: &Key<'_>) -> Option<&Value> {
@@ -494,7 +495,8 @@ impl Db {
         self.put(key, TAG_MODULE, NewBody::Parts(&parts), deadline)
     }
 
-    /// Frees `part`, which a command has cut out of a module value. A large part is freed over several turns.
+    /// Frees `part`, which a command has cut out of a module value. A large part is freed over several event loop
+    /// iterations.
     pub fn discard_module(&self, part: Box<dyn ModuleValue>) {
         self.common.discard(Some(Box::new(Value::Module(part))));
     }
@@ -529,7 +531,7 @@ impl Db {
     }
 
     /// Registers `key` for the active expiry of fields and members. Call it after storing a whole hash or set whose
-    /// elements have deadlines.
+    /// elements have TTLs.
     #[cold]
     fn note_elements(&mut self, key: &Key<'_>) {
         if let Some(mut entry) = self.store.find_mut(key.hash, key.bytes) {
@@ -540,7 +542,7 @@ impl Db {
         }
     }
 
-    /// Sets or removes the deadline of a key. Returns false if the key does not exist.
+    /// Sets or removes the TTL of a key. Returns false if the key does not exist.
     pub fn set_deadline(&mut self, key: &Key<'_>, deadline: Option<u64>) -> bool {
         let Some(mut entry) = self.edit(key) else {
             return false;

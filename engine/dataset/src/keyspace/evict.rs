@@ -15,8 +15,8 @@ use dovetail_seam::eviction::{
 };
 use std::rc::Rc;
 
-/// In each turn, at least 1/128 of the queued new keys are registered with the eviction policy, so that the queue
-/// cannot grow without end.
+/// In each event loop iteration, at least 1/128 of the queued new keys are registered with the eviction policy, so that
+/// the queue cannot grow without end.
 const NEWCOMERS_SHARE: usize = 128;
 /// The fewest and the most random keys of a database among which [`Eviction::evict_idle`] chooses. It keeps no pool of
 /// candidates, so it needs more samples than a policy.
@@ -31,7 +31,7 @@ const POLICY_LARGE_BYTES: usize = 256 << 10;
 pub struct Policy {
     /// The entry of this policy in the table of available eviction policies.
     pub entry: &'static PolicyEntry,
-    /// Whether the policy evicts any key or only keys with a deadline.
+    /// Whether the policy evicts any key or only keys with a TTL.
     pub scope: Scope,
     /// Set if the policy chooses hot values to move to disk, instead of keys to evict.
     pub spills: bool,
@@ -397,7 +397,7 @@ impl Eviction {
     }
 
     /// Asserts that each database uses the current eviction policy, and that keys which the policy does not know yet
-    /// will be registered in later turns.
+    /// will be registered in later event loop iterations.
     pub(super) fn check(&self, dbs: &[Db]) {
         let count = dbs.len();
         assert!(

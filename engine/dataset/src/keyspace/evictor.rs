@@ -16,7 +16,7 @@ const TIDY_STEPS: u32 = 8;
 /// The number of new keys that are registered with the eviction policy in one batch.
 pub(super) const NEWCOMERS_AT_ONCE: usize = 256;
 
-/// The maximum number of keys with a deadline that are sampled for one eviction, whatever `maxmemory-samples` says.
+/// The maximum number of keys with a TTL that are sampled for one eviction, whatever `maxmemory-samples` says.
 const SAMPLES_MAX: u32 = 1024;
 
 /// The eviction policy of one database, with its state.

@@ -1,4 +1,4 @@
-//! Active expiry: removing expired keys that no command looks up, in the order of their deadlines or by
+//! Active expiry: removing expired keys that no command looks up, in the order of their expire times or by
 //! random samples.
 
 use super::own_deadlines::OwnDeadlines;
@@ -11,7 +11,7 @@ use dovetail_memory::{Draw, Due};
 /// The result of [`Keyspace::expire_sampled`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sampled {
-    /// There is no key with a deadline.
+    /// There is no key with a TTL.
     Nothing,
     /// The sampled key has not expired.
     Alive,
@@ -29,7 +29,7 @@ pub struct Overdue {
 }
 
 impl Keyspace {
-    /// Removes expired keys of database `index`, roughly in the order of their deadlines, until `steps` are
+    /// Removes expired keys of database `index`, roughly in the order of their expire times, until `steps` are
     /// used up.
     pub fn expire_due(&mut self, index: DbIndex, steps: &mut u32) {
         loop {
@@ -47,7 +47,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether expiry must copy the name of each removed key, because the log, replicas or clients must be told.
+    /// Whether expiry must copy the name of each removed key, because the AOF, replicas or clients must be told.
     fn needs_expired_keys(&self, index: DbIndex) -> bool {
         self.needs_removals(EventClasses::EXPIRED) || self.dbs[index.index()].observers.has_any()
     }
@@ -75,7 +75,7 @@ impl Keyspace {
         }
     }
 
-    /// Samples a random key with a deadline in database `index`, and removes it if it has expired.
+    /// Samples a random key with a TTL in database `index`, and removes it if it has expired.
     pub fn expire_sampled(&mut self, index: DbIndex, random: u64) -> Sampled {
         let needs_key = self.needs_expired_keys(index);
         let db = &mut self.dbs[index.index()];
@@ -94,8 +94,8 @@ impl Keyspace {
         }
     }
 
-    /// Sets whether deadlines that clients set are recorded, so that a writable replica can expire those keys
-    /// itself. Deadlines from the primary are never recorded, because its commands run while expiry is suspended.
+    /// Sets whether expire times that clients set are recorded, so that a writable replica can expire those keys
+    /// itself. Expire times from the primary are never recorded, because its commands run while expiry is suspended.
     pub fn note_own_deadlines(&mut self, is_on: bool) {
         let noted = &mut *self.common.own_deadlines.borrow_mut();
         if is_on != noted.is_some() {
@@ -103,7 +103,7 @@ impl Keyspace {
         }
     }
 
-    /// On a writable replica, removes the keys whose deadline was set by a local client and has passed.
+    /// On a writable replica, removes the keys whose expire time was set by a local client and has passed.
     pub fn expire_own_keys(&mut self) {
         let now_ms = self.now().unix_ms();
         loop {

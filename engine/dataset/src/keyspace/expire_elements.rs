@@ -1,7 +1,7 @@
-//! Removes expired elements from values: fields of hashes and members of sets.
+//! Hash field expiration: removes expired hash fields and set members.
 //!
 //! Expired elements are hidden from readers (`value::expiring`). Like expired keys, they are removed in small steps,
-//! in the order of their deadlines. But a replica, or a server that loads the log, replays commands without hiding
+//! in the order of their expire times. But a replica, or a server that loads the AOF, replays commands without hiding
 //! anything. So if an expired element would change the result of a command, the server removes it and records the
 //! removal before the command runs.
 
@@ -46,24 +46,24 @@ pub enum ElementUse {
 
 /// Which expired elements of a value to remove.
 enum Wanted<'w, 'a> {
-    /// Up to this many expired elements, the earliest deadline first.
+    /// Up to this many expired elements, the earliest expire time first.
     Earliest(usize),
     /// The expired elements that these arguments of a request name.
     Words(&'w mut dyn Iterator<Item = &'a [u8]>),
 }
 
-/// The earliest deadline of a member, if the value is a set.
+/// The earliest expire time of a member, if the value is a set.
 fn earliest_of_set(entry: Entry<'_>) -> Option<u64> {
     earliest(entry).filter(|_| kind_of(entry) == Kind::Set)
 }
 
-/// The earliest deadline of a field, if the value is a hash.
+/// The earliest expire time of a field, if the value is a hash.
 fn earliest_of_hash(entry: Entry<'_>) -> Option<u64> {
     earliest(entry).filter(|_| kind_of(entry) == Kind::Hash)
 }
 
 impl Keyspace {
-    /// The format for a snapshot of all databases: `preferred` if it can store the deadlines of all elements, else
+    /// The format for a snapshot of all databases: `preferred` if it can store the expire times of all elements, else
     /// the oldest Redis format that can.
     #[must_use]
     pub fn snapshot_format(&self, preferred: Format) -> Format {
@@ -101,7 +101,7 @@ impl Keyspace {
         self.common.has_expired_elements.set(has_expired);
     }
 
-    /// Removes expired elements of database `index`, roughly in the order of their deadlines, until `steps` are used
+    /// Removes expired elements of database `index`, roughly in the order of their expire times, until `steps` are used
     /// up.
     pub fn expire_elements(&mut self, index: DbIndex, steps: &mut u32) {
         let mut has_removed = false;
@@ -118,7 +118,7 @@ impl Keyspace {
             has_removed |= removed > 0;
             let used = u32::try_from(removed).unwrap_or(u32::MAX);
             *steps = steps.saturating_sub(used.saturating_mul(STEPS_PER_ELEMENT));
-            // `due_inside` has removed this key from the index of element deadlines, so add it again.
+            // `due_inside` has removed this key from the index of element expire times, so add it again.
             if let Some(mut entry) = self.db(index).stored_mut(&key) {
                 note_stored(&mut entry);
             }

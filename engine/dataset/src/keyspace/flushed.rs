@@ -1,4 +1,4 @@
-//! The contents of flushed databases, until they are freed.
+//! The contents of flushed databases, until lazy free has released them.
 //!
 //! A running snapshot may still need these contents. While it does, they do not count towards `maxmemory`: evicting
 //! other keys would not free this memory sooner.

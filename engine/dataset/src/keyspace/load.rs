@@ -23,7 +23,7 @@ pub enum Expired {
     Dropped,
     /// Skip expired keys, but list them in [`LoadCounts::announced`]. For a primary whose replicas may have them.
     Announced,
-    /// Load expired keys. For a replica, which waits for its primary's DEL, and when the log is replayed afterwards.
+    /// Load expired keys. For a replica, which waits for its primary's DEL, and when the AOF is replayed afterwards.
     Kept,
 }
 
@@ -36,12 +36,12 @@ pub struct LoadCounts {
     pub expired: u64,
     /// The names of the expired keys, if [`Expired::Announced`] asks for them.
     pub announced: Vec<Box<[u8]>>,
-    /// The type of each loaded value that is carried because this server cannot read it.
+    /// The type of each loaded value that is opaque because this server cannot read it.
     pub carried: Vec<StoredType>,
 }
 
 impl LoadCounts {
-    /// Whether `key` is not loaded because its deadline has passed. If so, it is counted.
+    /// Whether `key` is not loaded because its expire time has passed. If so, it is counted.
     #[inline]
     pub(super) fn skips(
         &mut self,

@@ -1,4 +1,4 @@
-//! Keeps the memory of the keyspace small: evicts keys, destroys removed values, and compacts the databases.
+//! Keeps the memory of the keyspace small: eviction, lazy free, and active defrag.
 
 use super::access::{RECENT_SECS, idle_secs};
 use super::cold::Tier;
@@ -60,7 +60,7 @@ impl Keyspace {
     }
 
     /// Changes the eviction policy. Unless the new policy can use the per-key data of the old one, existing keys are
-    /// registered with it over several turns.
+    /// registered with it over several event loop iterations.
     pub fn set_policy(&mut self, policy: Option<Policy>) {
         self.eviction
             .change_policy(policy, self.dbs.iter_mut().chain(&mut self.async_load));
@@ -78,8 +78,8 @@ impl Keyspace {
         self.eviction.policy.is_some()
     }
 
-    /// Tells the eviction policy about new keys and, after a change of policy, about existing keys. Runs once a
-    /// turn. Returns whether existing keys remain to be registered.
+    /// Tells the eviction policy about new keys and, after a change of policy, about existing keys. Runs once an event
+    /// loop iteration. Returns whether existing keys remain to be registered.
     #[inline]
     pub fn register_keys(&mut self, steps: u32) -> bool {
         self.eviction
@@ -87,7 +87,7 @@ impl Keyspace {
     }
 
     /// Tells the eviction policy about the queued new keys of a database, if there are many. Runs before each
-    /// command that may add keys, so that a turn with many commands does not leave a long queue.
+    /// command that may add keys, so that an event loop iteration with many commands does not leave a long queue.
     #[inline]
     pub fn register_new_keys(&mut self, index: DbIndex) {
         let db = &mut self.dbs[index.index()];

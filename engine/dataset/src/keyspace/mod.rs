@@ -60,9 +60,9 @@ pub struct KeyspaceStats {
     pub hits: u64,
     /// Lookups by read commands that did not find their key.
     pub misses: u64,
-    /// Keys removed because their deadline had passed.
+    /// Keys removed because their expire time had passed.
     pub expired: u64,
-    /// Fields and members removed because their deadline had passed.
+    /// Fields and members removed because their expire time had passed.
     pub expired_elements: u64,
     /// Keys evicted because of `maxmemory`.
     pub evicted: u64,
@@ -104,13 +104,13 @@ pub struct Keyspace {
     notify: EventClasses,
     /// Expired keys are invisible but are not removed: on a replica, during a pause, and with `import-mode`.
     pub keeps_expired: bool,
-    /// Set while no key may expire, as when the log is loaded; see [`Self::suspend_expiry`].
+    /// Set while no key may expire, as when the AOF is loaded; see [`Self::suspend_expiry`].
     is_expiry_suspended: bool,
     /// Whether keys also expire in the background. DEBUG SET-ACTIVE-EXPIRE 0 turns this off.
     pub active_expire: bool,
-    /// The contents of flushed databases, which are freed over several turns.
+    /// The contents of flushed databases, which are freed over several event loop iterations.
     flushed: FlushedStores,
-    /// Set if keys and elements that expire or are evicted must be reported to the log, to replicas, or to clients
+    /// Set if keys and elements that expire or are evicted must be reported to the AOF, to replicas, or to clients
     /// that cache keys.
     pub records_removed: bool,
     eviction: Eviction,
@@ -262,9 +262,10 @@ impl Keyspace {
         self.common.change_count.get()
     }
 
-    /// Sets the current time. The executor calls this at the first event of a turn.
+    /// Sets the current time. The executor calls this at the first event of an event loop iteration.
     ///
-    /// An earlier time than the current one is ignored: DEBUG SLEEP may have moved the time forward within a turn.
+    /// An earlier time than the current one is ignored: DEBUG SLEEP may have moved the time forward within an event
+    /// loop iteration.
     pub fn set_now(&mut self, now: Now) {
         if now.monotonic >= self.now.monotonic {
             let before_ms = self.common.now_ms.get();
@@ -279,8 +280,8 @@ impl Keyspace {
         }
     }
 
-    /// Stops or resumes expiry. While the log is loaded, no key expires, so that each command finds the same keys as
-    /// when it first ran. Keys that have expired since are removed by later commands in the log, or after loading.
+    /// Stops or resumes expiry. While the AOF is loaded, no key expires, so that each command finds the same keys as
+    /// when it first ran. Keys that have expired since are removed by later commands in the AOF, or after loading.
     pub fn suspend_expiry(&mut self, is_suspended: bool) {
         self.is_expiry_suspended = is_suspended;
         self.set_now(self.now);
@@ -291,7 +292,7 @@ impl Keyspace {
         );
     }
 
-    /// Whether a deadline, in unix milliseconds, has passed.
+    /// Whether an expire time, in unix milliseconds, has passed.
     #[inline]
     #[must_use]
     pub fn is_past(&self, deadline: u64) -> bool {
@@ -331,7 +332,7 @@ impl Keyspace {
         }
     }
 
-    /// Whether expired or evicted keys must be reported by name: to the log, to replicas, to clients that cache
+    /// Whether expired or evicted keys must be reported by name: to the AOF, to replicas, to clients that cache
     /// keys, or as keyspace notifications of `class`.
     fn needs_removals(&self, class: EventClasses) -> bool {
         self.records_removed || self.notify.contains(class)
@@ -427,7 +428,7 @@ impl Keyspace {
     }
 
     /// While `is_collecting` is set, [`Self::has_changes`] always returns true. Client-side caching sets it while it
-    /// collects invalidations, so that the executor calls it again when the turn ends.
+    /// collects invalidations, so that the executor calls it again when the event loop iteration ends.
     pub fn collect_until_end_of_turn(&self, is_collecting: bool) {
         self.common.changes.set_collecting(is_collecting);
     }
@@ -467,7 +468,8 @@ impl Keyspace {
         self.common.count_changes(1);
     }
 
-    /// Empties one database and returns how many keys it had. [`Self::free_some`] frees them over several turns.
+    /// Empties one database and returns how many keys it had. [`Self::free_some`] frees them over several event loop
+    /// iterations.
     pub fn flush(&mut self, index: DbIndex) -> usize {
         let db = &mut self.dbs[index.index()];
         let removed = db.len();
@@ -554,7 +556,7 @@ impl Keyspace {
     }
 
     /// Removes up to `most` keys of a hash slot that this node no longer owns, or that a command empties. Returns
-    /// how many it removed: 0 once the slot is empty. The log and the replicas get a DEL for each key.
+    /// how many it removed: 0 once the slot is empty. The AOF and the replicas get a DEL for each key.
     pub fn remove_in_slot(&mut self, index: DbIndex, slot: u16, most: usize) -> usize {
         let names = self.peek_db(index).keys_in_slot(slot, most);
         let count = names.len();

@@ -1,4 +1,4 @@
-//! The data of modules that belong to no key, and the list of the module types that keys have had.
+//! Module aux data, which belong to no key, and the list of the module types that keys have had.
 
 use crate::rdb::ModuleBlock;
 use crate::value::Value;

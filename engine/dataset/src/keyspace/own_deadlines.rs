@@ -1,17 +1,17 @@
-//! Deadlines that clients set on a writable replica.
+//! TTLs that clients set on a writable replica.
 //!
 //! A replica keeps expired keys until its primary deletes them. But the primary does not know the keys that clients
-//! write to the replica, so the replica records their deadlines and removes these keys itself.
-//! Invariant: a key is removed only if it still has the recorded deadline: the primary may have overwritten it.
+//! write to the replica, so the replica records their expire times and removes these keys itself.
+//! Invariant: a key is removed only if it still has the recorded expire time: the primary may have overwritten it.
 
 use dovetail_base::DbIndex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-/// Outdated deadlines are dropped once there are this many more recorded deadlines than keys with a deadline.
+/// Outdated expire times are dropped once there are this many more recorded expire times than keys with a TTL.
 const STALE_NOTES_MAX: usize = 1024;
 
-/// The deadlines that clients have set on a writable replica, in unix milliseconds.
+/// The expire times that clients have set on a writable replica, in unix milliseconds.
 #[derive(Debug, Default)]
 pub(super) struct OwnDeadlines {
     by_key: BTreeMap<(DbIndex, Rc<[u8]>), u64>,
@@ -19,7 +19,7 @@ pub(super) struct OwnDeadlines {
 }
 
 impl OwnDeadlines {
-    /// Records that `key` expires at `at`, replacing any deadline that was recorded for it before.
+    /// Records that `key` expires at `at`, replacing any expire time that was recorded for it before.
     pub(super) fn note(&mut self, db: DbIndex, key: &[u8], at: u64) {
         let key: Rc<[u8]> = key.into();
         if let Some(before) = self.by_key.insert((db, Rc::clone(&key)), at) {
@@ -30,7 +30,7 @@ impl OwnDeadlines {
         self.check();
     }
 
-    /// Asserts that each key has exactly one recorded deadline.
+    /// Asserts that each key has exactly one recorded expire time.
     pub(super) fn check(&self) {
         debug_assert_eq!(
             self.by_key.len(),
@@ -39,7 +39,7 @@ impl OwnDeadlines {
         );
     }
 
-    /// Removes and returns the earliest recorded deadline with its database and key, if it has passed.
+    /// Removes and returns the earliest recorded expire time with its database and key, if it has passed.
     pub(super) fn take_due(&mut self, now_ms: u64) -> Option<(u64, DbIndex, Rc<[u8]>)> {
         let due = self.by_time.first().filter(|(at, ..)| *at <= now_ms)?;
         let due = due.clone();
@@ -49,8 +49,8 @@ impl OwnDeadlines {
         Some(due)
     }
 
-    /// Drops the recorded deadlines for which `is_current` is false, but only if they far outnumber `keys`, the
-    /// number of keys with a deadline. Stale ones pile up when clients delete keys long before their deadline.
+    /// Drops the recorded expire times for which `is_current` is false, but only if they far outnumber `keys`, the
+    /// number of keys with a TTL. Stale ones pile up when clients delete keys long before their expire time.
     pub(super) fn forget_stale(
         &mut self,
         keys: usize,

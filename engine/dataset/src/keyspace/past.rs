@@ -1,4 +1,5 @@
-//! Reads values as they were at an earlier time, for a command that runs over several turns.
+//! Snapshot isolation: reads values as they were at an earlier time, for a command that runs over several event loop
+//! iterations.
 //!
 //! The reader keeps copies of the values that change; see [`Keyspace::set_key_hook`]. What is left to do here is
 //! expiry: keys and elements that were alive at that time stay visible.
@@ -45,7 +46,7 @@ impl ReadTime {
         self.read(|| is_alive(entry, self.unix_ms))
     }
 
-    /// Like [`Self::read`], with a record that has the value of `copy`, but no key and no deadline.
+    /// Like [`Self::read`], with a record that has the value of `copy`, but no key and no TTL.
     pub fn read_copy<R>(&self, copy: &mut Contents, with: impl FnOnce(Entry<'_>) -> R) -> R {
         let mut scratch = self.scratch.borrow_mut();
         let scratch = scratch.get_or_insert_with(|| Box::new(Store::new(Rc::new(HeapPages))));

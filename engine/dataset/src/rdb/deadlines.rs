@@ -1,6 +1,6 @@
-//! Reads hashes and sets whose elements have deadlines, in the RDB encodings of Redis and of Valkey.
+//! Reads hashes and sets whose elements have TTLs, in the RDB encodings of Redis and of Valkey.
 //!
-//! Redis writes the earliest deadline first. In the hash table encoding, the other deadlines are relative to it.
+//! Redis writes the earliest expire time first. In the hash table encoding, the other expire times are relative to it.
 
 use super::error::StepResult;
 use super::input::Input;
@@ -11,7 +11,7 @@ use crate::value::restore::{BuiltValue, InvalidValue, Limits};
 use crate::value::{Item, Kind, hash, with_text};
 use dovetail_memory::listpack::{Listpack, foreign};
 
-/// Whether the RDB type byte `kind` stands for a hash or set whose elements may have deadlines.
+/// Whether the RDB type byte `kind` stands for a hash or set whose elements may have TTLs.
 pub(super) const fn may_have_deadlines(kind: u8) -> bool {
     matches!(
         kind,
@@ -36,17 +36,17 @@ fn limits_of(kind: Kind, limits: &Limits) -> hash::Limits {
 pub(super) struct ElementReader {
     loader: ElementLoader,
     limits: hash::Limits,
-    /// The earliest deadline of the collection. The other deadlines are stored relative to it.
+    /// The earliest expire time of the collection. The other expire times are stored relative to it.
     earliest: u64,
 }
 
 impl ElementReader {
-    /// Reads the earliest deadline, which Redis writes before the number of elements. Returns 0 if there is none.
+    /// Reads the earliest expire time, which Redis writes before the number of elements. Returns 0 if there is none.
     pub(super) fn earliest(kind: u8, input: &mut Input<'_>) -> StepResult<u64> {
         if !may_have_deadlines(kind) || kind == value_types::HASH_DEADLINES_VALKEY {
             return Ok(0);
         }
-        // A negative number means that no element has a deadline.
+        // A negative number means that no element has a TTL.
         Ok(u64::try_from(i64::from_le_bytes(input.array()?)).unwrap_or(0))
     }
 
@@ -82,7 +82,7 @@ impl ElementReader {
             if kind != value_types::HASH_DEADLINES_VALKEY {
                 return Ok(loader.add(field, value, deadline, limits)?);
             }
-            // Copy the value: reading the deadline that follows overwrites the input buffer.
+            // Copy the value: reading the expire time that follows overwrites the input buffer.
             let value = value.to_vec();
             let at = i64::from_le_bytes(input.array()?);
             let deadline = match at {
@@ -100,8 +100,8 @@ impl ElementReader {
     }
 }
 
-/// Builds a collection from a listpack in which a deadline follows each field-value pair or each member; 0 means no
-/// deadline.
+/// Builds a collection from a listpack in which an expire time follows each field-value pair or each member; 0 means no
+/// TTL.
 pub(super) fn from_listpack(
     kind: u8,
     pack: &[u8],

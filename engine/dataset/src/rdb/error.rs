@@ -1,4 +1,4 @@
-//! The errors of reading a snapshot, with messages for operators.
+//! The errors of reading an RDB file, with messages for operators.
 
 use super::{VALKEY_VERSIONS, VERSION_MAX, value_types};
 use crate::value::restore::{InvalidValue, Unreadable};
@@ -183,7 +183,7 @@ impl fmt::Display for RdbError {
 
 impl std::error::Error for RdbError {}
 
-/// Why reading a snapshot failed.
+/// Why reading an RDB file failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReadError<E> {
     /// The source returned an error.

@@ -1,4 +1,4 @@
-//! The formats of snapshots: which servers can load them, and what each cannot store.
+//! The RDB versions: which servers can load them, and what each cannot store.
 
 use super::write::producers_to_save;
 use super::{VALKEY_VERSION, VERSION};
@@ -14,13 +14,13 @@ pub enum Format {
     Redis6,
     /// Redis 7.0 and later, Valkey 7.2 and later.
     Redis7,
-    /// Redis 7.4 and later: fields of hashes can have deadlines.
+    /// Redis 7.4 and later: fields of hashes can have TTLs.
     Redis8,
     /// Redis 8.6 and later: streams can store the ids of idempotent XADDs. Only DUMP payloads use this format.
     Redis86,
-    /// Redis 8.12 and later: members of sets can have deadlines, too.
+    /// Redis 8.12 and later: members of sets can have TTLs, too.
     Redis812,
-    /// Valkey 9.0 and later: fields of hashes can have deadlines, in a form of its own.
+    /// Valkey 9.0 and later: fields of hashes can have TTLs, in a form of its own.
     Valkey9,
 }
 
@@ -35,7 +35,7 @@ impl From<RdbFormat> for Format {
 }
 
 impl Format {
-    /// The oldest Redis format that can store deadlines of hash fields (if `of_fields`) and of set members (if
+    /// The oldest Redis format that can store TTLs of hash fields (if `of_fields`) and of set members (if
     /// `of_members`).
     #[must_use]
     pub(crate) const fn oldest_for(of_fields: bool, of_members: bool) -> Self {
@@ -79,7 +79,7 @@ impl Format {
         }
     }
 
-    /// Whether this format can store deadlines for the fields or members of a value of type `kind`.
+    /// Whether this format can store TTLs for the fields or members of a value of type `kind`.
     #[must_use]
     pub(crate) const fn has_deadlines(self, kind: Kind) -> bool {
         match self {
@@ -149,9 +149,9 @@ impl Format {
 /// A part of a dataset that a format cannot store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
-    /// The deadlines of hash fields. Without them, the fields never expire.
+    /// The expire times of hash fields. Without them, the fields never expire.
     FieldDeadlines,
-    /// The deadlines of set members. Without them, the members never expire.
+    /// The expire times of set members. Without them, the members never expire.
     MemberDeadlines,
     /// Function libraries.
     Functions,

@@ -119,15 +119,15 @@ pub mod value_types {
     pub const HASH_WITH_NAMES: u8 = 31;
     /// A hash in a file: the id of a template (a shared list of field names), then the values.
     pub const HASH_BY_TEMPLATE: u8 = 32;
-    /// A hash whose fields have deadlines, as Valkey writes it.
+    /// A hash whose fields have TTLs, as Valkey writes it.
     pub const HASH_DEADLINES_VALKEY: u8 = 22;
-    /// A hash whose fields have deadlines, as Redis writes it.
+    /// A hash whose fields have TTLs, as Redis writes it.
     pub const HASH_DEADLINES: u8 = 24;
-    /// A hash whose fields have deadlines, in a listpack, as Redis writes it.
+    /// A hash whose fields have TTLs, in a listpack, as Redis writes it.
     pub const HASH_DEADLINES_LISTPACK: u8 = 25;
-    /// A set whose members have deadlines, in a listpack, as Redis writes it.
+    /// A set whose members have TTLs, in a listpack, as Redis writes it.
     pub const SET_DEADLINES_LISTPACK: u8 = 34;
-    /// A set whose members have deadlines, as Redis writes it.
+    /// A set whose members have TTLs, as Redis writes it.
     pub const SET_DEADLINES: u8 = 35;
 
     /// The name of the type and encoding, for messages.
@@ -218,9 +218,9 @@ pub mod opcodes {
     pub const AUX: u8 = 250;
     /// The number of keys of the database, for sizing its hash table.
     pub const RESIZE: u8 = 251;
-    /// The deadline of the next key in unix milliseconds.
+    /// The expire time of the next key in unix milliseconds.
     pub const DEADLINE_MS: u8 = 252;
-    /// The deadline of the next key in unix seconds.
+    /// The expire time of the next key in unix seconds.
     pub const DEADLINE: u8 = 253;
     /// The number of the database that the next keys belong to.
     pub const SELECT: u8 = 254;

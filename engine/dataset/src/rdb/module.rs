@@ -1,4 +1,4 @@
-//! Reads the items of a module value, and of the data that a module writes beside the keys.
+//! Reads the items of a module value, and of module aux data.
 //!
 //! Format: each item is a number that names its kind, then its data. The kind 0 ends the list.
 

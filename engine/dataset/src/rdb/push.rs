@@ -1,4 +1,4 @@
-//! Reads a snapshot while it arrives over the network: the caller pushes chunks and takes events.
+//! Diskless load: reads an RDB file while it arrives over the network: the caller pushes chunks and takes events.
 //!
 //! Shape: the [`Decoder`] runs in a coroutine with its own stack. The coroutine yields when the decoder needs bytes
 //! that have not arrived, and for each event.

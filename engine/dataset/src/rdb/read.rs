@@ -1,4 +1,4 @@
-//! Reads a snapshot and returns its contents as events, with the keys in batches.
+//! Reads an RDB file and returns its contents as events, with the keys in batches.
 
 mod decoder;
 
@@ -86,7 +86,7 @@ pub enum Event<'r> {
     Resize {
         /// The number of all keys.
         keys: u64,
-        /// The number of keys with a deadline.
+        /// The number of keys with a TTL.
         with_deadline: u64,
     },
     /// A batch of keys. They belong to the database of the last [`Event::Select`], or to database 0 without one.
@@ -106,7 +106,7 @@ pub struct LoadedKey<'r> {
     pub tag: u8,
     /// The value, in the form in which the key's record stores it.
     pub body: NewBody<'r, Value>,
-    /// The deadline in unix milliseconds.
+    /// The expire time in unix milliseconds.
     pub deadline: Option<u64>,
     /// How recently or how often the key was used, if the file records it.
     pub usage: Option<Usage>,
@@ -183,7 +183,7 @@ impl Batch {
         self.keys[index].kind
     }
 
-    /// The deadline of key number `index`.
+    /// The expire time of key number `index`.
     #[must_use]
     #[inline]
     pub fn deadline(&self, index: usize) -> Option<u64> {

@@ -1,4 +1,4 @@
-//! Reads the value of a key, in any of the encodings of snapshots.
+//! Reads the value of a key, in any of the RDB encodings.
 //!
 //! An encoding that is a single string is decoded at once. A collection that is written element by element
 //! is read in steps, so that the server can handle clients while it loads a large collection.
@@ -100,7 +100,7 @@ enum Parts {
     Stream(Stream),
     /// A stream whose nodes are all read; its consumer groups come next.
     Groups(Box<GroupsReader>),
-    /// A hash or a set whose elements may have deadlines.
+    /// A hash or a set whose elements may have TTLs.
     Expiring(ElementReader),
     /// A module value, with the items that have been read.
     Module(ModuleId, Vec<ModuleItem>),

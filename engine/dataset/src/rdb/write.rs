@@ -1,4 +1,4 @@
-//! Writes snapshots: encodes values directly from their form in memory and passes on the data in chunks.
+//! Writes RDB files: encodes values directly from their in-memory encoding and passes on the data in chunks.
 //!
 //! Shape: [`Writer`] is generic over its [`Sink`], but only reports the errors of the sink. The `Encoder` does the
 //! work. It calls the sink through `dyn` once for each chunk, so it is compiled only once.
@@ -181,7 +181,7 @@ pub(super) struct State<O: ?Sized> {
     format: Format,
     /// Whether hashes and sets are written with their expired elements.
     expired: Expired,
-    /// Fields or members of the current value are omitted if their deadline is at or before this unix time in ms.
+    /// Fields or members of the current value are omitted if their expire time is at or before this unix time in ms.
     hidden_until: u64,
     /// The ids of the pending entries of each consumer in the group that is being written.
     pending_ids: Vec<Vec<StreamId>>,
@@ -244,7 +244,7 @@ impl<S: Sink> Writer<S> {
         self.0.output.error.take().map_or(Ok(()), Err)
     }
 
-    /// Makes the writer omit expired fields and members. Needed if the format cannot store their deadlines and no
+    /// Makes the writer omit expired fields and members. Needed if the format cannot store their expire times and no
     /// primary will delete them after loading: they would otherwise never expire.
     pub fn leave_out_expired_elements(&mut self) {
         self.0.expired = Expired::Skipped;
@@ -337,7 +337,7 @@ impl<S: Sink> Writer<S> {
         })
     }
 
-    /// Writes a key with its deadline, its value, and its `usage` if given.
+    /// Writes a key with its expire time, its value, and its `usage` if given.
     ///
     /// # Errors
     /// See [`Self::begin`].

@@ -1,6 +1,6 @@
 //! Hashes: small ones are a listpack in the record of the key, large ones a hash table.
 //!
-//! Not here: the deadlines of fields (`expiring`).
+//! Not here: the expire times of fields (`expiring`).
 
 use super::expiring::{self, KeptDeadline, LiveView, is_expiring_tag};
 use super::sampling::{self, Random, SelectionSampler};
@@ -170,7 +170,7 @@ fn find(pack: Listpack<'_>, field: &[u8]) -> Option<(usize, usize)> {
 /// Creates a hash from `words`: field, value, field, value... Returns the number of fields.
 ///
 /// # Panics
-/// When there are no words, or an odd number of them.
+/// When there are no arguments, or an odd number of them.
 pub fn create<'w>(
     place: VacantEntry<'_, Value>,
     words: impl ExactSizeIterator<Item = &'w [u8]> + Clone,
@@ -247,7 +247,7 @@ pub fn set<'w>(
     each_pair(words, |field, value| table.insert(field, value))
 }
 
-/// Sets a field of the hash in `entry` and keeps its deadline. Returns whether the field is new.
+/// Sets a field of the hash in `entry` and keeps its TTL. Returns whether the field is new.
 pub fn set_keeping_deadline(
     entry: &mut EntryMut<'_, Value>,
     field: &[u8],

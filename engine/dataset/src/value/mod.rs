@@ -1,4 +1,4 @@
-//! The types of values: string, list, hash, set, sorted set, stream, and those of modules.
+//! The data types: string, list, hash, set, sorted set, stream, and those of modules.
 //!
 //! Each type has a module with its operations. This file dispatches to these modules for operations on a value of
 //! any type. CONTRIBUTING.md has the recipe for a new type.
@@ -56,10 +56,10 @@ pub const TAG_STREAM: u8 = 7;
 /// The tag of a record with a value of any module type.
 pub const TAG_MODULE: u8 = 8;
 
-/// The tag of a record with a hash whose fields have deadlines. The store may also set its lowest bit; see
+/// The tag of a record with a hash whose fields have TTLs. The store may also set its lowest bit; see
 /// [`expiring`].
 pub const TAG_HASH_EXPIRING: u8 = INNER_TAGS;
-/// The tag of a record with a set whose members have deadlines. The store may also set its lowest bit.
+/// The tag of a record with a set whose members have TTLs. The store may also set its lowest bit.
 pub const TAG_SET_EXPIRING: u8 = INNER_TAGS + 2;
 
 /// All tags are below this number, because a record has four bits for its tag.

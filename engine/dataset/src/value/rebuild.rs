@@ -1,4 +1,4 @@
-//! Converts a value to the commands that recreate it. The rewrite of the log and the digests of values use these
+//! Converts a value to the commands that recreate it. The AOF rewrite and the digests of values use these
 //! commands.
 
 use super::expiring::{self, Expired};
@@ -30,7 +30,7 @@ pub enum Order {
     Any,
 }
 
-/// A command that adds elements to a key. Its arguments are the key and the words of all elements.
+/// A command that adds elements to a key. Its arguments are the key and the arguments of all elements.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AddCommand {
     /// The name of the command, such as `RPUSH`.
@@ -41,7 +41,7 @@ pub struct AddCommand {
     pub order: Order,
 }
 
-/// A command that gives elements of a key their deadline. Its arguments are the key, the deadline in unix
+/// A command that gives elements of a key their expire time. Its arguments are the key, the expire time in unix
 /// milliseconds, the keyword, the number of elements, and the elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DeadlineCommand {
@@ -52,12 +52,12 @@ pub struct DeadlineCommand {
 }
 
 impl DeadlineCommand {
-    /// HPEXPIREAT, which sets the deadline of hash fields.
+    /// HPEXPIREAT, which sets the expire time of hash fields.
     pub const FIELDS: Self = Self {
         name: "HPEXPIREAT",
         keyword: "FIELDS",
     };
-    /// SPEXPIREAT, which sets the deadline of set members.
+    /// SPEXPIREAT, which sets the expire time of set members.
     pub const MEMBERS: Self = Self {
         name: "SPEXPIREAT",
         keyword: "MEMBERS",
@@ -98,7 +98,7 @@ pub trait CommandSink {
     /// Begins a command that adds elements, such as RPUSH. The caller then passes each element to `element`.
     fn begin(&mut self, command: AddCommand);
 
-    /// Adds the next element. All elements of a command have the same number of words.
+    /// Adds the next element. All elements of a command have the same number of arguments.
     fn element(&mut self, words: &[Word<'_>]);
 
     /// Adds a complete command, independent of [`Self::begin`].
@@ -109,7 +109,7 @@ pub trait CommandSink {
         self.command(words);
     }
 
-    /// Sets the deadline `at`, in unix milliseconds, for an element that was added earlier.
+    /// Sets the expire time `at`, in unix milliseconds, for an element that was added earlier.
     fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>);
 
     /// Adds a RESTORE of the whole value of `entry`, for a type that has no commands which build a value.

@@ -41,7 +41,7 @@ pub struct Limits {
     pub set: set::Limits,
     /// The limits for sorted sets.
     pub zset: zset::Limits,
-    /// The module types that can be read. Values of other types are carried unread.
+    /// The module types that can be read. Values of other types are kept opaque.
     pub modules: ModuleTypes,
 }
 
@@ -105,7 +105,7 @@ pub enum InvalidValue {
     Template,
     /// An idempotent producer of a stream has an empty name, or an empty or duplicate id.
     StreamProducer,
-    /// The deadline of a field or member exceeds the maximum.
+    /// The expire time of a field or member exceeds the maximum.
     Deadline,
 }
 

@@ -1,6 +1,6 @@
 //! Sets: small ones are an intset or a listpack in the record of the key, large ones a hash table.
 //!
-//! Not here: the deadlines of members (`expiring`).
+//! Not here: the expire times of members (`expiring`).
 
 mod restore;
 
@@ -30,7 +30,7 @@ pub struct Limits {
 }
 
 impl Limits {
-    /// The limits up to which a set with deadlines stays a listpack.
+    /// The limits up to which a set with TTLs stays a listpack.
     #[must_use]
     pub fn of_listpack(&self) -> hash::Limits {
         hash::Limits {
@@ -418,7 +418,7 @@ pub fn add<'w>(
         .sum()
 }
 
-/// Adds members to a set whose members have deadlines. Existing members keep their deadlines.
+/// Adds members to a set whose members have TTLs. Existing members keep their expire times.
 #[cold]
 fn add_keeping_deadlines<'w>(
     entry: &mut EntryMut<'_, Value>,
@@ -432,7 +432,7 @@ fn add_keeping_deadlines<'w>(
     })
 }
 
-/// Converts an intset to an encoding whose members can have deadlines.
+/// Converts an intset to an encoding whose members can have TTLs.
 pub fn prepare_for_deadlines(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(SetRef::Ints(ints)) = SetRef::of(entry.as_ref()) {
         Form::for_text(ints, &[], limits).replace(entry);

@@ -1,6 +1,6 @@
 //! The hash table of large hashes and sets.
 //!
-//! Not here: the deadlines of its elements (`deadlines`).
+//! Not here: the expire times of its elements (`deadlines`).
 
 mod deadlines;
 
@@ -27,7 +27,7 @@ const _: () = assert!(
 pub struct Table {
     fields: PackedTable,
     hasher: RandomState,
-    /// The elements with a deadline, ordered by it. `None` if there are none.
+    /// The elements with a TTL, ordered by expire time. `None` if there are none.
     deadlines: Option<Box<RankTree>>,
 }
 
@@ -116,7 +116,7 @@ impl Table {
         self.fields.insert(rehash(field), field, value, &rehash) == Inserted::New
     }
 
-    /// Removes `field` and its deadline. Returns whether it existed.
+    /// Removes `field` and its expire time. Returns whether it existed.
     #[inline]
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
         if self.deadlines.is_some() {

@@ -1,4 +1,4 @@
-//! Checks listpacks from outside, such as snapshots, before they are used.
+//! Validates untrusted listpacks, such as those of RDB files, before they are used.
 //!
 //! [`Listpack`](super::Listpack) trusts its bytes and could panic with invalid ones. This module trusts
 //! nothing.

@@ -1,4 +1,5 @@
-//! Empties sparsely used memory: first pages with few records, then chunks with few pages.
+//! Active defrag of the slab allocator. Empties sparsely used memory: first pages with few records, then chunks with
+//! few pages.
 //!
 //! Shape: a page or chunk that is chosen gets no new records or pages. Its records are moved one by one into
 //! the free cells of other pages ([`Slab::move_record`]); a page is moved as a whole, so that the ids of its

@@ -100,7 +100,7 @@ impl<'a, T> EntryMut<'a, T> {
         entry
     }
 
-    /// Updates the count of entries with inner deadlines. Call it before the entry's tag changes to `tag`.
+    /// Updates the count of entries with inner expire times. Call it before the entry's tag changes to `tag`.
     #[inline]
     fn count_tag(&mut self, tag: u8) {
         let old = self.tag();
@@ -120,13 +120,13 @@ impl<'a, T> EntryMut<'a, T> {
         self.record_mut().set_tag(tag);
     }
 
-    /// Replaces tag and body and drops the old body. The deadline stays.
+    /// Replaces tag and body and drops the old body. The expire time stays.
     #[inline]
     pub fn set(&mut self, tag: u8, body: NewBody<'_, T>) {
         drop(self.replace(tag, body));
     }
 
-    /// Replaces tag and body, and keeps the deadline. Returns the old body if it was an object.
+    /// Replaces tag and body, and keeps the TTL. Returns the old body if it was an object.
     #[inline]
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
         self.count_tag(tag);
@@ -144,7 +144,7 @@ impl<'a, T> EntryMut<'a, T> {
         self.rewrite(&old, &new, tag, |record| record.write_body(&new, body))
     }
 
-    /// Changes the layout of the record from `old` to `new`. Key and deadline stay, and `write` writes the body.
+    /// Changes the layout of the record from `old` to `new`. Key and expire time stay, and `write` writes the body.
     /// Returns the old body if it was an object.
     #[inline]
     pub(super) fn rewrite(
@@ -197,7 +197,7 @@ impl<'a, T> EntryMut<'a, T> {
         }
     }
 
-    /// Sets or clears the deadline, in unix milliseconds, below 2^63.
+    /// Sets or clears the TTL, in unix milliseconds, below 2^63.
     pub fn set_deadline(&mut self, deadline: Option<u64>) {
         let locator = self.segment().locator(self.place);
         let old = self.record().plan();
@@ -217,9 +217,9 @@ impl<'a, T> EntryMut<'a, T> {
         debug_assert_eq!(self.deadline(), deadline, "the record has the deadline");
     }
 
-    /// Notes that the earliest deadline inside the value is `at`, so that [`Store::due_inside`] finds the entry.
+    /// Notes that the earliest expire time inside the value is `at`, so that [`Store::due_inside`] finds the entry.
     /// Call it when the entry gets a tag of [`INNER_TAGS`](crate::INNER_TAGS) or higher, and when its earliest
-    /// deadline moves earlier.
+    /// expire time moves earlier.
     pub fn note_inner_deadline(&mut self, at: u64, earliest: Earliest<T>) {
         debug_assert_eq!(
             earliest(self.as_ref()),

@@ -80,7 +80,7 @@ impl<'a, T> EntryMut<'a, T> {
         unsafe { self.record().body() }
     }
 
-    /// The deadline in unix milliseconds, if there is one.
+    /// The expire time in unix milliseconds, if there is one.
     #[inline]
     pub fn deadline(&self) -> Option<u64> {
         self.record().deadline()

@@ -1,4 +1,4 @@
-//! Finds entries by expiry time, by the earliest expiry of their elements, or by a group such as a hash slot.
+//! Finds entries by expire time, by the earliest expiry of their elements, or by a group such as a hash slot.
 
 use super::{EntryMut, Store};
 use crate::deadline_queues::Search;
@@ -25,14 +25,14 @@ pub enum Draw<T> {
     Removed(Option<Box<T>>),
     /// The random entry has not expired.
     Alive,
-    /// No entry has a deadline.
+    /// No entry has a TTL.
     Nothing,
 }
 
 /// The result of [`Store::due_inside`].
 #[derive(Debug)]
 pub enum DueInside<'a, T> {
-    /// An element of this entry's value has expired. The caller removes it, and reports the value's next deadline.
+    /// An element of this entry's value has expired. The caller removes it, and reports the value's next expire time.
     Found(EntryMut<'a, T>),
     /// Nothing has expired in any entry.
     Nothing,
@@ -41,19 +41,19 @@ pub enum DueInside<'a, T> {
 }
 
 impl<T> Store<T> {
-    /// Number of records with a deadline.
+    /// Number of records with a TTL.
     #[inline]
     pub fn with_deadline(&self) -> usize {
         self.deadlines.count()
     }
 
-    /// Bytes of the indexes by deadline.
+    /// Bytes of the expiry indexes.
     pub fn deadlines_memory(&self) -> usize {
         self.deadlines.queues.memory() + self.inner_deadlines.queues.memory()
     }
 
-    /// Removes one entry whose deadline is `now_ms` or earlier, after calling `seen` with it. Entries are removed
-    /// roughly in the order of their deadlines.
+    /// Removes one entry whose expire time is `now_ms` or earlier, after calling `seen` with it. Entries are removed
+    /// roughly in the order of their expire times.
     ///
     /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.
     pub fn remove_due(
@@ -69,7 +69,7 @@ impl<T> Store<T> {
         }
     }
 
-    /// Chooses a random entry with a deadline, nearly uniformly distributed. Removes it if it has expired at
+    /// Chooses a random entry with a TTL, nearly uniformly distributed. Removes it if it has expired at
     /// `now_ms`, after calling `seen` with it.
     pub fn draw_due(
         &mut self,
@@ -84,7 +84,7 @@ impl<T> Store<T> {
         }
     }
 
-    /// The entry with the nearest deadline; `None` if no entry has one, or `steps` is used up.
+    /// The entry with the nearest expire time; `None` if no entry has one, or `steps` is used up.
     pub fn nearest_deadline(&mut self, steps: &mut u32) -> Option<EntryRef<'_, T>> {
         self.deadlines.nearest_entry(&mut self.table, steps)
     }
@@ -94,30 +94,30 @@ impl<T> Store<T> {
         self.deadlines.due_len(now_ms)
     }
 
-    /// A lower bound of all deadlines; `None` if the queue is empty.
+    /// A lower bound of all expire times; `None` if the queue is empty.
     pub fn deadlines_from(&self) -> Option<u64> {
         self.deadlines.lower_bound()
     }
 
-    /// The approximate earliest deadline, for statistics. Unlike [`Self::deadlines_from`], it reads the real
-    /// deadlines of the entries that are about to be removed.
+    /// The approximate earliest expire time, for statistics. Unlike [`Self::deadlines_from`], it reads the real
+    /// expire times of the entries that are about to be removed.
     pub fn earliest_deadline(&self) -> Option<u64> {
         self.deadlines.estimate_earliest(&self.table)
     }
 
-    /// A random entry with a deadline, nearly uniformly distributed. `None` if there is none, and in rare cases when
+    /// A random entry with a TTL, nearly uniformly distributed. `None` if there is none, and in rare cases when
     /// every attempt hits an outdated item of the queue.
     pub fn sample_with_deadline(&self, random: u64) -> Option<EntryRef<'_, T>> {
         self.deadlines.sample(&self.table, random)
     }
 
-    /// The number of entries whose tag says that elements of their value have deadlines.
+    /// The number of entries whose tag says that elements of their value have TTLs.
     #[must_use]
     pub const fn with_deadlines_inside(&self) -> usize {
         self.inner_deadlines.entries()
     }
 
-    /// The next entry with an element that has expired at `now_ms`, roughly in the order of the deadlines.
+    /// The next entry with an element that has expired at `now_ms`, roughly in the order of the expire times.
     ///
     /// `steps` is the work budget: checking an entry costs 16, and moving an item in the queue costs one.
     pub fn due_inside(
@@ -139,20 +139,20 @@ impl<T> Store<T> {
         }
     }
 
-    /// A lower bound of all deadlines inside entries; `None` if no entry has one.
+    /// A lower bound of all expire times inside entries; `None` if no entry has one.
     #[must_use]
     pub fn inner_deadlines_from(&self) -> Option<u64> {
         self.inner_deadlines.queues.lower_bound()
     }
 
-    /// Whether any entry has a deadline inside its value. Cost: scans the queue up to the first item that is not
+    /// Whether any entry has a TTL inside its value. Cost: scans the queue up to the first item that is not
     /// outdated, so the whole queue if the answer is false.
     #[must_use]
     pub fn has_deadlines_inside(&self, earliest: Earliest<T>) -> bool {
         self.inner_deadlines.has_any(&self.table, earliest)
     }
 
-    /// Asserts that each entry with a deadline inside its value is queued for that time or earlier. Cost: a pass
+    /// Asserts that each entry with a TTL inside its value is queued for that time or earlier. Cost: a pass
     /// over all entries.
     ///
     /// # Panics

@@ -2,7 +2,7 @@
 //!
 //! The store joins the [`Table`] with the indexes (`deadlines`, `inner_deadlines`, `groups`) and with `capture`. Each of
 //! these parts has its own state and sees only the table. The store tells them of each insertion, change and removal.
-//! Units: bytes; deadlines in unix milliseconds.
+//! Units: bytes; expire times in unix milliseconds.
 
 mod change;
 mod cold;

@@ -1,4 +1,4 @@
-//! Compaction: returns memory that removed and resized records have left in partly used pages.
+//! Compaction (active defrag): returns memory that removed and resized records have left in partly used pages.
 //!
 //! Shape: a pass in slices. It counts the cells of each size class, chooses sparse pages, walks over the table
 //! and moves the records of these pages, and at last moves whole pages out of sparse chunks. Between two slices
@@ -18,7 +18,7 @@ const PAGES_PER_SLICE: usize = 512;
 const PAGES_STEPS: u32 = 512;
 /// The cost of checking all records of a segment, in steps of the work budget.
 const SEGMENT_STEPS: u32 = 256;
-/// The cost of moving one record, in steps of the work budget. The record is rarely in the processor's cache.
+/// The cost of moving one record, in steps of the work budget. The record is rarely in the CPU cache.
 const RECORD_STEPS: u32 = 32;
 /// Copying this many bytes costs one step of the work budget.
 const BYTES_PER_STEP: usize = 32;

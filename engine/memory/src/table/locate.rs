@@ -20,7 +20,7 @@ const SECOND_LINE_FROM: usize = 28;
 pub enum Among {
     /// All entries.
     All,
-    /// Entries with a deadline.
+    /// Entries with a TTL.
     WithDeadline,
     /// Entries whose body could be replaced by a stub: an object, or enough bytes.
     Movable,

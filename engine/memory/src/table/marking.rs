@@ -115,7 +115,7 @@ pub enum Newcomers {
     Unnamed,
     /// All inserted entries.
     Inserted,
-    /// Entries that get their first deadline.
+    /// Entries that get their first expire time.
     WithDeadline,
     /// Entries that become movable: they are inserted, grow, or get their body back.
     Movable,

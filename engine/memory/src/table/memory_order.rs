@@ -1,6 +1,6 @@
 //! Iterates over all entries in the order of their memory.
 //!
-//! This is several times as fast as iterating by the table, because the processor reads memory forwards. The
+//! This is several times as fast as iterating by the table, because the CPU reads memory forwards. The
 //! table is not read, so the access clock of these entries is always 0.
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! The hash table with the records of one database, without any index.
+//! The main hash table (the `dict` of Redis) with the records of one database, without any index.
 //!
 //! A directory points to segments, which have the ids of the records. The records are in a slab.
 //! Invariants: 1. every used slot refers to one record, and every key is unique. 2. `len`, `objects` and
@@ -257,7 +257,7 @@ impl<T> Table<T> {
         unsafe { RecordMut::new(at) }
     }
 
-    /// Inserts a key that does not exist yet. `deadline_word`: its deadline, as the record stores it.
+    /// Inserts a key that does not exist yet. `deadline_word`: its expire time, as the record stores it.
     #[inline]
     pub(crate) fn insert(
         &mut self,

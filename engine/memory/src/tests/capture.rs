@@ -7,7 +7,7 @@ use std::rc::Rc;
 use super::{hash, key, mixed, new_store, put, remove};
 use crate::{Among, Body, Capture, EntryRef, Lookup, NewBody, Store};
 
-/// Key, value and deadline of a record.
+/// Key, value and expire time of a record.
 type Item = (Vec<u8>, (i64, Option<u64>));
 /// Those of all records, by key.
 type Items = BTreeMap<Vec<u8>, (i64, Option<u64>)>;

@@ -211,7 +211,7 @@ impl Rig {
         }
     }
 
-    /// Changes the deadline or the length. The record loses its copy, but a cold one stays cold.
+    /// Changes the expire time or the length. The record loses its copy, but a cold one stays cold.
     fn edit(&mut self, name: &[u8]) {
         let (deadline, len) = (self.any_deadline(), self.below(600));
         let Some(mut entry) = self.store.find_mut(hash(name), name) else {

@@ -1,4 +1,4 @@
-//! Tests of the index by deadline: it removes exactly the expired entries, and outdated items do not
+//! Tests of the expiry index: it removes exactly the expired entries, and outdated items do not
 //! accumulate.
 
 use std::collections::BTreeMap;
@@ -135,7 +135,7 @@ fn outdated_items_do_not_accumulate() {
     (0..10_000).for_each(|n| put(&mut store, n, Some(1_000_000_000)));
     let before = store.deadlines_memory();
     for round in 0..60 {
-        // Each change to an earlier deadline adds an item.
+        // Each change to an earlier expire time adds an item.
         for n in 0..10_000 {
             assert!(set(&mut store, n, Some(2_000_000_000)));
             assert!(set(&mut store, n, Some(1_000_000_000 - round)));
@@ -178,11 +178,11 @@ fn number_of_removed_entries_is_limited_by_the_steps() {
 #[test]
 fn an_entry_with_a_later_deadline_expires_after_two_rebuilds() {
     let mut store = new_store::<()>();
-    // The item of this key comes at 10, long before its deadline.
+    // The item of this key comes at 10, long before its expire time.
     put(&mut store, 0, Some(10));
     assert!(set(&mut store, 0, Some(1 << 30)));
     put(&mut store, 1, Some(1 << 40));
-    // Each change of the other key to an earlier deadline adds an item. After 4100 items, a rebuild begins.
+    // Each change of the other key to an earlier expire time adds an item. After 4100 items, a rebuild begins.
     let mut deadline = 1 << 40;
     for _ in 0..3 {
         for _ in 0..4500 {

@@ -1,9 +1,9 @@
-//! Tests of the index of deadlines inside values.
+//! Tests of the expiry index inside values.
 
 use super::{hash, key, new_store};
 use crate::{Body, DueInside, EntryRef, INNER_TAGS, Lookup, NewBody, Store};
 
-/// The objects of these tests are their deadlines.
+/// The objects of these tests are their expire times.
 fn earliest(entry: EntryRef<'_, u64>) -> Option<u64> {
     match entry.body() {
         Body::Object(at) => Some(*at),
@@ -24,7 +24,7 @@ fn put(store: &mut Store<u64>, n: usize, at: u64) {
     entry.note_inner_deadline(at, earliest);
 }
 
-/// Removes all values that are due, in slices. Returns their deadlines.
+/// Removes all values that are due, in slices. Returns their expire times.
 fn take_due(store: &mut Store<u64>, now_ms: u64) -> Vec<u64> {
     let mut taken = Vec::new();
     loop {

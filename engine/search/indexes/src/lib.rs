@@ -1,9 +1,9 @@
-//! The members of the seam [`dovetail_seam::index`], and the graph that vector sets share with them.
+//! The backends of the seam [`dovetail_seam::index`], and the HNSW graph that vector sets share with them.
 //!
 //! | module | task |
 //! | --- | --- |
 //! | `blocks`, `sorted`, `search` | an array and an ordered list that grow without a pause; what all searches share |
-//! | `words` | text and tags: an ordered dictionary with the documents of each word, and the words of each document |
+//! | `words` | text and tags: an ordered dictionary with the documents of each term, and the terms of each document |
 //! | `keyed`, `numbers`, [`places`] | ranges of numbers and circles on the earth, both as ranges of keys |
 //! | [`shapes`] | points and polygons |
 //! | [`vectors`] | `flat` compares all vectors, `hnsw` walks along a graph |
@@ -25,7 +25,7 @@ pub use words::selector;
 
 use dovetail_seam::index::IndexType;
 
-/// The members that come with Dovetail.
+/// The backends that come with Dovetail.
 pub static INDEXES: &[&IndexType] = &[
     &words::TEXT,
     &words::TAGS,

@@ -1,4 +1,4 @@
-//! The member for numbers: their keys have the order of the numbers, so a condition is one range of keys.
+//! The numeric index: its keys have the order of the numbers, so a condition is one range of keys.
 
 use crate::keyed::{self, Cover};
 use dovetail_seam::index::{Condition, IndexType, Kind, Value};

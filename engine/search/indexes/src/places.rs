@@ -1,8 +1,8 @@
-//! The member for places on the earth, their text, and the distance between two.
+//! The geo index: geo points, their text form, and the haversine distance between two.
 //!
-//! As in `GEOADD`, a place counts as the middle of its cell in a grid of 2^26 columns and rows. The rows form bands of
-//! 4.6 km. A key has the band, then the column, then the row within the band. So a circle covers one range of keys in
-//! each of its bands, or two if it crosses the date line.
+//! As in `GEOADD`, a geo point counts as the middle of its cell in a grid of 2^26 columns and rows. The rows form bands
+//! of 4.6 km. A key has the band, then the column, then the row within the band. So a circle covers one range of keys
+//! in each of its bands, or two if it crosses the date line.
 
 use crate::keyed::{self, Cover};
 use dovetail_base::double::{after_space, parse_score};
@@ -72,7 +72,7 @@ const fn corner(band: u64, column: u64) -> u64 {
     (band << COLUMN_BITS | column) << ROW_BITS
 }
 
-/// The centre and the radius, if `condition` is a circle that can have places.
+/// The centre and the radius, if `condition` is a circle that can have geo points.
 fn circle(condition: &Condition) -> Option<(Point, f64)> {
     match *condition {
         Condition::Circle(centre, radius) if is_on_map(centre) && radius >= 0.0 => {

@@ -1,4 +1,4 @@
-//! What the searches of all members share: where they continue, and how they add documents to a set.
+//! What the searches of all backends share: where they continue, and how they add documents to a set.
 
 use dovetail_seam::index::{DocId, DocSet, Progress, Resume};
 
@@ -13,7 +13,7 @@ pub(crate) fn resume<T: Default + 'static>(from: &mut Resume) -> T {
     kept.map_or_else(T::default, |kept| *kept)
 }
 
-/// Keeps the place at which the search continues.
+/// Keeps the position at which the search continues.
 pub(crate) fn pause<T: 'static>(from: &mut Resume, place: T) -> Progress {
     *from = Some(Box::new(place));
     Progress::More

@@ -9,7 +9,7 @@ const LEAF: usize = 512;
 /// The room of a leaf grows by this many entries.
 const GROWTH: usize = 64;
 
-/// A key, and the number of a document or a word that has it.
+/// A key, and the number of a document or a term that has it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(C, packed(4))]
 pub(crate) struct Entry {
@@ -17,7 +17,7 @@ pub(crate) struct Entry {
     pub(crate) id: u32,
 }
 
-/// The place of an entry, or the end of the list. It is valid until the list changes.
+/// The position of an entry, or the end of the list. It is valid until the list changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Position {
     leaf: usize,

@@ -17,7 +17,7 @@ const FIELD_BYTES: usize = 64;
 pub(super) enum Origin {
     /// The name of the key.
     Key,
-    /// The words and tags by which the document matches the query.
+    /// The terms and tags by which the document matches the query.
     Terms,
     /// The value that the index keeps for sorting by this field of the schema.
     Sorted(usize),

@@ -12,7 +12,7 @@
 //! | `sort` | `SORTBY`, and document order |
 //! | `reducers`, `group` | `GROUPBY` |
 //! | `stage` | all kinds of stages |
-//! | `request` | reads the words of a request |
+//! | `request` | reads the arguments of a request |
 //! | `plan` | makes the stages for a request |
 //! | `page` | the rows of one reply |
 //! | `split` | in a cluster: divides the stages between the shards and the coordinator |
@@ -318,7 +318,7 @@ impl Aggregation {
                     outcome = self.pipeline.push(0, &mut row, &mut around, page);
                 }
                 // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
-                // the turn.
+                // the time slice.
                 let ending = if page.is_full() || outcome.is_err() {
                     u64::MAX / 2
                 } else {
@@ -370,7 +370,7 @@ impl Aggregation {
         Ok(())
     }
 
-    /// The stages in the words of FT.PROFILE, each with the number of rows that have left it.
+    /// The stages as FT.PROFILE names them, each with the number of rows that have left it.
     pub(crate) fn stages(&self) -> impl ExactSizeIterator<Item = (&'static str, u64)> {
         let names = self.pipeline.stages.iter().map(Stage::name);
         names.zip(self.pipeline.counters.iter().copied())

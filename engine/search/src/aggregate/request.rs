@@ -1,4 +1,4 @@
-//! Reads the words of FT.AGGREGATE after the query.
+//! Reads the arguments of FT.AGGREGATE after the query.
 
 use super::reducers::Function;
 use crate::arguments::{
@@ -14,7 +14,7 @@ use dovetail_context::budget::Budget;
 use dovetail_context::options::{Options, is};
 use dovetail_resp::Args;
 
-/// The most steps of a request, reducers of a step, and words of a list.
+/// The most steps of a request, reducers of a step, and arguments of a list.
 const ITEMS_MAX: usize = 1024;
 const SORT_KEYS_MAX: usize = 8;
 const SAMPLE_MAX: usize = 1000;
@@ -73,7 +73,7 @@ fn natural(word: &[u8]) -> Option<usize> {
     usize::try_from(parse_i64(word)?).ok()
 }
 
-/// Reads the count after `keyword`, and then that many words.
+/// Reads the count after `keyword`, and then that many arguments.
 fn counted<'a>(words: &mut Options<'a>, keyword: &str) -> Result<Vec<&'a [u8]>, String> {
     arguments::counted(words, ITEMS_MAX).map_err(|problem| bad(keyword, problem))
 }
@@ -84,7 +84,7 @@ fn bare(name: &[u8]) -> &[u8] {
 }
 
 impl<'a> Request<'a> {
-    /// Reads `args` from the query on, which is the word at `from`. `LIMIT` may ask for `rows_max`.
+    /// Reads `args` from the query on, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
     pub(crate) fn read(
         args: &Args<'a>,
         from: usize,

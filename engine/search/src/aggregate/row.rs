@@ -16,9 +16,9 @@ use dovetail_seam::index::DocId;
 pub(super) struct Row {
     /// The document; it means nothing in a group.
     pub(super) doc: DocId,
-    /// The place in document order, or among the groups. It decides ties in sorting.
+    /// The position in document order, or among the groups. It decides ties in sorting.
     pub(super) sequence: u64,
-    /// As `sequence`, until a sorting gives the row a new place. It decides which row of a group is the first.
+    /// As `sequence`, until a sorting gives the row a new position. It decides which row of a group is the first.
     pub(super) position: u64,
     /// The value of each column. Missing values at the end may be left out.
     pub(super) values: Vec<Option<Value>>,
@@ -71,7 +71,7 @@ impl Row {
 /// What an aggregation has used.
 #[derive(Debug)]
 pub(super) struct Costs {
-    /// The steps that are not yet taken from those of the turn.
+    /// The steps that are not yet taken from those of the time slice.
     pub(super) steps: u64,
     /// The bytes that sortings and groups may take.
     pub(super) room: usize,

@@ -70,7 +70,7 @@ impl Handover {
     }
 }
 
-/// One word for each item: a letter for its kind, and then its value.
+/// One argument for each item: a letter for its kind, and then its value.
 fn words_of(items: Items) -> Vec<Vec<u8>> {
     let word = |item| match item {
         ModuleItem::Signed(it) | ModuleItem::Unsigned(it) => format!("u{it}").into_bytes(),
@@ -143,14 +143,14 @@ impl Catalog {
         items
     }
 
-    /// The [`Definition`] of the index with `schema`, as the words of a request.
+    /// The [`Definition`] of the index with `schema`, as the arguments of a request.
     pub(crate) fn definition_words(&self, schema: &Schema) -> Vec<Vec<u8>> {
         let mut items = Items::default();
         self.add_definition(schema, &mut items);
         words_of(items)
     }
 
-    /// All definitions and dictionaries, as the words of a request.
+    /// All definitions and dictionaries, as the arguments of a request.
     pub(super) fn handover_words(&self) -> Vec<Vec<u8>> {
         let mut items = self.definitions();
         items.count(self.dictionaries.len());

@@ -31,7 +31,7 @@ struct Record {
     max_frequency: u32,
     /// A hash of all values that the index has taken from the key.
     checksum: u32,
-    /// A hash of the texts and settings from which the words were made. `None` until the document is complete.
+    /// A hash of the texts and settings from which the terms were made. `None` until the document is complete.
     fingerprint: Option<NonZeroU64>,
 }
 
@@ -103,7 +103,7 @@ impl Documents {
         self.sequences.get(doc).copied().unwrap_or(0)
     }
 
-    /// Loads what [`Self::get`] reads into the processor's cache.
+    /// Loads what [`Self::get`] reads into the CPU cache.
     pub(super) fn prefetch(&self, doc: DocId) {
         self.records.get(doc).into_iter().for_each(prefetch);
         self.sequences.get(doc).into_iter().for_each(prefetch);

@@ -120,7 +120,7 @@ impl Index {
         self.all_docs() | self.hidden() | self.retired()
     }
 
-    /// The number of documents that the counts of words refer to: also the hidden ones.
+    /// The number of documents that the counts of terms refer to: also the hidden ones.
     pub(crate) const fn counted_docs(&self) -> u64 {
         self.documents.len() as u64
     }
@@ -150,7 +150,7 @@ impl Index {
         self.documents.get(doc)
     }
 
-    /// Loads the documents, and perhaps their words, into the processor's cache. The loads overlap.
+    /// Loads the documents, and perhaps their terms, into the CPU cache. The loads overlap.
     pub(crate) fn prefetch(&self, docs: &[DocId], with_words: bool) {
         docs.iter().for_each(|&doc| self.documents.prefetch(doc));
         if with_words {
@@ -158,7 +158,7 @@ impl Index {
         }
     }
 
-    /// The place in the order of writes: a write that changes an indexed value gives the document a higher one. It
+    /// The position in the order of writes: a write that changes an indexed value gives the document a higher one. It
     /// orders results that are otherwise equal.
     #[inline]
     pub(crate) fn sequence_of(&self, doc: DocId) -> u64 {
@@ -458,7 +458,7 @@ impl Index {
         true
     }
 
-    /// Indexes the texts of a document, unless they would give the words that it has.
+    /// Indexes the texts of a document, unless they would give the terms that it has.
     fn put_texts(&mut self, doc: DocId, source: &Source<'_>, texts: &mut Texts) {
         let schema = &self.schema;
         let language = text_at(source, schema.language_field.as_deref());

@@ -6,7 +6,7 @@
 //! | `slots` | in a cluster: hides the documents of slots that are not served |
 //! | `room` | whether there is memory for building indexes |
 //! | `documents` | the numbers of the documents, and what is known of each |
-//! | `texts` | the texts of one document, on their way into words |
+//! | `texts` | the texts of one document, on their way into terms |
 //! | `fields` | what an index keeps of one field |
 //! | `claims` | the memory of the rows of queries |
 //! | `versions` | the old versions of documents that paused queries need |
@@ -14,7 +14,7 @@
 //! | `view` | an index and its keys as they were when a query began |
 //! | `cursors` | aggregations that wait for their next read |
 //! | `copies` | in a cluster: definitions that are copied between shards |
-//! | `saved` | the blocks in snapshots, and the commands for a rewritten log |
+//! | `saved` | the blocks in snapshots, and the commands for a rewritten AOF |
 
 mod claims;
 mod copies;
@@ -62,7 +62,7 @@ use view::Pinned;
 const DB: DbIndex = DbIndex(0);
 /// The work of one step in the background.
 const STEP: Steps = Steps(2000);
-/// How many such steps a request that waits for an index does in a turn.
+/// How many such steps a request that waits for an index does in a time slice.
 const STEPS_OF_REQUEST: usize = 10;
 /// A database with at most this many keys is scanned at once, so that the next command finds all documents.
 const SMALL_DATABASE: usize = 256;
@@ -86,7 +86,7 @@ pub(crate) struct Catalog {
     pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) members: Members,
     pub(crate) room: Room,
-    /// The steps of a query in one turn, if not the usual ones.
+    /// The steps of a query in one time slice, if not the usual ones.
     pub(crate) slice: Option<Steps>,
     slots: Slots,
     pinned: Pinned,
@@ -312,7 +312,7 @@ impl ModuleState for Catalog {
         for shared in self.indexes.values() {
             let mut index = shared.borrow_mut();
             if index.schema().covers(key) {
-                // An expired key stays a document until it is removed: on a replica it may yet lose its deadline.
+                // An expired key stays a document until it is removed: on a replica it may yet lose its TTL.
                 let store = keyspace.peek_db(DB).store();
                 let entry = store.find(keyspace.key(key).hash, key);
                 match self.buffers.spent < KEY_STEPS_MAX {

@@ -1,8 +1,9 @@
-//! What outlasts the process: the blocks of the module in snapshots, and the commands for a log without a snapshot.
+//! Persistence of index definitions: the module aux data in RDB files, and the commands for an AOF without an RDB
+//! preamble.
 //!
 //! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count,
-//! then for each dictionary its name, a count, and its words, each with the score 1. The cache of the index of a field has
-//! the label `search:`, the position of the field, `:`, and the name of the index.
+//! then for each dictionary its name, a count, and its terms, each with the score 1. The cache of the index of a field
+//! has the label `search:`, the position of the field, `:`, and the name of the index.
 
 use super::{Catalog, Definition, SharedIndex};
 use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
@@ -19,7 +20,7 @@ use std::collections::BTreeSet;
 /// The blocks, in the versions that are written.
 const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
 const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
-/// The most words in one FT.DICTADD of a rewritten log.
+/// The most terms in one FT.DICTADD of a rewritten AOF.
 const WORDS_IN_COMMAND: usize = 64;
 
 /// Whether a block belongs to this module, in any version.

@@ -71,7 +71,7 @@ impl Server {
         blocks.iter().map(|it| it.data.items().to_vec()).collect()
     }
 
-    /// Does what the handlers of the commands in a rewritten log do.
+    /// Does what the handlers of the commands in a rewritten AOF do.
     fn run(&mut self, words: &[&[u8]]) {
         let (catalog, args) = (&mut self.catalog, OwnedArgs::from_words(words));
         let from = |first| Options::from(&args.args(), first);

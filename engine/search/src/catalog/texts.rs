@@ -41,7 +41,7 @@ impl Texts {
         }
     }
 
-    /// Takes the steps for the synonyms of the words: a word occurs once more for each of its groups.
+    /// Takes the steps for the synonyms of the terms: a term occurs once more for each of its groups.
     pub(super) fn afford_synonyms(
         &self,
         synonyms: &Synonyms,
@@ -59,7 +59,7 @@ impl Texts {
         Ok(())
     }
 
-    /// Splits the texts into words.
+    /// Splits the texts into terms.
     pub(super) fn words(&mut self, analysis: &Analysis<'_>) -> &Words {
         self.words.clear();
         let mut values = self.values.strings();

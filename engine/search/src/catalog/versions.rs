@@ -1,4 +1,4 @@
-//! The old versions of documents, which an index keeps for the queries that began before they changed.
+//! MVCC: the old versions of documents, which an index keeps for the queries that began before they changed.
 //!
 //! A query that pauses *pins* the documents that it needs. A pinned document never changes in the index: a write
 //! *retires* it, and the new version gets another number. The value of its key is copied before it changes.

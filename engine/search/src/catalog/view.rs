@@ -1,4 +1,4 @@
-//! An index and its keys as they were when a query began.
+//! Snapshot isolation: an index and its keys as they were when a query began.
 //!
 //! This is the one rule for all queries that run in slices: they read only through a [`View`], so their answer is the
 //! one that they would have given in one piece at their start. A view costs nothing until its query first pauses.
@@ -17,7 +17,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 
-/// The steps for looking a word up in a document, which is seldom in the processor's cache.
+/// The steps for looking a term up in a document, which is seldom in the CPU cache.
 pub(crate) const LOOKUP: u64 = 12;
 /// About how many documents of a set are copied or combined in one step.
 pub(crate) const DENSE: u64 = 16;
@@ -76,7 +76,7 @@ impl View {
         self.as_pin().is_none() && index.hidden().is_empty() && index.retired().is_empty()
     }
 
-    /// Counts the documents of words, with the hidden ones. Only until the view lets go of a document.
+    /// Counts the documents of terms, with the hidden ones. Only until the view lets go of a document.
     pub(crate) fn counter<'i>(&self, index: &'i Index) -> Counter<'i> {
         Counter(match self.as_pin() {
             Some(pin) => Cow::Owned(pin.others(index.stored_docs())),
@@ -178,7 +178,7 @@ impl Drop for View {
     }
 }
 
-/// Counts the documents of a view that have a word. It holds those that the indexes of fields have besides.
+/// Counts the documents of a view that have a term. It holds those that the indexes of fields have besides.
 pub(crate) struct Counter<'i>(Cow<'i, DocSet>);
 
 impl Counter<'_> {
@@ -202,7 +202,7 @@ impl Counter<'_> {
         word.documents > self.0.len() || self.count(words, word, steps) > 0
     }
 
-    /// The documents that have exactly this word or tag.
+    /// The documents that have exactly this term or tag.
     pub(crate) fn documents_with(&self, words: &dyn FieldIndex, word: &[u8]) -> DocSet {
         let (word, mut found) = (Condition::Word(word.to_vec()), DocSet::new());
         let _done = words.find(&word, &mut None, &mut { Steps::ALL }, &mut found);

@@ -56,7 +56,7 @@ pub(super) struct Running {
 }
 
 impl Running {
-    /// Waits until the index that word 1 names is built. The query is the word at `from`.
+    /// Waits until the index that argument 1 names is built. The query is the argument at `from`.
     pub(super) fn await_index(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,
@@ -70,7 +70,7 @@ impl Running {
         })
     }
 
-    /// Begins an aggregation of the index that word 1 names. The query is the word at `from`.
+    /// Begins an aggregation of the index that argument 1 names. The query is the argument at `from`.
     pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
         let index = common::open(ctx, args.get(1), common::no_such_index)?;
         Self::on(ctx, index, args, from, Side::Whole)
@@ -117,7 +117,7 @@ impl Running {
         }
     }
 
-    /// Works on the page: for one turn, or to its end if the request cannot be suspended.
+    /// Works on the page: for one time slice, or to its end if the request cannot be suspended.
     pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
         // The rules of the user may have changed since the last slice.
         common::check_use(ctx, self.aggregation.index.borrow().schema())?;
@@ -150,7 +150,7 @@ impl Running {
         state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor)
     }
 
-    /// Does the work of a turn, and replies if the page is complete.
+    /// Does the work of a time slice, and replies if the page is complete.
     fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
         match (self.turn(ctx), self.failure.clone()) {
             (Ok(()), None) => self.reply(ctx),
@@ -170,7 +170,7 @@ impl Running {
         Ok(())
     }
 
-    /// Does the work of a turn. After `Ok`, the page is complete.
+    /// Does the work of a time slice. After `Ok`, the page is complete.
     fn turn(&mut self, ctx: &mut Ctx<'_>) -> Turn {
         if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
             // A cursor from the time when this node was the only shard would miss the documents that have left.

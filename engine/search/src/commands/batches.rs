@@ -110,7 +110,7 @@ fn batch_of(from: NodeId, answer: Value) -> Option<Batch> {
     })
 }
 
-/// The id of the cursor for the token in word 2. With `later` = 1, the id for the token of the next request.
+/// The id of the cursor for the token in argument 2. With `later` = 1, the id for the token of the next request.
 fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError> {
     let token = parse_u64(args.get(2)).ok_or(CmdError::NotInteger)?;
     Ok(PART_IDS + (token.wrapping_add(later) ^ shards::own_slots(ctx)) % PART_IDS)
@@ -160,7 +160,7 @@ pub(super) fn next_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> 
     work(ctx, running, cursor_id(ctx, args, 1)?, kept)
 }
 
-/// Does one turn of a batch. If more rows may follow the batch, the aggregation then waits as the cursor `id`.
+/// Does one time slice of a batch. If more rows may follow the batch, the aggregation then waits as the cursor `id`.
 fn work(ctx: &mut Ctx<'_>, mut running: Running, id: u64, kept: &mut Kept) -> Turn {
     match running.advance(ctx) {
         Ok(Progress::More) => return pause(kept, running),

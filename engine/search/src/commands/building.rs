@@ -24,8 +24,8 @@ pub(super) fn has_begun(kept: &Kept) -> bool {
     kept.as_ref().is_some_and(|it| !it.is::<Deadline>())
 }
 
-/// Returns `Ok` when the request may open the index with this name or alias. Call it first in each turn. `timeout_ms`
-/// reads the TIMEOUT of the request, and is called only if the request must wait.
+/// Returns `Ok` when the request may open the index with this name or alias. Call it first in each time slice.
+/// `timeout_ms` reads the TIMEOUT of the request, and is called only if the request must wait.
 pub(super) fn await_index(
     ctx: &mut Ctx<'_>,
     name: &[u8],

@@ -74,7 +74,7 @@ pub(super) const UNKNOWN_INDEX: CmdError = CmdError::fixed("Unknown index name")
 /// The same error as FT.SPELLCHECK and FT.TAGVALS spell it.
 pub(super) const UNKNOWN_INDEX_CAPITAL: CmdError = CmdError::fixed("Unknown Index name");
 
-/// Reports a change of a definition or a dictionary, so that snapshots, the log and the replicas get it. The catalog
+/// Reports a change of a definition or a dictionary, so that snapshots, the AOF and the replicas get it. The catalog
 /// and its indexes must not be borrowed.
 pub(super) fn definitions_changed(ctx: &mut Ctx<'_>) {
     state::<Catalog>(ctx).borrow().save(ctx.keyspace);

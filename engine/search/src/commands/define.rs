@@ -1,6 +1,6 @@
 //! The commands that define indexes, their aliases and their synonyms.
 //!
-//! The log and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made
+//! The AOF and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made
 //! before.
 
 use super::common::{self, SINCE, UNKNOWN_INDEX};
@@ -126,7 +126,7 @@ fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
     Ok(())
 }
 
-/// PHONETIC is not implemented. It is accepted from a primary or the log all the same, because otherwise the whole
+/// PHONETIC is not implemented. It is accepted from a primary or the AOF all the same, because otherwise the whole
 /// index would be lost.
 fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
     if fields.iter().any(Field::is_phonetic) && !ctx.replays_records() {
@@ -236,7 +236,8 @@ fn update_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     set_alias(ctx, args, "FT.ALIASUPDATE")
 }
 
-/// Checks that word 1 may be an alias of the index that word 2 names. Returns whether that alias exists already.
+/// Checks that argument 1 may be an alias of the index that argument 2 names. Returns whether that alias exists
+/// already.
 fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     const UNKNOWN: CmdError = CmdError::fixed("Unknown index name (or name is an alias itself)");
     common::open(ctx, args.get(2), |_| UNKNOWN)?;
@@ -244,7 +245,7 @@ fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     if !catalog.borrow().has_index(args.get(2)) {
         return Err(UNKNOWN);
     }
-    // An index may be created with the name of an existing alias. A rewritten log then adds the alias after the index,
+    // An index may be created with the name of an existing alias. A rewritten AOF then adds the alias after the index,
     // so allow that.
     if catalog.borrow().has_index(args.get(1)) && !ctx.replays_records() {
         return Err(CmdError::fixed(
@@ -284,7 +285,7 @@ fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
-    // Each word gets a copy of the name of the group, and compares it with those of its other groups.
+    // Each term gets a copy of the name of the group, and compares it with those of its other groups.
     let bytes = args.len() as u64 * (ELEMENT_BYTES + args.get(2).len() as u64);
     let groups = |word| {
         index

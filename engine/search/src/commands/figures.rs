@@ -11,7 +11,7 @@ use dovetail_seam::index::Sizes;
 pub(super) struct Figures {
     pub(super) documents: u64,
     pub(super) last_sequence: u64,
-    /// The words and bytes of all fields but vectors and shapes, and the records of all fields.
+    /// The terms and bytes of all fields but vectors and shapes, and the records of all fields.
     pub(super) inverted: Sizes,
     /// The bytes of vectors, of shapes, of the table of documents, of the values for sorting, and of the table of keys.
     pub(super) bytes: [u64; 5],

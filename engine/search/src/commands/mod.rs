@@ -14,7 +14,7 @@
 //! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
 //! | `figures` | the counters of INFO |
 //! | `building` | how a request waits until its index is built |
-//! | `turns` | how a request spreads its work over several turns |
+//! | `turns` | how a request spreads its work over several time slices |
 //! | `common` | what the handlers share |
 
 mod aggregate;

@@ -77,7 +77,7 @@ fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
     Ok(progress.map(drop)?)
 }
 
-/// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its turns.
+/// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its time slices.
 fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited: bool) {
     let nanos = ctx.effects.computed_ns + (ctx.stopwatch)().saturating_sub(ctx.measured_ns);
     let reply = named("profile", &mut ctx.reply);

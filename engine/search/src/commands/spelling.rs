@@ -1,4 +1,4 @@
-//! The commands for spelling: FT.SPELLCHECK, and those for its dictionaries.
+//! The commands for spell checking: FT.SPELLCHECK, and those for its dictionaries.
 
 use super::building::{await_index, has_begun};
 use super::cluster::{self, Answers, BAD_ANSWER};
@@ -24,7 +24,7 @@ use std::rc::Rc;
 const BAD_DISTANCE: &str = "bad distance given, distance must be a natural number between 1 to 4";
 const PER_WORD: &str = "O(N) for N words";
 
-/// The memory of a word in a check, besides its bytes. Its steps pay for sorting and writing it at the end.
+/// The memory of a term in a check, besides its bytes. Its steps pay for sorting and writing it at the end.
 const WORD_BYTES: u64 = 256;
 
 pub(super) const SPECS: &[Spec] = &[
@@ -51,7 +51,7 @@ pub(super) const SPECS: &[Spec] = &[
 
 type Dictionary = BTreeSet<Vec<u8>>;
 
-/// Calls `change` with each word of the request, and replies how often it has changed the dictionary.
+/// Calls `change` with each argument of the request, and replies how often it has changed the dictionary.
 fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
     common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
     let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
@@ -89,7 +89,7 @@ fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
 }
 
-/// `DICTDUMP dictionary`: the words on this node.
+/// `DICTDUMP dictionary`: the terms on this node.
 pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
     common::check_dictionary(ctx, args.get(1), KeyAccess::READ)?;
     let state = module::state::<Catalog>(ctx);
@@ -148,13 +148,13 @@ impl<'a> Options<'a> {
     }
 }
 
-/// A word of the query that the index does not have.
+/// A term of the query that the index does not have.
 struct Unknown {
     /// Its position among the nodes of the query.
     position: i64,
     word: Vec<u8>,
     fields: TextFields,
-    /// Similar words, each with the number of its documents.
+    /// Similar terms, each with the number of its documents.
     similar: BTreeMap<Vec<u8>, u64>,
 }
 
@@ -168,29 +168,29 @@ struct Check {
     missing: Vec<Vec<u8>>,
     /// The number of documents.
     total: u64,
-    /// The words of the included dictionaries, which may change while the check pauses.
+    /// The terms of the included dictionaries, which may change while the check pauses.
     included: Vec<Box<[u8]>>,
     /// The number of `words` whose search is done, and how far that of the next one has come.
     done: usize,
     search: Similar,
 }
 
-/// The search for the words that are similar to one.
+/// The search for the terms that are similar to one.
 #[derive(Default)]
 struct Similar {
-    /// How many of the included words were compared.
+    /// How many of the included terms were compared.
     compared: usize,
     /// Where the search in the index continues, and whether it has ended.
     from: Resume,
     has_all: bool,
-    /// Words of the index with their ids, whose documents must be counted one by one.
+    /// Terms of the index with their ids, whose documents must be counted one by one.
     uncounted: Vec<(Vec<u8>, u32)>,
     /// The documents of the last of them that are left, and the count so far.
     counting: Option<(<DocSet as IntoIterator>::IntoIter, u64)>,
 }
 
 impl Similar {
-    /// Compares the `included` words with `unknown`.
+    /// Compares the `included` terms with `unknown`.
     fn compare_included(
         &mut self,
         included: &[Box<[u8]>],
@@ -212,7 +212,7 @@ impl Similar {
         Ok(Progress::Done)
     }
 
-    /// Finds the words of the index that `pattern` selects.
+    /// Finds the terms of the index that `pattern` selects.
     fn find_in_index(
         &mut self,
         (text, counter): (&dyn FieldIndex, &Counter<'_>),
@@ -244,7 +244,7 @@ impl Similar {
         kept.map(|()| progress)
     }
 
-    /// Counts the documents that have the `uncounted` words in the fields of `unknown`.
+    /// Counts the documents that have the `uncounted` terms in the fields of `unknown`.
     fn count_in_fields(
         &mut self,
         (text, counter): (&dyn FieldIndex, &Counter<'_>),
@@ -274,13 +274,13 @@ impl Similar {
     }
 }
 
-/// Takes the memory for a word that a check keeps.
+/// Takes the memory for a term that a check keeps.
 fn keep(budget: &Budget, word: &[u8]) -> Result<(), String> {
     (budget.reserve(WORD_BYTES + word.len() as u64)).map_err(refusal)
 }
 
 impl Check {
-    /// Adds the words below `node` for which `is_known` is false.
+    /// Adds the terms below `node` for which `is_known` is false.
     fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
         self.seen += 1;
         if let Test::Word(Pattern::Exact(word), fields) = &node.test
@@ -296,10 +296,10 @@ impl Check {
         node.parts().iter().for_each(|it| self.add(it, is_known));
     }
 
-    /// Removes the words that one of the `excluded` dictionaries has in any case.
+    /// Removes the terms that one of the `excluded` dictionaries has in any case.
     fn exclude(&mut self, excluded: &[&Dictionary]) {
         let mut left: BTreeSet<_> = self.words.iter().map(|it| it.word.clone()).collect();
-        // A dictionary is sorted by the words as they were added. So it takes one pass for all words of the query.
+        // A dictionary is sorted by the terms as they were added. So it takes one pass for all terms of the query.
         for word in excluded.iter().copied().flatten() {
             if left.is_empty() {
                 break;
@@ -309,7 +309,7 @@ impl Check {
         self.words.retain(|it| left.contains(&it.word));
     }
 
-    /// Looks for similar words in the included dictionaries and in the index.
+    /// Looks for similar terms in the included dictionaries and in the index.
     fn advance(
         &mut self,
         words: (&dyn FieldIndex, &Counter<'_>),
@@ -338,7 +338,7 @@ impl Check {
         Ok(Progress::Done)
     }
 
-    /// Writes the answer of a shard: its total, the missing dictionaries, and for each word an array.
+    /// Writes the answer of a shard: its total, the missing dictionaries, and for each term an array.
     fn answer(&self, reply: &mut Reply<'_>) {
         reply.array(2 + self.words.len());
         reply.unsigned(self.total);
@@ -354,7 +354,7 @@ impl Check {
         }
     }
 
-    /// Merges the answers of the shards. A word is unknown, or a dictionary missing, only if all shards say so.
+    /// Merges the answers of the shards. A term is unknown, or a dictionary missing, only if all shards say so.
     fn merged(answers: Answers) -> Option<Self> {
         let (mut check, shards) = (Self::default(), answers.len());
         let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
@@ -403,7 +403,7 @@ impl Check {
         Some(check)
     }
 
-    /// Replies with the similar words, the most frequent first.
+    /// Replies with the similar terms, the most frequent first.
     fn reply(self, args: &Args<'_>, reply: &mut Reply<'_>) -> Outcome {
         let shows_counts = Options::read(args).map_err(CmdError::text)?.shows_counts;
         if let Some(name) = self.missing.first() {
@@ -455,7 +455,7 @@ fn elements(value: &Value) -> Option<&[Value]> {
     }
 }
 
-/// Parses the query, and finds its words that are neither in the index nor excluded.
+/// Parses the query, and finds its terms that are neither in the index nor excluded.
 fn begin(
     catalog: &Catalog,
     (index, counter): (&Index, &Counter<'_>),
@@ -534,7 +534,7 @@ pub(super) fn check_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) ->
 
 /// Does a slice of the check with the documents of this node, and returns it when it is done.
 fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check> {
-    // The name may stand for another index than in the last turn, so each turn looks whether it is built.
+    // The name may stand for another index than in the last time slice, so each time slice looks whether it is built.
     let mut earlier = if has_begun(kept) { kept.take() } else { None };
     await_index(ctx, args.get(1), kept, |_| None)?;
     let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;

@@ -1,4 +1,4 @@
-//! The commands for suggestions: FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN.
+//! The commands for autocomplete suggestions: FT.SUGADD, FT.SUGGET, FT.SUGDEL and FT.SUGLEN.
 
 use super::common::SINCE;
 use crate::arguments::{ABSENT, whole_number};

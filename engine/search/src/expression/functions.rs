@@ -183,7 +183,7 @@ fn in_case(call: &Call<'_>, convert: fn(&str) -> String) -> Value {
     Value::text(&converted)
 }
 
-/// Counts the places at which the second text begins in the first.
+/// Counts the positions at which the second text begins in the first.
 fn contains(call: &Call<'_>) -> Outcome {
     let (text, part) = (call.text(0)?, call.text(1)?);
     if part.is_empty() {
@@ -294,7 +294,7 @@ fn parsetime(call: &Call<'_>) -> Outcome {
     Ok(time.map_or(Value::Null, |time| Value::Number(time as f64)))
 }
 
-/// The metres between two places, each of which is a text or two numbers.
+/// The metres between two geo points, each of which is a text or two numbers.
 fn geodistance(call: &Call<'_>) -> Outcome {
     let of_numbers = |x: &Value, y: &Value| {
         let (x, y) = (x.number()?, y.number()?);

@@ -1,4 +1,4 @@
-//! Decides about single documents: whether they match, their scores, and their distances.
+//! The scorer of single documents: whether they match, their scores, and their distances.
 
 use super::check::{Check, Needs, Places};
 use super::plan::{Part, comparison};

@@ -1,12 +1,12 @@
 //! Finds and scores the documents of a query.
 //!
-//! A search expands the patterns of the query into words, finds a set of candidates, and checks each candidate for what
+//! A search expands the patterns of the query into terms, finds a set of candidates, and checks each candidate for what
 //! sets cannot tell, such as phrases. The check also gives the score. Each of these can pause and continue.
 //!
 //! | module | task |
 //! | --- | --- |
 //! | `scores` | the formulas of the scorers |
-//! | `nearness` | how near words are to each other |
+//! | `nearness` | how near terms are to each other |
 //! | `plan` | expands patterns, and makes a tree of parts with their costs |
 //! | `sets` | finds the candidates of a plan |
 //! | `check` | checks and scores one document |
@@ -34,5 +34,5 @@ pub(crate) use search::{Hit, Search};
 
 use dovetail_seam::index::Steps;
 
-/// The work of a search in one turn.
+/// The work of a search in one time slice.
 pub(crate) const SLICE: Steps = Steps(20_000);

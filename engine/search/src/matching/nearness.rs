@@ -1,4 +1,4 @@
-//! How near the words of a query are to each other in a document.
+//! Slop and phrase matching: how near the terms of a query are to each other in a document.
 //!
 //! Each of the `lists` is a range of `positions` that is sorted and not empty: where one part of the query occurs.
 
@@ -16,7 +16,7 @@ pub(super) fn are_near(
     match lists {
         [] | [_] => true,
         [first, rest @ ..] if proximity.is_in_order => {
-            // Outside of a phrase, one word of the document can stand for two of the query, as in Redis.
+            // Outside of a phrase, one term of the document can stand for two of the query, as in Redis.
             let gap = i64::from(proximity.is_phrase);
             let mut starts = positions[first.clone()].iter();
             starts.any(|start| follow(positions, rest, i64::from(*start), (gap, slop)))
@@ -25,7 +25,7 @@ pub(super) fn are_near(
     }
 }
 
-/// Whether the lists follow `last` in their order: each at least `gap` further, and with at most `slop` words between
+/// Whether the lists follow `last` in their order: each at least `gap` further, and with at most `slop` terms between
 /// all.
 fn follow(
     positions: &[u32],
@@ -45,7 +45,7 @@ fn follow(
     })
 }
 
-/// Whether a stretch of the document has a position of each list, and at most `slop` other words.
+/// Whether a stretch of the document has a position of each list, and at most `slop` other terms.
 fn fit_window(positions: &[u32], lists: &mut [Range<usize>], slop: i64) -> bool {
     let others = i64::try_from(lists.len() - 1).unwrap_or(i64::MAX);
     let firsts = lists.iter().map(|it| positions[it.start]);

@@ -1,4 +1,4 @@
-//! Expands the patterns of a query into words, and makes a tree of parts that know their costs.
+//! The query plan: expands the patterns of a query into terms, and makes a tree of parts that know their costs.
 
 use super::scores::Scoring;
 use crate::budget::refusal;
@@ -14,13 +14,13 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::ops::ControlFlow;
 
-/// The most words and tags into which a query is expanded.
+/// The most terms and tags into which a query is expanded.
 const WORDS_MAX: usize = 100_000;
 
 /// The documents of a set that are still to come, in the order of their numbers.
 pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
 
-/// A word or tag that some documents have.
+/// A term or tag that some documents have.
 pub(super) struct Term {
     /// The tag field; `None` for text.
     pub(super) field: Option<usize>,
@@ -42,14 +42,14 @@ pub(super) struct Bounds {
     pub(super) max_expansions: u64,
 }
 
-/// The search for the words of all patterns of a query.
+/// The search for the terms of all patterns of a query.
 #[derive(Default)]
 pub(super) struct Expansion {
     /// In the order of the query, each with its tag field.
     patterns: Vec<(Option<usize>, Pattern)>,
-    /// The words of all patterns, each with the position of its pattern.
+    /// The terms of all patterns, each with the position of its pattern.
     terms: Vec<(usize, Term)>,
-    /// The pattern that is being expanded, and how many words it has so far.
+    /// The pattern that is being expanded, and how many terms it has so far.
     next: usize,
     count: u64,
     from: Resume,
@@ -202,7 +202,7 @@ pub(super) struct Intersection {
 }
 
 impl Intersection {
-    /// Whether it matters where the words are in a document.
+    /// Whether it matters where the terms are in a document.
     pub(super) const fn asks_for_positions(&self) -> bool {
         self.proximity.slop.is_some() || self.proximity.is_in_order
     }
@@ -212,7 +212,7 @@ impl Intersection {
 #[derive(Default)]
 pub(super) struct Union {
     pub(super) parts: Vec<Part>,
-    /// Whether the parts are the words of one pattern. Then only the first word that a document has counts for its
+    /// Whether the parts are the terms of one pattern. Then only the first term that a document has counts for its
     /// score.
     pub(super) is_one_pattern: bool,
     /// The candidates of each part that has found them. With these a document is checked only by the parts that have
@@ -354,7 +354,7 @@ impl Builder<'_> {
         Part::new(kind(Box::new(inner)), all, finding, checking)
     }
 
-    /// The union of the words of the next pattern.
+    /// The union of the terms of the next pattern.
     fn words(&mut self, fields: Option<TextFields>) -> Part {
         self.patterns += 1;
         let fields = fields.filter(|it| it & self.text_fields != self.text_fields);

@@ -1,4 +1,4 @@
-//! Describes a plan for FT.PROFILE, and a score for EXPLAINSCORE, in the words of Redis.
+//! Describes a plan for FT.PROFILE, and a score for EXPLAINSCORE, as Redis does.
 
 use super::check::{Check, Needs};
 use super::plan::{Kind, Part};
@@ -192,7 +192,7 @@ fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason>
     Some(Reason(text, reasons.take(shown).collect()))
 }
 
-/// Adds the words and tags of `part` by which the document of `check` matches.
+/// Adds the terms and tags of `part` by which the document of `check` matches.
 pub(super) fn terms(check: &mut Check<'_>, part: &mut Part, found: &mut Vec<Vec<u8>>) {
     if check.part(part, false, Needs::default()).is_none() {
         return;

@@ -58,7 +58,7 @@ fn value<'a>(words: &mut Options<'a>, option: &str) -> Result<&'a [u8], String> 
     words.next().ok_or_else(|| bad(option, ABSENT))
 }
 
-/// Reads a count, and then that many words. Unlike `arguments::counted`, it takes a negative count for malformed.
+/// Reads a count, and then that many arguments. Unlike `arguments::counted`, it takes a negative count for malformed.
 pub(crate) fn read_list<'a>(
     words: &mut Options<'a>,
     option: &str,

@@ -7,7 +7,7 @@ use dovetail_resp::{Reply, ReplyBuf};
 /// The least size of a piece; see [`Rows::end_row`].
 const PIECE_BYTES: usize = 120 << 10;
 
-/// The rows of a reply. They go to a buffer of their own, because writing them may take several turns.
+/// The rows of a reply. They go to a buffer of their own, because writing them may take several time slices.
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(crate) buf: ReplyBuf,
@@ -24,7 +24,7 @@ impl Rows {
     }
 
     /// Must be called after each row. Cuts the buffer into pieces, so that neither its growth nor the final reply
-    /// copies all rows in one turn.
+    /// copies all rows in one time slice.
     pub(crate) fn end_row(&mut self, claim: &mut Claim) -> Outcome {
         self.len += 1;
         let buf = &mut self.buf;

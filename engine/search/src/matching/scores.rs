@@ -1,9 +1,10 @@
-//! The formulas of the scorers. They round where Redis does, so that scores agree in all digits.
+//! The formulas of the scorers, such as BM25 and TF-IDF. They round where Redis does, so that scores agree in all
+//! digits.
 
 use crate::catalog::Document;
 use dovetail_config::Scorer;
 
-/// BM25: how soon more occurrences of a word cease to count.
+/// BM25: how soon more occurrences of a term cease to count.
 const K1: f64 = 1.2_f32 as f64;
 const K1_PLUS_ONE: f64 = 2.2_f32 as f64;
 /// BM25: how much the length of a document counts.
@@ -28,7 +29,7 @@ impl Scoring {
         self.scorer.is_standard() && self.mean_length <= 0.0
     }
 
-    /// The inverse document frequency of a word that occurs in `documents` documents.
+    /// The inverse document frequency of a term that occurs in `documents` documents.
     #[expect(clippy::cast_possible_truncation, reason = "Redis rounds here")]
     pub(super) fn idf(&self, documents: u64) -> f64 {
         let (all, some) = (self.documents as f64, documents.max(1) as f64);
@@ -47,7 +48,7 @@ impl Scoring {
         }
     }
 
-    /// The score of one word.
+    /// The score of one term.
     #[inline]
     pub(super) fn word(&self, idf: f64, frequency: u32, damping: f64) -> f64 {
         let frequency = f64::from(frequency);
@@ -77,7 +78,7 @@ impl Scoring {
             .then(|| pairs.map(|(a, b)| u64::from((a ^ b).count_ones())).sum())
     }
 
-    /// The score of a document whose words have the score `words` together. It is never NaN.
+    /// The score of a document whose terms have the score `words` together. It is never NaN.
     #[inline]
     pub(super) fn total(&self, words: f64, slop: u32, document: &Document<'_>) -> f64 {
         let own = f64::from(document.score);

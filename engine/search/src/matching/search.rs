@@ -44,7 +44,7 @@ pub(crate) struct Search {
     highest: Option<f64>,
     is_calibrating: bool,
     is_only_counting: bool,
-    /// Whether the query asks for words of a text.
+    /// Whether the query asks for terms of a text.
     has_words: bool,
     hits: u64,
 }
@@ -172,7 +172,7 @@ impl Search {
         matches!(self.run.stage, Stage::Done)
     }
 
-    /// The words and tags by which a hit matches, and the steps that finding them has cost.
+    /// The terms and tags by which a hit matches, and the steps that finding them has cost.
     pub(crate) fn matched_terms(
         &mut self,
         index: &Index,

@@ -66,7 +66,7 @@ impl<'q> Parser<'q> {
                 let weight = parse_double(value).filter(|it| *it >= 0.0);
                 let weight = weight.ok_or_else(invalid)?;
                 match &mut node.test {
-                    // Stems and synonyms do not get the weight of their word.
+                    // Stems and synonyms do not get the weight of their term.
                     Test::Or(parts) if is_expansion(parts) => parts[0].weight = weight,
                     _ => node.weight = weight,
                 }

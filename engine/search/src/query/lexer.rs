@@ -1,4 +1,4 @@
-//! Splits the text of a query into tokens.
+//! The query lexer: splits the text of a query into tokens.
 
 use crate::text::{is_escapable, shown};
 

@@ -1,4 +1,4 @@
-//! HIGHLIGHT and SUMMARIZE: marks the words of a query in a text, and cuts the text to the parts around them.
+//! HIGHLIGHT and SUMMARIZE: highlights the terms of a query in a text, and cuts the text to the fragments around them.
 
 use super::{Node, Query, Test};
 use crate::budget::RowBudget;

@@ -1,7 +1,7 @@
 //! The query language: the tree of a query, its parser for all dialects, and its text in FT.EXPLAIN.
 //!
-//! The tree is ready to run: parameters are replaced, escapes and stop words are gone, words are in lower case, names
-//! are positions in the schema, and each word is joined with its stem and its synonyms.
+//! The tree is ready to run: parameters are replaced, escapes and stop words are gone, terms are in lower case, names
+//! are positions in the schema, and each term is joined with its stem and its synonyms.
 
 mod attributes;
 mod explain;
@@ -60,7 +60,7 @@ impl Node {
         self.parts().iter().for_each(|it| it.each_test(visit));
     }
 
-    /// The text fields in which the node looks, if it asks only for words, and for all of them in the same fields.
+    /// The text fields in which the node looks, if it asks only for terms, and for all of them in the same fields.
     fn common_fields(&self) -> Option<TextFields> {
         if let Test::Word(_, fields) = self.test {
             return Some(fields);
@@ -78,14 +78,14 @@ pub(crate) enum Test {
     All,
     /// An empty query, or a part that nothing can match.
     Nothing,
-    /// A word that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
+    /// A term that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
     Word(Pattern, TextFields),
     /// `@field:{...}`: one of the patterns.
     Tags {
         field: usize,
         patterns: Vec<Pattern>,
     },
-    /// Numbers, places, shapes, or a range of vectors, whose distance is returned as `distance_as`.
+    /// Numbers, geo points, geoshapes, or a range of vectors, whose distance is returned as `distance_as`.
     Field {
         field: usize,
         condition: Condition,
@@ -114,13 +114,13 @@ impl Test {
     }
 }
 
-/// How near the words of an intersection must be to each other.
+/// How near the terms of an intersection must be to each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Proximity {
-    /// The most other words that may be between the words of the intersection.
+    /// The most other terms that may be between the terms of the intersection.
     pub(crate) slop: Option<u32>,
     pub(crate) is_in_order: bool,
-    /// Whether the words were written in quotes. Then the slop is 0, and the words are in order.
+    /// Whether the terms were written in quotes. Then the slop is 0, and the terms are in order.
     pub(crate) is_phrase: bool,
 }
 

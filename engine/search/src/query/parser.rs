@@ -1,9 +1,9 @@
-//! The structure of a query: its operators, and their precedence in each dialect.
+//! The query parser: the operators, and their precedence in each dialect.
 //!
 //! From dialect 2, `-`, `~` and `@field:` bind tighter than "and", and that tighter than `|`. As in Redis, an "and"
 //! before a pattern, a number or a parameter binds tightest: `@name:john sm*` looks for both in the field.
 //!
-//! In dialect 1, a row of plain words binds tightest, then `|`, `@field:`, "and", `-` and `~`.
+//! In dialect 1, a row of plain terms binds tightest, then `|`, `@field:`, "and", `-` and `~`.
 
 use super::lexer::{Kind, Lexer, Token};
 use super::words::PATTERNS;
@@ -19,7 +19,7 @@ use std::collections::BTreeSet;
 const MAX_DEPTH: usize = 100;
 /// The longest text of a query. It is parsed in one piece.
 const MAX_LENGTH: usize = 2 << 20;
-/// The steps for a node, besides its memory: reading its word, finding its stem, and planning it.
+/// The steps for a node, besides its memory: reading its term, finding its stem, and planning it.
 const NODE_STEPS: u64 = 30;
 const TOO_LARGE: &str = "The query is too large";
 
@@ -49,7 +49,7 @@ pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Resu
 pub(super) struct Parser<'q> {
     pub(super) lexer: Lexer<'q>,
     pub(super) reading: &'q Reading<'q>,
-    /// Whether a word here gets no stems and synonyms. As in Redis, it gets none after `-` or `~`, or in the filter of
+    /// Whether a term here gets no stems and synonyms. As in Redis, it gets none after `-` or `~`, or in the filter of
     /// KNN.
     pub(super) is_verbatim: bool,
     /// The text fields of the `@field:` around the current token.
@@ -144,7 +144,7 @@ impl<'q> Parser<'q> {
         Err(name.error(&problem))
     }
 
-    /// The text fields in which a word at the current token is looked for.
+    /// The text fields in which a term at the current token is looked for.
     pub(super) fn fields(&self) -> TextFields {
         self.reading.fields & self.scope.unwrap_or(TextFields::MAX)
     }
@@ -249,7 +249,7 @@ impl<'q> Parser<'q> {
         }
     }
 
-    /// Adds a part to an intersection. `(a b) c` is `a b c`, which matters for the distances between the words.
+    /// Adds a part to an intersection. `(a b) c` is `a b c`, which matters for the distances between the terms.
     fn append(&self, parts: &mut Vec<Node>, part: Option<Node>) {
         let is_plain =
             |it: &Node| it.weight == 1.0 && it.common_fields().is_none_or(|it| it == self.fields());

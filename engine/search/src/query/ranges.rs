@@ -1,4 +1,4 @@
-//! The parts of a query that ask for numbers, places and shapes.
+//! The parts of a query that ask for numbers, geo points and geoshapes.
 
 use super::Test;
 use super::lexer::{Kind, Token};

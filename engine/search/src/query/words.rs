@@ -1,4 +1,4 @@
-//! The parts of a query that ask for words and tags.
+//! The parts of a query that ask for terms and tags.
 
 use super::lexer::{Kind, Token};
 use super::parser::{Parser, Part};
@@ -6,30 +6,30 @@ use super::{Node, Proximity, Test};
 use crate::text::{self, STEM_MARK, SYNONYM_MARK, unescape};
 use dovetail_seam::index::Pattern;
 
-/// The tokens that stand for one word.
+/// The tokens that stand for one term.
 pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
-/// The tokens that select many words.
+/// The tokens that select many terms.
 pub(super) const PATTERNS: &[Kind] = &[Kind::Prefix, Kind::Suffix, Kind::Infix, Kind::Wildcard];
 
-/// The most bytes between a star of a wildcard and the next one. They are compared at each position of a word.
+/// The most bytes between a star of a wildcard and the next one. They are compared at each position of a term.
 const WILDCARD_PART_MAX: usize = 128;
 
 const NEEDS_INDEXEMPTY: &str =
     "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
 
-/// Whether these alternatives are a word followed by its stems and synonyms.
+/// Whether these alternatives are a term followed by its stems and synonyms.
 pub(super) fn is_expansion(parts: &[Node]) -> bool {
     matches!(parts.get(1).map(|it| &it.test),
         Some(Test::Word(Pattern::Exact(word), _)) if !text::is_plain_word(word))
 }
 
-/// A word of the query as the index has it.
+/// A term of the query as the index has it.
 fn plain(raw: &[u8]) -> Vec<u8> {
     text::lower(&unescape(raw)).into_owned()
 }
 
 impl<'q> Parser<'q> {
-    /// A word, a pattern or a phrase. In dialect 1 also a row of words.
+    /// A term, a pattern or a phrase. In dialect 1 also a row of terms.
     pub(super) fn words(&mut self) -> Part {
         match self.kind() {
             Kind::Mark(b'%') => self.fuzzy().map(Some),
@@ -79,7 +79,7 @@ impl<'q> Parser<'q> {
         Ok(Test::Tags { field, patterns })
     }
 
-    /// One tag of a list. Its words get single spaces between them.
+    /// One tag of a list. Its terms get single spaces between them.
     fn tag(&mut self, keeps_case: bool) -> Result<Pattern, String> {
         if PATTERNS.contains(&self.kind()) {
             return self.pattern(keeps_case);
@@ -119,7 +119,7 @@ impl<'q> Parser<'q> {
         })
     }
 
-    /// A word between one, two or three pairs of `%`.
+    /// A term between one, two or three pairs of `%`.
     fn fuzzy(&mut self) -> Result<Node, String> {
         let mut distance = 0;
         while distance < 3 && self.eat(b'%') {
@@ -163,7 +163,7 @@ impl<'q> Parser<'q> {
         })
     }
 
-    /// Words side by side in dialect 1. Only in quotes may stop words and numbers follow the second word.
+    /// Terms side by side in dialect 1. Only in quotes may stop words and numbers follow the second term.
     fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
         let word = match is_quoted {
             true => Self::verbatim,
@@ -195,13 +195,13 @@ impl<'q> Parser<'q> {
             && stop_words.contains(&text::lower(self.lexer.token.text))
     }
 
-    /// Only the word of a token.
+    /// Only the term of a token.
     fn verbatim(&mut self, token: Token<'q>) -> Result<Node, String> {
         let word = self.word(token)?;
         Ok(self.leaf(Pattern::Exact(word)))
     }
 
-    /// The word of a token, or one of its synonyms, or a word with the same stem, or that stem itself.
+    /// The term of a token, or one of its synonyms, or a term with the same stem, or that stem itself.
     fn expanded(&mut self, token: Token<'q>) -> Result<Node, String> {
         if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
             return self.verbatim(token);
@@ -226,7 +226,7 @@ impl<'q> Parser<'q> {
         Ok(Test::Or(parts).into())
     }
 
-    /// The word of a token. The empty one needs a field that can have it.
+    /// The term of a token. The empty one needs a field that can have it.
     fn word(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
         let word = plain(self.value(token)?);
         if word.is_empty()
@@ -244,7 +244,7 @@ impl<'q> Parser<'q> {
     }
 }
 
-/// These words next to each other.
+/// These terms next to each other.
 fn phrase_of(all: Vec<Node>) -> Node {
     if all.is_empty() {
         return Test::Nothing.into();

@@ -3,8 +3,8 @@
 //! | module | task |
 //! | --- | --- |
 //! | `vector` | the attributes of a vector field |
-//! | `parse` | reads the words of FT.CREATE and FT.ALTER |
-//! | `words` | writes such words |
+//! | `parse` | reads the arguments of FT.CREATE and FT.ALTER |
+//! | `words` | writes such arguments |
 //! | `saved` | the form in snapshots |
 
 mod parse;
@@ -34,7 +34,7 @@ pub(crate) enum KeyType {
 }
 
 impl KeyType {
-    /// The word after ON.
+    /// The argument after ON.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Hash => "HASH",
@@ -227,7 +227,7 @@ impl Schema {
     }
 }
 
-/// The implementations (*members*) of [`FieldIndex`] that can index fields.
+/// The backends of [`FieldIndex`] that can index fields.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) seed: u64,
@@ -236,7 +236,7 @@ pub(crate) struct Members {
 }
 
 impl Members {
-    /// The name of the member for vectors that is called `name`, in any case.
+    /// The name of the vector backend that is called `name`, in any case.
     fn algorithm(&self, name: &[u8]) -> Option<&'static str> {
         let for_vectors = self.types.iter().filter(|it| it.kind == Kind::Vector);
         (for_vectors.map(|it| it.name)).find(|it| name.eq_ignore_ascii_case(it.as_bytes()))

@@ -1,4 +1,4 @@
-//! Reads the words of FT.CREATE and FT.ALTER.
+//! Reads the arguments of FT.CREATE and FT.ALTER.
 
 use super::{
     Field, FieldKind, KeyType, Members, NARROW_TEXT_FIELDS, Schema, TagOptions, TextOptions, vector,
@@ -15,13 +15,13 @@ pub(super) const IDLE_SECONDS_MAX: usize = u32::MAX as usize;
 const PHONETIC_FORMAT: &str = "Matcher Format: <2 chars algorithm>:<2 chars language>. Support algorithms: double \
     metaphone (dm). Supported languages: English (en), French (fr), Portuguese (pt) and Spanish (es)";
 
-/// Reads a count, and copies that many words.
+/// Reads a count, and copies that many arguments.
 fn owned_list(words: &mut Words<'_>) -> Result<Vec<Vec<u8>>, &'static str> {
     counted(words, usize::MAX).map(|list| list.into_iter().map(Vec::from).collect())
 }
 
 impl Schema {
-    /// Reads the words of FT.CREATE that follow the name of the index.
+    /// Reads the arguments of FT.CREATE that follow the name of the index.
     pub(crate) fn parse(
         name: &[u8],
         words: &mut Words<'_>,
@@ -157,7 +157,7 @@ impl Schema {
 }
 
 impl Field {
-    /// Reads one of the options that directly follow the type. Returns false if the next word is none of them.
+    /// Reads one of the options that directly follow the type. Returns false if the next argument is none of them.
     fn read_option(&mut self, words: &mut Words<'_>) -> Result<bool, String> {
         let has_words = matches!(self.kind, FieldKind::Text(_) | FieldKind::Tag(_));
         match &mut self.kind {

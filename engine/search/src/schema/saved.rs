@@ -1,4 +1,4 @@
-//! A schema in a snapshot, in the format of Redis.
+//! A schema in an RDB file, in the format of Redis.
 //!
 //! Format: name, flags, the fields, the type of keys, the prefixes, FILTER and the three special fields, score,
 //! language, stop words, synonyms, TEMPORARY. Lists begin with their length, and all strings but stop words end with a
@@ -168,7 +168,7 @@ impl Schema {
     }
 
     /// A checksum by which the shards of a cluster compare their definitions. The order in which fields and synonyms were
-    /// added does not count. It guards against accidents, not against forgery: rights do not depend on it.
+    /// added does not count. It guards against accidents, not against forgery: ACL checks do not depend on it.
     pub(crate) fn checksum(&self, members: &Members) -> u64 {
         // A shard may have loaded its definition or got a copy, so only what the format keeps may count.
         let mut items = Items::default();

@@ -60,7 +60,7 @@ fn choice<T: Copy>(word: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'stat
     found.map(|it| it.0).ok_or(UNKNOWN)
 }
 
-/// Reads the words after VECTOR.
+/// Reads the arguments after VECTOR.
 pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKind, String> {
     let algorithm = (words.next().ok_or(ABSENT))
         .and_then(|name| members.algorithm(name).ok_or(UNKNOWN))

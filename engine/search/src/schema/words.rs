@@ -1,9 +1,9 @@
-//! The words that describe a schema: in FT.INFO, and in the commands that build it again.
+//! The arguments that describe a schema: in FT.INFO, and in the commands that build it again.
 
 use super::vector::{COMPONENTS, FLAT, METRICS, name_of};
 use super::{Field, FieldKind, Options, Schema};
 
-/// The words of a command.
+/// The arguments of a command.
 #[derive(Default)]
 struct Command(Vec<Vec<u8>>);
 
@@ -21,7 +21,7 @@ impl Command {
         self.number(words.len()).0.extend_from_slice(words);
     }
 
-    /// Gives the words to `out`, and begins the next command.
+    /// Gives the arguments to `out`, and begins the next command.
     fn send(&mut self, out: &mut dyn FnMut(&[&[u8]])) {
         out(&self.0.iter().map(Vec::as_slice).collect::<Vec<_>>());
         self.0.clear();

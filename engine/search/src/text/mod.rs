@@ -1,6 +1,6 @@
-//! Splits text into words and tags, and finds the stems and synonyms of words.
+//! Text analysis: the tokenizer, stemming, stop words and synonyms.
 //!
-//! The text index has three kinds of words: plain ones, stems behind `+`, and groups of synonyms behind `~`.
+//! The text index has three kinds of terms: plain ones, stems behind `+`, and groups of synonyms behind `~`.
 
 mod language;
 mod lists;
@@ -19,7 +19,7 @@ pub(crate) const STEM_MARK: u8 = b'+';
 /// Stands before the name of a group of synonyms.
 pub(crate) const SYNONYM_MARK: u8 = b'~';
 
-/// Whether a word of the text index is neither a stem nor a group of synonyms.
+/// Whether a term of the text index is neither a stem nor a group of synonyms.
 pub(crate) const fn is_plain_word(word: &[u8]) -> bool {
     !matches!(word, [STEM_MARK | SYNONYM_MARK, ..])
 }

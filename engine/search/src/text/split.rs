@@ -1,4 +1,4 @@
-//! Finds the words and the tags of a text.
+//! The tokenizer: splits a text into words, or into tags.
 
 use std::borrow::Cow;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! The words of one document, as the text index gets them.
+//! The terms of one document, with their stems and synonyms, as the inverted index gets them.
 
 use super::{Language, STEM_MARK, SYNONYM_MARK, StopWords, Synonyms, is_plain, normalize, spans};
 use dovetail_memory::prefetch;

@@ -1,11 +1,11 @@
-//! JSON documents as a type of values, with the commands `JSON.*`.
+//! JSON documents as a data type, with the commands `JSON.*`.
 //!
 //! | module | task |
 //! | --- | --- |
 //! | [`path`] | parses paths, and evaluates them on any [`path::Node`] |
 //! | `document` | a document in memory: how it is stored, read and edited |
 //! | `text` | parses and prints JSON text |
-//! | `persist` | documents in snapshots, in rewritten logs and in digests |
+//! | `persist` | documents in snapshots, in rewritten AOFs and in digests |
 //! | `commands` | the commands |
 //!
 //! Each module imports only those above it. Other packages can read documents with [`document_of`] and [`path`].

@@ -1,4 +1,4 @@
-//! Buckets of time, and the functions that compute one value from the samples in a bucket.
+//! Time buckets, and the aggregators that compute one value from the samples in a bucket.
 //!
 //! The formulas and the order of their operations give the same bits as Redis, so a replica of either kind computes
 //! the same destination of a compaction rule.

@@ -1,4 +1,4 @@
-//! A chunk: consecutive samples of a series, in the encoding that Redis uses in its files.
+//! A chunk: consecutive samples of a series, in the encoding (Gorilla compression) that Redis uses in its files.
 //!
 //! The compressed encoding is that of the Gorilla paper (Pelkonen et al., 2015). The first sample is stored beside
 //! the bits. Each later one appends the change of the interval between timestamps, and the bits in which its value

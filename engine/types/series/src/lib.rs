@@ -1,4 +1,4 @@
-//! Time series as a type of values, with the commands `TS.*`.
+//! Time series as a data type, with the commands `TS.*`.
 //!
 //! From the bottom up: `chunk` encodes samples as Redis does in its files, and `samples` keeps a list of chunks.
 //! `aggregate` computes one value from many samples. A `series` adds settings, `labels` and compaction rules

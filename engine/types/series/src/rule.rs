@@ -1,4 +1,4 @@
-//! A compaction rule: it aggregates the samples of its series into another series, the destination.
+//! A compaction (downsampling) rule: it aggregates the samples of its series into another series, the destination.
 //!
 //! A rule accumulates the samples of its newest bucket, the open one. The bucket is closed, and its value is due to
 //! the destination, when a sample of a later bucket arrives. A change of older samples computes their bucket anew.

@@ -1,4 +1,4 @@
-//! A series in snapshots and in the payloads of DUMP: the type `TSDB-TYPE` of Redis.
+//! A time series in RDB files and in the payloads of DUMP: the type `TSDB-TYPE` of Redis.
 //!
 //! The items are the settings, the labels, the rules and the chunks. Versions 0 to 9 are read. Version 8 is written,
 //! because Redis before 8.6 refuses version 9; only a series whose rules cannot be expressed otherwise gets that.

@@ -1,4 +1,4 @@
-//! Bloom and cuckoo filters, count-min sketches, top-k and t-digests as types of values, with their commands.
+//! Bloom and cuckoo filters, count-min sketches, top-k and t-digests as data types, with their commands.
 
 #![forbid(unsafe_code)]
 

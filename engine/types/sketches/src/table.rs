@@ -25,7 +25,7 @@ impl Limit {
     /// Allows every table for which the system has memory.
     pub(crate) const NONE: Self = Self(u64::MAX);
 
-    /// The limit for the running command: `proto-max-bulk-len`. Commands from the log or the primary have none,
+    /// The limit for the running command: `proto-max-bulk-len`. Commands from the AOF or the primary have none,
     /// because the directive may have been higher when they first ran.
     pub(crate) fn of(ctx: &Ctx<'_>) -> Self {
         match ctx.replays_records() {

@@ -1,4 +1,4 @@
-//! Vector sets as a type of values, with the commands `VADD`, `VSIM` and the others of Redis 8.
+//! Vector sets as a data type, with the commands `VADD`, `VSIM` and the others of Redis 8.
 //!
 //! From the bottom up: `vector` is the stored form. The graph of `dovetail-indexes` finds near vectors, and knows them
 //! only by numbers. A `set` gives them names, which `order` sorts, and attributes, which a `filter` tests; its

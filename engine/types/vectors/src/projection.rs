@@ -1,4 +1,5 @@
-//! The option REDUCE: a matrix by which each vector is multiplied, so that it has fewer components.
+//! The option REDUCE, a random projection: a matrix by which each vector is multiplied, so that it has fewer
+//! components.
 
 use dovetail_memory::heap_bytes;
 

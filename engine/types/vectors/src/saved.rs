@@ -1,4 +1,4 @@
-//! The saved form of a vector set, which is that of Redis. It has the links, so loading does not search.
+//! The RDB encoding of a vector set, which is that of Redis. It has the links, so loading does not search.
 //!
 //! ```text
 //! dimension, number of elements, quantization | M << 8, flags

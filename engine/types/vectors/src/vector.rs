@@ -1,4 +1,4 @@
-//! The stored form of a vector, and the cosine distance between two of them.
+//! The stored, perhaps quantized form of a vector, and the cosine distance between two of them.
 //!
 //! Shape: a vector is divided by its length, and then quantized. Its bytes are the components, then the *range* (the
 //! largest absolute component), then the length that it had. Floats are little-endian and have 32 bits.

@@ -1,4 +1,4 @@
-//! The folder of the log: its lock, the names of its files, and the operations on them, which wait for the disk.
+//! The directory of the log: its lock, the names of its files, and the operations on them, which wait for the disk.
 
 use super::super::buffer::Pool;
 use super::super::device::is_out_of_space;
@@ -19,7 +19,7 @@ const SECTOR_BYTES: usize = 512;
 /// The error for an operation on a file that is not open.
 pub(super) const NOT_OPEN: SystemError = SystemError::described("the file is not open");
 
-/// The name of a file in the folder.
+/// The name of a file in the directory.
 pub(super) fn name_of(file: FileId) -> String {
     match file {
         FileId::INDEX => "cold-log.index".to_owned(),
@@ -39,20 +39,20 @@ fn error_at(path: &Path, why: impl Display) -> ColdError {
     ColdError(format!("{}: {why}", path.display()))
 }
 
-/// A folder that this process has locked.
+/// A directory that this process has locked.
 #[derive(Debug)]
 pub(super) struct Folder {
     /// It is absolute, because the server may change its working directory.
     path: PathBuf,
-    /// The open folder, which holds the lock. A forked child closes its copy at once, so it holds no lock.
+    /// The open directory, which holds the lock. A forked child closes its copy at once, so it holds no lock.
     fd: File,
-    /// Whether this process has created the folder.
+    /// Whether this process has created the directory.
     is_new: bool,
     io_mode: IoMode,
 }
 
 impl Folder {
-    /// Creates the folder if it does not exist, and locks it.
+    /// Creates the directory if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> ColdResult<Self> {
         let is_new = !path.exists();
         std::fs::create_dir_all(path).map_err(|error| error_at(path, error))?;
@@ -150,7 +150,7 @@ impl Folder {
 impl Drop for Folder {
     fn drop(&mut self) {
         if self.is_new {
-            // This fails if files are left, and then the folder must stay.
+            // This fails if files are left, and then the directory must stay.
             let _ignored = std::fs::remove_dir(&self.path);
         }
     }

@@ -37,7 +37,7 @@ const READ_THREADS: usize = 16;
 /// How the log reads and writes its files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadsBy {
-    /// The event loop submits all transfers of a turn with one system call.
+    /// The event loop submits all transfers of an iteration with one system call.
     IoUring,
     /// Threads call pread(2) and pwrite(2).
     Threads,
@@ -46,7 +46,7 @@ pub enum ReadsBy {
 /// The open files, by their ids.
 type OpenFiles = BTreeMap<FileId, Arc<DirectFile>>;
 
-/// The files of the log in a real folder.
+/// The files of the log in a real directory.
 #[derive(Debug)]
 pub struct SystemIo {
     settings: ColdSettings,
@@ -56,7 +56,7 @@ pub struct SystemIo {
     waker: Arc<Waker>,
     files: OpenFiles,
     read_alignment: usize,
-    /// `None` until the folder is open.
+    /// `None` until the directory is open.
     threads: Option<Threads>,
 }
 
@@ -69,7 +69,7 @@ struct Threads {
 }
 
 impl SystemIo {
-    /// Prepares the access to the folder in `settings`, but does not touch it yet.
+    /// Prepares the access to the directory in `settings`, but does not touch it yet.
     ///
     /// # Errors
     /// When the system refuses `io_uring` and `reads_by` asks for it, or when descriptors or threads have run out.
@@ -153,7 +153,7 @@ impl BlockIo for SystemIo {
     }
 
     fn submit(&mut self) {
-        // If the kernel lacks memory now, the transfers stay queued, and the next turn submits them.
+        // If the kernel lacks memory now, the transfers stay queued, and the next iteration submits them.
         if self.ring.as_mut().is_some_and(|ring| !ring.submit()) {
             self.settings.wake.wake();
         }

@@ -31,7 +31,7 @@ impl Transferable for Job {
     }
 }
 
-/// The folder in which the threads run the requests, and the way back for the results.
+/// The directory in which the threads run the requests, and the way back for the results.
 #[derive(Clone)]
 pub(super) struct Workplace {
     pub(super) folder: Arc<Folder>,

@@ -1,4 +1,4 @@
-//! The bytes of a value in the store.
+//! The serialized form of a value in the cold store.
 //!
 //! Format: `[form, 1 B] [tag of the record, 1 B] [length of the key, 4 B, little-endian] [key] [value]`. The key is
 //! there for snapshots, which read the store from front to end. A value that was in its record is copied as it is,

@@ -1,7 +1,8 @@
-//! Brings cold values back into memory: in the background while clients wait for them, or at once.
+//! Fetches cold values back into memory: in the background while clients wait for them, or at once.
 //!
 //! Invariant: the values that the store is reading take a *share* of `maxmemory` at most, or are only one. Further reads
-//! are queued here, so the values of one turn can be spilled before more arrive, however many clients ask.
+//! are queued here, so the values of one event loop iteration can be spilled before more arrive, however many clients
+//! ask.
 
 use super::bytes::Decoded;
 use super::{Tier, Tiering};

@@ -18,7 +18,7 @@ use std::convert::Infallible;
 
 /// The bits of the first byte of a packed key that hold the tag of its record.
 const TAG_BITS: u8 = 0x0f;
-/// Set in the first byte of a packed key that has a deadline.
+/// Set in the first byte of a packed key that has a TTL.
 const HAS_DEADLINE: u8 = 0x80;
 /// The buckets of this many cold keys are prefetched together.
 const KEYS_PER_GROUP: usize = 32;
@@ -103,7 +103,8 @@ impl<'b> ColdKey<'b> {
 }
 
 impl Tier {
-    /// Removes the values with these handles from the store, during the next turns. No record may have them.
+    /// Removes the values with these handles from the store, during the next event loop iterations. No record may have
+    /// them.
     pub fn release(&self, handles: &HandleSet) {
         let bytes = (0..=u32::MAX).step_by(8).zip(&handles.0);
         let all = bytes.flat_map(|(first, byte)| {

@@ -1,10 +1,10 @@
-//! Tiering: values that do not fit into memory lie in a [`ColdStore`], and their keys stay in the table.
+//! Tiering: values that do not fit into memory are kept in a [`ColdStore`], and their keys stay in the table.
 //!
 //! To *spill* a value is to move it to the store, which makes it *cold*. To *fetch* it is to make it *hot* again. A
 //! fetched value keeps its *copy* in the store until it changes, so spilling it again writes nothing.
 //! Shape: [`Tier`] owns the store. `spill` and `fetch` change the records, `snapshot` shows the cold values to a
 //! snapshot, `retained` counts those that only a snapshot needs, and `bytes` is the form of a value in the store.
-//! Invariants: 1. spilling and fetching are not changes: no client, log or replica learns of them. 2. a value stays
+//! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
 //! Not here: when values are spilled, and which requests wait (`executor::memory_keeping`).
@@ -37,7 +37,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
-/// At most this many dropped values are removed from the store in one turn.
+/// At most this many dropped values are removed from the store in one event loop iteration.
 const REMOVALS_PER_TURN: usize = 4096;
 /// A buffer keeps at most this many bytes between two uses.
 const BUFFER_BYTES_KEPT: usize = 64 << 10;
@@ -220,7 +220,7 @@ impl Tier {
     }
 
     /// Keeps the values of keys with this hash hot until [`Self::unpin`]. For work that reads a value over several
-    /// turns: a value that is spilled and fetched is equal, but its elements may be in another order.
+    /// event loop iterations: a value that is spilled and fetched is equal, but its elements may be in another order.
     pub fn pin(&self, hash: u64) {
         self.pins.borrow_mut().push(hash);
     }
@@ -281,7 +281,7 @@ impl Tier {
         );
     }
 
-    /// Calls `with` with a record that has the key, the deadline and the value of `entry`. A cold value is read for
+    /// Calls `with` with a record that has the key, the expire time and the value of `entry`. A cold value is read for
     /// this call and stays cold; all clients wait for the disk. Its access clock reads as 0.
     ///
     /// # Errors

@@ -1,9 +1,9 @@
 //! Shows a snapshot the cold values, in the order in which they lie in the store.
 //!
 //! Shape: a snapshot has two passes. The first goes through the records, writes the hot ones, and only notes the
-//! handle, the database and the deadline of each cold one. The second scans the store, and writes the noted values.
+//! handle, the database and the expire time of each cold one. The second scans the store, and writes the noted values.
 //! Cost: a bit for each cold value; four bytes more where keys are not in database 0, and eight more where they have
-//! deadlines.
+//! TTLs.
 
 use super::Tier;
 use crate::keyspace::{Entry, Keyspace};
@@ -54,7 +54,7 @@ struct Noted {
     bits: Sparse<u64>,
     count: u64,
     dbs: Sparse<u32>,
-    /// Each deadline plus one; 0 stands for none.
+    /// Each expire time plus one; 0 stands for none.
     deadlines: Sparse<u64>,
 }
 
@@ -98,7 +98,8 @@ impl ColdSnapshot {
     /// dataset must not change until the new one is complete.
     pub fn begin(keyspace: &Keyspace) -> Option<Self> {
         let tier = Rc::clone(keyspace.tier()?);
-        // The key of a damaged value may have been deleted in this turn, so that this snapshot can succeed.
+        // The key of a damaged value may have been deleted in this event loop iteration, so that this snapshot can
+        // succeed.
         tier.remove_dropped(super::REMOVALS_PER_TURN);
         let is_first = !tier.is_scanning.replace(true);
         Some(Self {

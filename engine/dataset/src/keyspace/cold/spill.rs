@@ -1,4 +1,4 @@
-//! Moves values to the store: those that the eviction policy chooses, or given ones.
+//! Spills values to the cold store: those that the eviction policy chooses, or given ones.
 //!
 //! Shape: a policy may never offer the few values that can be spilled among many that cannot. So when it has searched
 //! in vain for long, a scan of the table follows. Afterwards only the records that change are looked at again.
@@ -35,7 +35,7 @@ pub enum Spilled {
 }
 
 /// Whether the value of `entry` may leave memory. Values stay if the engine must reach them without a command that
-/// names their key: for the deadlines of their elements, or for their labels and links. Values of module types that
+/// names their key: for the expire times of their elements, or for their labels and links. Values of module types that
 /// this server cannot read stay too.
 pub(in crate::keyspace) fn may_spill(entry: Entry<'_>) -> bool {
     if is_expiring_tag(entry.tag()) {

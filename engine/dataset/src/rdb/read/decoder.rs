@@ -45,7 +45,7 @@ pub(in crate::rdb) struct Decoder {
     has_ended: bool,
     /// Set if the last event was a batch of keys. The batch is emptied before the next event.
     is_batch_lent: bool,
-    /// The file offset at which the current key begins, including its deadline, idle time or LFU counter.
+    /// The file offset at which the current key begins, including its expire time, idle time or LFU counter.
     start: Option<u64>,
     deadline: Option<u64>,
     usage: Option<Usage>,
@@ -333,7 +333,7 @@ fn read_producers(field: &[u8]) -> StepResult<Option<Box<Producers>>> {
     Ok(producers.map(Box::new))
 }
 
-/// Converts a deadline in unix milliseconds: -1 means none, and a time before 1970 becomes 0.
+/// Converts an expire time in unix milliseconds: -1 means none, and a time before 1970 becomes 0.
 fn deadline_of(millis: i64) -> Option<u64> {
     (millis != -1).then(|| u64::try_from(millis).unwrap_or(0))
 }

@@ -1,4 +1,4 @@
-//! Hashes and sets whose elements have deadlines.
+//! Hashes and sets whose elements have TTLs.
 
 use super::{
     Content, file_by_hand, file_in_format, hex, limits, load_into, new_store, put, random, text_of,
@@ -13,10 +13,10 @@ use dovetail_memory::{EntryRef, Store};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// The first deadline of the examples.
+/// The first expire time of the examples.
 const FIRST: u64 = 33_177_117_420_000;
 
-/// Elements with their values and deadlines (0: none).
+/// Elements with their values and expire times (0: none).
 type Elements = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
 
 fn elements_of(entry: EntryRef<'_, Value>) -> Elements {
@@ -36,7 +36,7 @@ fn give_deadline(store: &mut Store<Value>, element: &[u8], at: u64, limits: &Lim
     });
 }
 
-/// The hash of the examples: a and c have deadlines, b has none.
+/// The hash of the examples: a and c have TTLs, b has none.
 fn example() -> Store<Value> {
     let mut store = new_store();
     let pairs = [("a", "1"), ("c", "xyz"), ("b", "2")];
@@ -112,7 +112,7 @@ fn the_version_of_a_payload_is_that_of_the_oldest_server_that_reads_it() {
     assert_eq!(version(&store), 17);
 }
 
-/// Redis 8.0.6 accepts this payload, and its fields have no deadline.
+/// Redis 8.0.6 accepts this payload, and its fields have no TTL.
 #[test]
 fn a_deadline_of_0_stands_for_none() {
     let payload = hex("18000000000000000002010161013100016201320C00C7008C202E50129D");

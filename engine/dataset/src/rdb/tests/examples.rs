@@ -192,7 +192,7 @@ fn hashes_without_deadlines_are_read_from_types_that_have_room_for_them() {
     );
     let pack = "15 15000000 0600 81 61 02 01 01 00 01 81 62 02 02 01 00 01 FF";
     assert_eq!(read(&format!("19 {none} {pack}")), plain);
-    // The number of a deadline after the earliest one, and one that is too late.
+    // The number of an expire time after the earliest one, and one that is too late.
     let late = Err(RdbErrorKind::InvalidValue(InvalidValue::Deadline));
     assert_eq!(
         read("18 E0694CA62C1E0000 01 81 FFFFFFFFFFFFFFFF 0161 C001"),

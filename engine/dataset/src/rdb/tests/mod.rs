@@ -47,7 +47,7 @@ pub(super) enum Content {
 /// The group of every stream in these tests.
 const GROUP: &[u8] = b"group";
 
-/// The content, encoding and deadline of a key.
+/// The content, encoding and expire time of a key.
 pub(super) type Known = (Content, &'static str, Option<u64>);
 /// The contents of a snapshot, by key.
 pub(super) type Dataset = BTreeMap<Vec<u8>, Known>;

@@ -16,7 +16,7 @@ use dovetail_seam::save_file::{Packer, Pieces};
 use std::collections::BTreeMap;
 
 const ELEMENTS: u64 = 600;
-/// Two thirds of the elements have a deadline: from 1 ms on, one in each millisecond.
+/// Two thirds of the elements have a TTL: from 1 ms on, one in each millisecond.
 const DEADLINES: u64 = ELEMENTS / 3 * 2;
 
 fn word(number: u64) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Writes hashes and sets whose elements have deadlines, in the forms of Redis and of Valkey.
+//! Writes hashes and sets whose elements have TTLs, in the forms of Redis and of Valkey.
 
 use super::Encoder;
 use super::parts::PART_BYTES;
@@ -9,7 +9,7 @@ use dovetail_memory::listpack::{EMPTY, Encoded, push};
 use dovetail_memory::{Body, EntryRef};
 
 impl Encoder<'_> {
-    /// The RDB type byte for a hash or set with deadlines. Call it before writing any part of the value.
+    /// The RDB type byte for a hash or set with TTLs. Call it before writing any part of the value.
     pub(super) fn elements_type(&mut self, entry: EntryRef<'_, Value>) -> u8 {
         // Fix the cutoff time now, so that all parts of the value omit the same elements even if more expire
         // meanwhile.
@@ -29,14 +29,14 @@ impl Encoder<'_> {
         }
     }
 
-    /// The number of elements to write, and their earliest deadline. `None` if no deadlines are written.
+    /// The number of elements to write, and their earliest expire time. `None` if no expire times are written.
     fn summary(&self, entry: EntryRef<'_, Value>) -> (usize, Option<u64>) {
         let (len, earliest) = len_and_earliest(entry, self.hidden_until);
         let has_deadlines = self.format.has_deadlines(kind_of(entry));
         (len, earliest.filter(|_| has_deadlines))
     }
 
-    /// Writes about [`PART_BYTES`] of a collection with deadlines, starting at bucket `from`. Returns the next
+    /// Writes about [`PART_BYTES`] of a collection with TTLs, starting at bucket `from`. Returns the next
     /// bucket; `None` at the end.
     pub(super) fn elements_part(
         &mut self,
@@ -69,8 +69,8 @@ impl Encoder<'_> {
         (next < buckets).then_some(next)
     }
 
-    /// Writes a field and its value, or a member, with its deadline (0 for none). `earliest`: the earliest deadline
-    /// in the collection; `None` if no deadlines are written.
+    /// Writes a field and its value, or a member, with its expire time (0 for none). `earliest`: the earliest expire
+    /// time in the collection; `None` if no expire times are written.
     fn element(
         &mut self,
         earliest: Option<u64>,
@@ -82,7 +82,7 @@ impl Encoder<'_> {
         if let Some(earliest) = earliest
             && !is_valkey
         {
-            // Store the distance from the earliest deadline plus 1, because 0 means no deadline.
+            // Store the distance from the earliest expire time plus 1, because 0 means no TTL.
             self.length(if at == 0 { 0 } else { at - earliest + 1 });
         }
         self.write_item(element);
@@ -94,7 +94,7 @@ impl Encoder<'_> {
         }
     }
 
-    /// Writes a listpack in which each element is followed by its deadline. Elements with the earliest deadlines
+    /// Writes a listpack in which each element is followed by its expire time. Elements with the earliest expire times
     /// come first.
     fn small(&mut self, entry: EntryRef<'_, Value>) {
         let is_hash = kind_of(entry) == Kind::Hash;

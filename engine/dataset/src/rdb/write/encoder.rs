@@ -46,7 +46,7 @@ impl Encoder<'_> {
         self.write_body(entry);
     }
 
-    /// Writes what precedes a key's value in a snapshot: its deadline, its usage, its type and its name.
+    /// Writes what precedes a key's value in a snapshot: its expire time, its usage, its type and its name.
     #[inline]
     pub(super) fn key_head(&mut self, entry: EntryRef<'_, Value>, usage: Option<Usage>) {
         if entry.tag() == TAG_STREAM {

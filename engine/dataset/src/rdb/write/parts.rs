@@ -51,7 +51,7 @@ impl Encoder<'_> {
     }
 
     /// Like [`Self::payload`], in the format that keeps all that this server knows about the groups of a stream. The
-    /// entries and idempotent ids of a stream are left out. The value must have no elements with deadlines.
+    /// entries and idempotent ids of a stream are left out. The value must have no elements with TTLs.
     pub(in crate::rdb) fn exact_payload(&mut self, entry: EntryRef<'_, Value>) {
         debug_assert!(!is_expiring_tag(entry.tag()), "the deadlines would be lost");
         self.format = Format::Redis8;

@@ -1,4 +1,4 @@
-//! Changes a hash or set whose elements have deadlines, or sets the first such deadline.
+//! Changes a hash or set whose elements have TTLs, or sets the first such TTL.
 //!
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
@@ -10,12 +10,12 @@ use crate::value::{Item, Kind, PACK_BYTES_MAX, Value, item_of, kind_of, with_tex
 use dovetail_memory::listpack::{self, EMPTY, Encoded, Listpack};
 use dovetail_memory::{Body, EntryMut, NewBody};
 
-/// Says what happens to the deadline of a field or member when a write sets its value.
+/// Says what happens to the expire time of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeptDeadline {
-    /// The deadline stays.
+    /// The expire time stays.
     Yes,
-    /// The deadline is removed.
+    /// The expire time is removed.
     No,
 }
 
@@ -23,7 +23,7 @@ pub enum KeptDeadline {
 #[derive(Debug)]
 pub(super) struct Small {
     pack: Vec<u8>,
-    /// Index and deadline of each element that has one, in the order of the elements.
+    /// Index and expire time of each element that has one, in the order of the elements.
     pub(super) deadlines: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
@@ -114,7 +114,7 @@ impl Small {
         behind.for_each(|(own, _)| *own -= 1);
     }
 
-    /// Removes the element with the earliest deadline if it has expired at `now_ms`, and passes it to `seen` first.
+    /// Removes the element with the earliest expire time if it has expired at `now_ms`, and passes it to `seen` first.
     /// Returns whether it removed one.
     fn take_due(&mut self, now_ms: u64, seen: &mut dyn FnMut(&[u8])) -> bool {
         let due = self.deadlines.iter().filter(|(_, at)| *at <= now_ms);
@@ -127,7 +127,7 @@ impl Small {
         true
     }
 
-    /// Copies the elements and their deadlines to a hash table.
+    /// Copies the elements and their expire times to a hash table.
     pub(super) fn to_table(&self, kind: Kind, limits: &Limits) -> Box<Table> {
         let mut table = Table::from_listpack(kind, self.pack(), &limits.hasher);
         debug_assert_eq!(table.len(), self.len(), "the listpack has an element twice");
@@ -139,7 +139,7 @@ impl Small {
         table
     }
 
-    /// The body of a record: the listpack, followed by the deadlines if there are any.
+    /// The body of a record: the listpack, followed by the expire times if there are any.
     pub(super) fn into_bytes(mut self) -> Vec<u8> {
         if !self.deadlines.is_empty() {
             push_deadlines(&mut self.pack, &self.deadlines);
@@ -155,7 +155,7 @@ pub struct Editor<'e, 's> {
     kind: Kind,
     /// A copy of the collection while it is a listpack. `None` for a hash table, which is changed in place.
     small: Option<Small>,
-    /// The earliest deadline before the edit.
+    /// The earliest expire time before the edit.
     earliest_before: Option<u64>,
     now_ms: u64,
     is_changed: bool,
@@ -236,7 +236,7 @@ impl<'e, 's> Editor<'e, 's> {
         stored.is_some_and(|deadline| deadline.is_none_or(|at| at > self.now_ms))
     }
 
-    /// The deadline of `element`; `None` if there is no such element, `Some(None)` if it has no deadline.
+    /// The expire time of `element`; `None` if there is no such element, `Some(None)` if it has no TTL.
     #[must_use]
     pub fn deadline(&self, element: &[u8]) -> Option<Option<u64>> {
         let stored = self.stored(element);
@@ -281,7 +281,7 @@ impl<'e, 's> Editor<'e, 's> {
         !was_there
     }
 
-    /// Sets or removes the deadline of `element`, which must exist.
+    /// Sets or removes the TTL of `element`, which must exist.
     pub fn set_deadline(&mut self, element: &[u8], deadline: Option<u64>, limits: &Limits) {
         debug_assert!(
             self.deadline(element).is_some(),
@@ -352,14 +352,14 @@ impl<'e, 's> Editor<'e, 's> {
         }
     }
 
-    /// Writes a listpack back to its record, and updates the record's tag and the store's index of deadlines.
+    /// Writes a listpack back to its record, and updates the record's tag and the store's expiry index.
     fn write_back(self) {
         let has_deadlines = match &self.small {
             Some(small) => !small.deadlines.is_empty(),
             None => self.table().has_deadlines(),
         };
         let tag = match self.entry.tag() {
-            // Keep the old tag: its lowest bit belongs to the store's index of element deadlines.
+            // Keep the old tag: its lowest bit belongs to the store's index of element expire times.
             old if has_deadlines && is_expiring_tag(old) => old,
             _ => tag_for(self.kind, has_deadlines),
         };
@@ -367,7 +367,7 @@ impl<'e, 's> Editor<'e, 's> {
             Some(small) => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
             None => self.entry.set_tag(tag),
         }
-        // Update the index only if the earliest deadline has moved earlier. An outdated earlier time is harmless:
+        // Update the index only if the earliest expire time has moved earlier. An outdated earlier time is harmless:
         // active expiry just checks the value too soon.
         if let Some(at) = earliest(self.entry.as_ref())
             && self.earliest_before.is_none_or(|before| at < before)

@@ -42,7 +42,7 @@ impl<'a> LiveView<'a> {
         self.look_up(element).map(|(value, _)| value)
     }
 
-    /// The value and the deadline of `element`; `None` if it does not exist or has expired.
+    /// The value and the expire time of `element`; `None` if it does not exist or has expired.
     pub(super) fn look_up(self, element: &[u8]) -> Option<(Item<'a>, Option<u64>)> {
         let (value, deadline) = match self.source {
             Source::Packed(bytes, width) => {
@@ -72,7 +72,7 @@ impl<'a> LiveView<'a> {
         self.each_with_deadline(buckets, &mut |element, value, _| visit(element, value));
     }
 
-    /// Visits the unexpired elements in `buckets` with their values and deadlines (0: none), until `visit` returns
+    /// Visits the unexpired elements in `buckets` with their values and expire times (0: none), until `visit` returns
     /// false. A listpack counts as one bucket.
     pub(super) fn each_with_deadline(
         self,

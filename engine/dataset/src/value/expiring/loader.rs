@@ -1,4 +1,4 @@
-//! Builds a collection with deadlines from untrusted data, such as a snapshot.
+//! Builds a collection with TTLs from untrusted data, such as a snapshot.
 
 use super::editor::Small;
 use super::{DEADLINE_MAX, tag_for};
@@ -35,11 +35,11 @@ impl ElementLoader {
         Self { kind, form }
     }
 
-    /// Adds an element with its value, which is empty for a member, and its deadline in unix milliseconds. As in
-    /// Redis, 0 means no deadline.
+    /// Adds an element with its value, which is empty for a member, and its expire time in unix milliseconds. As in
+    /// Redis, 0 means no TTL.
     ///
     /// # Errors
-    /// When the collection already has the element, or the deadline is too late.
+    /// When the collection already has the element, or the expire time is too late.
     pub fn add(
         &mut self,
         element: &[u8],

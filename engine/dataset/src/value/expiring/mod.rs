@@ -1,17 +1,16 @@
-//! Deadlines inside a value: the fields of a hash and the members of a set expire one by one.
+//! Hash field expiration, or TTLs inside a value: the fields of a hash and the members of a set expire one by one.
 //!
-//! Both are called elements here. A small collection stays in the record of its key, with the deadlines appended to
-//! its listpack (`packed`). A large one keeps its hash table, and gets a tree of the elements with a deadline,
-//! ordered by time ([`super::table`]). A collection without deadlines has neither.
+//! Both are called elements here. A small collection stays in the record of its key, with the expire times appended to
+//! its listpack (`packed`). A large one keeps its hash table, and gets a tree of the elements with a TTL,
+//! ordered by time ([`super::table`]). A collection without TTLs has neither.
 //!
 //! An expired element stays stored until the keyspace removes it ([`take_due`]), or until the primary deletes it.
 //! Meanwhile [`LiveView`] hides it; `HashRef` and `SetRef` use that view for all reads. If all elements have
 //! expired, the key itself counts as missing ([`is_hollow`]). All changes go through [`Editor`].
 //!
-//! Invariants: 1. the record has the tag [`TAG_HASH_EXPIRING`] or [`TAG_SET_EXPIRING`] if and only if an element has
-//! a deadline. 2. The index of the store knows the earliest deadline of each value.
-//! Cost: while no element has expired, deadlines add one comparison to a read. Changing a small collection copies
-//! it.
+//! Invariants: 1. the record has the tag [`TAG_HASH_EXPIRING`] or [`TAG_SET_EXPIRING`] if and only if an element has a
+//! TTL. 2. The index of the store knows the earliest expire time of each value. Cost: while no element has expired,
+//! expire times add one comparison to a read. Changing a small collection copies it.
 
 mod editor;
 mod live;
@@ -34,26 +33,26 @@ use super::{
 };
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
 
-/// The highest deadline that a field or member may have, in unix milliseconds. Redis has the same limit.
+/// The highest expire time that a field or member may have, in unix milliseconds. Redis has the same limit.
 pub const DEADLINE_MAX: u64 = (1 << 46) - 1;
 
-/// Whether a record with this tag holds a collection whose elements have deadlines.
+/// Whether a record with this tag holds a collection whose elements have TTLs.
 #[must_use]
 #[inline]
 pub const fn is_expiring_tag(tag: u8) -> bool {
     tag >= INNER_TAGS
 }
 
-/// A hash or set whose elements have deadlines, as a listpack or as a hash table.
+/// A hash or set whose elements have TTLs, as a listpack or as a hash table.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Source<'a> {
-    /// A listpack with deadlines, and its number of items for each element: 2 for a field with its value, else 1.
+    /// A listpack with TTLs, and its number of items for each element: 2 for a field with its value, else 1.
     Packed(&'a [u8], u8),
     Table(&'a Table),
 }
 
 impl<'a> Source<'a> {
-    /// The collection in `entry`; `None` if no element has a deadline.
+    /// The collection in `entry`; `None` if no element has a TTL.
     fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
         let tag = entry.tag();
         if !is_expiring_tag(tag) {
@@ -103,7 +102,7 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// The latest deadline that has passed at `now_ms`.
+    /// The latest expire time that has passed at `now_ms`.
     fn latest_due(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => {
@@ -130,7 +129,7 @@ fn width_of(tag: u8) -> u8 {
     }
 }
 
-/// The tag for a collection of this kind, depending on whether an element has a deadline.
+/// The tag for a collection of this kind, depending on whether an element has a TTL.
 pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
     match (kind, has_deadlines) {
         (Kind::Hash, true) => TAG_HASH_EXPIRING,
@@ -140,8 +139,8 @@ pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
     }
 }
 
-/// The collection in `entry` without its expired elements; `None` unless it is a collection of this `kind` with
-/// deadlines. For a set, the caller converts the result to the same variant of `SetRef`.
+/// The collection in `entry` without its expired elements; `None` unless it is a collection of this `kind` with TTLs.
+/// For a set, the caller converts the result to the same variant of `SetRef`.
 #[cold]
 pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_>> {
     let source = Source::of(entry).filter(|_| kind_of(entry) == kind)?;
@@ -155,14 +154,14 @@ pub(super) fn shown(entry: EntryRef<'_, Value>, kind: Kind) -> Option<HashRef<'_
     })
 }
 
-/// The earliest deadline of an element in `entry`, in unix milliseconds; `None` if none has one.
+/// The earliest expire time of an element in `entry`, in unix milliseconds; `None` if none has one.
 #[must_use]
 pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
     Source::of(entry)?.earliest()
 }
 
-/// The deadline of `element` in the hash or set in `entry`, in unix milliseconds. `None` if there is no such element,
-/// `Some(None)` if it has no deadline.
+/// The expire time of `element` in the hash or set in `entry`, in unix milliseconds. `None` if there is no such
+/// element, `Some(None)` if it has no TTL.
 #[must_use]
 pub fn deadline_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<u64>> {
     if let Some(source) = Source::of(entry) {
@@ -175,13 +174,13 @@ pub fn deadline_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<
     is_there.then_some(None)
 }
 
-/// How many elements of `entry` have not expired. `entry` must be a collection with deadlines.
+/// How many elements of `entry` have not expired. `entry` must be a collection with TTLs.
 #[must_use]
 pub(super) fn live_len(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, |source| LiveView::new(source, entry.now_ms()).len())
 }
 
-/// Asserts that the tag of `entry` matches whether its elements have deadlines, and that the deadlines are
+/// Asserts that the tag of `entry` matches whether its elements have TTLs, and that the expire times are
 /// consistent.
 pub(super) fn check(entry: EntryRef<'_, Value>) {
     let has_deadlines = match entry.body() {
@@ -204,7 +203,7 @@ pub fn hidden_len(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, |source| source.due_len(entry.now_ms()))
 }
 
-/// The latest deadline among the expired elements of `entry`, in unix milliseconds; `None` if none has expired.
+/// The latest expire time among the expired elements of `entry`, in unix milliseconds; `None` if none has expired.
 #[must_use]
 pub(crate) fn latest_due(entry: EntryRef<'_, Value>) -> Option<u64> {
     Source::of(entry)?.latest_due(entry.now_ms())
@@ -226,8 +225,8 @@ fn has_only_expired(entry: EntryRef<'_, Value>) -> bool {
     })
 }
 
-/// Adds the earliest element deadline of `entry` to the store's index. Call it whenever a record gets a whole value
-/// that may have deadlines.
+/// Adds the earliest element expire time of `entry` to the store's index. Call it whenever a record gets a whole value
+/// that may have TTLs.
 #[inline]
 pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
     if is_expiring_tag(entry.tag())
@@ -237,7 +236,7 @@ pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
     }
 }
 
-/// Does one scan step, and visits the unexpired elements that have a deadline. Returns the next cursor, 0 at the
+/// Does one scan step, and visits the unexpired elements that have a TTL. Returns the next cursor, 0 at the
 /// end.
 pub fn scan_deadlines(
     entry: EntryRef<'_, Value>,
@@ -283,7 +282,7 @@ pub(crate) fn take_due_among<'w>(
     })
 }
 
-/// Calls `visit` with each element of `entry`, its value (empty for a member) and its deadline (0: none). `expired`
+/// Calls `visit` with each element of `entry`, its value (empty for a member) and its expire time (0: none). `expired`
 /// says whether expired elements are included.
 pub fn each<'a>(
     entry: EntryRef<'a, Value>,
@@ -301,7 +300,7 @@ pub(crate) fn buckets_of(entry: EntryRef<'_, Value>) -> usize {
     Source::of(entry).map_or(0, Source::buckets)
 }
 
-/// Like [`each`], for one bucket. Elements with a deadline up to `hidden_until` are left out.
+/// Like [`each`], for one bucket. Elements with an expire time up to `hidden_until` are left out.
 pub(crate) fn each_in_bucket<'a>(
     entry: EntryRef<'a, Value>,
     bucket: usize,
@@ -317,8 +316,8 @@ pub(crate) fn each_in_bucket<'a>(
     }
 }
 
-/// Returns the number of elements of `entry`, and their earliest deadline. Ignores the elements whose deadline is
-/// `hidden_until` or earlier. `entry` must be a collection with deadlines.
+/// Returns the number of elements of `entry`, and their earliest expire time. Ignores the elements whose expire time is
+/// `hidden_until` or earlier. `entry` must be a collection with TTLs.
 pub(crate) fn len_and_earliest(
     entry: EntryRef<'_, Value>,
     hidden_until: u64,
@@ -338,14 +337,14 @@ pub(crate) fn len_and_earliest(
 /// Whether [`each`] also visits elements that have expired but are still stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Expired {
-    /// Expired elements are included. Snapshots use this, because the log and the replicas get the removals later.
+    /// Expired elements are included. Snapshots use this, because the AOF and the replicas get the removals later.
     Included,
     /// Expired elements are left out: for clients.
     Skipped,
 }
 
 impl Expired {
-    /// The cutoff time in unix milliseconds: elements of `entry` with a deadline up to this time are left out.
+    /// The cutoff time in unix milliseconds: elements of `entry` with an expire time up to this time are left out.
     pub(crate) fn hidden_until(self, entry: EntryRef<'_, Value>) -> u64 {
         match self {
             Self::Included => 0,

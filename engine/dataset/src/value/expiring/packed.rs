@@ -1,20 +1,20 @@
-//! The deadlines of a small hash or set, stored after the listpack in its record.
+//! The expire times of a small hash or set, stored after the listpack in its record.
 //!
 //! Format: `[listpack] [a word for each deadline, 8 B] [the number of words minus 1, 2 B]`. The upper 48 bits of a
-//! word are the deadline in unix milliseconds, the lower 16 bits the index of the element. All numbers are
+//! word are the expire time in unix milliseconds, the lower 16 bits the index of the element. All numbers are
 //! little-endian, and the words are in the order of the elements.
 //! Invariant: there is at least one word, and no two words refer to the same element.
 
 use super::DEADLINE_MAX;
 use dovetail_memory::listpack::Listpack;
 
-/// The size of one stored deadline, including the index of its element.
+/// The size of one stored expire time, including the index of its element.
 const WORD_BYTES: usize = 8;
-/// The size of the count of deadlines at the end of the record.
+/// The size of the count of expire times at the end of the record.
 const COUNT_BYTES: usize = 2;
 const INDEX_BITS: u32 = 16;
 
-/// A listpack with more elements than this is converted to a hash table when an element gets a deadline.
+/// A listpack with more elements than this is converted to a hash table when an element gets a TTL.
 pub(super) const ELEMENTS_MAX: usize = 1 << INDEX_BITS;
 
 const _: () = assert!(
@@ -22,7 +22,7 @@ const _: () = assert!(
     "a word has no room for the latest deadline"
 );
 
-/// The body of a record, split into its listpack and the deadlines of its elements.
+/// The body of a record, split into its listpack and the expire times of its elements.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Packed<'a> {
     pub(super) pack: Listpack<'a>,
@@ -33,7 +33,7 @@ impl<'a> Packed<'a> {
     /// Reads the body of a record.
     ///
     /// # Panics
-    /// When `bytes` is too short for the number of deadlines that it declares.
+    /// When `bytes` is too short for the number of expire times that it declares.
     pub(super) fn new(bytes: &'a [u8]) -> Self {
         let (rest, count) = bytes.split_at(bytes.len() - COUNT_BYTES);
         let count = usize::from(u16::from_le_bytes([count[0], count[1]])) + 1;
@@ -45,7 +45,7 @@ impl<'a> Packed<'a> {
         }
     }
 
-    /// The index and the deadline of each element that has a deadline.
+    /// The index and the expire time of each element that has a TTL.
     pub(super) fn deadlines(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
         self.words.iter().map(|word| {
             let word = u64::from_le_bytes(*word);
@@ -64,7 +64,7 @@ impl<'a> Packed<'a> {
     }
 }
 
-/// The listpack in the body of a record with deadlines.
+/// The listpack in the body of a record with TTLs.
 pub(in crate::value) fn packed(bytes: &[u8]) -> &[u8] {
     Packed::new(bytes).pack.as_bytes()
 }
@@ -92,7 +92,7 @@ pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
     out.extend_from_slice(&count.to_le_bytes());
 }
 
-/// Asserts that the stored deadlines refer to elements of the listpack, in order. `width`: the number of listpack
+/// Asserts that the stored expire times refer to elements of the listpack, in order. `width`: the number of listpack
 /// items for each element (2 for a hash, 1 for a set).
 pub(super) fn check_packed(bytes: &[u8], width: usize) {
     let packed = Packed::new(bytes);

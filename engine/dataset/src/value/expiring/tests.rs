@@ -1,4 +1,4 @@
-//! Compares collections with deadlines in both encodings with a plain map, while time passes.
+//! Compares collections with TTLs in both encodings with a plain map, while time passes.
 
 use super::{Expired, KeptDeadline, deadline_of, each, earliest, edit, hidden_len, is_hollow};
 use crate::value::hash::{self, HashRef, Limits};
@@ -44,7 +44,7 @@ struct Rig {
     store: Store<Value>,
     clock: Rc<Cell<u64>>,
     limits: Limits,
-    /// Values and deadlines, also of fields that have expired.
+    /// Values and expire times, also of fields that have expired.
     model: BTreeMap<Name, (Name, Option<u64>)>,
 }
 

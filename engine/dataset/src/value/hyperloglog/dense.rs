@@ -1,4 +1,4 @@
-//! The dense form: registers of 6 bits, the first one in the lowest bits. This module changes a single register.
+//! The dense encoding: registers of 6 bits, the first one in the lowest bits. This module changes a single register.
 
 use super::Element;
 

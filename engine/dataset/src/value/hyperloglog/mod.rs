@@ -2,8 +2,8 @@
 //!
 //! Clients, snapshots and replicas see the bytes, so they are exactly those of Redis: a header of 16 bytes, then
 //! 16384 registers. The low 14 bits of an element's hash select a register. The other 50 bits give a value, and the
-//! register keeps the largest one. The dense form packs each register into 6 bits. The sparse form describes runs
-//! of equal registers; it is used while few elements were added.
+//! register keeps the largest one. The dense encoding packs each register into 6 bits. The sparse encoding describes
+//! runs of equal registers; it is used while few elements were added.
 //!
 //! | bytes | header |
 //! | --- | --- |

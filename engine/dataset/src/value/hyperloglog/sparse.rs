@@ -1,4 +1,4 @@
-//! The sparse form: runs of equal registers, in order.
+//! The sparse encoding: runs of equal registers, in order.
 //!
 //! | bits | run |
 //! | --- | --- |

@@ -1,4 +1,4 @@
-//! Large lists: a sequence of nodes, each a listpack or a single large element.
+//! Large lists (the quicklist of Redis): a sequence of nodes, each a listpack or a single large element.
 //!
 //! Invariants: 1. No node is empty. 2. `len` is the sum of the lengths of the nodes. 3. With a compression
 //! depth above 0, that many nodes at each end are uncompressed; the others are compressed if that saves

@@ -23,12 +23,12 @@ type TypeList = Vec<&'static ModuleType>;
 pub struct StoredType {
     /// The name of the type, which TYPE returns.
     pub name: TypeName,
-    /// The version of the value's format if the value is carried as an [`Opaque`]; `None` if this server has read it.
+    /// The version of the value's format if the value is kept as an [`Opaque`]; `None` if this server has read it.
     pub carried_version: Option<u16>,
 }
 
 impl StoredType {
-    /// The type of a value, or of a block beside the keys, that has `id` and is carried without being read.
+    /// The type of a value, or of module aux data, that has `id` and is kept opaque, without being read.
     #[must_use]
     pub fn carried(id: ModuleId) -> Self {
         Self {
@@ -46,7 +46,7 @@ impl StoredType {
     }
 }
 
-/// The module types that a server knows. Values of all other types are carried as [`Opaque`].
+/// The module types that a server knows. Values of all other types are kept as [`Opaque`].
 #[derive(Clone, Debug, Default)]
 pub struct ModuleTypes(Rc<TypeList>);
 
@@ -215,7 +215,7 @@ pub fn name_of(entry: EntryRef<'_, Value>) -> Option<TypeName> {
 }
 
 /// The number of the type of the hot value of `entry`, which the record keeps while the value is cold. `None` if it is
-/// no module value, or a carried one.
+/// no module value, or an opaque one.
 pub(crate) fn number_of(entry: EntryRef<'_, Value>) -> Option<u8> {
     match (entry.tag(), entry.body()) {
         (TAG_MODULE, Body::Bytes(bytes)) => bytes.first().copied(),

@@ -1,4 +1,4 @@
-//! Walking over the entries of a stream, in both directions.
+//! Iterating over the entries of a stream, in both directions.
 
 use super::node::{Entry, Node, StoredEntries};
 use super::{Stream, StreamId};

@@ -1,4 +1,4 @@
-//! Copies the nodes and the idempotent ids of a stream to bytes and back, for the store of cold values.
+//! Copies the nodes and the idempotent ids of a stream to bytes and back, for the cold store.
 //!
 //! The form in snapshots loses details that clients can notice. For example, deleted entries count towards the limits
 //! of a node. Without them, later entries would go to other nodes, and approximate trimming would remove other entries.

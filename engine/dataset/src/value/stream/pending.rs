@@ -1,4 +1,5 @@
-//! The entries that a group has delivered and no consumer has acknowledged, ordered by id.
+//! The pending entries list (PEL): the entries that a group has delivered and no consumer has acknowledged, ordered by
+//! id.
 //!
 //! The list is a tree of pages of up to [`PAGE_ENTRIES`] entries. Each page records which consumers have entries in
 //! it, and a lower bound of their delivery times. So a search for the entries of one consumer, or for long-idle

@@ -228,7 +228,7 @@ impl Producers {
         producers.flatten().collect()
     }
 
-    /// Whether snapshots and log rewrites must save this state: the retention is not the default, or an idempotent
+    /// Whether snapshots and AOF rewrites must save this state: the retention is not the default, or an idempotent
     /// id has not expired.
     #[must_use]
     pub fn matter(&self, now_ms: u64) -> bool {

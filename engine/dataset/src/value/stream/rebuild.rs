@@ -15,7 +15,7 @@ const PART_NODES: usize = 4;
 /// The commands for this many placeholders, consumers and pending entries are written in one step.
 const PART_COMMANDS: usize = 64;
 
-/// The words of a command: its `name` (with the subcommand after a space), the key, and the `arguments`.
+/// The arguments of a command: its `name` (with the subcommand after a space), the key, and the `arguments`.
 fn words<'a>(name: &'a str, arguments: &[&'a [u8]]) -> Vec<Word<'a>> {
     let mut words = Vec::with_capacity(3 + arguments.len());
     words.extend(name.split(' ').map(|word| text(word.as_bytes())));

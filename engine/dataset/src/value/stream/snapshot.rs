@@ -1,4 +1,4 @@
-//! Converts streams to and from their form in snapshots, where each node is a listpack.
+//! Converts streams to and from their RDB encoding, where each node is a listpack.
 //!
 //! The listpack begins with the number of entries, the number of deleted entries, the number of shared field names,
 //! these names, and 0. Each entry then has: its flags; its time and sequence number, relative to the node's first

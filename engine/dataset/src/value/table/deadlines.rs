@@ -1,9 +1,9 @@
-//! The deadlines of elements in a hash table: a tree of the elements that have one, ordered by time.
+//! The expire times of elements in a hash table: a tree of the elements that have one, ordered by time.
 
 use super::Table;
 use dovetail_memory::Shape;
 
-/// The tree stores deadlines as `f64` scores, which represent integers exactly up to this number.
+/// The tree stores expire times as `f64` scores, which represent integers exactly up to this number.
 const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
 
 #[expect(clippy::cast_precision_loss, reason = "deadlines are below 2^53")]
@@ -41,7 +41,7 @@ impl Table {
         score.map(deadline_of)
     }
 
-    /// Sets or removes the deadline of `element`, which must exist.
+    /// Sets or removes the TTL of `element`, which must exist.
     pub(in crate::value) fn set_deadline(&mut self, element: &[u8], deadline: Option<u64>) {
         debug_assert!(
             deadline.is_none() || self.contains(element),
@@ -68,20 +68,20 @@ impl Table {
         }
     }
 
-    /// The deadline at position `rank` in the order of time. Rank 0 is the earliest deadline.
+    /// The expire time at position `rank` in the order of time. Rank 0 is the earliest expire time.
     pub(in crate::value) fn deadline_at(&self, rank: usize) -> Option<u64> {
         let (_, score) = self.deadlines.as_ref()?.at(rank)?;
         Some(deadline_of(score))
     }
 
-    /// How many elements have a deadline of `now_ms` or earlier.
+    /// How many elements have an expire time of `now_ms` or earlier.
     pub(in crate::value) fn due_len(&self, now_ms: u64) -> usize {
         let due = score_of(now_ms.min(EXACT_MAX));
         let deadlines = self.deadlines.as_ref();
         deadlines.map_or(0, |tree| tree.partition_point(&|score, _| score <= due))
     }
 
-    /// Removes up to `most` elements whose deadline is `now_ms` or earlier, the earliest first, after calling `seen`
+    /// Removes up to `most` elements whose expire time is `now_ms` or earlier, the earliest first, after calling `seen`
     /// with each.
     pub(in crate::value) fn take_due(
         &mut self,
@@ -105,7 +105,7 @@ impl Table {
         }
     }
 
-    /// Asserts that each deadline belongs to an element.
+    /// Asserts that each expire time belongs to an element.
     pub(super) fn check_deadlines(&self) {
         let Some(deadlines) = &self.deadlines else {
             return;

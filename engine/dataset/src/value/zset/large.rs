@@ -1,4 +1,5 @@
-//! Large sorted sets: a tree of members in order, with an index by member, and the hasher of the index.
+//! Large sorted sets (a skiplist in Redis): a tree of members in order, with an index by member, and the hasher of the
+//! index.
 
 use ahash::RandomState;
 use dovetail_memory::{RankTree, heap_bytes};

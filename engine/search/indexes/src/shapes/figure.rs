@@ -1,4 +1,4 @@
-//! How two figures lie to each other.
+//! The spatial relations of two shapes, such as within, contains and intersects.
 
 use super::ring::{Bounds, Edge, Location, Ring, Surface};
 use dovetail_seam::index::{Point, Relation, Shape, Steps};
@@ -46,7 +46,7 @@ impl Figure {
         size_of::<Self>() + self.rings().iter().map(Ring::bytes).sum::<usize>()
     }
 
-    /// Whether this figure has `relation` to the `given` one.
+    /// Whether this geometry has `relation` to the `given` one.
     #[inline]
     pub(super) fn lies(&self, relation: Relation, given: &Self, steps: &mut Steps) -> bool {
         if !self.bounds.meets(&given.bounds) {

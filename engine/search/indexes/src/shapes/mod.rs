@@ -1,5 +1,5 @@
-//! The member for points and polygons. A search compares the box around each figure, and then the few figures that are
-//! left.
+//! The geoshape index, for points and polygons. A search compares the bounding box of each geometry, and then the few
+//! geometries that are left.
 
 mod figure;
 mod ring;
@@ -43,12 +43,12 @@ pub(crate) static SHAPES: IndexType = IndexType {
 struct Shapes {
     surface: Surface,
     figures: Blocks<Box<[Figure]>>,
-    /// The documents that have figures.
+    /// The documents that have geometries.
     docs: DocSet,
-    /// The number of figures, and their memory.
+    /// The number of geometries, and their memory.
     records: usize,
     bytes: usize,
-    /// The shape of the last condition with its figure: a query may test many documents one by one.
+    /// The shape of the last condition with its geometry: a query may test many documents one by one.
     asked: RefCell<Option<(Shape, Rc<Figure>)>>,
 }
 
@@ -61,7 +61,7 @@ impl Shapes {
         self.figures.get(doc).into_iter().flatten()
     }
 
-    /// The relation and the figure of `condition`.
+    /// The relation and the geometry of `condition`.
     fn prepare(&self, condition: &Condition) -> Option<(Relation, Rc<Figure>)> {
         let Condition::Shape(relation, shape) = condition else {
             return None;
@@ -97,7 +97,7 @@ impl FieldIndex for Shapes {
         }
     }
 
-    /// A search looks at all figures. So the estimate is their number, and a query asks other conditions first.
+    /// A search looks at all geometries. So the estimate is their number, and a query asks other conditions first.
     fn estimate(&self, condition: &Condition) -> u64 {
         match condition {
             Condition::Shape(..) => self.records as u64,

@@ -1,4 +1,4 @@
-//! Edges and closed lines of edges, in a plane or on the earth.
+//! Edges and polygon rings, in a plane or on the earth.
 //!
 //! On the earth an edge is the shorter arc of a great circle, and `y` is the tangent of the latitude. Then the formulas
 //! are those of the plane, with the sine of each difference of `x` in place of the difference.

@@ -26,7 +26,7 @@ fn lies(stored: &str, relation: Relation, given: &str, surface: Surface) -> bool
     figure(stored).lies(relation, &figure(given), &mut Steps(0))
 }
 
-/// The names of the figures that lie so to the one with the name `given`.
+/// The names of the geometries that lie so to the one with the name `given`.
 fn found(relation: Relation, given: &str, surface: Surface) -> String {
     let (_, given) = FIGURES.iter().find(|(name, _)| *name == given).unwrap();
     let found = FIGURES

@@ -1,4 +1,4 @@
-//! Reads points and polygons in the Well-Known Text format.
+//! Reads points and polygons in the Well-Known Text (WKT) format.
 
 use super::figure::{cross, parts};
 use super::ring::{Location, Ring, Surface};
@@ -10,7 +10,7 @@ const MAX_POINTS: usize = 10_000;
 /// Reads a `POINT` or a `POLYGON`. A ring need not repeat its first point, and may run in either direction.
 ///
 /// # Errors
-/// The reason why it is no valid figure, without the words that say whether a document or a query has it.
+/// The reason why it is no valid geometry, without the words that say whether a document or a query has it.
 pub fn parse(wkt: &[u8]) -> Result<Shape, String> {
     let mut reader = Reader {
         wkt,

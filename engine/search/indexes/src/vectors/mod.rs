@@ -1,4 +1,4 @@
-//! The indexes of vectors: [`FLAT`] compares all of them, and [`HNSW`] walks along a graph.
+//! The vector indexes: [`FLAT`] compares all vectors, and [`HNSW`] walks along a graph.
 //!
 //! Both are the same type, with or without a graph. Linking a vector costs as much as several searches, so a new one
 //! first waits in a list, which searches compare as a whole.

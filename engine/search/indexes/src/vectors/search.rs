@@ -9,7 +9,7 @@ use super::store::Store;
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps};
 use std::collections::BinaryHeap;
 
-/// How many documents before its comparison the vector of a document is loaded into the processor's cache.
+/// How many documents before its comparison the vector of a document is loaded into the CPU cache.
 const AHEAD: usize = 4;
 /// The steps of a comparison, besides those for the bytes: in a scan, and in a walk, which jumps about in memory.
 const SCAN_STEPS: u64 = 2;

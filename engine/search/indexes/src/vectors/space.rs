@@ -1,4 +1,4 @@
-//! The types of components, and the distances between vectors of them.
+//! The types of components, and the distance metrics: L2, inner product and cosine.
 //!
 //! Shape: a vector is stored as the client has sent it. Only for the cosine, one of floats is first divided by its
 //! length and rounded to its type again. Redis does that too, so the distances have the same rounding errors.

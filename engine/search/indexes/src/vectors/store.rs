@@ -144,7 +144,7 @@ impl Store {
         self.slots(doc).map(|slot| self.vector(slot))
     }
 
-    /// Loads the first vector of a document into the processor's cache.
+    /// Loads the first vector of a document into the CPU cache.
     #[inline]
     pub(super) fn prefetch(&self, doc: DocId) {
         if let Some(slot) = self.first_slot(doc) {

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 const DOCS: DocId = 3000;
 
-/// The same documents in both members.
+/// The same documents in both backends.
 struct Pair {
     flat: Box<dyn FieldIndex>,
     graph: Box<dyn FieldIndex>,

@@ -1,4 +1,5 @@
-//! The words of an index with their documents, found by their bytes, by their number, or in order.
+//! The term dictionary of an inverted index: terms with their documents, found by their bytes, by their number, or in
+//! order.
 
 use super::postings::Postings;
 use crate::blocks::Blocks;
@@ -7,12 +8,12 @@ use dovetail_memory::{heap_bytes, prefetch};
 use dovetail_seam::index::{DocId, DocSet, Progress, Steps, Word};
 use std::num::NonZeroU32;
 
-/// The longest word that needs no allocation.
+/// The longest term that needs no allocation.
 const INLINE_MAX: usize = 30;
-/// The hash table has this many buckets for each word, so most lookups read one term.
+/// The hash table has this many buckets for each term, so most lookups read one term.
 const BUCKETS_PER_WORD: usize = 2;
 
-/// The bytes of a word.
+/// The bytes of a term.
 #[derive(Debug)]
 enum Text {
     Inline(u8, [u8; INLINE_MAX]),
@@ -53,10 +54,10 @@ impl Text {
     }
 }
 
-/// The number of a word plus 1, in the chain of a bucket.
+/// The number of a term plus 1, in the chain of a bucket.
 type Link = Option<NonZeroU32>;
 
-/// A word, in one line of the processor's cache. One whose number is free has no bytes and no documents.
+/// A term, in one cache line. One whose number is free has no bytes and no documents.
 #[derive(Debug, Default)]
 #[repr(align(64))]
 struct Term {
@@ -66,7 +67,7 @@ struct Term {
     next: Link,
 }
 
-/// The words that some document has.
+/// The terms that some document has.
 #[derive(Debug)]
 pub(super) struct Dictionary {
     terms: Blocks<Term>,
@@ -74,9 +75,9 @@ pub(super) struct Dictionary {
     buckets: Blocks<Link>,
     bucket_count: u32,
     hasher: ahash::RandomState,
-    /// The numbers in the order of their words. The keys are their [`head`]s, so few comparisons read a word.
+    /// The numbers in the order of their terms. The keys are their [`head`]s, so few comparisons read a term.
     order: Sorted,
-    /// The numbers of removed words. The lowest is used first, because low numbers make records short.
+    /// The numbers of removed terms. The lowest is used first, because low numbers make records short.
     free: DocSet,
     /// The memory that the texts own.
     text_bytes: usize,
@@ -144,7 +145,7 @@ impl Dictionary {
         hash & (mask >> u32::from(!is_split))
     }
 
-    /// The numbers and terms of the words in the bucket of `hash`.
+    /// The numbers and terms of the terms in the bucket of `hash`.
     #[inline]
     fn chain(&self, hash: u32) -> impl Iterator<Item = (u32, &Term)> {
         let mut next = self.buckets.get(self.bucket_of(hash)).copied().flatten();
@@ -169,7 +170,7 @@ impl Dictionary {
         self.find(self.hash(text), text)
     }
 
-    /// Loads what the lookups of these hashes read into the processor's cache. The loads overlap.
+    /// Loads what the lookups of these hashes read into the CPU cache. The loads overlap.
     pub(super) fn prefetch(&self, hashes: &[u32]) {
         let buckets = || (hashes.iter()).filter_map(|&it| self.buckets.get(self.bucket_of(it)));
         buckets().for_each(prefetch);
@@ -177,7 +178,7 @@ impl Dictionary {
         terms.for_each(prefetch);
     }
 
-    /// Puts a word at the start of the chain of its bucket.
+    /// Puts a term at the start of the chain of its bucket.
     fn link(&mut self, id: u32) {
         let bucket = self.buckets.slot(self.bucket_of(self.term(id).hash));
         self.terms.slot(id).next = std::mem::replace(bucket, NonZeroU32::new(id + 1));
@@ -192,7 +193,7 @@ impl Dictionary {
         }
     }
 
-    /// Adds a bucket, which gets a part of the words of an older one.
+    /// Adds a bucket, which gets a part of the terms of an older one.
     fn split_bucket(&mut self) {
         let mut next = (self.buckets).take(self.bucket_count - (1 << self.bucket_count.ilog2()));
         self.bucket_count += 1;
@@ -202,7 +203,7 @@ impl Dictionary {
         }
     }
 
-    /// The place of `text` in the order.
+    /// The position of `text` in the order.
     fn position(&self, text: &[u8]) -> Position {
         let wanted = head(text);
         self.order.seek(|Entry { key, id }| {
@@ -214,7 +215,7 @@ impl Dictionary {
         })
     }
 
-    /// The numbers and bytes of the words from `first` on, in order.
+    /// The numbers and bytes of the terms from `first` on, in order.
     pub(super) fn iter_from<'d>(
         &'d self,
         first: &[u8],
@@ -223,7 +224,7 @@ impl Dictionary {
         entries.map(|entry| (entry.id, self.term(entry.id).text.bytes()))
     }
 
-    /// The number of a word, which is added if it is new. A new word must get a document before anything is removed.
+    /// The number of a term, which is added if it is new. A new term must get a document before anything is removed.
     #[inline]
     pub(super) fn intern(&mut self, hash: u32, text: &[u8]) -> u32 {
         let id = (self.find(hash, text)).unwrap_or_else(|| self.add_word(hash, text));
@@ -248,13 +249,13 @@ impl Dictionary {
         id
     }
 
-    /// Adds a document to those of a word.
+    /// Adds a document to those of a term.
     #[inline]
     pub(super) fn add(&mut self, id: u32, doc: DocId) {
         self.terms.slot(id).postings.add(doc);
     }
 
-    /// Removes a document from those of a word, and the word with its last document.
+    /// Removes a document from those of a term, and the term with its last document.
     pub(super) fn remove(&mut self, id: u32, doc: DocId) {
         let postings = &mut self.terms.slot(id).postings;
         postings.remove(doc);
@@ -277,7 +278,7 @@ impl Dictionary {
         self.terms.drain(steps, |it| 8 + it.postings.len() / 256)
     }
 
-    /// Asserts that the dictionary is consistent, and that it has `pairs` pairs of a word and a document.
+    /// Asserts that the dictionary is consistent, and that it has `pairs` pairs of a term and a document.
     pub(super) fn check(&self, pairs: u64) {
         self.order.check(|entry| self.term(entry.id).text.bytes());
         let chained = (0..self.bucket_count).map(|bucket| self.chain(bucket).count());

@@ -1,4 +1,4 @@
-//! The members for text and for tags: the documents of each word, and the words of each document.
+//! The inverted indexes for text and for tags: the documents of each term, and the terms of each document.
 
 mod dictionary;
 mod pattern;
@@ -19,7 +19,7 @@ use pattern::{Matcher, Verdict};
 use record::{Occurrence, Record};
 use std::ops::ControlFlow;
 
-/// The member for text.
+/// The backend for text.
 pub(crate) static TEXT: IndexType = IndexType {
     name: "text",
     kind: Kind::Text,
@@ -27,7 +27,7 @@ pub(crate) static TEXT: IndexType = IndexType {
     open: |settings| Box::new(Words::new(Kind::Text, settings.seed)),
 };
 
-/// The member for tags.
+/// The backend for tags.
 pub(crate) static TAGS: IndexType = IndexType {
     name: "tags",
     kind: Kind::Tag,
@@ -35,14 +35,14 @@ pub(crate) static TAGS: IndexType = IndexType {
     open: |settings| Box::new(Words::new(Kind::Tag, settings.seed)),
 };
 
-/// The steps for finding a word in the dictionary.
+/// The steps for finding a term in the dictionary.
 const SEEK_STEPS: u64 = 20;
-/// About how much memory a document takes among those of a word.
+/// About how much memory a document takes among those of a term.
 const POSTING_BYTES: usize = 4;
-/// So many words of a document are looked up together, so that their cache misses overlap.
+/// So many terms of a document are looked up together, so that their cache misses overlap.
 const BATCH: usize = 32;
 
-/// The bytes of a value of this kind, and its occurrence without the number of the word.
+/// The bytes of a value of this kind, and its occurrence without the number of the term.
 #[inline]
 fn word_of<'v>(value: &Value<'v>, kind: Kind) -> Option<(&'v [u8], Occurrence)> {
     match (*value, kind) {
@@ -73,7 +73,7 @@ struct Words {
     kind: Kind,
     dictionary: Dictionary,
     records: Blocks<Record>,
-    /// The pairs of a document and one of its words.
+    /// The pairs of a document and one of its terms.
     pairs: usize,
     /// The memory that the records own.
     record_bytes: usize,
@@ -90,7 +90,7 @@ impl Words {
         }
     }
 
-    /// The record for `values`. Adds their words to the dictionary; each must then get a document.
+    /// The record for `values`. Adds their terms to the dictionary; each must then get a document.
     fn record(&mut self, values: &[Value<'_>]) -> Record {
         let (mut all, kind) = (Vec::with_capacity(values.len()), self.kind);
         for batch in values.chunks(BATCH) {
@@ -109,7 +109,7 @@ impl Words {
         Record::new(&all, self.kind == Kind::Text)
     }
 
-    /// The number of the word that `condition` asks for.
+    /// The number of the term that `condition` asks for.
     fn wanted(&self, condition: &Condition) -> Option<u32> {
         match condition {
             Condition::Word(text) => self.dictionary.id(text),
@@ -117,7 +117,7 @@ impl Words {
         }
     }
 
-    /// Visits the words that `matcher` selects, from `next` on. Returns the bytes at which it has paused.
+    /// Visits the terms that `matcher` selects, from `next` on. Returns the bytes at which it has paused.
     fn walk(
         &self,
         matcher: &Matcher<'_>,
@@ -139,7 +139,7 @@ impl Words {
                     Verdict::Yes => visit(self.dictionary.word(id)).continue_value()?,
                     Verdict::No => {}
                     Verdict::NoneBeginsWith(hopeless) => {
-                        // The first bytes that follow all words with this beginning.
+                        // The first bytes that follow all terms with this beginning.
                         let last = hopeless.iter().rposition(|&byte| byte < u8::MAX)?;
                         next.clear();
                         next.extend_from_slice(&hopeless[..=last]);
@@ -170,7 +170,7 @@ impl FieldIndex for Words {
         }
     }
 
-    /// Only the words that come or go have their documents changed.
+    /// Only the terms that come or go have their documents changed.
     fn replace(&mut self, doc: DocId, values: &[Value<'_>]) {
         let new = self.record(values);
         let old = self.records.slot(doc);

@@ -1,20 +1,20 @@
-//! Decides whether a pattern selects a word.
+//! Prefix, suffix, wildcard and fuzzy matching: decides whether a pattern selects a term.
 
 use dovetail_seam::index::Pattern;
 
 /// The largest distance of a fuzzy pattern.
 const MAX_DISTANCE: usize = 4;
 
-/// What a pattern says of a word.
+/// What a pattern says of a term.
 #[derive(Debug)]
 pub(super) enum Verdict<'w> {
     Yes,
     No,
-    /// Not this word, and no other that begins with this part of it.
+    /// Not this term, and no other that begins with this part of it.
     NoneBeginsWith(&'w [u8]),
 }
 
-/// A pattern that is prepared for many words.
+/// A pattern that is prepared for many terms.
 #[derive(Debug)]
 pub(super) struct Matcher<'p> {
     pattern: &'p Pattern,
@@ -22,7 +22,7 @@ pub(super) struct Matcher<'p> {
     letters: Vec<u32>,
 }
 
-/// A test of whether `pattern` selects a word, for words that are in no index.
+/// A test of whether `pattern` selects a term, for terms that are in no index.
 pub fn selector(pattern: &Pattern) -> impl Fn(&[u8]) -> bool {
     let matcher = Matcher::new(pattern);
     move |word| matches!(matcher.judge(word), Verdict::Yes)
@@ -53,7 +53,7 @@ impl<'p> Matcher<'p> {
         Self { pattern, letters }
     }
 
-    /// All selected words begin with these bytes.
+    /// All selected terms begin with these bytes.
     pub(super) fn prefix(&self) -> &'p [u8] {
         match self.pattern {
             Pattern::Exact(text) | Pattern::Prefix(text) => text,
@@ -64,7 +64,7 @@ impl<'p> Matcher<'p> {
         }
     }
 
-    /// About the steps for fetching a word and judging it.
+    /// About the steps for fetching a term and judging it.
     pub(super) fn steps(&self, word: &[u8]) -> u64 {
         let work = match self.pattern {
             Pattern::Wildcard(text) => word.len() * (2 + text.len().min(128) / 16),
@@ -94,7 +94,7 @@ impl<'p> Matcher<'p> {
 }
 
 fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
-    // What follows the last star, and the rest of the word at which that was tried.
+    // What follows the last star, and the rest of the term at which that was tried.
     let mut retry = None;
     loop {
         (pattern, word) = match (pattern, word) {
@@ -120,7 +120,7 @@ fn fits_wildcard(mut pattern: &[u8], mut word: &[u8]) -> bool {
 fn judge_fuzzy<'w>(pattern: &[u32], distance: u8, word: &'w [u8]) -> Verdict<'w> {
     const FAR: usize = usize::MAX / 2;
     let distance = usize::from(distance).min(MAX_DISTANCE);
-    // After `read` characters of the word, cell `at` has their distance to the first `read + at - distance` of the
+    // After `read` characters of the term, cell `at` has their distance to the first `read + at - distance` of the
     // pattern.
     let length = |read: usize, at: usize| {
         let length = (read + at).checked_sub(distance);

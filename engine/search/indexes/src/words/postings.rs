@@ -1,4 +1,4 @@
-//! The documents of one word, in the form that is smallest for their number.
+//! The posting list of one term: its documents, in the encoding that is smallest for their number.
 
 use crate::search::add_all;
 use dovetail_memory::prefetch;
@@ -41,7 +41,7 @@ impl Postings {
         }
     }
 
-    /// Loads the place to which a new document will probably go into the processor's cache.
+    /// Loads the place to which a new document will probably go into the CPU cache.
     #[inline]
     pub(super) fn prefetch(&self) {
         match self {

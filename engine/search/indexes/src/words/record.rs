@@ -1,12 +1,12 @@
-//! The words of one document, in a single allocation.
+//! The forward index: the terms of one document, in a single allocation.
 //!
 //! | bytes | meaning |
 //! | --- | --- |
-//! | 4 | the number of words |
+//! | 4 | the number of terms |
 //! | 1 | the bytes of a cell, from 2 to 8 |
 //! | 1 | the low bits of a cell that hold an offset |
-//! | a cell for each word, in rising order | the number of the word, and the offset of its details |
-//! | details for each word, not for tags | twice the frequency, plus 1 if the fields follow; the fields, unless it is only the first; the gaps between the positions |
+//! | a cell for each term, in rising order | the number of the term, and the offset of its details |
+//! | details for each term, not for tags | twice the frequency, plus 1 if the fields follow; the fields, unless it is only the first; the gaps between the positions |
 //!
 //! The numbers of the details are varints (LEB128).
 
@@ -16,7 +16,7 @@ use dovetail_seam::index::{Occurrences, TextFields};
 /// The bytes before the cells. With the shortest cell they are eight, so each cell is the end of a `u64`.
 const HEADER: usize = 6;
 
-/// A word at one position.
+/// A term at one position.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Occurrence {
     pub(super) word: u32,
@@ -25,7 +25,7 @@ pub(super) struct Occurrence {
     pub(super) field: u8,
 }
 
-/// The bytes that the table above describes; none for a document without words.
+/// The bytes that the table above describes; none for a document without terms.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Record(Box<[u8]>);
 
@@ -57,7 +57,7 @@ fn narrow(number: impl TryInto<u32>) -> u32 {
     number.try_into().unwrap_or(u32::MAX)
 }
 
-/// Appends the details of one word.
+/// Appends the details of one term.
 #[inline]
 fn push_details<'o>(out: &mut Vec<u8>, all: impl Iterator<Item = &'o Occurrence> + Clone) {
     let (mut frequency, mut fields): (u32, TextFields) = (0, 0);
@@ -79,7 +79,7 @@ fn push_details<'o>(out: &mut Vec<u8>, all: impl Iterator<Item = &'o Occurrence>
 impl Record {
     /// The record of `all` occurrences, which are in the order of their positions.
     pub(super) fn new(all: &[Occurrence], has_details: bool) -> Self {
-        // Plain numbers are sorted fastest: each has a word, and the index of its occurrence.
+        // Plain numbers are sorted fastest: each has a term, and the index of its occurrence.
         let key = |(at, one): (usize, &Occurrence)| u64::from(one.word) << 32 | at as u64;
         let mut keys: Vec<_> = all.iter().enumerate().map(key).collect();
         keys.sort_unstable();
@@ -116,12 +116,12 @@ impl Record {
         self.0.len()
     }
 
-    /// Loads the first lines into the processor's cache. They are all of a short document.
+    /// Loads the first lines into the CPU cache. They are all of a short document.
     pub(super) fn prefetch_cells(&self) {
         self.0.iter().step_by(64).take(3).for_each(prefetch);
     }
 
-    /// The number of different words.
+    /// The number of different terms.
     #[inline]
     pub(super) fn len(&self) -> usize {
         let count = self.0.first_chunk();
@@ -134,7 +134,7 @@ impl Record {
         HEADER + at * usize::from(self.0[4])
     }
 
-    /// The word of a cell, and the offset of its details.
+    /// The term of a cell, and the offset of its details.
     #[inline]
     fn cell(&self, at: usize) -> (u32, usize) {
         let (width, offset_bits) = (self.0[4], self.0[5]);
@@ -148,7 +148,7 @@ impl Record {
         (0..self.len()).map(|at| self.cell(at).0)
     }
 
-    /// The cell of a word.
+    /// The cell of a term.
     #[inline]
     pub(super) fn find(&self, word: u32) -> Option<usize> {
         let (mut at, mut left) = (0, self.len());

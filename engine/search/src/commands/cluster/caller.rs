@@ -1,4 +1,4 @@
-//! Whose rights apply to an internal command: those of the node that sends it, and those of that node's client.
+//! Whose ACL rules apply to an internal command: those of the node that sends it, and those of that node's client.
 //!
 //! Shape: for a client that may not use all keys, the arguments of the command begin with `FOR rules`. The shard checks
 //! these rules in the same places as those of its own clients, and so against the definition that it really uses.
@@ -8,7 +8,7 @@ use dovetail_context::options::is;
 use dovetail_context::{CmdError, Ctx, Outcome, module};
 use dovetail_resp::Args;
 
-/// The first words of the internal command `name`, which this node sends for its client.
+/// The first arguments of the internal command `name`, which this node sends for its client.
 pub(super) fn on_behalf(ctx: &Ctx<'_>, name: &str) -> Vec<Vec<u8>> {
     let mut words = vec![name.into()];
     if let Some(rules) = (ctx.user()).and_then(|it| it.delegated_rules(ctx.command, DbIndex(0))) {
@@ -18,7 +18,7 @@ pub(super) fn on_behalf(ctx: &Ctx<'_>, name: &str) -> Vec<Vec<u8>> {
 }
 
 /// Runs `handler` for another node, with the rules of that node's client. The handler gets the position of the first
-/// word after those of [`on_behalf`].
+/// argument after those of [`on_behalf`].
 pub(super) fn run_for_node(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

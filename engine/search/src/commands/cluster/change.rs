@@ -1,8 +1,8 @@
 //! Changes definitions, aliases, synonyms and dictionaries on all shards.
 //!
 //! The coordinator first copies what the command names to shards that lack it. Then it makes the change itself, which
-//! checks the words and the user's rights, and then it has the others make it. Each shard checks the user's rights against its
-//! own definitions, and propagates its own change.
+//! checks the arguments and the user's ACL rules, and then it has the others make it. Each shard checks the user's ACL
+//! rules against its own definitions, and propagates its own change.
 
 use super::super::common::SINCE;
 use super::super::define;
@@ -34,7 +34,7 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
         )
 }
 
-/// Runs the command that the words from `first` on name, on this shard alone.
+/// Runs the command that the arguments from `first` on name, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     let words = OwnedArgs::from_words(&args.iter_from(first).collect::<Vec<_>>());
     let (commands, outer) = (ctx.commands, ctx.command);

@@ -1,4 +1,4 @@
-//! Gets one answer from each shard, so that the answers cover each slot once.
+//! Fan-out: gets one answer from each shard, so that the answers cover each slot once.
 
 use super::super::turns::{Kept, Stop, Turn};
 use super::caller::on_behalf;
@@ -13,7 +13,7 @@ use std::mem::{replace, swap};
 /// While slots change their owner, the shards are asked again every `RETRY`, for at most `PATIENCE`.
 const PATIENCE: Micros = Micros::from_secs(10);
 pub(super) const RETRY: Micros = Micros::from_millis(50);
-/// How many bytes of this node's own answer are parsed in one turn.
+/// How many bytes of this node's own answer are parsed in one time slice.
 const PARSED_BYTES: usize = 32 << 10;
 
 /// The error for an answer that has another form than expected.
@@ -198,7 +198,7 @@ impl Exchange {
             }
         }
         let head = match self.words[0] == b"COPY" {
-            // This node copies a definition in its own name. Its client needs only the right to query the index.
+            // This node copies a definition in its own name. Its client needs only permission to query the index.
             true => vec![b"FT._SHARD".to_vec()],
             false => on_behalf(ctx, "FT._SHARD"),
         };

@@ -39,8 +39,8 @@ impl Lookup {
         }
     }
 
-    /// Continues. Returns the index if any shard has it, after a check of the client's rights. Use only its schema: the
-    /// index may be an empty one that is not in the catalog.
+    /// Continues. Returns the index if any shard has it, after a check of the client's ACL rules. Use only its schema:
+    /// the index may be an empty one that is not in the catalog.
     pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Option<SharedIndex>> {
         // A primary without slots does not learn of changes, so its own definitions may be out of date.
         if std::mem::take(&mut self.trusts_own) && !shards::served_slots(ctx).is_empty() {
@@ -90,7 +90,7 @@ impl Lookup {
     }
 }
 
-/// `DEFINITION name`: the words of a [`Definition`], or null.
+/// `DEFINITION name`: the arguments of a [`Definition`], or null.
 pub(super) fn definition_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
     let catalog = state::<Catalog>(ctx);
     let catalog = catalog.borrow();
@@ -134,7 +134,7 @@ fn take_handover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Checks the rights of a caller who has sent `definition`, and thus defines an index.
+/// Checks the ACL rules of a caller who has sent `definition`, and thus defines an index.
 fn check_creator(ctx: &mut Ctx<'_>, definition: &Definition) -> Outcome {
     let command = ctx.command;
     ctx.command = ctx.commands.find_full(b"ft.create").unwrap_or(command);

@@ -2,7 +2,7 @@
 //!
 //! | module | task |
 //! | --- | --- |
-//! | `caller` | whose rights apply to an internal command |
+//! | `caller` | whose ACL rules apply to an internal command |
 //! | `part` | `FT._SHARD`, by which a shard does its part of a query |
 //! | `exchange` | gets one answer from each shard, so that the answers cover each slot once |
 //! | `lookup` | finds the definition of an index, and copies it to shards that lack it |

@@ -33,7 +33,8 @@ pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shard", -5, shard)
         "Internal: does the part of one node of a cluster in a query.",
     )];
 
-/// The subcommands. Each has its least number of words, and whether word 1 names an index that must exist on the shard.
+/// The subcommands. Each has its least number of arguments, and whether argument 1 names an index that must exist on
+/// the shard.
 const PARTS: &[(&str, usize, bool, Part)] = &[
     ("SEARCH", 4, true, search::part),
     ("AGGREGATE", 5, true, batches::first_part),
@@ -83,7 +84,7 @@ fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     turn.or_else(|stop| stop.outcome(ctx, (words, kept)))
 }
 
-/// Does one turn of the subcommand in `args`. Fails with TRYAGAIN unless this node has the `expected` slots.
+/// Does one time slice of the subcommand in `args`. Fails with TRYAGAIN unless this node has the `expected` slots.
 pub(super) fn slice(
     ctx: &mut Ctx<'_>,
     expected: Expected,

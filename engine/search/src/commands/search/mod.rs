@@ -88,8 +88,8 @@ pub(super) struct Job {
 }
 
 impl Job {
-    /// Runs or continues the search whose query is the word at `query_at`, and returns it when its page is complete. A
-    /// shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
+    /// Runs or continues the search whose query is the argument at `query_at`, and returns it when its page is
+    /// complete. A shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
     pub(super) fn run(
         ctx: &mut Ctx<'_>,
         args: &Args<'_>,

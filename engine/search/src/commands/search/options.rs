@@ -10,7 +10,7 @@ use dovetail_resp::Args;
 
 const COUNT_DEFAULT: usize = 10;
 
-/// All words after the query.
+/// All arguments after the query.
 #[derive(Default)]
 pub(super) struct Options<'a> {
     pub(super) request: Request<'a>,
@@ -37,7 +37,7 @@ pub(super) struct Extras {
 }
 
 impl<'a> Options<'a> {
-    /// Reads the words after the query, which is at `query_at`.
+    /// Reads the arguments after the query, which is at `query_at`.
     pub(super) fn read(
         args: &Args<'a>,
         query_at: usize,

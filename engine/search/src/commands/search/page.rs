@@ -1,4 +1,5 @@
-//! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one turn.
+//! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one time
+//! slice.
 
 use super::columns::Columns;
 use super::options::Extras;

@@ -58,7 +58,7 @@ impl Rank {
 pub(super) struct Place(Rank, u64);
 
 impl Place {
-    /// Reads [`Row::places`]: the place in the asked order, and that in the order of the distances.
+    /// Reads [`Row::places`]: the position in the asked order, and that in the order of the distances.
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<(Self, Self)> {
         let (tie, bytes) = bytes.split_first_chunk()?;
         let (distance, bytes) = bytes.split_first_chunk()?;
@@ -214,7 +214,7 @@ impl Ranking {
         Ok(steps + self.heap_steps())
     }
 
-    /// The steps for changing the heap. The lower levels of a large one are not in the processor's cache.
+    /// The steps for changing the heap. The lower levels of a large one are not in the CPU cache.
     fn heap_steps(&self) -> u64 {
         let levels = u64::from((self.best.len() + 1).ilog2());
         6 + levels * levels / 4

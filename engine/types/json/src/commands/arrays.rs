@@ -179,7 +179,7 @@ fn pop<'a>(
 
 /// Reads the option FORMAT of `JSON.ARRPOP`. Returns the function that writes an element, unless elements are text.
 fn pop_format(ctx: &Ctx<'_>, options: &mut Options<'_>) -> Result<Option<WriteValue>, CmdError> {
-    // Without a word after it, FORMAT is the name of a member.
+    // Without an argument after it, FORMAT is the name of a member.
     if options.left() < 2 || !options.take("format") {
         return Ok(None);
     }

@@ -47,7 +47,7 @@ impl<'a> Match<'a> {
         Edit { location, action }
     }
 
-    /// Checks that a value with `depth` levels may take the place of the match.
+    /// Checks that a value with `depth` levels may replace the match.
     pub(super) fn check_depth(&self, ctx: &Ctx<'_>, depth: usize) -> Outcome {
         match depth == 0 || self.location.len() + depth <= depth_max(ctx) {
             true => Ok(()),
@@ -235,7 +235,7 @@ pub(super) fn commit(
     store(ctx, key, &new, event);
 }
 
-/// Makes the packed `value` the whole document at `key`, counts the change and notifies `event`. Keeps the expiry time.
+/// Makes the packed `value` the whole document at `key`, counts the change and notifies `event`. Keeps the expire time.
 pub(super) fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], event: &'static str) {
     let db = ctx.keyspace.db(ctx.db);
     let stored = match value.len() <= PACKED_MAX {

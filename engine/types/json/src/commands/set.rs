@@ -104,7 +104,7 @@ fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narr
     Ok((condition, narrow))
 }
 
-/// Checks that `word` is the option FORMAT, and that the next word says that the value is JSON text.
+/// Checks that `word` is the option FORMAT, and that the next argument says that the value is JSON text.
 fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outcome {
     if !is(word, "format") {
         return Err(CmdError::Syntax);

@@ -25,7 +25,7 @@ use tree::{Body, Container, Content, Large, PACKED_MAX};
 
 /// The most levels of arrays and objects that a client can give a document. Redis cannot load deeper JSON text.
 pub(crate) const DEPTH_MAX: usize = 127;
-/// The most levels of a document from a snapshot, the log or a primary. Valkey allows one more than Redis.
+/// The most levels of a document from a snapshot, the AOF or a primary. Valkey allows one more than Redis.
 pub(crate) const LOADED_DEPTH_MAX: usize = 128;
 
 /// A document outside the record of a key.

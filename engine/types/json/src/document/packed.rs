@@ -1,4 +1,4 @@
-//! The packed form of a JSON value: a tag byte, then the content.
+//! The packed encoding of a JSON value: a tag byte, then the content.
 //!
 //! | tag | value | content |
 //! | --- | --- | --- |

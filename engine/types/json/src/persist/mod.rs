@@ -1,4 +1,4 @@
-//! Documents in snapshots, in rewritten logs and in digests.
+//! Documents in RDB files, in rewritten AOFs and in digests.
 //!
 //! | version | items | written by |
 //! | --- | --- | --- |

@@ -1,4 +1,4 @@
-//! The commands that build a document again, for rewritten logs and for moves of hash slots.
+//! The commands that build a document again, for rewritten AOFs and for slot migration.
 //!
 //! A document is one `JSON.SET`. If it is long, its long strings and containers are set empty, and then filled.
 

@@ -1,4 +1,4 @@
-//! The printer of JSON text: compact, or with the white space that `JSON.GET` asks for.
+//! The serializer of JSON text: compact, or with the white space that `JSON.GET` asks for.
 
 use crate::document::packed::{self, Run, Shape};
 use crate::document::tree::{Body, Content, Large};

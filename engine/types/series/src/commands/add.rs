@@ -1,6 +1,6 @@
 //! Changing samples: TS.ADD, TS.MADD, TS.INCRBY, TS.DECRBY and TS.DEL.
 //!
-//! The log and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
+//! The AOF and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
 //! `ts-duplicate-policy` has mattered. They compute the destinations of rules themselves.
 
 use super::arguments::{after, error, option, parse_span};
@@ -43,7 +43,7 @@ fn parse_sample_time(ctx: &Ctx<'_>, word: &[u8]) -> Result<u64, CmdError> {
     u64::try_from(time).map_err(|_| error("invalid timestamp, must be a nonnegative integer"))
 }
 
-/// Parses the timestamp at word `at`, and the value after it.
+/// Parses the timestamp at argument `at`, and the value after it.
 fn parse_sample(ctx: &Ctx<'_>, args: &Args<'_>, at: usize) -> Result<Sample, CmdError> {
     let value = parse_value(args.get(at + 1)).ok_or_else(|| error("invalid value"))?;
     let time = parse_sample_time(ctx, args.get(at))?;
@@ -118,7 +118,8 @@ fn add_sample(
     Ok(Some(added))
 }
 
-/// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two words after the key.
+/// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two arguments after the
+/// key.
 fn propagate_add(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -159,7 +160,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() % 3 != 1 {
         return Err(ctx.arity_error());
     }
-    // A series in a format that this server cannot read takes no samples. A replica, or a server that loads the log,
+    // A series in a format that this server cannot read takes no samples. A replica, or a server that loads the AOF,
     // must not skip such a sample unnoticed. Errors inside the reply are not noticed, so the whole command fails.
     let is_carried = |at| {
         let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(at)));
@@ -169,7 +170,7 @@ pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(NOT_A_SERIES);
     }
     afford_samples(ctx, args)?;
-    // The samples that the log and the replicas get, each with the index of its key.
+    // The samples that the AOF and the replicas get, each with the index of its key.
     let mut recorded = Vec::new();
     ctx.reply.array(args.len() / 3);
     for at in (1..args.len()).step_by(3) {

@@ -1,7 +1,7 @@
 //! Reads the arguments that several commands share: timestamps, aggregations and the options of a range.
 //!
 //! As in Redis, an option is found by searching for its keyword. So options may come in any order, the first of two
-//! equal ones counts, and unknown words are ignored.
+//! equal ones counts, and unknown arguments are ignored.
 
 use crate::aggregate::{Aggregation, Aggregator};
 use crate::range::{Bucketing, Query, SampleFilter, TIME_MAX};
@@ -10,7 +10,7 @@ use dovetail_base::number::{parse_double, parse_i64};
 use dovetail_context::CmdError;
 use dovetail_context::options::is;
 
-/// Some consecutive words of a request.
+/// Some consecutive arguments of a request.
 pub(super) type Words<'w> = &'w [&'w [u8]];
 
 /// An error with the prefix that the time series module of Redis uses.
@@ -29,12 +29,12 @@ pub(super) fn position(words: Words<'_>, keyword: &str) -> Option<usize> {
     words.iter().position(|word| is(word, keyword))
 }
 
-/// The words after the first `keyword`; `None` if it is missing.
+/// The arguments after the first `keyword`; `None` if it is missing.
 pub(super) fn after<'w>(words: Words<'w>, keyword: &str) -> Option<Words<'w>> {
     position(words, keyword).map(|at| &words[at + 1..])
 }
 
-/// Calls `parse` with the words after the first `keyword`; `None` if the keyword is missing.
+/// Calls `parse` with the arguments after the first `keyword`; `None` if the keyword is missing.
 pub(super) fn option<'w, T>(
     words: Words<'w>,
     keyword: &str,
@@ -60,7 +60,7 @@ pub(super) fn parse_span(from: &[u8], to: &[u8]) -> Result<(u64, u64), CmdError>
     Ok((from, to.ok_or_else(|| error("wrong toTimestamp"))?))
 }
 
-/// Parses the words after AGGREGATION: an aggregator and the duration of a bucket.
+/// Parses the arguments after AGGREGATION: an aggregator and the duration of a bucket.
 pub(super) fn parse_aggregation(words: Words<'_>) -> Result<Aggregation, CmdError> {
     let duration = integer_at(words, 1).ok_or_else(|| unparsable("AGGREGATION"))?;
     let aggregator =
@@ -116,7 +116,7 @@ pub(super) fn parse_query(
 }
 
 fn parse_count(words: Words<'_>) -> Result<usize, CmdError> {
-    // The word after AGGREGATION is the aggregator `count`, not the option.
+    // The argument after AGGREGATION is the aggregator `count`, not the option.
     let is_option = |pair: Words<'_>| is(pair[1], "COUNT") && !is(pair[0], "AGGREGATION");
     let Some(at) = words.windows(2).position(is_option) else {
         return Ok(usize::MAX);

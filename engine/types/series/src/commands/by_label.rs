@@ -262,7 +262,7 @@ struct Group<'k> {
 }
 
 impl<'w> Grouping<'w> {
-    /// Parses the words from GROUPBY on; there are none without that option.
+    /// Parses the arguments from GROUPBY on; there are none without that option.
     fn parse(ctx: &Ctx<'_>, words: Words<'w>, query: &Query) -> Result<Option<Self>, CmdError> {
         let (label, reducer) = match words {
             [] => return Ok(None),

@@ -1,6 +1,6 @@
 //! Creating a series and changing its settings: TS.CREATE, TS.ALTER, and the series of `ts-compaction-policy`.
 //!
-//! The log and the replicas get each new series as a TS.CREATE that names all settings, because their own defaults
+//! The AOF and the replicas get each new series as a TS.CREATE that names all settings, because their own defaults
 //! may differ.
 
 use super::arguments::{Words, after, error, integer_at, option, unparsable};
@@ -30,7 +30,7 @@ struct Settings<'w> {
 }
 
 impl<'w> Settings<'w> {
-    /// All words after LABELS are labels. As in Redis, an option among them also counts as an option: some client
+    /// All arguments after LABELS are labels. As in Redis, an option among them also counts as an option: some client
     /// libraries send IGNORE there.
     fn parse(ctx: &Ctx<'_>, words: Words<'w>) -> Result<Self, CmdError> {
         Ok(Self {
@@ -105,14 +105,14 @@ fn choose<T: Choice>(word: &[u8]) -> Option<T> {
     Some(T::VALUES[index])
 }
 
-/// Parses the word after DUPLICATE_POLICY or ON_DUPLICATE.
+/// Parses the argument after DUPLICATE_POLICY or ON_DUPLICATE.
 pub(super) fn parse_policy(words: Words<'_>) -> Result<DuplicatePolicy, CmdError> {
     let missing = || unparsable("DUPLICATE_POLICY");
     let word = words.first().ok_or_else(missing)?;
     choose(word).ok_or_else(|| error("Unknown DUPLICATE_POLICY"))
 }
 
-/// Parses pairs of a name and a value. An odd word at the end is ignored.
+/// Parses pairs of a name and a value. An odd argument at the end is ignored.
 fn parse_labels(words: Words<'_>) -> Result<Vec<Label<'_>>, CmdError> {
     let label = |&[name, value]: &[_; 2]| {
         let (name, value): Label<'_> = (name, value);

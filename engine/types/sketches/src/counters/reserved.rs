@@ -18,7 +18,7 @@ pub(crate) trait Reserved: ModuleValue {
     const MISSING: CmdError;
 }
 
-/// Calls `answer` to reply from the sketch at word 1.
+/// Calls `answer` to reply from the sketch at argument 1.
 pub(crate) fn read<T: Reserved>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -33,8 +33,8 @@ pub(crate) fn read<T: Reserved>(
     answer(sketch, &mut ctx.reply)
 }
 
-/// Calls `change` to change the sketch at word 1 and to reply. `change` returns whether the sketch has changed; if so,
-/// clients get the keyspace notification `event`.
+/// Calls `change` to change the sketch at argument 1 and to reply. `change` returns whether the sketch has changed; if
+/// so, clients get the keyspace notification `event`.
 pub(crate) fn edit<T: Reserved>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -73,7 +73,7 @@ pub(crate) fn source<'c, T: Reserved>(
     peek(ctx, &key)?.ok_or(T::MISSING)
 }
 
-/// Returns the key at word 1 for a new sketch, or the error `exists` if the key holds a value of any type.
+/// Returns the key at argument 1 for a new sketch, or the error `exists` if the key holds a value of any type.
 pub(crate) fn free_key<'k>(
     ctx: &Ctx<'_>,
     args: &Args<'k>,
@@ -86,7 +86,7 @@ pub(crate) fn free_key<'k>(
     }
 }
 
-/// Stores `sketch` at `key`, without an expiry time, adds the keyspace notification `event`, and replies OK.
+/// Stores `sketch` at `key`, without an expire time, adds the keyspace notification `event`, and replies OK.
 pub(crate) fn store(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,
@@ -103,7 +103,7 @@ pub(crate) fn positive(word: &[u8], invalid: &'static str) -> Result<u64, CmdErr
     Ok(number.ok_or(CmdError::fixed(invalid))?.cast_unsigned())
 }
 
-/// Parses `word` as the number of rows of a table, like [`positive`]. Clients get at most [`DEPTH_MAX`] rows; the log
+/// Parses `word` as the number of rows of a table, like [`positive`]. Clients get at most [`DEPTH_MAX`] rows; the AOF
 /// and the primary get any number.
 pub(crate) fn depth(ctx: &Ctx<'_>, word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
     let depth = positive(word, invalid)?;

@@ -36,7 +36,7 @@ impl<'a> Items<'a> {
         }
     }
 
-    /// All words of a request from the index `first` on.
+    /// All arguments of a request from the index `first` on.
     pub(super) fn from(args: &Args<'a>, first: usize) -> Self {
         Self {
             args: *args,
@@ -83,7 +83,7 @@ impl<'a> Items<'a> {
         Ok(added)
     }
 
-    /// Propagates the words `head` and the items that were added, in place of the request. This is needed if the
+    /// Propagates the arguments `head` and the items that were added, in place of the request. This is needed if the
     /// request has created the filter (`is_new`), has options that a replica may refuse, or has stopped at a limit that
     /// a replica does not have. Any other request is propagated as sent.
     pub(super) fn propagate(&self, ctx: &mut Ctx<'_>, head: &[&[u8]], added: Added, is_new: bool) {

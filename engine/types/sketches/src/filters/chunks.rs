@@ -16,7 +16,7 @@ use dovetail_seam::value_type::{Position, Rebuilt};
 pub(super) const HEADER: i64 = 1;
 /// The maximum size of a chunk in a reply of SCANDUMP.
 const SCANNED_BYTES_MAX: usize = 16 << 20;
-/// The maximum size of a chunk in a rewritten log or a move of hash slots. Clients are served between two of them.
+/// The maximum size of a chunk in a rewritten AOF or a slot migration. Clients are served between two of them.
 const REBUILT_BYTES_MAX: usize = 256 << 10;
 
 /// The reason why a chunk does not fit into the tables of a filter.

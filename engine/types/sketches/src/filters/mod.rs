@@ -1,4 +1,4 @@
-//! Bloom and cuckoo filters: sets that may report an item which was never added, and need few bits for each item.
+//! Bloom and cuckoo filters: probabilistic sets that may give false positives, and need few bits for each item.
 //!
 //! A filter is a list of tables. When the newest table is full, the filter adds another one. Snapshots hold the tables
 //! as they are in memory, so all sizes, hashes and the order of all steps are exactly those of Redis and Valkey.
@@ -23,7 +23,7 @@ const EXISTS: CmdError = CmdError::fixed("ERR item exists");
 const BAD_CAPACITY: CmdError = CmdError::fixed("Bad capacity");
 const UNKNOWN_ARGUMENT: CmdError = CmdError::fixed("Unknown argument received");
 
-/// Calls `found` to reply from the value of the key at word 1. A missing key is an error.
+/// Calls `found` to reply from the value of the key at argument 1. A missing key is an error.
 fn read_existing(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -33,7 +33,7 @@ fn read_existing(
     read(ctx, args, |_| result = Err(NOT_FOUND), found).and(result)
 }
 
-/// Calls `answer` to reply from the value of the key at word 1, or from `None` if the key does not exist.
+/// Calls `answer` to reply from the value of the key at argument 1, or from `None` if the key does not exist.
 #[inline]
 fn read_any(
     ctx: &mut Ctx<'_>,

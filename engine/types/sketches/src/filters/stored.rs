@@ -162,7 +162,7 @@ pub(super) fn store(
     }
 }
 
-/// Stores `filter` at `key`, and adds the notification `event`. A key that exists keeps its deadline.
+/// Stores `filter` at `key`, and adds the notification `event`. A key that exists keeps its TTL.
 pub(super) fn put(
     ctx: &mut Ctx<'_>,
     key: &Key<'_>,

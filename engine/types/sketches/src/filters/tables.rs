@@ -45,7 +45,7 @@ impl Bounds {
         tables: usize::MAX,
     };
 
-    /// The limits for the running command. Commands from the log or the primary have none.
+    /// The limits for the running command. Commands from the AOF or the primary have none.
     pub(super) fn of(ctx: &Ctx<'_>, bytes: u64, tables: usize) -> Self {
         match ctx.replays_records() {
             true => Self::NONE,

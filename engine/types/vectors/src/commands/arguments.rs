@@ -24,7 +24,7 @@ pub(super) fn ef(word: Option<&[u8]>) -> Result<usize, CmdError> {
     number(word, 1..=1_000_000).ok_or(CmdError::fixed("ERR invalid EF"))
 }
 
-/// Reads the option `keyword`, if it comes next and a word follows it. Returns whether it did.
+/// Reads the option `keyword`, if it comes next and an argument follows it. Returns whether it did.
 pub(super) fn take_with_value(options: &mut Options<'_>, keyword: &str) -> bool {
     options.left() > 1 && options.take(keyword)
 }

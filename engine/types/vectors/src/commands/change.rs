@@ -28,11 +28,11 @@ struct Addition<'a> {
     ef: usize,
     attributes: Option<&'a [u8]>,
     m: usize,
-    /// Whether the command comes from the log or the primary. Then a vector that is not finite is accepted: Redis
+    /// Whether the command comes from the AOF or the primary. Then a vector that is not finite is accepted: Redis
     /// accepts it from clients, and a replica must not lose the element.
     is_replayed: bool,
-    /// The positions of the word CAS, which is left out for the log and the replicas. It has no effect here; in Redis
-    /// it moves the search to another thread.
+    /// The positions of the argument CAS, which is left out for the AOF and the replicas. It has no effect here; in
+    /// Redis it moves the search to another thread.
     cas_at: Vec<usize>,
 }
 

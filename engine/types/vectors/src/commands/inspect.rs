@@ -15,7 +15,7 @@ use dovetail_resp::{Args, Reply};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-/// Calls `found` to reply about the element at word 2. Replies null if it or the key does not exist.
+/// Calls `found` to reply about the element at argument 2. Replies null if it or the key does not exist.
 fn read_element(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -30,7 +30,7 @@ fn read_element(
     })
 }
 
-/// Whether the request ends with `keyword` as its word 3; `None` if it has any other word after the element.
+/// Whether the request ends with `keyword` as its argument 3; `None` if it has any other argument after the element.
 fn ends_with(args: &Args<'_>, keyword: &str) -> Option<bool> {
     match args.len() {
         3 => Some(false),

@@ -113,7 +113,7 @@ fn empty(reply: &mut Reply<'_>) {
     reply.array(0);
 }
 
-/// Calls `found` to reply from the set at word 1, or `missing` if the key does not exist.
+/// Calls `found` to reply from the set at argument 1, or `missing` if the key does not exist.
 fn read<'r>(
     ctx: &mut Ctx<'r>,
     args: &Args<'_>,

@@ -1,4 +1,4 @@
-//! VSIM: the elements that are most similar to a vector.
+//! VSIM: similarity search for the nearest neighbours of a vector.
 
 use super::arguments::{
     INVALID_VECTOR, POSITIVE, components, ef, is_finite, number, take_with_value, wrong_dimension,

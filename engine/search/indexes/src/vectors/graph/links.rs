@@ -69,7 +69,7 @@ impl Links {
         &row[1..=row[0] as usize]
     }
 
-    /// Loads the beginning of the node's list on level 0 into the processor's cache.
+    /// Loads the beginning of the node's list on level 0 into the CPU cache.
     #[inline]
     pub(super) fn prefetch(&self, node: Node) {
         prefetch(&self.lowest.get(node as usize)[0]);

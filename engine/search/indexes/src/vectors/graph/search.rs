@@ -1,4 +1,4 @@
-//! Finds the nearest vectors: approximately along the links, or exactly by comparing all.
+//! KNN search: finds the nearest vectors, approximately along the links, or exactly by comparing all.
 
 use super::links::{Links, Node};
 use crate::vectors::Rows;
@@ -7,14 +7,14 @@ use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// The bytes of a line of the processor's cache.
+/// The bytes of a line of the CPU cache.
 const LINE_BYTES: usize = 64;
 /// The sign of a float.
 const SIGN: u32 = 1 << 31;
 
 /// How the vectors of a graph are stored and compared.
 pub trait Measure: Copy {
-    /// How many lines of a vector are loaded ahead. The processor continues with longer ones by itself.
+    /// How many lines of a vector are loaded ahead. The CPU continues with longer ones by itself.
     const LINES_AHEAD: usize;
 
     /// The length of a vector; at least 1.
@@ -26,7 +26,7 @@ pub trait Measure: Copy {
     /// Whether two vectors are the same point.
     fn is_same(one: &[u8], other: &[u8]) -> bool;
 
-    /// Loads a vector into the processor's cache.
+    /// Loads a vector into the CPU cache.
     #[inline]
     fn prefetch(vector: &[u8]) {
         for line in vector.chunks(LINE_BYTES).take(Self::LINES_AHEAD) {

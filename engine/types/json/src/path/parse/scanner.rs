@@ -1,4 +1,4 @@
-//! Reads the tokens of a path: signs, names, numbers and strings.
+//! The lexer, which reads the tokens of a path: signs, names, numbers and strings.
 
 use crate::path::PathError;
 use crate::path::node::Number;

@@ -179,10 +179,10 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Like Redis, it ignores unknown words if a known option is present. With OVERRIDE, the values and the compression of
-/// the destination are dropped.
+/// Like Redis, it ignores unknown arguments if a known option is present. With OVERRIDE, the values and the compression
+/// of the destination are dropped.
 ///
-/// Effects: the destination loses its expiry time, as in Redis.
+/// Effects: the destination loses its expire time, as in Redis.
 fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     peek::<Digest>(ctx, &key)?;
@@ -246,7 +246,8 @@ enum Estimate {
     Integer(fn(&Digest, f64) -> i64),
 }
 
-/// Checks all words after the key with `parse`. Then replies with an array that has an `estimate` for each word.
+/// Checks all arguments after the key with `parse`. Then replies with an array that has an `estimate` for each
+/// argument.
 fn answer_each(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

@@ -1,4 +1,4 @@
-//! The saved form of a t-digest, which is that of Redis.
+//! The RDB encoding of a t-digest, which is that of Redis.
 //!
 //! Items: compression, minimum, maximum, capacity, the numbers of centroids and of buffered values, the number of
 //! compressions, the weights of the centroids and of the buffer, then all means, then all weights. The buffered values

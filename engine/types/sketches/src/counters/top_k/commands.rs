@@ -81,7 +81,7 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Counts the items from word 2 on, each followed by its increment if `has_increments`.
+/// Counts the items from argument 2 on, each followed by its increment if `has_increments`.
 ///
 /// Replies: for each item the one that it expels from the top. The array ends with an error at the first wrong increment, or when the
 /// budget is used up. The items before it are counted, as in Redis: a replica of Redis would differ otherwise.

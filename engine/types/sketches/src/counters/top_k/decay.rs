@@ -1,7 +1,7 @@
 //! The decay of a cell: each occurrence of another item lowers its count by 1, with the probability `decay ^ count`.
 //!
 //! The random numbers depend only on the item and on a counter that is saved with the sketch. So replicas and a replay
-//! of the log draw the same numbers as the primary did.
+//! of the AOF draw the same numbers as the primary did.
 
 /// At most this many decrements of one cell are drawn at random. The effect of the remaining occurrences is computed
 /// from its expected value, so that a large increment takes constant time.

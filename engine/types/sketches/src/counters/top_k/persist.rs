@@ -1,4 +1,4 @@
-//! The saved form of a top-k sketch, which is that of Redis.
+//! The RDB encoding of a top-k sketch, which is that of Redis.
 //!
 //! Items: k, width, depth, decay, the cells as one string, the heap as one string of records, and then the k items,
 //! each with a zero byte at its end. A record consists of six little-endian `u32`: the fingerprint, the length of the

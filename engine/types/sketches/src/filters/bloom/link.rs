@@ -1,4 +1,5 @@
-//! A *link* describes one of the tables of a Bloom filter, and tests and sets the bits of an item in that table.
+//! A *link* describes one of the tables (sub-filters) of a scalable Bloom filter, and tests and sets the bits of an
+//! item in that table.
 
 use crate::filters::fields::require;
 use dovetail_memory::prefetch;
@@ -6,9 +7,9 @@ use dovetail_seam::value_type::Damaged;
 
 /// The maximum number of bits of one item. The lowest error rate that a double can hold needs 1,075.
 const HASHES_MAX: u32 = 2048;
-/// The number of bits that a lookup tests without a branch, so that the processor loads them at the same time.
+/// The number of bits that a lookup tests without a branch, so that the CPU loads them at the same time.
 const TESTED_TOGETHER: u32 = 4;
-/// A table of up to this many bytes is not prefetched, because it probably is in the processor's cache.
+/// A table of up to this many bytes is not prefetched, because it probably is in the CPU cache.
 const CACHED_BYTES: usize = 1 << 20;
 /// The maximum number of bits of one item that are prefetched.
 const PREFETCHED_MAX: u32 = 16;
@@ -106,7 +107,7 @@ impl Link {
         missing == 0
     }
 
-    /// Loads the first bits of an item into the processor's cache, unless the table is small enough to stay there.
+    /// Loads the first bits of an item into the CPU cache, unless the table is small enough to stay there.
     pub(super) fn prefetch<H: Fn(u32) -> u64>(&self, table: &[u8], hashes: impl FnOnce() -> H) {
         if table.len() > CACHED_BYTES {
             let hash = hashes();

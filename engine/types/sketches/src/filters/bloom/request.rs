@@ -70,7 +70,7 @@ fn positive<T: TryFrom<i64>>(number: i64) -> Option<T> {
 }
 
 impl Request {
-    /// Reads the arguments of BF.RESERVE. Like Redis, it ignores unknown words.
+    /// Reads the arguments of BF.RESERVE. Like Redis, it ignores unknown arguments.
     pub(super) fn of_reserve(args: &Args<'_>) -> Result<Self, CmdError> {
         let error = parse_double(args.get(2)).ok_or(CmdError::fixed("ERR bad error rate"))?;
         let error = fraction(error).ok_or(CmdError::fixed("ERR (0 < error rate range < 1) "))?;
@@ -154,7 +154,7 @@ impl Request {
         Ok((request, options.position()))
     }
 
-    /// The format of the new filter. `bf-format` does not apply to commands from the log or the primary. Those commands
+    /// The format of the new filter. `bf-format` does not apply to commands from the AOF or the primary. Those commands
     /// have the option SEED whenever they create a filter in Valkey's format.
     fn format(&self, ctx: &Ctx<'_>) -> BloomFormat {
         let needs_valkey =

@@ -349,7 +349,7 @@ fn count_in(entry: Option<Entry<'_>>, item: &[u8], enough: usize) -> usize {
     total
 }
 
-/// The filter at word 1, unless it is missing or packed. A packed filter has one small table.
+/// The filter at argument 1, unless it is missing or packed. A packed filter has one small table.
 fn peek_large<'c>(ctx: &'c Ctx<'_>, args: &Args<'_>) -> Option<&'c Cuckoo> {
     boxed(ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(1)))?)
 }
@@ -378,7 +378,7 @@ fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Calls `change` with the filter at word 1. If it returns true, reports the change with the notification `event`.
+/// Calls `change` with the filter at argument 1. If it returns true, reports the change with the notification `event`.
 /// Returns `None` if the key does not exist or has another type.
 fn edit(
     ctx: &mut Ctx<'_>,
