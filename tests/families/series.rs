@@ -304,8 +304,8 @@ pub(crate) const OWN_CASES: &str = r##"
 # the number of empty buckets in a reply is limited
 > TS.ADD k 0 1
 :0
-> TS.ADD k 1000002 3
-:1000002
+> TS.ADD k 2000002 3
+:2000002
 > TS.RANGE k - + AGGREGATION sum 1 EMPTY
 -ERR the command needs more steps than command-max-steps allows; ask for less in one command
 > TS.RANGE k - + COUNT 2 AGGREGATION sum 1 EMPTY

@@ -97,7 +97,7 @@ fn a_filter_that_needs_too_much_work_is_refused(setup: &Setup) -> Result<()> {
         "x".repeat(100_000)
     ))?;
     client.expect(
-        &format!("VSIM k ELE a FILTER .s\tin[{}]", "'y',".repeat(20_000)),
+        &format!("VSIM k ELE a FILTER {}0", ".s=='y'||".repeat(2000)),
         "-ERR the command needs more steps than command-max-steps allows; ask for less in one command\r\n",
     )
 }

@@ -7,6 +7,7 @@ use super::commands::CommandRules;
 use super::pattern::{Beginning, Pattern};
 use super::rules::{self, RuleError};
 use dovetail_base::DbIndex;
+use dovetail_base::glob;
 use dovetail_config::PubsubDefault;
 
 /// The permissions that a request needs for a key.
@@ -151,6 +152,9 @@ impl Selector {
         let Names::Matching(rules) = &mut self.keys else {
             return Err(rules::AFTER_ALL_KEYS);
         };
+        if glob::is_costly(pattern) {
+            return Err(glob::TOO_COSTLY);
+        }
         let known = rules.iter().position(|rule| rule.pattern.text() == pattern);
         let at = known.unwrap_or_else(|| {
             let pattern = Pattern::new(pattern);
@@ -170,6 +174,9 @@ impl Selector {
         let Names::Matching(patterns) = &mut self.channels else {
             return Err(rules::AFTER_ALL_CHANNELS);
         };
+        if glob::is_costly(pattern) {
+            return Err(glob::TOO_COSTLY);
+        }
         if patterns.iter().all(|known| known.text() != pattern) {
             patterns.push(Pattern::new(pattern));
         }

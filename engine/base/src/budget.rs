@@ -17,6 +17,8 @@ const STEPS_PER_INPUT_BYTE: u64 = 1;
 const MEMORY_PER_INPUT_BYTE: u64 = 4;
 /// An argument or an element counts as this many bytes of input, besides its own bytes.
 pub const ELEMENT_BYTES: u64 = 32;
+/// The steps that each item of a bulk request allows. An item of a sketch with usual parameters takes fewer.
+const STEPS_PER_ITEM: u64 = 1024;
 /// Writing this many bytes of fresh memory takes one step, with its page faults.
 pub const BYTES_PER_STEP: u64 = 10;
 /// A command that holds at most this many bytes may overdraw a [`Pool`] by half, so that large commands cannot lock it out.
@@ -142,6 +144,15 @@ impl Budget {
     /// Allows for `bytes` more bytes of input. Add each value once, however often the request names it.
     pub fn add_input(&self, bytes: u64) {
         self.raise(Limits::of_input(bytes));
+    }
+
+    /// Allows for `count` items of a bulk request, whose cost the parameters of a key fix, such as the depth of a sketch. With
+    /// usual parameters, a request may then have any number of items.
+    pub fn add_items(&self, count: usize) {
+        self.raise(Limits {
+            steps: (count as u64).saturating_mul(STEPS_PER_ITEM),
+            memory: 0,
+        });
     }
 
     /// Raises the limits by `more`, for an input whose one pass costs more than [`Self::add_input`] allows.

@@ -15,6 +15,12 @@ const BYTES_PER_STEP: u64 = 3;
 /// The budget is asked after this many bytes.
 const UNPAID_MAX: u64 = 4096;
 
+/// See [`is_costly`].
+const RETRIED_BYTES_MAX: usize = 256;
+/// The reason for refusing a pattern that [`is_costly`].
+pub const TOO_COSTLY: &str =
+    "The pattern has more than 256 bytes after a '*' and before the next one";
+
 /// Selects whether a glob pattern distinguishes upper and lower case in ASCII letters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CaseFold {
@@ -121,6 +127,26 @@ pub fn is_pattern(pattern: &[u8]) -> bool {
     pattern
         .iter()
         .any(|byte| matches!(byte, b'*' | b'?' | b'['))
+}
+
+/// Whether matching `pattern` may read more than 256 of its bytes for each byte of a text. Such a pattern is refused where it
+/// would be stored, because a notification or an ACL check has no budget and must not be skipped.
+#[must_use]
+pub fn is_costly(pattern: &[u8]) -> bool {
+    let mut at = 0;
+    let mut behind_star = None;
+    while let Some(byte) = pattern.get(at) {
+        if *byte == b'*' {
+            at += 1;
+            behind_star = Some(at);
+        } else {
+            at += match_one(&pattern[at..], 0, CaseFold::Sensitive).1;
+        }
+        if behind_star.is_some_and(|start| at - start > RETRIED_BYTES_MAX) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether the first element of `pattern` matches `byte`, and its length. `pattern` must not be empty or begin
@@ -243,6 +269,18 @@ mod tests {
             CaseFold::Insensitive
         ));
         assert!(!glob("MAX*", "maxmemory"));
+    }
+
+    #[test]
+    fn only_a_long_part_after_a_star_is_costly() {
+        let costly = |form: &str, len| is_costly(form.replace('#', &"a".repeat(len)).as_bytes());
+        for form in ["#", "#*", "\\*#", "[*]#"] {
+            assert!(!costly(form, 1000), "{form}");
+        }
+        assert!(!costly("*#*#", 256));
+        for form in ["*##", "a*#?#*", "*[#*#]", "*#\\*#"] {
+            assert!(costly(form, 129), "{form}");
+        }
     }
 
     #[test]

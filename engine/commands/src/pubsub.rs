@@ -3,7 +3,7 @@
 use crate::rows::{ANY_STATE, CLIENTS_ONLY, container, help};
 use bytes::Bytes;
 use dovetail_aof::write::command as write_command;
-use dovetail_base::glob::CaseFold;
+use dovetail_base::glob::{self, CaseFold};
 use dovetail_base::map;
 use dovetail_cluster::message::Published;
 use dovetail_connections::Subscriptions;
@@ -11,7 +11,7 @@ use dovetail_context::ctx::Publication;
 use dovetail_context::modes::{self, set_of, subscribed_names, update_subscribed};
 use dovetail_context::scan::NameFilter;
 use dovetail_context::spec::{Categories, Channels, Handler, Traits};
-use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
+use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec};
 use dovetail_messages::pubsub::Topic;
 use dovetail_resp::Args;
 
@@ -41,14 +41,12 @@ const fn ask(name: &'static str, arity: i16, since: &'static str, run: Handler) 
 }
 
 pub(crate) const SPECS: &[Spec] = &[
-    listen("psubscribe", -2, "2.0.0", |ctx, args| {
-        add_all(ctx, Topic::Pattern, args)
-    })
-    .channels(Channels::Patterns)
-    .doc(
-        "pattern [pattern ...]",
-        "Subscribes to all channels whose names match patterns.",
-    ),
+    listen("psubscribe", -2, "2.0.0", psubscribe)
+        .channels(Channels::Patterns)
+        .doc(
+            "pattern [pattern ...]",
+            "Subscribes to all channels whose names match patterns.",
+        ),
     Spec::new("publish", 3, publish)
         .of(
             Group::Pubsub,
@@ -136,6 +134,13 @@ pub(crate) const SPECS: &[Spec] = &[
         "Unsubscribes from channels, or from all channels.",
     ),
 ];
+
+fn psubscribe(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.iter_from(1).any(glob::is_costly) {
+        return Err(CmdError::text(format!("ERR {}", glob::TOO_COSTLY)));
+    }
+    add_all(ctx, Topic::Pattern, args)
+}
 
 fn publish(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     send(ctx, Topic::Channel, args)

@@ -66,6 +66,8 @@ const REFUSED: Table = &[
             "SORT odd BY * ALPHA STORE new",
             "SORT many( GET #)* STORE new",
             "COMMAND DOCS( client)*",
+            "CONFIG GET *[(b)*]",
+            "CONFIG GET( *z)*",
         ],
     ),
     (
@@ -81,7 +83,7 @@ const REFUSED: Table = &[
             "JSON.MSET odd $..[?@==1] [(1,)*1] odd $..[?@==1] [(1,)*1] odd $..[?@==1] 2",
         ],
     ),
-    (Group::Bloom, &["BF.MEXISTS odd( 1)*"]),
+    (Group::Bloom, &["BF.MEXISTS odd( 1)*", "BF.MADD odd( a)*"]),
     (
         Group::CountMin,
         &[
@@ -92,16 +94,17 @@ const REFUSED: Table = &[
     ),
     (
         Group::TopK,
-        &["TOPK.COUNT long( a)*", "TOPK.RESERVE new 1000000"],
+        &[
+            "TOPK.COUNT long( a)*",
+            "TOPK.ADD long( b)*",
+            "TOPK.RESERVE new 1000000",
+        ],
     ),
-    (
-        Group::Tdigest,
-        &["TDIGEST.MERGE new 1000( many)*", "TDIGEST.CDF many( 1)*"],
-    ),
+    (Group::Tdigest, &["TDIGEST.MERGE new 1000( many)*"]),
     (
         Group::TimeSeries,
         &[
-            "TS.MADD( long 1000 2)*",
+            "TS.MADD( odd 1000 2)*",
             "TS.RANGE many - + AGGREGATION sum 1 EMPTY",
             "TS.MGET FILTER( a=1)*",
             "TS.MRANGE - + SELECTED_LABELS (aaaaaaaaaaaaaaaaaaaa)* FILTER a=1",
@@ -150,6 +153,7 @@ const ALLOWED: Table = &[
             "SORT many BY a* GET # GET b*",
             "COMMAND DOCS",
             "COMMAND INFO set get",
+            "CONFIG GET * *max* port",
         ],
     ),
     (
@@ -164,6 +168,20 @@ const ALLOWED: Table = &[
     ),
     (Group::Bloom, &["BF.MADD many( a)*"]),
     (
+        Group::Cuckoo,
+        &["CF.INSERT new ITEMS( a)*", "CF.MEXISTS new( a)*"],
+    ),
+    (
+        Group::TopK,
+        &[
+            "TOPK.ADD many( a)*",
+            "TOPK.INCRBY many( b 1000)*",
+            "TOPK.QUERY many( a)*",
+            "TOPK.COUNT many( a)*",
+        ],
+    ),
+    (Group::Tdigest, &["TDIGEST.CDF many( 1)*"]),
+    (
         Group::CountMin,
         &["CMS.INCRBY many( a 1)*", "CMS.MERGE many 2 many many"],
     ),
@@ -172,12 +190,16 @@ const ALLOWED: Table = &[
         &[
             "TS.MRANGE - + FILTER a=1",
             "TS.ADD long 1000 2",
+            "TS.MADD( long 1000 2)*",
             "TS.RANGE many - + AGGREGATION sum 1000 EMPTY",
         ],
     ),
     (
         Group::Module,
-        &["VSIM many ELE 1 TRUTH FILTER .a>1~and~.a<9"],
+        &[
+            "VSIM many ELE 1 TRUTH FILTER .a>1~and~.a<9",
+            "VSIM many ELE 1 TRUTH FILTER .a~in~[(0,)*1]",
+        ],
     ),
 ];
 
@@ -264,12 +286,7 @@ fn a_compressed_payload_is_not_restored_far_beyond_maxmemory() -> Result<()> {
         payload.bytes().unwrap_or_default(),
     ];
     client.say("DEL k")?;
-    let used = client.say("INFO memory")?.text();
-    let used = used
-        .lines()
-        .find_map(|line| line.strip_prefix("used_memory:"));
-    let limit = used.unwrap_or_default().parse::<u64>()? + (2 << 20);
-    client.say(&format!("CONFIG SET maxmemory {limit}"))?;
+    leave_free(&mut client, 2 << 20)?;
     let reply = client.call(&restore)?;
     ensure!(
         reply.text().starts_with("OOM the command would add"),
@@ -284,6 +301,8 @@ fn a_compressed_payload_is_not_restored_far_beyond_maxmemory() -> Result<()> {
 fn a_script_cannot_take_much_more_than_its_budget() -> Result<()> {
     let server = start(SCALE)?;
     let mut client = server.client()?;
+    // Nothing is free.
+    client.say("CONFIG SET maxmemory 1")?;
     let table = "local~s,t=string.rep('a',100000),{}~for~i=1,100~do~t[i]=s~end~";
     for script in [
         "return~#string.rep('a',10000000)",
@@ -292,18 +311,21 @@ fn a_script_cannot_take_much_more_than_its_budget() -> Result<()> {
         "return~#cmsgpack.pack(t)",
         "return~redis.call('sadd','k',unpack(t))",
         "return~t",
+        "local~u={}~for~i=1,16~do~u={u,u}~end~return~u",
     ] {
         let reply = send(&mut client, &format!("EVAL {table}{script} 0"))?;
-        let is_refused = ["not enough memory", "too large"].map(|it| reply.text().contains(it));
+        let is_refused = ["command-max-", "too large"].map(|it| reply.text().contains(it));
         ensure!(
             is_refused.contains(&true),
             "{script}: {:.100}",
             reply.to_string()
         );
     }
-    // It may hold a value that it reads, and its garbage does not count.
+    // It may use what is free, and hold a value that it reads. Its garbage does not count.
+    client.say("CONFIG SET maxmemory 48mb")?;
     client.call(&["SET", "k", &"a".repeat(8 << 20)])?;
     for (script, expected) in [
+        ("return~#string.rep('a',10000000)", 10_000_000),
         ("return~#redis.call('get','k')", 8 << 20),
         (
             "for~i=1,200~do~local~s=string.rep('a',100000+i)~end~return~1",
@@ -317,6 +339,110 @@ fn a_script_cannot_take_much_more_than_its_budget() -> Result<()> {
 }
 
 #[test]
+fn a_script_cannot_multiply_a_string_in_the_log_or_in_a_library() -> Result<()> {
+    let server = start(SCALE)?;
+    let mut client = server.client()?;
+    let script = format!(
+        "local s=string.rep('a',1000) redis.log(redis.LOG_WARNING{})",
+        ",s".repeat(200)
+    );
+    client.call(&["EVAL", &script, "0"])?;
+    until("the log has the truncated line", || {
+        Ok(server.log().contains("aaa...").then_some(()))
+    })?;
+    let library = format!(
+        "#!lua name=l\nlocal s='{}' for i=1,100 do \
+         redis.register_function{{function_name='f'..i,callback=function() end,description=s}} end",
+        "a".repeat(100_000)
+    );
+    let reply = client.call(&["FUNCTION", "LOAD", &library])?;
+    ensure!(reply.text().contains("not enough memory"), "{reply}");
+    Ok(())
+}
+
+#[test]
+fn a_long_consumer_name_is_not_repeated_beyond_the_budget() -> Result<()> {
+    let server = start(SCALE)?;
+    let mut client = server.client()?;
+    data::load(&mut client, Group::Stream, SCALE)?;
+    send(&mut client, "XREADGROUP GROUP 1 (cccc)* STREAMS many >")?;
+    for request in ["XINFO STREAM many FULL COUNT 0", "XPENDING many 1 - + 1000"] {
+        let reply = client.say(request)?;
+        ensure!(
+            reply.is_error() && reply.text().contains("command-max-"),
+            "{request}"
+        );
+    }
+    ensure!(!client.say("XINFO STREAM odd FULL COUNT 0")?.is_error());
+    // The AOF would get the name with each entry.
+    client.expect("CONFIG SET appendonly yes", "+OK\r\n")?;
+    until("the AOF is written", || {
+        let info = client.say("INFO persistence")?.text();
+        let is_idle =
+            ["in_progress:0", "scheduled:0"].map(|it| info.contains(&format!("aof_rewrite_{it}")));
+        Ok((is_idle == [true; 2]).then_some(()))
+    })?;
+    for request in [
+        "XREADGROUP GROUP 1 (cccc)* STREAMS many 0",
+        "XCLAIM many 1 (cccc)* 0( 1)* JUSTID",
+        "XAUTOCLAIM many 1 (cccc)* 0 0 COUNT 1000",
+    ] {
+        let reply = send(&mut client, request)?;
+        ensure!(
+            reply.is_error() && reply.text().contains("command-max-"),
+            "{request}"
+        );
+    }
+    ensure!(
+        !send(
+            &mut client,
+            "XREADGROUP GROUP 1 (cccc)* COUNT 10 STREAMS many 0"
+        )?
+        .is_error()
+    );
+    Ok(())
+}
+
+#[test]
+fn sort_does_not_store_far_beyond_maxmemory() -> Result<()> {
+    let server = start(SCALE)?;
+    let mut client = server.client()?;
+    client.say("SETRANGE pad1 4000 a")?;
+    send(&mut client, "RPUSH list( 1)*")?;
+    // All data count as the input of SORT, so only the limit on growth refuses it.
+    client.say("SETRANGE other 4000000 a")?;
+    leave_free(&mut client, 1 << 20)?;
+    let reply = client.say("SORT list GET pad* STORE new")?;
+    ensure!(
+        reply.text().starts_with("OOM the command would add"),
+        "{reply}"
+    );
+    client.expect("EXISTS new", ":0\r\n")?;
+    client.say("CONFIG SET maxmemory 100mb")?;
+    client.expect("SORT list GET pad* STORE new", ":1000\r\n")
+}
+
+#[test]
+fn a_costly_pattern_is_not_stored() -> Result<()> {
+    let server = start(SCALE)?;
+    let mut client = server.client()?;
+    let pattern = format!("*{}", "a".repeat(257));
+    for start in [
+        "PSUBSCRIBE a* ",
+        "ACL SETUSER u ~",
+        "ACL SETUSER u %R~",
+        "ACL SETUSER u &",
+    ] {
+        let reply = client.say(&format!("{start}{pattern}"))?;
+        ensure!(
+            reply.text().contains("more than 256 bytes"),
+            "{start}: {reply}"
+        );
+    }
+    client.expect("PUBSUB NUMPAT", ":0\r\n")
+}
+
+#[test]
 fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()> {
     let (primary, replica) = (start(SCALE)?, start(SCALE)?);
     let (mut writer, mut reader) = (primary.client()?, replica.client()?);
@@ -326,8 +452,7 @@ fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()>
     reader.say(&format!("REPLICAOF 127.0.0.1 {}", primary.port()))?;
     let items: String = (0..1000).map(|n| format!(" a{n}")).collect();
     for (group, command) in [
-        (Group::TopK, "TOPK.ADD long"),
-        (Group::Bloom, "BF.MADD odd"),
+        (Group::Bloom, "BF.INSERT new CAPACITY 1 EXPANSION 1 ITEMS"),
         (Group::Cuckoo, "CF.INSERT long ITEMS"),
     ] {
         data::load(&mut writer, group, SCALE)?;
@@ -345,6 +470,16 @@ fn a_replica_gets_exactly_the_items_that_the_budget_has_paid_for() -> Result<()>
         );
     }
     Ok(())
+}
+
+/// Sets `maxmemory` to `bytes` more than the server uses.
+fn leave_free(client: &mut Client, bytes: u64) -> Result<()> {
+    let info = client.say("INFO memory")?.text();
+    let used = info
+        .lines()
+        .find_map(|line| line.strip_prefix("used_memory:"));
+    let limit = used.unwrap_or_default().parse::<u64>()? + bytes;
+    client.expect(&format!("CONFIG SET maxmemory {limit}"), "+OK\r\n")
 }
 
 fn await_replica(primary: &mut Client) -> Result<()> {

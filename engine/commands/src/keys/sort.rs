@@ -5,7 +5,7 @@ use super::{notify_key_miss, row};
 use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::budget::Budget;
+use dovetail_context::budget::{Budget, GROWS_TOO_MUCH};
 use dovetail_context::cold::{await_values, with_value};
 use dovetail_context::collections::{
     has_elements, notify_write, propagate_stored, remove_if_exists,
@@ -408,10 +408,10 @@ fn answer(
 /// The list that STORE writes: the elements in `wanted`, or the values of their GET patterns.
 ///
 /// # Errors
-/// When several GET patterns produce more bytes than a reply to the client may have, or when a cold value cannot be
-/// read.
+/// When the GET patterns produce more bytes than the dataset may grow by, or several of them more than a reply to the
+/// client may have; or when a cold value cannot be read.
 fn found_for(
-    ctx: &Ctx<'_>,
+    ctx: &mut Ctx<'_>,
     budget: &Budget,
     wanted: &[Element],
     request: &SortOptions<'_>,
@@ -419,11 +419,16 @@ fn found_for(
     if request.gets.is_empty() {
         return Ok(wanted.to_vec());
     }
+    // Ask before copying, because the copies count as used memory.
+    let growth_limit = ctx.growth_limit(u64::MAX);
     let (mut found, mut bytes) = (Vec::new(), 0);
     for element in wanted {
         for pattern in &request.gets {
             let text = look_up(ctx, budget, pattern, element)?.unwrap_or_default();
             bytes += size_of::<Element>() + text.len();
+            if bytes as u64 > growth_limit {
+                return Err(GROWS_TOO_MUCH);
+            }
             if request.gets.len() > 1 && bytes > ctx.reply.buf.most() {
                 return Err(CmdError::RESULT_TOO_LARGE);
             }

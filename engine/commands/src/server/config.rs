@@ -2,9 +2,11 @@
 
 use super::row;
 use crate::rows::{ADMIN, ALL_NODES, container, help};
+use dovetail_base::glob::{CaseFold, is_pattern, matches_within};
 use dovetail_config::{
     Changes, Config, Directive, Effect, Kind, Mutability, SetError, Visibility, find, matching,
 };
+use dovetail_context::budget::ELEMENT_BYTES;
 use dovetail_context::ctx::HostError;
 use dovetail_context::options::is;
 use dovetail_context::spec::Handler;
@@ -55,9 +57,26 @@ pub(crate) const SPECS: &[Spec] = &[container("config", Group::Server, "2.0.0")
             ),
     ])];
 
+/// The patterns of CONFIG GET or INFO, if the budget pays for matching them with the names of all directives.
+fn afford_patterns<'a>(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Vec<&'a [u8]>, CmdError> {
+    let budget = ctx.budget(args);
+    let names = || dovetail_config::all().flat_map(Directive::names);
+    for (index, pattern) in args.iter_from(2).filter(|it| is_pattern(it)).enumerate() {
+        for name in names() {
+            // The names are input, so that a few usual patterns work under any limit.
+            if index == 0 {
+                budget.add_input(ELEMENT_BYTES + name.len() as u64);
+            }
+            budget.spend(1)?;
+            matches_within(pattern, name.as_bytes(), CaseFold::Insensitive, &budget)?;
+        }
+    }
+    Ok(args.iter_from(2).collect())
+}
+
 /// Replies: a map of names to values.
 fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let patterns: Vec<&[u8]> = args.iter_from(2).collect();
+    let patterns = afford_patterns(ctx, args)?;
     let found = ctx.config.get(&patterns);
     let is_unique = |at: usize| found[at + 1..].iter().all(|other| other.0 != found[at].0);
     debug_assert!(
@@ -75,7 +94,7 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// Replies: an array with a map for each directive. The fields `syntax`, `default` and `summary` are additions to
 /// Valkey's.
 fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let patterns: Vec<&[u8]> = args.iter_from(2).collect();
+    let patterns = afford_patterns(ctx, args)?;
     let mut rows: Vec<&Directive> = Vec::new();
     for (_, row) in matching(&patterns) {
         if rows.iter().all(|known| known.name != row.name) {

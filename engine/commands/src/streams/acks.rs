@@ -117,6 +117,7 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     let words = words.ok_or("ERR syntax error, expected IDS keyword")?;
     let ids = ids_at(args, words)?;
+    claimer.afford_records(ctx, args, ids.len() as u64)?;
     let mut found = 0;
     for id in ids {
         found += usize::from(claimer.claim(ctx, id) != Claim::Skipped);

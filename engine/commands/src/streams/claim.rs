@@ -1,6 +1,6 @@
 //! Streams: taking over the pending entries of other consumers.
 
-use super::read_group::record_delivery;
+use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
     edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
     reply_entry, reply_id, row,
@@ -134,6 +134,15 @@ impl<'a> Claimer<'a> {
         }
     }
 
+    /// Checks that the command may propagate `entries` claims.
+    pub(super) fn afford_records(&self, ctx: &Ctx<'_>, args: &Args<'_>, entries: u64) -> Outcome {
+        if !ctx.propagation.is_recording() {
+            return Ok(());
+        }
+        let names = [self.key.bytes, self.group, self.consumer];
+        ctx.afford(args, 0, excess_record_bytes(names, || entries))
+    }
+
     /// Claims the entry `id` for the consumer, and propagates the claim.
     pub(super) fn claim(&self, ctx: &mut Ctx<'_>, id: StreamId) -> Claim {
         let claim = edit(ctx, &self.key, |stream| self.take(stream, id));
@@ -233,6 +242,7 @@ fn xclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last = claimer.options(args, 5 + ids.len(), ctx.replays_records())?;
     claimer.is_activity = claimer.is_forced || !ctx.replays_records();
     claimer.afford_reply(ctx, args, &ids)?;
+    claimer.afford_records(ctx, args, ids.len() as u64)?;
     if !claimer.is_release() {
         note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     }
@@ -364,6 +374,9 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     claimer.check(ctx)?;
+    let group = find_group(ctx, &claimer.key, claimer.group)?;
+    let most = group.map_or(0, |group| group.pending().len()).min(count);
+    claimer.afford_records(ctx, args, most as u64)?;
     note_seen(ctx, &claimer.key, claimer.group, claimer.consumer);
     let group = find_group(ctx, &claimer.key, claimer.group)?;
     let pending = group.map(|group| group.pending().range(start..=StreamId::MAX));

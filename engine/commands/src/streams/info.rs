@@ -7,7 +7,6 @@ use crate::rows::{READ, VARIES, container, help};
 use dovetail_config::ClaimedVersion;
 use dovetail_context::options::{integer, is};
 use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
@@ -30,7 +29,7 @@ pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
             .doc("key", "Lists the consumer groups of a stream.")
             .history(&[("7.0.0", "`entries-read` and `lag`.")]),
         help(Group::Stream, "5.0.0"),
-        sub("stream", -3, stream_info).traits(Traits::BOUNDS_OWN_REPLY)
+        sub("stream", -3, stream_info)
             .doc(
                 "key [FULL [COUNT count]]",
                 "Describes a stream; with `FULL` also its entries and groups.",

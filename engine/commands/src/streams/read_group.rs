@@ -2,7 +2,7 @@
 
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
-    find_group, id, no_group, record_progress, reply_entry, reply_id, reply_id_and_fields,
+    find_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
     report_new_consumer, row, stream_mut,
 };
 use crate::rows::BLOCKING_WRITE;
@@ -111,6 +111,15 @@ fn xreadgroup(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         for (word, id) in request.streams(args) {
             reader.check(ctx, &ctx.key(word), id)?;
         }
+    }
+    if ctx.propagation.is_recording() {
+        let bytes = request.streams(args).map(|(key, _)| {
+            excess_record_bytes([key, group, consumer], || {
+                let stream = peek(ctx.keyspace, ctx.db, &ctx.key(key));
+                stream.map_or(0, Stream::len).min(request.count as u64)
+            })
+        });
+        ctx.afford(args, 0, bytes.fold(0, u64::saturating_add))?;
     }
     let start = ctx.reply.position();
     let (mut room, mut count) = (request.room(start), 0);
@@ -374,6 +383,17 @@ fn reply_claimable(reply: &mut Reply<'_>, entry: &stream::Entry<'_>, idle_ms: u6
     reply_id_and_fields(reply, entry);
     reply.unsigned(idle_ms);
     reply.unsigned(count);
+}
+
+/// What the budget pays for calling [`record_delivery`] up to `entries` times. Each call repeats `names`; those of a usual
+/// length are free.
+pub(super) fn excess_record_bytes(names: [&[u8]; 3], entries: impl FnOnce() -> u64) -> u64 {
+    const USUAL_BYTES: u64 = 1024;
+    let bytes: u64 = names.iter().map(|name| name.len() as u64).sum();
+    match bytes.saturating_sub(USUAL_BYTES) {
+        0 => 0,
+        excess => excess.saturating_mul(entries()),
+    }
 }
 
 /// Propagates the delivery of the entry `id` as an XCLAIM that always succeeds. `count` is how often the entry was

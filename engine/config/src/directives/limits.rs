@@ -54,15 +54,18 @@ group! {
 
         /// Memory that one command may use for its work and for the reply to a read, and that it may add beyond
         /// maxmemory: bytes, or percent of maxmemory (at least 8 MB). A command that needs more gets an error and
-        /// changes nothing. It may always use four times the size of its request and of the values that it names.
+        /// changes nothing; a script keeps its changes so far. A command may always use four times the size of its
+        /// request and of the values that it names. A script may use four times this amount, and what maxmemory has free.
         /// Queries that run in slices, and their cursors, share one such amount. `auto` is 10%, or a quarter of all
         /// memory without maxmemory; 0 is no limit.
         command_max_memory: MemoryOrPercent = MemoryOrPercent::Auto(0),
         "command-max-memory", Kind::MemoryOrPercent, Mutable, Live;
 
         /// Steps that one command may take while other clients wait; a step is about 10 ns of CPU time, or 10 bytes
-        /// of a reply. A command that needs more gets an error and changes nothing. It may always make a few passes
-        /// over its request and the values that it names. 0 is no limit.
+        /// of a reply. A command that needs more gets an error and changes nothing; only a script, or a Bloom or
+        /// cuckoo filter that fills up during the command, keeps the changes so far. A command may always make a few
+        /// passes over its request and the values that it names, and process any number of items of a usual sketch or
+        /// time series. 0 is no limit.
         command_max_steps: u64 = 2_500_000,
         "command-max-steps", LONG, Mutable, Live;
 

@@ -283,8 +283,7 @@ impl Runner<'_> {
         }
         let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
         vm.buffers().result.borrow_mut().limit(room);
-        let budget = (self.ctx.limits().memory).saturating_add(request_input(args));
-        vm.buffers().budget_bytes.set(usize::try_from(budget).ok());
+        give_budget(&mut self.ctx, &vm, args);
         let with = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
         let mut running = RunningScript {
             vm,
@@ -670,4 +669,19 @@ pub(crate) fn run_script_slice(world: &mut World) -> Option<ConnId> {
         row.session.last_active = world.now.monotonic;
     }
     Some(conn)
+}
+
+/// Tells `vm` the limits of the script that it runs next.
+fn give_budget(ctx: &mut Ctx<'_>, vm: &LuaVm, args: &Args<'_>) {
+    let (limits, buffers) = (ctx.limits(), vm.buffers());
+    let bytes = limits.memory.saturating_add(request_input(args));
+    let most = limits
+        .memory
+        .saturating_add(ctx.config.memory.maxmemory.bytes);
+    let free = ctx.growth_limit(most).saturating_sub(limits.memory);
+    buffers.budget_bytes.set(usize::try_from(bytes).ok());
+    buffers
+        .free_bytes
+        .set(usize::try_from(free).unwrap_or(usize::MAX));
+    buffers.budget_steps.set(usize::try_from(limits.steps).ok());
 }

@@ -29,6 +29,9 @@ const SHALLOW_LEVELS: usize = 100;
 /// error.
 const SPARE_LEVELS: usize = 10;
 
+/// `redis.log` truncates its line to this many bytes: a call can repeat one string many times.
+const LOG_LINE_BYTES_MAX: usize = 64 << 10;
+
 /// The state that the callbacks of one VM share.
 pub(super) struct Api<'a> {
     pub(super) link: &'a EngineLink<'a>,
@@ -86,13 +89,13 @@ impl<'a> Api<'a> {
     pub(super) fn store_words(&self, lua: &Lua, args: &MultiValue) -> mlua::Result<()> {
         let mut words = self.link.buffers.words.borrow_mut();
         words.clear();
+        let limit = self.link.copy_limit(lua);
         for value in args {
             match value {
                 Value::String(text) => {
                     // A call can repeat one string many times.
                     let bytes = text.as_bytes();
-                    if words.bytes() + bytes.len() > self.link.memory_limit() || !words.push(&bytes)
-                    {
+                    if words.bytes() + bytes.len() > limit || !words.push(&bytes) {
                         return Err(raise::text(lua, "not enough memory"));
                     }
                 }
@@ -224,8 +227,7 @@ impl<'a> Api<'a> {
                 return Err(raise::reply(line));
             }
         };
-        let words: Vec<Vec<u8>> = args.iter().skip(1).filter_map(as_bytes).collect();
-        let line = String::from_utf8_lossy(&words.join(&b' ')).into_owned();
+        let line = log_line(args.iter().skip(1));
         let answer = self.link.suspend(lua, Yield::Log { level, line })?;
         debug_assert_eq!(answer, Resume::Continue, "a log line has no reply");
         Ok(())
@@ -289,6 +291,21 @@ pub(super) fn settle(
         },
         answer => answer,
     }
+}
+
+/// Joins the strings and numbers among `values` with spaces. A truncated line ends with `...`.
+fn log_line<'v>(values: impl Iterator<Item = &'v Value>) -> String {
+    let mut line = Vec::new();
+    for (index, text) in values.filter_map(as_bytes).enumerate() {
+        line.extend((index > 0).then_some(b' '));
+        let room = LOG_LINE_BYTES_MAX.saturating_sub(line.len());
+        line.extend_from_slice(&text[..text.len().min(room)]);
+        if text.len() > room {
+            line.extend_from_slice(b"...");
+            break;
+        }
+    }
+    String::from_utf8_lossy(&line).into_owned()
 }
 
 /// The first argument as a number without its fraction.

@@ -13,11 +13,14 @@ const VALUES_HELD_MAX: usize = 7900;
 /// The references held for a map or set: the table, the current key and value, and the key from which the iteration
 /// continues.
 const PAIR_VALUES: usize = 4;
-/// How many values the reply of a script may have.
-const REPLY_VALUES_MAX: usize = 1 << 25;
-/// A value that is nested too deeply counts as this many values toward `REPLY_VALUES_MAX`. Otherwise a table that
-/// contains itself several times would keep the server busy for minutes.
-const TOO_DEEP_VALUES: usize = 1 << 15;
+/// The steps for reading one value of the reply from its table, and writing it.
+const VALUE_STEPS: usize = 3;
+/// The further steps for a table, in which all special fields are looked up.
+const TABLE_STEPS: usize = 25;
+/// The steps that the reply of a script may take, whatever its budget is.
+const REPLY_STEPS_MAX: usize = VALUE_STEPS << 25;
+/// The steps for a value that is nested too deeply. They end the reply of a table that contains itself several times.
+const TOO_DEEP_STEPS: usize = VALUE_STEPS << 15;
 /// How long the reply of a script may be, in bytes. The last string may exceed it.
 const REPLY_BYTES_MAX: usize = 1 << 30;
 
@@ -220,12 +223,13 @@ pub(super) fn truncated(value: f64) -> i64 {
     }
 }
 
-/// Writes the result of a script to the reply; `seen` is the protocol that the script has chosen. Also
-/// returns the errors inside the reply.
+/// Writes the result of a script to the reply; `seen` is the protocol that the script has chosen. The reply is an
+/// error if it takes `steps` steps or more. Also returns the errors inside the reply.
 pub(super) fn to_reply(
     value: &Value,
     seen: Protocol,
     fields: &FieldNames,
+    steps: usize,
     reply: &mut Reply<'_>,
 ) -> (ScriptOutcome, NestedErrors) {
     reply.buf.limit(REPLY_BYTES_MAX.min(reply.buf.most()));
@@ -233,15 +237,18 @@ pub(super) fn to_reply(
         seen,
         fields,
         reply,
-        left: REPLY_VALUES_MAX,
+        left: steps.min(REPLY_STEPS_MAX),
         nested: NestedErrors::default(),
     };
     writer.write(value, 0);
     let counted = if writer.left == 0 || writer.reply.buf.is_cut() {
+        let line: &[u8] = if writer.left == 0 && steps < REPLY_STEPS_MAX {
+            b"ERR the reply of the script is too large for command-max-steps"
+        } else {
+            b"ERR the reply of the script is too large"
+        };
         writer.reply.buf.clear(0);
-        writer
-            .reply
-            .error(b"ERR the reply of the script is too large");
+        writer.reply.error(line);
         false
     } else if let Value::Table(table) = value
         && fields.err_of(table).is_some()
@@ -261,19 +268,28 @@ struct Writer<'a, 'r> {
     seen: Protocol,
     fields: &'a FieldNames,
     reply: &'a mut Reply<'r>,
-    /// How many more values may be written. Without this limit, a table that contains itself would be written
-    /// forever.
+    /// The steps that are left. A few tables that refer to each other can stand for billions of values.
     left: usize,
     nested: NestedErrors,
 }
 
 impl Writer<'_, '_> {
+    fn spend(&mut self, steps: usize) {
+        self.left = self.left.saturating_sub(steps);
+    }
+
+    /// Counts the pairs of a map or set, and pays for writing them.
+    fn count_pairs(&mut self, table: &Table) -> usize {
+        let len = pairs_of(table).count();
+        self.spend(len * 2 * VALUE_STEPS);
+        len
+    }
+
     /// Writes a Lua value. `held` is the number of references to Lua values that the enclosing tables already hold.
     fn write(&mut self, value: &Value, held: usize) {
         if self.left == 0 || self.reply.buf.is_cut() {
             return;
         }
-        self.left -= 1;
         if held >= VALUES_HELD_MAX {
             return self.write_too_deep();
         }
@@ -284,6 +300,7 @@ impl Writer<'_, '_> {
             Value::Boolean(value) if self.seen == Protocol::Resp3 => self.reply.boolean(*value),
             Value::Boolean(true) => self.reply.integer(1),
             Value::Table(table) => {
+                self.spend(TABLE_STEPS);
                 if !self.write_special(table) {
                     self.write_aggregate(table, held);
                 }
@@ -294,7 +311,7 @@ impl Writer<'_, '_> {
 
     /// Writes an error in place of a value that is nested too deeply.
     fn write_too_deep(&mut self) {
-        self.left = self.left.saturating_sub(TOO_DEEP_VALUES);
+        self.spend(TOO_DEEP_STEPS);
         let line = b"ERR reached lua stack limit";
         self.note_error(line);
         self.reply.error(line);
@@ -340,13 +357,15 @@ impl Writer<'_, '_> {
         let fields = self.fields;
         let inside = held + PAIR_VALUES;
         if let Some(map) = table_field(table, &fields.map) {
-            self.reply.map(pairs_of(&map).count());
+            let len = self.count_pairs(&map);
+            self.reply.map(len);
             for (key, value) in pairs_of(&map) {
                 self.write(&key, inside);
                 self.write(&value, inside);
             }
         } else if let Some(set) = table_field(table, &fields.set) {
-            self.reply.set(pairs_of(&set).count());
+            let len = self.count_pairs(&set);
+            self.reply.set(len);
             for (member, _) in pairs_of(&set) {
                 self.write(&member, inside);
             }
@@ -354,7 +373,9 @@ impl Writer<'_, '_> {
             && let Some(format) = string_field(&inner, &fields.format)
             && let Some(text) = string_field(&inner, &fields.string)
         {
-            let mut format = String::from_utf8_lossy(&format.as_bytes()).into_owned();
+            // Only three characters count, of at most four bytes each.
+            let format = format.as_bytes();
+            let mut format = String::from_utf8_lossy(&format[..format.len().min(12)]).into_owned();
             let third = format.char_indices().nth(3);
             format.truncate(third.map_or(format.len(), |(at, _)| at));
             self.reply.verbatim(&format, &text.as_bytes());
@@ -369,6 +390,7 @@ impl Writer<'_, '_> {
         while !at(len + 1).is_nil() {
             len += 1;
         }
+        self.spend(len * VALUE_STEPS);
         self.reply.array(len);
         for index in 1..=len {
             self.write(&at(index), held + 1);

@@ -275,6 +275,10 @@ pub struct SharedBuffers {
     pub memory: Cell<usize>,
     /// The bytes that the budget of its command allows the next script; `None` for no limit but that of the VM.
     pub budget_bytes: Cell<Option<usize>>,
+    /// The bytes that `maxmemory` has free. The heap of the next script may take them on top of its budget.
+    pub free_bytes: Cell<usize>,
+    /// The steps that the budget of its command allows for the reply of the next script; `None` for no limit but that of the VM.
+    pub budget_steps: Cell<Option<usize>>,
     /// The executor has refused the last command that the script called. Only the debugger clears this.
     pub is_refused: Cell<bool>,
     /// The output of the debugger that has not been sent to the client yet.

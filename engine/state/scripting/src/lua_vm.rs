@@ -33,6 +33,9 @@ pub(super) const MEMORY_BYTES_MAX: usize = 1 << 30;
 const HEAP_FACTOR: usize = 4;
 /// The error when a VM cannot be created, or has ended.
 pub(super) const NO_VM: &str = "ERR not enough memory for a Lua VM";
+/// Added to the error of a script that has run out of memory under a budget.
+const MEMORY_HINT: &[u8] =
+    b" (a script may use what maxmemory has free, and four times command-max-memory)";
 /// How many more bytes a Lua function may allocate when a hook calls it.
 const SPARE_BYTES: usize = 1 << 20;
 
@@ -134,6 +137,17 @@ pub(super) struct EngineLink<'a> {
 impl EngineLink<'_> {
     /// The memory limit of the VM while the present script runs.
     pub(super) fn memory_limit(&self) -> usize {
+        let free = self.buffers.free_bytes.get();
+        self.share().saturating_add(free).min(MEMORY_BYTES_MAX)
+    }
+
+    /// The bytes that one call or reply may copy out of the VM: all that it holds once, and its share for repeated strings.
+    pub(super) fn copy_limit(&self, lua: &Lua) -> usize {
+        (self.share() + lua.used_memory()).min(MEMORY_BYTES_MAX)
+    }
+
+    /// The memory that the VM may use even if `maxmemory` has nothing free.
+    fn share(&self) -> usize {
         let budget = self.buffers.budget_bytes.get().unwrap_or(usize::MAX);
         let bytes = budget.saturating_add(self.live_bytes.get());
         bytes.saturating_mul(HEAP_FACTOR).min(MEMORY_BYTES_MAX)
@@ -141,7 +155,7 @@ impl EngineLink<'_> {
 
     /// Collects garbage if the VM is near its limit. Lua would wait until memory use has doubled.
     fn collect_if_near_limit(&self, lua: &Lua) -> mlua::Result<()> {
-        if lua.used_memory() > self.memory_limit() / HEAP_FACTOR {
+        if lua.used_memory() > self.share() / HEAP_FACTOR {
             lua.gc_collect()?;
             self.live_bytes.set(lua.used_memory());
         }
@@ -404,6 +418,7 @@ impl<'a> CompiledScripts<'a> {
     /// Adds a function of the library that is being loaded.
     pub(super) fn register(
         &self,
+        lua: &Lua,
         registration: Registration,
         callback: &Function,
     ) -> mlua::Result<()> {
@@ -412,6 +427,12 @@ impl<'a> CompiledScripts<'a> {
             return Err(raise::reply("ERR Function already exists in the library"));
         }
         let id = self.loading.get().unwrap_or(0) + registered.len();
+        // Many functions can have one long description, and each has a copy of it.
+        let bytes = |it: &Registration| it.name.len() + it.description.as_ref().map_or(0, Vec::len);
+        let copied = registered.iter().map(bytes).sum::<usize>() + bytes(&registration);
+        if copied > lua.used_memory().saturating_mul(HEAP_FACTOR) {
+            return Err(raise::text(lua, "not enough memory"));
+        }
         self.functions.raw_set(id + 1, callback)?;
         registered.push(registration);
         Ok(())
@@ -431,7 +452,7 @@ impl<'a> CompiledScripts<'a> {
         }
         let step = match was_running {
             true if ok && was_library => Yield::Finished(ScriptOutcome::Replied),
-            true => Yield::Finished(self.store_result(ok, &value)),
+            true => Yield::Finished(self.store_result(lua, ok, &value)),
             false => Yield::Ready,
         };
         drop(value);
@@ -440,19 +461,22 @@ impl<'a> CompiledScripts<'a> {
     }
 
     /// Writes the result of a script to the shared buffers.
-    fn store_result(&self, ok: bool, value: &Value) -> ScriptOutcome {
+    fn store_result(&self, lua: &Lua, ok: bool, value: &Value) -> ScriptOutcome {
         let (api, link) = (self.api, self.api.link);
         if ok {
             let mut result = link.buffers.result.borrow_mut();
             // A table can hold one string many times.
-            let most = result.most().min(link.memory_limit());
+            let most = result.most().min(link.copy_limit(lua));
             result.limit(most);
             let mut reply = Reply {
                 buf: &mut result,
                 protocol: self.protocol.get(),
             };
             let seen = link.buffers.protocol.get();
-            let (end, nested) = convert::to_reply(value, seen, &api.fields, &mut reply);
+            // The heap is the input of the conversion: it pays for writing each value once.
+            let steps = link.buffers.budget_steps.get().unwrap_or(usize::MAX);
+            let steps = steps.saturating_add(lua.used_memory());
+            let (end, nested) = convert::to_reply(value, seen, &api.fields, steps, &mut reply);
             link.buffers.nested.replace(nested);
             return end;
         }
@@ -466,6 +490,10 @@ impl<'a> CompiledScripts<'a> {
             *link.buffers.place.borrow_mut() = None;
             false
         });
+        let mut text = link.buffers.text.borrow_mut();
+        if text.ends_with(b"not enough memory") && link.memory_limit() < MEMORY_BYTES_MAX {
+            text.extend_from_slice(MEMORY_HINT);
+        }
         ScriptOutcome::Failed { counted }
     }
 

@@ -17,13 +17,13 @@ pub(super) fn redis_while_loading<'s, 'e>(
     compiled: &'s CompiledScripts<'s>,
 ) -> mlua::Result<Table> {
     let table = api::log_and_version(lua, scope, api)?;
-    let register = move |_: &Lua, args: MultiValue| {
+    let register = move |lua: &Lua, args: MultiValue| {
         if !compiled.is_loading() {
             let line = "ERR redis.register_function can only be called on FUNCTION LOAD command";
             return Err(raise::reply(line));
         }
         let (registration, callback) = Description::read(&args)?.into_registration()?;
-        compiled.register(registration, &callback)
+        compiled.register(lua, registration, &callback)
     };
     table.raw_set("register_function", scope.create_function(register)?)?;
     Ok(table)

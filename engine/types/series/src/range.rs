@@ -10,6 +10,8 @@ use std::ops::ControlFlow;
 pub(crate) const TIME_MAX: u64 = i64::MAX.cast_unsigned();
 /// The bytes of memory for one row, in its list and in the reply.
 const ROW_BYTES: u64 = 48;
+/// The steps for one row: those of its 20 bytes in the reply.
+const ROW_STEPS: u64 = 2;
 
 /// The options FILTER_BY_TS and FILTER_BY_VALUE.
 #[derive(Debug, Default)]
@@ -260,7 +262,9 @@ impl Rows<'_, '_> {
         let last = aggregation.bucket_of(until - 1);
         let all = (last.start - first.start).div_ceil(aggregation.duration) + 1;
         let wanted = all.min((self.count - self.rows.len()) as u64);
-        if let Err(over) = self.room.budget.reserve(wanted.saturating_mul(ROW_BYTES)) {
+        let budget = self.room.budget;
+        let paid = budget.spend(wanted.saturating_mul(ROW_STEPS));
+        if let Err(over) = paid.and_then(|()| budget.hold(wanted.saturating_mul(ROW_BYTES))) {
             return self.fail(TooLarge::OverBudget(over));
         }
         let mut bucket = match order {

@@ -20,6 +20,10 @@ use std::ops::ControlFlow;
 const RULE_STEPS: u64 = 8;
 /// The bytes of a sample that is not compressed.
 const SAMPLE_BYTES: u64 = 16;
+/// A compressed sample takes at least two bits.
+const SAMPLES_PER_BYTE_MAX: usize = 4;
+/// The most steps for a change in a chunk of the default size, 4096 bytes.
+pub(crate) const USUAL_CHANGE_STEPS: u64 = 2 * 4096 * SAMPLES_PER_BYTE_MAX as u64;
 
 /// The option IGNORE: a sample is dropped if it is at most this far from the newest one, in time and in value.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -96,7 +100,10 @@ impl Series {
     /// The steps that a change at `time`, among the stored samples, takes: its chunk is decoded and encoded, and each rule computes its
     /// bucket again. The command adds up to `added` samples before that.
     pub(crate) fn change_steps(&self, time: u64, added: usize) -> u64 {
-        let chunk = self.samples.len_around(time, time) + added;
+        let stored = self.samples.len_around(time, time);
+        // A chunk that is full is split.
+        let full = self.samples.chunk_size as usize * SAMPLES_PER_BYTE_MAX;
+        let chunk = (stored + added).min(full.max(stored));
         let buckets = self.rules.iter().map(|rule| {
             let bucket = rule.aggregation.bucket_of(time);
             self.samples.len_around(bucket.start, bucket.last) + added

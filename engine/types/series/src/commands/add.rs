@@ -10,7 +10,7 @@ use super::{NO_KEY, edit_series, peek_series};
 use crate::chunk::Sample;
 use crate::number::parse_value;
 use crate::rule::Rule;
-use crate::series::{Ignore, Refused, Series};
+use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS};
 use dovetail_base::number::{Digits, parse_double, parse_i64};
 use dovetail_config::DuplicatePolicy;
 use dovetail_context::budget::{Budget, Limits};
@@ -218,7 +218,9 @@ fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
         let steps = match pending.newest {
             // The newest sample is replaced in place.
             Some(newest) if time < newest || (time == newest && !series.rules.is_empty()) => {
-                series.change_steps(time, pending.added)
+                // Each sample may rewrite a usual chunk, as in Redis: a backfill has no other form.
+                let steps = series.change_steps(time, pending.added);
+                steps.saturating_sub(USUAL_CHANGE_STEPS)
             }
             _ => series.append_steps(),
         };

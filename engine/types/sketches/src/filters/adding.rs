@@ -1,6 +1,6 @@
 //! The steps that all commands which add items share: the reply for each item, and what is propagated.
 
-use dovetail_context::budget::{Budget, Limits};
+use dovetail_context::budget::{Budget, Limits, OverBudget};
 use dovetail_context::{CmdError, Ctx};
 use dovetail_resp::{Args, Reply};
 
@@ -51,11 +51,22 @@ impl<'a> Items<'a> {
 
     /// The budget for all items. A single item needs none: the shape of a filter limits what it can cost.
     pub(super) fn budget(&self, ctx: &Ctx<'_>) -> Budget {
-        if self.is_array {
-            ctx.budget(&self.args)
-        } else {
-            Budget::new(Limits::NONE)
+        if !self.is_array {
+            return Budget::new(Limits::NONE);
         }
+        let budget = ctx.budget(&self.args);
+        budget.add_items(self.args.len() - self.first);
+        budget
+    }
+
+    /// Checks that `budget` can pay `steps` for each item, and takes nothing. So a request stops halfway only if its items
+    /// fill the filter, and thereby make the later ones more costly.
+    pub(super) fn afford(&self, budget: &Budget, steps: u64) -> Result<(), OverBudget> {
+        let count = (self.args.len() - self.first) as u64;
+        if steps.saturating_mul(count) > budget.steps_left() {
+            return Err(OverBudget::Steps);
+        }
+        Ok(())
     }
 
     /// Calls `add` with each item. In an array, the first error becomes the last element, as in Redis.

@@ -12,14 +12,14 @@ mod value;
 pub(crate) use parse::Invalid;
 
 use dovetail_context::budget::Budget;
-use value::{Operator, Value};
+use value::{List, Operator, Value};
 
 /// Work is counted in bytes that the filter reads. This many are one step of the budget of the command.
 const WORK_PER_BUDGET_STEP: usize = 16;
 /// Each element adds the work for this many steps that read all its attributes. So a usual filter never runs out of
 /// work, however large the set is.
 const STEPS_PER_ELEMENT: usize = 32;
-/// The work of one step, or of one item of a list, besides the bytes of its texts.
+/// The work of one step, or of one item of an array, besides the bytes of its texts.
 const STEP_WORK: usize = 16;
 
 /// A part of an expression.
@@ -28,7 +28,7 @@ enum Step<'t> {
     /// Pushes a number, a text or null.
     Constant(Value<'t>),
     /// Pushes a list of numbers and texts.
-    List(Vec<Value<'t>>),
+    List(List<'t>),
     /// Pushes the attribute with this name.
     Attribute(&'t [u8]),
     /// Replaces the top value by the opposite of its truth.

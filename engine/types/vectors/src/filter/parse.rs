@@ -1,7 +1,7 @@
 //! Reads the text of a filter, and puts its operators behind their operands (the shunting-yard algorithm).
 
 use super::Step;
-use super::value::{Operator, Value};
+use super::value::{List, Operator, Value};
 use dovetail_base::number::parse_double;
 
 /// The most tokens and items of lists that an expression may have. It bounds the memory for the steps.
@@ -218,7 +218,7 @@ impl<'t> Lexer<'t> {
     }
 
     /// Reads the rest of a list after its opening bracket.
-    fn list(&mut self) -> Result<Vec<Value<'t>>, Invalid<'t>> {
+    fn list(&mut self) -> Result<List<'t>, Invalid<'t>> {
         let mut items = Vec::new();
         while !self.take("]") {
             self.count_term()?;
@@ -227,6 +227,6 @@ impl<'t> Lexer<'t> {
                 return Err(self.error());
             }
         }
-        Ok(items)
+        Ok(List::new(&items))
     }
 }

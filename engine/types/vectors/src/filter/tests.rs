@@ -131,8 +131,11 @@ fn depth_needs_no_stack_and_length_is_limited() {
 
 #[test]
 fn only_a_long_filter_uses_up_its_work() {
-    for (items, is_too_long) in [(10, false), (2000, true)] {
-        let filter = format!("1 in [{}1]", "2,".repeat(items));
+    for (filter, is_too_long) in [
+        (format!("1 in [{}1]", "2,".repeat(2000)), false),
+        (format!("{}1", "0 or ".repeat(10)), false),
+        (format!("{}1", "0 or ".repeat(666)), true),
+    ] {
         let expression = Expression::parse(filter.as_bytes()).unwrap();
         let mut matcher = expression.matcher(&Budget::new(Limits::NONE));
         matcher.work = Work(100_000);
@@ -141,5 +144,21 @@ fn only_a_long_filter_uses_up_its_work() {
             (found, matcher.is_exhausted()),
             (if is_too_long { 3 } else { 1000 }, is_too_long)
         );
+    }
+}
+
+#[test]
+fn a_list_has_a_value_if_one_of_its_items_equals_it() {
+    let items = ["3", "-0", "'7'", "'b'", "-2.5", "'a'", "'3.0'"];
+    for value in items
+        .into_iter()
+        .chain(["0", "7", "'3'", "'c'", "null", "4", "(0/0)", ".a"])
+    {
+        for len in 1..=items.len() {
+            let is_equal = |item| matches(&format!("{value} == {item}"), r#"{"a":"\u0062"}"#);
+            let filter = format!("{value} in [{}]", items[..len].join(","));
+            let expected = items[..len].iter().any(is_equal);
+            assert_eq!(matches(&filter, r#"{"a":"\u0062"}"#), expected, "{filter}");
+        }
     }
 }

@@ -13,9 +13,54 @@ pub(super) enum Value<'a> {
     /// A string of JSON with escape sequences, without its quotes.
     Escaped(&'a [u8]),
     /// A list in the expression.
-    List(&'a [Self]),
+    List(&'a List<'a>),
     /// An array of JSON, without its brackets.
     Array(&'a [u8]),
+}
+
+/// A list in the expression, sorted for binary search: each element of a set is looked up in it.
+#[derive(Debug, Default)]
+pub(super) struct List<'t> {
+    numbers: Vec<f64>,
+    texts: Vec<&'t [u8]>,
+    /// The texts as numbers, for the comparison with a value that is no text.
+    texts_as_numbers: Vec<f64>,
+}
+
+impl<'t> List<'t> {
+    /// `items` are numbers and texts.
+    pub(super) fn new(items: &[Value<'t>]) -> Self {
+        let mut list = Self::default();
+        for item in items {
+            if let Value::Text(text) = item {
+                list.texts.push(text);
+                list.texts_as_numbers.push(item.number());
+            } else {
+                list.numbers.push(item.number());
+            }
+        }
+        list.texts.sort_unstable();
+        for numbers in [&mut list.numbers, &mut list.texts_as_numbers] {
+            // NaN equals nothing.
+            numbers.retain(|it| !it.is_nan());
+            numbers.sort_unstable_by(f64::total_cmp);
+        }
+        list
+    }
+
+    /// Whether `value` [equals](Value::equals) an item.
+    fn contains(&self, value: Value<'_>) -> bool {
+        let is_among = |numbers: &[f64]| {
+            let number = value.number();
+            numbers.get(numbers.partition_point(|it| *it < number)) == Some(&number)
+        };
+        match value.text() {
+            Some(text) if self.texts.binary_search(&&*text).is_ok() => true,
+            Some(_) => !self.numbers.is_empty() && is_among(&self.numbers),
+            None if matches!(value, Value::Null) => false,
+            None => is_among(&self.numbers) || is_among(&self.texts_as_numbers),
+        }
+    }
 }
 
 impl From<bool> for Value<'_> {
@@ -73,18 +118,17 @@ impl<'a> Value<'a> {
 
     /// Whether it equals an item of the list `whole`, or is a part of the text `whole`. `None` if the work is used up.
     fn is_in(self, whole: Self, work: &mut Work) -> Option<bool> {
-        let mut is_among = |items: &mut dyn Iterator<Item = Self>| {
-            for item in items {
-                work.spend(self.len() + item.len())?;
-                if self.equals(item) {
-                    return Some(true);
-                }
-            }
-            Some(false)
-        };
         match whole {
-            Self::List(items) => is_among(&mut items.iter().copied()),
-            Self::Array(items) => is_among(&mut json::items(items)),
+            Self::List(list) => Some(list.contains(self)),
+            Self::Array(items) => {
+                for item in json::items(items) {
+                    work.spend(self.len() + item.len())?;
+                    if self.equals(item) {
+                        return Some(true);
+                    }
+                }
+                Some(false)
+            }
             _ => {
                 let mut texts = whole.text().zip(self.text()).into_iter();
                 Some(texts.any(|(whole, part)| memchr::memmem::find(&whole, &part).is_some()))

@@ -2,7 +2,7 @@
 
 use super::{DEPTH_MAX, Invalid, Settings};
 use crate::call::{as_bytes, check_output, double};
-use crate::pace::Steps;
+use crate::pace::{self, Steps};
 use crate::raise;
 use dovetail_base::general::format_general;
 use mlua::{Lua, LuaString, Table, Value};
@@ -37,7 +37,7 @@ impl Writer<'_> {
             Value::Nil => self.out.extend_from_slice(b"null"),
             Value::Boolean(true) => self.out.extend_from_slice(b"true"),
             Value::Boolean(false) => self.out.extend_from_slice(b"false"),
-            Value::String(text) => self.string(&text.as_bytes()),
+            Value::String(text) => self.string(&text.as_bytes())?,
             Value::Table(table) => self.table(table, depth + 1)?,
             Value::LightUserData(data) if data.0.is_null() => self.out.extend_from_slice(b"null"),
             other => match double(other) {
@@ -68,8 +68,19 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn string(&mut self, text: &[u8]) {
+    fn string(&mut self, text: &[u8]) -> mlua::Result<()> {
         self.out.push(b'"');
+        // Escapes make a string up to six times as long, so a long one is checked as it is written.
+        for part in text.chunks(pace::LONG_BYTES) {
+            self.escape(part);
+            check_output(self.lua, &self.out)?;
+            self.steps.reach(self.out.len())?;
+        }
+        self.out.push(b'"');
+        Ok(())
+    }
+
+    fn escape(&mut self, text: &[u8]) {
         for &byte in text {
             let short = match byte {
                 b'"' | b'\\' | b'/' => byte,
@@ -90,7 +101,6 @@ impl Writer<'_> {
             };
             self.out.extend_from_slice(&[b'\\', short]);
         }
-        self.out.push(b'"');
     }
 
     fn table(&mut self, table: &Table, depth: i64) -> mlua::Result<()> {
@@ -145,9 +155,9 @@ impl Writer<'_> {
                 self.out.push(b',');
             }
             match &key {
-                Value::String(text) => self.string(&text.as_bytes()),
+                Value::String(text) => self.string(&text.as_bytes())?,
                 other => match as_bytes(other) {
-                    Some(digits) => self.string(&digits),
+                    Some(digits) => self.string(&digits)?,
                     None => {
                         let reason = "table key must be a number or string";
                         return Err(self.encode_error(raise::type_name(other), reason));

@@ -106,6 +106,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let number = number.ok_or(CmdError::fixed("CMS: Cannot parse number"))?;
             u64::try_from(number).map_err(|_| CmdError::fixed("CMS: Number cannot be negative"))
         };
+        budget.add_items(pairs.len());
         let mut has_changed = false;
         for pair in pairs.clone() {
             has_changed |= increment_of(pair)? > 0;
@@ -126,6 +127,7 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &CountMin, reply| {
         let items = args.iter_from(2);
+        budget.add_items(args.len() - 2);
         budget.spend(items.map(|item| sketch.counters.item_steps(item)).sum())?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {

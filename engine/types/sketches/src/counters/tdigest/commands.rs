@@ -259,6 +259,7 @@ fn answer_each(
         // Each estimate passes the centroids.
         let pass = digest.centroids.len() as u64 / 4;
         budget.add_input(4 * pass);
+        budget.add_items(args.len() - 2);
         budget.spend(pass * (args.len() - 2) as u64)?;
         // The first number is kept apart, so that a request with only one needs no allocation.
         let first = parse(args.get(2))?;

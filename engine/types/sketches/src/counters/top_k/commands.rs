@@ -14,8 +14,6 @@ use dovetail_resp::Args;
 
 const PER_ITEM: &str = "O(K+D) for each item, where K is the number of top items and D the depth";
 const INCREMENT_MAX: u32 = 100_000;
-/// The steps for one random number of the decay, with its power and its logarithms.
-const DRAW_STEPS: u64 = 4;
 /// The error for a wrong increment. Redis has the same run of spaces in it.
 const BAD_INCREMENT: &[u8] =
     b"TopK: increment must be an integer greater or equal to 0                            \
@@ -83,8 +81,8 @@ fn reserve(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Counts the items from argument 2 on, each followed by its increment if `has_increments`.
 ///
-/// Replies: for each item the one that it expels from the top. The array ends with an error at the first wrong increment, or when the
-/// budget is used up. The items before it are counted, as in Redis: a replica of Redis would differ otherwise.
+/// Replies: for each item the one that it expels from the top. The array ends with an error at the first wrong increment.
+/// The items before it are counted, as in Redis: a replica of Redis would differ otherwise.
 fn add_items(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -99,40 +97,31 @@ fn add_items(
         (increment <= INCREMENT_MAX).then_some(increment)
     };
     let budget = ctx.budget(args);
-    let mut unpaid_from = None;
+    // An increment counts as an item too, because it repeats one.
+    budget.add_items(args.len() - 2);
+    let positions = (2..args.len()).step_by(1 + usize::from(has_increments));
     edit(ctx, args, event, |sketch: &mut TopK, reply| {
+        for at in positions.clone() {
+            let Some(increment) = increment_at(at) else {
+                break;
+            };
+            budget.spend(sketch.add_steps(args.get(at), increment))?;
+        }
         let start = reply.position();
         let (mut replies, mut has_changed) = (0, false);
-        // Only the result tells how many random numbers an item has drawn, so the next item pays for them.
-        let mut paid_draws = sketch.decay.draws;
-        for at in (2..args.len()).step_by(1 + usize::from(has_increments)) {
+        for at in positions {
             replies += 1;
             let Some(increment) = increment_at(at) else {
                 reply.error(BAD_INCREMENT);
                 break;
             };
-            let item = args.get(at);
-            let owed = u64::from(sketch.decay.draws.wrapping_sub(paid_draws)) * DRAW_STEPS;
-            paid_draws = sketch.decay.draws;
-            if let Err(over) =
-                budget.spend(sketch.cells.item_steps(item) + sketch.heap_steps() + owed)
-            {
-                reply.error(over.text().as_bytes());
-                unpaid_from = Some(at);
-                break;
-            }
-            let added = sketch.add(item, increment);
+            let added = sketch.add(args.get(at), increment);
             reply.bulk_or_null(added.expelled);
             has_changed |= added.has_changed;
         }
         reply.array_since(start, replies);
         Ok(has_changed)
-    })?;
-    // A replica has no budget, so it would count the other items too.
-    if let Some(end @ 3..) = unpaid_from {
-        ctx.propagate_as(&args.iter_from(0).take(end).collect::<Vec<_>>());
-    }
-    Ok(())
+    })
 }
 
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -149,6 +138,7 @@ fn increment(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &TopK, reply| {
+        budget.add_items(args.len() - 2);
         budget.spend(sketch.heap_steps() * (args.len() - 2) as u64)?;
         reply.array(args.len() - 2);
         for item in args.iter_from(2) {
@@ -161,6 +151,7 @@ fn query(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn count(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let budget = ctx.budget(args);
     read(ctx, args, &|sketch: &TopK, reply| {
+        budget.add_items(args.len() - 2);
         let steps_of = |item| sketch.cells.item_steps(item) + sketch.heap_steps();
         budget.spend(args.iter_from(2).map(steps_of).sum())?;
         reply.array(args.len() - 2);

@@ -6,6 +6,8 @@
 /// At most this many decrements of one cell are drawn at random. The effect of the remaining occurrences is computed
 /// from its expected value, so that a large increment takes constant time.
 const DRAWN_MAX: u32 = 32;
+/// The steps for one random number, with its power and its logarithms.
+const DRAW_STEPS: u64 = 4;
 
 /// The decay of a sketch, and the state of its random numbers.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -25,6 +27,11 @@ pub(super) enum Decayed {
 }
 
 impl Decay {
+    /// The most steps that [`Self::apply`] takes.
+    pub(super) fn steps(occurrences: u32) -> u64 {
+        u64::from(occurrences.min(DRAWN_MAX)) * DRAW_STEPS
+    }
+
     /// Applies `occurrences` of the item with `fingerprint` to a cell in which another item has a `count` above 0.
     pub(super) fn apply(&mut self, count: u32, occurrences: u32, fingerprint: u32) -> Decayed {
         let (mut count, mut left) = (count, occurrences);

@@ -164,6 +164,12 @@ impl TopK {
         })
     }
 
+    /// The most steps that [`Self::add`] takes.
+    fn add_steps(&self, item: &[u8], increment: u32) -> u64 {
+        let decay = self.cells.depth() * Decay::steps(increment);
+        self.cells.item_steps(item) + decay + self.heap_steps()
+    }
+
     /// The most steps for looking for an item in the heap.
     fn heap_steps(&self) -> u64 {
         self.heap.len() as u64 / 8

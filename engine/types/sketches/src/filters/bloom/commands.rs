@@ -127,12 +127,15 @@ fn add_to_existing(
     let Some(mut entry) = ctx.keyspace.db(ctx.db).edit(key) else {
         return Ok(false);
     };
+    // A new filter is stored already, and is propagated with its first item.
+    let afford = |steps| items.afford(&budget, if is_new { 0 } else { steps });
     let answer = |result: Result<bool, _>, format, reply: &mut Reply<'_>| {
         let is_added = result.map_err(|reason| refusal(reason, format))?;
         reply_flag(reply, is_added, as_valkey);
         Ok(is_added)
     };
     let (added, replacement) = if let Ok(mut filter) = Open::<RedisBloom>::of(&mut entry) {
+        afford(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
             budget.spend(filter.item_steps())?;
             answer(filter.add(item, redis_bounds), BloomFormat::Redis, reply)
@@ -140,6 +143,7 @@ fn add_to_existing(
         (added?, filter.close())
     } else {
         let filter = boxed_mut::<ValkeyBloom>(&mut entry).ok_or(CmdError::WrongType)?;
+        afford(filter.item_steps())?;
         let added = items.add(&mut ctx.reply, &mut |item, reply| {
             budget.spend(filter.item_steps())?;
             answer(filter.add(item, valkey_bounds), BloomFormat::Valkey, reply)
@@ -203,7 +207,9 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(1)));
     let steps = entry.and_then(Lookup::of).map_or(0, Lookup::item_steps);
-    ctx.budget(args).spend(steps * (args.len() - 2) as u64)?;
+    let budget = ctx.budget(args);
+    budget.add_items(args.len() - 2);
+    budget.spend(steps * (args.len() - 2) as u64)?;
     ctx.reply.array(args.len() - 2);
     exists(ctx, args)
 }

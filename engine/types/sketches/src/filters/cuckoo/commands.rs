@@ -291,6 +291,7 @@ fn add_to_existing(
     if is_limited && filter.table_count() >= tables_max {
         return Err(TOO_MANY_TABLES);
     }
+    items.afford(&budget, filter.add_steps().0)?;
     // Only the result tells whether an item has moved others in vain, so the next item pays for that.
     let mut owed = 0;
     let added = items.add(&mut ctx.reply, &mut |item, reply| {
@@ -366,7 +367,9 @@ fn exists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn mexists(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let steps = peek_large(ctx, args).map_or(0, Cuckoo::lookup_steps);
-    ctx.budget(args).spend(steps * (args.len() - 2) as u64)?;
+    let budget = ctx.budget(args);
+    budget.add_items(args.len() - 2);
+    budget.spend(steps * (args.len() - 2) as u64)?;
     ctx.reply.array(args.len() - 2);
     exists(ctx, args)
 }
