@@ -179,7 +179,7 @@ impl Catalog {
         }
         if !module::may_suspend(ctx) {
             // A transaction or a script cannot wait, and must see its own writes.
-            index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
+            let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
         }
         let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
         let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
