@@ -18,6 +18,7 @@ use std::io;
 use std::os::fd::{AsFd, BorrowedFd};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 
 /// The size of a progress message. It has three `u64`: keys written, private memory in bytes, and the time.
@@ -57,9 +58,26 @@ struct RunningChild {
     facts: ChildProgress,
     failure: Option<String>,
     /// Receives the chunks of the child's output. `None` if the child has no output pipe, or the pipe has ended.
-    output: Option<Receiver<Vec<u8>>>,
+    output: Option<OutputQueue>,
     /// The exit status, once the child has ended. Its process id may then belong to another process.
     exit: Option<Result<Exit, SystemError>>,
+}
+
+/// The output of a child that a thread has read, and that the event loop has not taken yet.
+#[derive(Debug)]
+pub(crate) struct OutputQueue {
+    chunks: Receiver<Vec<u8>>,
+    /// The bytes of these chunks, and of the one that the thread is about to add.
+    bytes: Arc<AtomicUsize>,
+}
+
+impl OutputQueue {
+    /// Takes the next chunk.
+    pub(crate) fn try_recv(&self) -> Result<Vec<u8>, TryRecvError> {
+        let chunk = self.chunks.try_recv()?;
+        self.bytes.fetch_sub(chunk.len(), Ordering::Relaxed);
+        Ok(chunk)
+    }
 }
 
 impl Child {
@@ -135,6 +153,13 @@ impl Child {
                 None
             }
         }
+    }
+
+    /// The bytes of memory that hold output which was not taken yet, including the buffer for reading it.
+    #[must_use]
+    pub fn output_memory(&self) -> usize {
+        let output = self.running.as_ref().and_then(|it| it.output.as_ref());
+        output.map_or(0, |it| CHUNK_BYTES + it.bytes.load(Ordering::Relaxed))
     }
 
     /// Returns the child's last progress report, and its result if it has ended. The result is returned only once: a
@@ -223,32 +248,33 @@ pub(crate) fn kill_and_reap(pid: u32) {
 }
 
 /// Starts a thread that reads the output of a child, and wakes the event loop for each piece and for the end.
-pub(crate) fn read_in_thread(
-    from: Fd,
-    wake: Option<Arc<dyn Wake>>,
-) -> io::Result<Receiver<Vec<u8>>> {
-    let (sender, receiver) = sync_channel(CHUNKS_MAX);
+pub(crate) fn read_in_thread(from: Fd, wake: Option<Arc<dyn Wake>>) -> io::Result<OutputQueue> {
+    let (sender, chunks) = sync_channel(CHUNKS_MAX);
+    let bytes = Arc::new(AtomicUsize::new(0));
+    let queued = Arc::clone(&bytes);
     let work = move || {
         let wake = || wake.iter().for_each(|wake| wake.wake());
-        read_all(&from, &sender, &wake);
+        read_all(&from, &sender, &queued, &wake);
         drop(sender);
         wake();
     };
     cpus::spawn_background("child-output", Box::new(work))?;
-    Ok(receiver)
+    Ok(OutputQueue { chunks, bytes })
 }
 
 /// Passes on the output of the child until the pipe ends or the receiver is dropped.
-fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, wake: &dyn Fn()) {
+fn read_all(from: &Fd, to: &SyncSender<Vec<u8>>, queued: &AtomicUsize, wake: &dyn Fn()) {
     process::set_pipe_capacity(from.as_fd(), PIPE_BYTES);
+    let mut buffer = vec![0; CHUNK_BYTES];
     loop {
-        let mut chunk = vec![0; CHUNK_BYTES];
         // Treat a read error like the end of the output: the exit status says what went wrong.
-        let Ok(len @ 1..) = retry_interrupted(|| file::read(from.as_fd(), &mut chunk)) else {
+        let Ok(len @ 1..) = retry_interrupted(|| file::read(from.as_fd(), &mut buffer)) else {
             return;
         };
-        chunk.truncate(len);
-        if to.send(chunk).is_err() {
+        // A chunk has no spare capacity, and is counted before it is allocated. Memory that is not counted here would
+        // count towards `maxmemory`, and evict keys.
+        queued.fetch_add(len, Ordering::Relaxed);
+        if to.send(buffer[..len].to_vec()).is_err() {
             return;
         }
         wake();
@@ -436,6 +462,28 @@ mod tests {
         };
         assert_eq!(end, ChildEnd::Done);
         assert!(taken == all);
+    }
+
+    #[test]
+    fn queued_output_is_counted_and_has_no_spare_capacity() {
+        let mut child = Child::default();
+        let job = &mut |_: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
+            reporter.send(&[1; 100])?;
+            reporter.pause(600_000_000);
+            Ok(())
+        };
+        child.start(job, Output::Piped).unwrap();
+        while child.output_memory() == CHUNK_BYTES {
+            std::thread::yield_now();
+        }
+        assert_eq!(child.output_memory(), CHUNK_BYTES + 100);
+        let chunk = std::iter::repeat_with(|| child.take_output())
+            .flatten()
+            .next();
+        assert_eq!(chunk.map(|it| it.capacity()), Some(100));
+        assert_eq!(child.output_memory(), CHUNK_BYTES);
+        child.kill();
+        assert_eq!(child.output_memory(), 0);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! Invariants: a child ends when its [`Conversation`] is dropped, so it cannot run the event loop of the server. It keeps
 //! only its pipes, the standard descriptors and the log open. The kernel kills it when the server ends.
 
-use crate::child::{become_child, kill_and_reap, read_in_thread};
+use crate::child::{OutputQueue, become_child, kill_and_reap, read_in_thread};
 use crate::sys::process::{self, Forked, PipeMode};
 use crate::sys::{Fd, clock, file, retry_interrupted};
 use dovetail_base::{ConnId, Now};
@@ -13,7 +13,7 @@ use dovetail_seam::host::{Conversation, DebugFork, DebugOutput, HostError};
 use dovetail_seam::poller::{SystemError, Wake};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, TryRecvError};
+use std::sync::mpsc::TryRecvError;
 
 /// The maximum number of children at the same time: each may need as much memory as the server.
 const CHILDREN_MAX: usize = 64;
@@ -33,7 +33,7 @@ struct DebugChild {
     pid: u32,
     /// The pipe to the child. `None` when nothing more will be sent.
     input: Option<Fd>,
-    output: Receiver<Vec<u8>>,
+    output: OutputQueue,
 }
 
 impl DebugChildren {

@@ -439,6 +439,10 @@ impl Host for ServerHost {
         self.child.take_output()
     }
 
+    fn child_output_memory(&self) -> usize {
+        self.child.output_memory()
+    }
+
     fn kill_child(&mut self) {
         self.child.kill();
     }

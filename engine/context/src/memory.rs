@@ -17,8 +17,8 @@ const REPLICA_EXCESS_MIN: u64 = 1 << 20;
 
 /// The bytes that do not count towards `maxmemory`: connections and their buffers, the rows of queries,
 /// unflushed changes, the backlog, the buffers of the append-only file and of the store for cold values, and
-/// a running forkless snapshot with the flushed databases that it still needs. Large values that are being
-/// sent are not included, because the dataset may share them.
+/// a running forkless snapshot with the flushed databases that it still needs, and the snapshots that are being sent to
+/// replicas. Large values that are being sent are not included, because the dataset may share them.
 ///
 /// Evicting a key first copies it into the running snapshot. If the snapshot counted towards `maxmemory`, each
 /// eviction would cause further evictions.
@@ -32,27 +32,27 @@ pub fn transient_bytes(
 ) -> u64 {
     let records =
         propagation.memory() + persist.progress().buffer_memory + replication.backlog.memory();
+    // With tiering, most values are on disk already, so spilling could not make room for the received changes.
     let cold = (keyspace.tier()).map_or(0, |tier| {
-        tier.buffer_memory() + bytes_in_transit(clients, replication)
+        tier.buffer_memory() + replication.received().map_or(0, Stream::memory)
     });
-    let bytes = clients.transient_memory() + records + persist.save_memory() + cold;
+    let snapshots = persist.save_memory() + unsent_snapshot_bytes(clients, replication);
+    let bytes = clients.transient_memory() + records + snapshots + cold;
     bytes as u64 + clients.unfinished.pool.bytes() + keyspace.flushed_memory()
 }
 
-/// The bytes of the snapshots that are being sent to replicas, and of the changes that were received from the primary
-/// and not yet applied. With tiering these bytes do not count towards `maxmemory`: most values are on disk already, so
-/// spilling could not free enough memory for them.
-fn bytes_in_transit(clients: &Clients, replication: &Replication) -> usize {
+/// The bytes of the snapshots that are in the output of replicas.
+fn unsent_snapshot_bytes(clients: &Clients, replication: &Replication) -> usize {
     // The output of an online replica is a part of the backlog, which is counted separately. All replicas that are not
     // online share the buffers of one snapshot, so only the largest amount counts.
     let syncing = (replication.replicas.iter()).filter(|it| it.stage != Stage::Online);
     let sent = syncing.map(|it| clients.shared_memory_of(it.conn)).max();
-    let received = replication.received().map_or(0, Stream::memory);
-    sent.unwrap_or(0) + received
+    sent.unwrap_or(0)
 }
 
 impl Ctx<'_> {
-    /// The bytes that do not count towards `maxmemory`: [`transient_bytes`] plus the current reply buffer.
+    /// The bytes that do not count towards `maxmemory`: [`transient_bytes`], the current reply buffer, and the queued
+    /// output of a child process.
     #[must_use]
     pub fn transient_memory(&self) -> u64 {
         transient_bytes(
@@ -61,7 +61,7 @@ impl Ctx<'_> {
             self.persist,
             self.replication,
             self.keyspace,
-        ) + self.reply.buf.capacity() as u64
+        ) + (self.reply.buf.capacity() + self.host.child_output_memory()) as u64
     }
 
     /// The bytes by which memory use exceeds `maxmemory`, not counting temporary buffers. 0 without a limit. Cheap:

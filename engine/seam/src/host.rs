@@ -402,6 +402,10 @@ pub trait Host {
     fn take_child_output(&mut self) -> Option<Vec<u8>> {
         None
     }
+    /// The bytes of [`Self::used_memory`] that hold data of the child which were not taken yet.
+    fn child_output_memory(&self) -> usize {
+        0
+    }
     /// Returns the child's last progress report, and how it has ended, if it has; the end is returned only once. A
     /// failure is reported at once, a success only after the engine has taken all output of the child.
     fn poll_child(&mut self) -> (ChildProgress, Option<ChildEnd>) {

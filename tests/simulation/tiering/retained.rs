@@ -1,6 +1,6 @@
 //! A snapshot keeps replaced values in the store. That costs no key, and holds back no write for long.
 
-use super::behaviour::Rig;
+use super::behaviour::{Rig, value};
 use dovetail_base::{ConnId, Micros};
 use dovetail_tests::Value;
 
@@ -66,6 +66,21 @@ fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
         assert!(sent.len() > KEYS * 4_000);
         assert_eq!(sent.windows(5).any(|it| it == b"$EOF:"), is_diskless);
     }
+}
+
+#[test]
+fn a_writer_that_waits_for_a_snapshot_goes_on_when_memory_is_below_the_limit() {
+    let mut rig = half_full("snapshot-by slices\nrdb-key-save-delay 10000000");
+    ask_for_full_resync(&mut rig);
+    let writer = rig.node.connect();
+    let waits = (0..3 * KEYS).any(|number| {
+        let write = format!("SET k{} {}", number % KEYS, value(number));
+        rig.node.send(writer, &[write]);
+        rig.replies(writer).is_empty()
+    });
+    assert!(waits);
+    rig.ask("CONFIG SET maxmemory 10mb");
+    assert_eq!(rig.replies(writer), ["OK"]);
 }
 
 #[test]

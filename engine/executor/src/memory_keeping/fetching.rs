@@ -153,6 +153,8 @@ impl Fetching {
     /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
     /// disconnected.
     pub(crate) fn take_ready(world: &mut World) -> Vec<ConnId> {
+        // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
+        let has_room = world.fetching.has_writers() && world.ctx().excess_memory() == 0;
         let (this, mut ready) = (&mut world.fetching, Vec::new());
         this.failures.clear();
         let Some(mut tiering) = Tiering::of(&mut world.keyspace) else {
@@ -161,7 +163,7 @@ impl Fetching {
         tiering.finish_fetches(&mut ready, &mut this.failures);
         let (counts, now) = (&mut world.observed.tiered, world.now.monotonic);
         counts.readers.end(ready.len(), now);
-        if this.can_resume_writers(world.keyspace.tier()) {
+        if has_room || this.can_resume_writers(world.keyspace.tier()) {
             counts.writers.end(this.writers.len(), now);
             ready.append(&mut this.writers);
         }
@@ -175,9 +177,14 @@ impl Fetching {
         ready
     }
 
+    /// Whether clients wait for memory.
+    pub(crate) const fn has_writers(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
     /// Whether clients wait until the store takes values again, and it no longer asks them to wait.
     pub(super) fn can_resume_writers(&self, tier: Option<&Rc<Tier>>) -> bool {
-        !self.writers.is_empty() && tier.is_some_and(|it| it.refusal() != Some(Refusal::Busy))
+        self.has_writers() && tier.is_some_and(|it| it.refusal() != Some(Refusal::Busy))
     }
 
     /// The number of connected clients that wait for the store.

@@ -243,7 +243,9 @@ impl Snapshots {
     /// replica, so that could take any time.
     fn give_up_if_writes_wait(&mut self, world: &mut World) {
         let tier = world.keyspace.tier();
-        if !tier.is_some_and(|it| it.waits_for_snapshot()) || world.ctx().excess_memory() == 0 {
+        let holds_writes = tier.is_some_and(|it| it.waits_for_snapshot())
+            && (world.fetching.has_writers() || world.ctx().excess_memory() > 0);
+        if !holds_writes {
             self.holds_writes_since = None;
             return;
         }
