@@ -82,3 +82,24 @@ fn full_resyncs_that_cannot_end_become_rare() {
         assert!(primary.has_snapshot(replica) && !primary.write(replica));
     }
 }
+
+#[test]
+fn a_replica_gets_its_snapshot_at_once_when_the_limit_is_raised() {
+    for setting in [
+        "client-output-buffer-limit \"replica 0 0 0\"",
+        "repl-backlog-size 1mb",
+    ] {
+        let mut primary = Primary::new();
+        primary.node.process.set_available_memory(0);
+        for _ in 0..2 {
+            let replica = primary.ask_for_snapshot();
+            assert!(!primary.write(replica));
+        }
+        let replica = primary.ask_for_snapshot();
+        assert!(!primary.has_snapshot(replica));
+        let mut request = format!("CONFIG SET {setting}\r\n").into_bytes();
+        primary.node.deliver(primary.client, &mut request);
+        primary.pass(2);
+        assert!(primary.has_snapshot(replica) && primary.write(replica));
+    }
+}

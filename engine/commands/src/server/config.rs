@@ -358,6 +358,9 @@ fn apply_to_engine(ctx: &mut Ctx<'_>, changes: &Changes) {
             bus.configure(ctx.config);
         }
     }
+    if changes.contains("client-output-buffer-limit") || changes.contains("repl-backlog-size") {
+        ctx.replication.overruns.clear();
+    }
     if changes.contains("requirepass") {
         ctx.apply_requirepass();
     }

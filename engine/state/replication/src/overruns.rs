@@ -56,6 +56,11 @@ impl Overruns {
         self.0.retain(|it| it.replica != replica);
     }
 
+    /// Forgets all failures, because the limit has changed.
+    pub fn clear(&mut self) {
+        self.0.clear();
+    }
+
     fn find(&self, replica: &str) -> Option<&Overrun> {
         self.0.iter().find(|it| it.replica == replica)
     }
