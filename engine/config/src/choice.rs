@@ -250,7 +250,7 @@ choices! {
     }
     /// The value of `propagation-error-behavior`: how a replica reacts when a command from its primary fails.
     PropagationError {
-        /// The replica logs the error. If a write has failed, it asks for a full resync.
+        /// The replica logs the error. If a write has failed, it asks for a full resync, unless its data may differ.
         Ignore = "ignore",
         /// The replica shuts down. A server also shuts down if a command of its append-only file fails during
         /// loading.

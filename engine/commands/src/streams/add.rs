@@ -341,13 +341,18 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     let key = ctx.key(args.get(1));
+    let is_replayed = ctx.replays_records();
     let db = ctx.keyspace.db(ctx.db);
     let mut entry = db.edit(&key).ok_or(CmdError::NoSuchKey)?;
     let stream = stream_of(entry.as_ref())?;
     if last_id < stream.max_deleted_id() {
-        return refuse(
-            "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
-        );
+        if !is_replayed {
+            return refuse(
+                "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id",
+            );
+        }
+        // Redis 7.0 accepts this. Lower the highest deleted id too, as the loader of snapshots does.
+        deleted = deleted.or(Some(last_id));
     }
     if stream.last().is_some_and(|last| last_id < last.id) {
         return refuse("ERR The ID specified in XSETID is smaller than the target stream top item");

@@ -11,6 +11,7 @@ group! {
         /// How many clients may be connected at once. The server sends any further client an error and
         /// closes the connection. It lowers this limit at start if the system does not allow enough
         /// open files. Connections that have not finished their TLS handshake do not count: they give way to clients.
+        /// So do up to 10,000 clients that have left while their requests wait, for example for the end of a pause.
         maxclients: u32 = 10_000,
         "maxclients", int(1, u32::MAX as i64), Mutable, Live;
 

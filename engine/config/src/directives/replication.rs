@@ -37,7 +37,8 @@ group! {
         replica_serve_stale_data: bool = true,
         "replica-serve-stale-data" | "slave-serve-stale-data", Kind::Bool, Mutable, Live;
 
-        /// Whether a replica refuses writes from clients.
+        /// Whether a replica refuses writes from clients. With `no`, its data may differ from those of its primary, so it
+        /// skips a change that fails because of that.
         replica_read_only: bool = true,
         "replica-read-only" | "slave-read-only", Kind::Bool, Mutable, Live;
 
@@ -120,7 +121,8 @@ group! {
         min_replicas_max_lag_secs: u32 = 10,
         "min-replicas-max-lag" | "min-slaves-max-lag", COUNT, Mutable, Live;
 
-        /// Whether a replica ignores `maxmemory` and leaves eviction to its primary.
+        /// Whether a replica ignores `maxmemory` and leaves eviction to its primary. With `no`, it skips a change that fails
+        /// because of its data, for example because it has evicted the key.
         replica_ignore_maxmemory: bool = true,
         "replica-ignore-maxmemory" | "slave-ignore-maxmemory", Kind::Bool, Mutable, Live;
 
@@ -133,8 +135,9 @@ group! {
         "replica-ignore-disk-write-errors", Kind::Bool, Mutable, Missing(REPLICAS_CONTINUE);
 
         /// What a replica does when a command from its primary fails: `ignore` keeps the server running. It
-        /// never skips a write: it stops before it, and asks for a full resync. `panic-on-replicas` shuts the replica down; `panic` does so too, and refuses to start
-        /// on an append-only file with a command that fails.
+        /// stops before the write, and asks for a full resync. Only with `replica-read-only no` or `replica-ignore-maxmemory no`,
+        /// it skips a write that fails because of its data. `panic-on-replicas` shuts the replica down; `panic` does so too, and
+        /// refuses to start on an append-only file with a command that fails.
         propagation_error_behavior: PropagationError = PropagationError::Ignore,
         "propagation-error-behavior", choice::<PropagationError>(), Mutable, Live;
 

@@ -299,7 +299,7 @@ fn connections_refused(view: &Look<'_, '_>) -> Option<String> {
             "{count} connections were refused in the last minute; maxclients is {most}"
         ));
     }
-    let connected = view.ctx.clients.len();
+    let connected = view.ctx.clients.counted();
     let is_near = connected as u64 * 10 > u64::from(most) * 9;
     is_near.then(|| format!("{connected} of at most {most} clients are connected"))
 }

@@ -39,12 +39,15 @@ use crate::request_info::{
 };
 use dovetail_acl::DeniedIn;
 use dovetail_base::hash_slot::slot_of;
+use dovetail_base::number::parse_u64;
+use dovetail_config::ShutdownOptions;
 use dovetail_connections::{Awaited, PauseScope, SessionFlags};
 use dovetail_context::keys::find_key;
+use dovetail_context::options::is;
 use dovetail_context::spec::{Flags, Traits};
 use dovetail_context::{CmdError, CommandId, Ctx, Group};
 use dovetail_durability::PersistRestriction;
-use dovetail_replication::ReplicationRestriction;
+use dovetail_replication::{Failover, ReplicationId, ReplicationRestriction};
 use dovetail_resp::{Args, Protocol};
 use rules::{check_rules_at_exec, denial};
 use slots::check_slots_in_script;
@@ -222,7 +225,7 @@ fn check_operator(ctx: &mut Ctx<'_>, command: CommandId) -> Result<(), CmdError>
         return Ok(());
     }
     let places = ctx.clients.places(ctx.config.limits.maxclients);
-    if ctx.clients.len() <= places {
+    if ctx.clients.counted() <= places {
         ctx.session().flags.clear(SessionFlags::OPERATOR);
         return Ok(());
     }
@@ -359,16 +362,55 @@ fn overtakes_changes(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool
     if !ctx.replication.has_unexecuted_changes() || ctx.scripts.busy.is_some() {
         return false;
     }
-    let leaves = |command| {
-        let traits = ctx.commands.row(command).spec.traits;
-        traits.intersects(Traits::LEAVES_PRIMARY)
-    };
     let mut queue = commands_of_exec(ctx, command).iter();
-    // PSYNC changes the role only with its option FAILOVER.
-    let is_resync = ctx.commands.row(command).spec.name == "psync" && args.len() == 3;
     match ctx.multi() {
-        None => leaves(command) && !is_resync,
-        Some(_) => queue.any(|it| leaves(it.command)),
+        None => leaves_primary(ctx, command, args),
+        Some(_) => queue.any(|it| leaves_primary(ctx, it.command, &it.args.args())),
+    }
+}
+
+/// Whether a command may make this replica leave its primary. One that will be refused, or has no effect, must not end
+/// a pause. In doubt the answer is yes, because received changes would be lost otherwise.
+fn leaves_primary(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let spec = ctx.commands.row(command).spec;
+    if !spec.traits.intersects(Traits::LEAVES_PRIMARY) {
+        return false;
+    }
+    let replication = &ctx.replication;
+    let (fence, primary) = (&replication.fence, replication.primary.as_deref());
+    let word = |index| args.try_get(index).unwrap_or_default();
+    match spec.name {
+        "replicaof" | "slaveof" | "failover" if ctx.cluster.is_some() => false,
+        "replicaof" | "slaveof" => match parse_u64(word(2)).map(u16::try_from) {
+            Some(Ok(port)) => {
+                let is_same = primary.is_some_and(|it| {
+                    it.port == port && it.host.as_bytes().eq_ignore_ascii_case(word(1))
+                });
+                !is_same || fence.is_active
+            }
+            _ => is(word(1), "no") && is(word(2), "one"),
+        },
+        "failover" if args.len() == 3 && is(word(1), "fence") => {
+            parse_u64(word(2)).is_some_and(|epoch| epoch >= fence.epoch)
+        }
+        "failover" => is(word(1), "abort") && replication.failover() != Failover::None,
+        "psync" => {
+            is(word(3), "failover")
+                && ReplicationId::parse(word(1)) == Some(replication.history.id)
+                && !fence.is_active
+        }
+        "shutdown" => {
+            let mut options = ShutdownOptions::default();
+            for word in args.iter_from(1) {
+                // ABORT is no such option.
+                let Some(option) = options.named(word) else {
+                    return false;
+                };
+                *option = true;
+            }
+            !(options.save && options.nosave)
+        }
+        _ => true,
     }
 }
 

@@ -1,5 +1,6 @@
 //! Accepts or refuses new client connections.
 
+use super::close::close_abandoned;
 use crate::world::World;
 use dovetail_acl::{Denied, DeniedFor, DeniedIn};
 use dovetail_base::{ConnId, Micros};
@@ -44,11 +45,12 @@ impl Acceptor {
             .flags
             .put(SessionFlags::IN_CLUSTER, world.cluster.is_some());
         let most = world.clients.places(world.config.limits.maxclients);
-        let mut is_full = world.clients.len() >= most;
+        close_abandoned(world, most);
+        let mut is_full = world.clients.counted() >= most;
         if is_full {
             self.warn_of_maxclients(world);
             let with_operators = most + world.config.limits.maxclients_reserved as usize;
-            if conn.session.is_local() && world.clients.len() < with_operators {
+            if conn.session.is_local() && world.clients.counted() < with_operators {
                 conn.session.flags.set(SessionFlags::OPERATOR);
                 is_full = false;
             }
@@ -77,7 +79,10 @@ impl Acceptor {
             return;
         }
         self.next_warning = world.now.monotonic.plus(FULL_WARNING_INTERVAL);
-        let (clients, reserved) = (world.clients.len(), world.config.limits.maxclients_reserved);
+        let (clients, reserved) = (
+            world.clients.counted(),
+            world.config.limits.maxclients_reserved,
+        );
         let line = format!(
             "{clients} clients are connected, as many as maxclients allows. New ones are refused, except for \
              {reserved} of this machine that may use commands such as INFO, CLIENT and CONFIG \

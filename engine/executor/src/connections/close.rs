@@ -103,18 +103,26 @@ fn close_if_peer_finished(world: &mut World, id: ConnId) {
     {
         return;
     }
-    let flag = if !has_requests_left(world, id) {
+    if !has_requests_left(world, id) {
         cancel_waits_and_subscriptions(world, id);
-        SessionFlags::CLOSE_AFTER_REPLY
+        if let Some(conn) = world.clients.get_mut(id) {
+            conn.session.flags.set(SessionFlags::CLOSE_AFTER_REPLY);
+        }
     } else if world.clients.may_delay() || world.clients.has_flag(id, SessionFlags::BLOCKED) {
         // A half-close looks like a close. During a long wait, it is more likely a client that has timed out.
         end_wait_for_acks(world, id);
-        SessionFlags::ABANDONED
-    } else {
-        return;
-    };
-    if let Some(conn) = world.clients.get_mut(id) {
-        conn.session.flags.set(flag);
+        world.clients.abandon(id);
+    }
+}
+
+/// Closes the sockets of abandoned clients until fewer than `most` connections count towards `maxclients`. Their requests
+/// still run.
+pub(super) fn close_abandoned(world: &mut World, most: usize) {
+    while world.clients.counted() >= most
+        && let Some(id) = world.clients.oldest_abandoned()
+    {
+        world.clients.detach(id);
+        world.out.actions.push(Action::Close(id, Close::Now));
     }
 }
 

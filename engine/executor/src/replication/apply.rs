@@ -4,8 +4,8 @@
 //! transaction runs when it was received completely. Executed changes are appended to this server's own
 //! stream, byte for byte, so that offsets are the same on all servers.
 //! Invariants: 1. no key expires while a command of the primary runs: it finds the same keys as on the
-//! primary; 2. no change is skipped: if this server cannot execute one, it stops before it; 3. a change that was
-//! received is executed, even if the connection ends or this server leaves its primary while the change waits.
+//! primary; 2. no change is skipped: if this server cannot execute one, it stops before it, unless the operator
+//! lets its data differ; 3. a change that was received is executed, even if the connection ends or this server leaves its primary while the change waits.
 
 use super::disconnect::{PrimaryLost, on_primary_lost};
 use super::follow::{BEHIND_BYTES_MAX, Follower};
@@ -16,15 +16,30 @@ use crate::run::{ReplayError, Runner, find_command, replay_change, shown};
 use crate::waiting::cancel_computation;
 use crate::world::{Shutdown, World};
 use dovetail_aof::{LogItem, Reader};
+use dovetail_base::Micros;
 use dovetail_base::number::parse_u64;
 use dovetail_config::PropagationError;
 use dovetail_connections::{PRIMARY, SessionFlags};
+use dovetail_context::error::UNSUPPORTED;
 use dovetail_context::spec::Traits;
 use dovetail_context::{CmdError, CommandId, Ctx, Flags, Group, carried};
 use dovetail_replication::{Primary, PrimaryConn, Stream};
 use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
 use dovetail_seam::log_event;
 use dovetail_seam::poller::Reading;
+
+/// The shortest time between two lines in the server's log about skipped changes.
+const SKIP_LOG_PAUSE: Micros = Micros::from_secs(10);
+/// An error with one of these phrases says that a command cannot be parsed.
+const PARSE_ERRORS: [&str; 7] = [
+    "syntax",
+    "argument",
+    "option",
+    "unknown",
+    "unsupported",
+    "invalid expire",
+    "compiling",
+];
 
 /// Why no more changes of the primary can be executed.
 #[derive(Debug)]
@@ -351,6 +366,10 @@ fn apply_command(
     }
     let error = match done {
         Ok(()) => return Ok(()),
+        Err(ReplayError::Failed(error)) if may_skip(&runner.ctx, command, args, &error) => {
+            report_skipped_change(&mut runner.ctx, args, &error);
+            return Ok(());
+        }
         Err(ReplayError::Failed(error)) => error,
         Err(ReplayError::Unreadable(error)) => {
             let name = shown(args.get(0));
@@ -365,6 +384,41 @@ fn apply_command(
         }
     };
     report_failed_command(runner, command, args, &error)
+}
+
+/// Whether a failed change may be skipped: the operator lets this replica write or evict keys, and that can explain the
+/// error. A full resync would delete the local writes, and the next change of an evicted key would fail again.
+#[cold]
+fn may_skip(ctx: &Ctx<'_>, command: CommandId, args: &Args<'_>, error: &CmdError) -> bool {
+    let settings = &ctx.config.replication;
+    let may_differ = !settings.replica_read_only || !settings.replica_ignore_maxmemory;
+    let line = error.line();
+    // A quoted word, such as the name of a key, says nothing about the kind of error.
+    let unquoted = line.split(|byte| *byte == b'\'').next().unwrap_or_default();
+    let text = String::from_utf8_lossy(unquoted).to_ascii_lowercase();
+    may_differ
+        && settings.propagation_error_behavior == PropagationError::Ignore
+        && !ctx.commands.row(command).spec.keys.is_empty()
+        && !PARSE_ERRORS.iter().any(|phrase| text.contains(phrase))
+        && !UNSUPPORTED.iter().any(|it| it.line() == line)
+        && carried::reason_for_error(ctx, command, args, error).is_none()
+}
+
+/// Counts a change that [`may_skip`] allows to skip, and logs it unless another one was logged a moment ago.
+#[cold]
+fn report_skipped_change(ctx: &mut Ctx<'_>, args: &Args<'_>, error: &CmdError) {
+    ctx.observed.stats.failed_changes += 1;
+    if ctx.now.monotonic < ctx.replication.next_skip_log {
+        return;
+    }
+    ctx.replication.next_skip_log = ctx.now.monotonic.plus(SKIP_LOG_PAUSE);
+    let line = format!(
+        "Skipping the command '{}' of MASTER, which fails here: {}. The data of this replica may differ, because \
+         replica-read-only or replica-ignore-maxmemory is off. unexpected_error_replies in INFO counts all such commands",
+        shown(args.get(0)),
+        error_text(&error.line())
+    );
+    ctx.host.log(log_event::PRIMARY_COMMAND_FAILED, &line);
 }
 
 /// Counts and logs a command of the primary that has failed.

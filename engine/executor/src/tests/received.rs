@@ -51,6 +51,52 @@ fn the_resync_of_a_sub_replica_does_not_end_a_pause() {
 }
 
 #[test]
+fn only_a_command_that_makes_a_replica_leave_its_primary_ends_its_pause() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    rig.run(client, &["CLIENT PAUSE 5000 WRITE"]);
+    rig.send(primary, &wire(&SET));
+    for request in [
+        &["REPLICAOF x y"][..],
+        &["REPLICAOF x 65536"],
+        &["REPLICAOF 127.0.0.1 7000"],
+        &["MULTI", "SLAVEOF x y", "EXEC"],
+        &["FAILOVER"],
+        &["FAILOVER ABORT"],
+        &["FAILOVER FENCE x"],
+        &["PSYNC other 1 FAILOVER"],
+        &["SHUTDOWN ABORT"],
+        &["SHUTDOWN SAVE NOSAVE"],
+    ] {
+        assert_ne!(rig.run(client, request), "");
+        assert_eq!(rig.run(client, &["EXISTS a"]), ":0\r\n", "{request:?}");
+    }
+    rig.run(client, &["MULTI", "REPLICAOF 127.0.0.1 7001", "EXEC"]);
+    assert_eq!(rig.run(client, &["EXISTS a"]), ":1\r\n");
+}
+
+#[test]
+fn clients_that_have_left_during_a_pause_do_not_lock_out_new_ones() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin) = rig_with(&[(b"maxclients", b"3"), (b"maxclients-reserved", b"0")]);
+        rig.run(admin, &["CLIENT PAUSE 1000 WRITE"]);
+        for _ in 0..9 {
+            let client = rig.connect();
+            assert_eq!(rig.run(client, &["EXISTS n", "INCR n"]), ":0\r\n");
+            leave(&mut rig, client);
+        }
+        for is_refused in [false, false, true] {
+            let client = rig.connect();
+            rig.end_turn();
+            assert_eq!(rig.is_closed(client), is_refused);
+        }
+        rig.advance_ms(2000);
+        assert_eq!(rig.run(admin, &["GET n"]), "$1\r\n9\r\n");
+        assert_eq!(rig.engine.world.clients.counted(), 3);
+    }
+}
+
+#[test]
 fn a_half_closed_client_gets_the_replies_that_have_waited_for_a_pause() {
     let (mut rig, admin) = rig_with(&[]);
     let client = rig.connect();

@@ -58,6 +58,74 @@ fn a_replica_stops_before_a_change_that_it_cannot_execute() {
     }
 }
 
+const DIFFERING: [(&[u8], &[u8]); 2] = [
+    (b"replica-read-only", b"no"),
+    (b"replica-ignore-maxmemory", b"no"),
+];
+
+#[test]
+fn a_replica_whose_data_may_differ_skips_the_changes_that_fail_because_of_its_data() {
+    for setting in DIFFERING {
+        let (mut rig, client) = rig_with(&[setting]);
+        let primary = follow_primary(&mut rig, client);
+        for line in [
+            "SET key value",
+            "RPUSH list a",
+            "LSET missing 0 a",
+            "LSET list 5 a",
+            "RPUSH key a",
+            "INCR key",
+            "XCLAIM unknown group consumer 0 1-1",
+            "MULTI",
+            "RENAME missing key",
+            "SET key other",
+            "EXEC",
+        ] {
+            change(&mut rig, primary, line);
+            assert!(!rig.is_closed(primary), "{line}");
+        }
+        assert_eq!(rig.run(client, &["GET key"]), "$5\r\nother\r\n");
+        let stats = rig.run(client, &["INFO stats"]);
+        assert!(stats.contains("unexpected_error_replies:6\r"), "{stats}");
+    }
+}
+
+#[test]
+fn a_replica_whose_data_may_differ_stops_before_a_change_that_it_does_not_understand() {
+    for unsupported in [
+        "ARSET array 0 a",
+        "SET key",
+        "SET key other NEWOPTION",
+        "PEXPIREAT key 1 NEWOPTION",
+        "MOVE key 99",
+        "RESTORE new 0 payload",
+        "FUNCTION LOAD code",
+        "EVAL ( 0",
+    ] {
+        let (mut rig, client) = rig_with(&DIFFERING);
+        let primary = follow_primary(&mut rig, client);
+        change(&mut rig, primary, unsupported);
+        assert!(rig.is_closed(primary), "{unsupported}");
+    }
+}
+
+#[test]
+fn a_replica_applies_an_xsetid_of_redis_7_0_below_the_highest_deleted_id() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    for line in [
+        "XADD x 5 a b",
+        "XDEL x 5",
+        "XSETID x 1 ENTRIESADDED 2",
+        "XADD x 2 a b",
+    ] {
+        change(&mut rig, primary, line);
+    }
+    assert_eq!(rig.run(client, &["XLEN x"]), ":1\r\n");
+    let stream = rig.run(client, &["XINFO STREAM x"]);
+    assert!(stream.contains("deleted-entry-id\r\n$3\r\n1-0"), "{stream}");
+}
+
 #[test]
 fn a_transaction_with_an_unsupported_command_is_not_executed_by_half() {
     let (mut rig, client) = rig_with(&[]);

@@ -7,10 +7,14 @@ use super::{Conn, HeldSlots, Pause, Postponed, Session, SessionFlags, WritePause
 use dovetail_base::ConnId;
 use dovetail_base::map::{Map, map};
 use dovetail_memory::prefetch;
+use std::collections::VecDeque;
 use std::ops::Range;
 
 /// The capacity that the list `write_replies` keeps between turns; more is freed.
 const WRITE_REPLIES_KEPT: usize = 4096;
+/// This many closed clients may wait for their requests to run without counting towards `maxclients`. Further ones
+/// count, so their memory is bounded although no request is dropped.
+const GONE_MAX: usize = 10_000;
 
 /// All client connections, indexed by the poller's slots.
 #[derive(Debug)]
@@ -53,6 +57,10 @@ pub struct Clients {
         reason = "a connection keeps the box of its former row"
     )]
     pub(super) detached: Vec<Box<Conn>>,
+    /// How many of `detached` are closed clients.
+    gone: usize,
+    /// The clients with [`SessionFlags::ABANDONED`] whose socket is still open, the oldest first.
+    abandoned: VecDeque<ConnId>,
     /// Memory totals of all connections.
     pub(super) totals: MemoryTotals,
     /// The number of connections that the current poller supports.
@@ -82,6 +90,8 @@ impl Clients {
             computations: Computations::default(),
             monitors: Vec::new(),
             detached: Vec::new(),
+            gone: 0,
+            abandoned: VecDeque::new(),
             totals: MemoryTotals::default(),
             supported: usize::MAX,
         }
@@ -91,6 +101,31 @@ impl Clients {
     #[must_use]
     pub fn places(&self, maxclients: u32) -> usize {
         self.supported.min(maxclients as usize)
+    }
+
+    /// The number of connections that count towards `maxclients`.
+    #[must_use]
+    pub fn counted(&self) -> usize {
+        self.len() - self.gone.min(GONE_MAX)
+    }
+
+    /// Notes that a client whose requests wait has probably stopped waiting for their replies.
+    pub fn abandon(&mut self, id: ConnId) {
+        if let Some(conn) = self.get_mut(id)
+            && !conn.session.flags.intersects(SessionFlags::ABANDONED)
+        {
+            conn.session.flags.set(SessionFlags::ABANDONED);
+            self.abandoned.push_back(id);
+        }
+    }
+
+    /// The oldest abandoned client with an open socket, if [`Self::detach`] would make room for a new client.
+    #[must_use]
+    pub fn oldest_abandoned(&self) -> Option<ConnId> {
+        self.abandoned
+            .front()
+            .copied()
+            .filter(|_| self.gone < GONE_MAX)
     }
 
     /// Notes that the byte range `place` of this turn's output of `conn` is the reply to a write command.
@@ -162,7 +197,9 @@ impl Clients {
     pub fn detach(&mut self, id: ConnId) {
         let row = self.rows.get_mut(id.index());
         let gone = row.and_then(|row| row.take_if(|conn| conn.id == id));
+        self.gone += usize::from(gone.is_some());
         self.detached.extend(gone);
+        self.abandoned.retain(|other| *other != id);
         self.with_replies.retain(|other| *other != id);
         let Some(conn) = self.get_mut(id) else {
             return;
@@ -192,6 +229,7 @@ impl Clients {
     pub fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
         if let Some(at) = self.detached.iter().position(|conn| conn.id == id) {
             let conn = self.detached.remove(at);
+            self.gone -= usize::from(conn.session.flags.intersects(SessionFlags::GONE));
             self.by_client_id.remove(&conn.session.client_id);
             self.totals.remove_conn(&conn);
             return Some(conn);
@@ -201,6 +239,9 @@ impl Clients {
             return None;
         }
         let conn = row.take()?;
+        if conn.session.flags.intersects(SessionFlags::ABANDONED) {
+            self.abandoned.retain(|other| *other != id);
+        }
         let indexed = self.by_client_id.remove(&conn.session.client_id);
         debug_assert_eq!(
             indexed,

@@ -172,6 +172,8 @@ pub struct Replication {
     pub resyncs: ResyncCounts,
     /// The replicas whose last full resync has exceeded the output limit.
     pub overruns: Overruns,
+    /// The earliest time for the next line in the server's log about a change that this replica has skipped.
+    pub next_skip_log: Micros,
     /// Replication links other than the stream to replicas, such as a log shared between the servers.
     pub added_links: Vec<Box<dyn ReplicationLink>>,
     /// While slots move to other nodes: the changes that `executor::cluster::moves` has not read yet.
@@ -240,6 +242,7 @@ impl Replication {
             available_memory: 0,
             resyncs: ResyncCounts::default(),
             overruns: Overruns::default(),
+            next_skip_log: Micros(0),
             added_links: Vec::new(),
             slot_changes: None,
             ack_policies,
