@@ -1,9 +1,9 @@
 //! Tests of redis-py, ioredis, redis-cli and redis-benchmark over TLS. The scripts are in this folder.
 
 use crate::libraries::script;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use dovetail_tests::certificates::Certificates;
-use dovetail_tests::oracle::on_path;
+use dovetail_tests::oracle::redis7_program;
 use dovetail_tests::process::free_port;
 use dovetail_tests::programs::{node, python, run, run_any};
 use dovetail_tests::{Server, Setup, each_poller};
@@ -27,7 +27,7 @@ fn client_libraries_work_over_tls(setup: &Setup) -> Result<()> {
 
 /// A program of Redis that connects with TLS.
 fn tool(name: &str, certificates: &Certificates, port: &str, auth: Auth) -> Result<Command> {
-    let program = on_path(name).with_context(|| format!("{name} is on the PATH"))?;
+    let program = redis7_program(name)?;
     let mut command = Command::new(program);
     command.args(["--tls", "-p", port, "--cacert"]);
     command.arg(certificates.path("ca.crt"));

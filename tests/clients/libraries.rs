@@ -9,7 +9,7 @@ use dovetail_tests::programs::{node, python, run};
 use dovetail_tests::{Server, Setup, each_poller};
 
 pub(super) fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(dovetail_tests::SOURCES)
         .join("clients")
         .join(name)
 }

@@ -5,14 +5,13 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::oracle::on_path;
+use dovetail_tests::oracle::redis7_program;
 use dovetail_tests::programs::{run, run_any};
 use dovetail_tests::value::request;
 use dovetail_tests::{Server, Setup, each_poller, uninterrupted, until};
 
 fn tool(name: &str, server: &Server) -> Result<Command> {
-    let program = on_path(name)
-        .with_context(|| format!("{name} is not on the PATH: `cargo x test` installs it"))?;
+    let program = redis7_program(name)?;
     let mut command = Command::new(program);
     command.arg("-p").arg(server.port().to_string());
     Ok(command)

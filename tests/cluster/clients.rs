@@ -12,7 +12,7 @@ use std::process::Command;
 
 /// Starts a script of this folder, and waits until it writes.
 fn start(mut command: Command, name: &str, port: u16, logs: &TempDir) -> Result<Background> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("cluster");
+    let folder = Path::new(dovetail_tests::SOURCES).join("cluster");
     command.arg(folder.join(name)).arg(port.to_string());
     let writer = Background::start(&mut command, logs.path().join(name))?;
     await_output(&writer, "writing")?;

@@ -5,7 +5,7 @@ use crate::writers::{Writers, ensure_complete};
 use anyhow::{Context, Result, ensure};
 use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::deadline::until;
-use dovetail_tests::oracle::{NewerServer, launch_redis7, on_path};
+use dovetail_tests::oracle::{NewerServer, launch_redis7, redis7_program};
 use dovetail_tests::process::Launch;
 use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::{is_long, subject};
@@ -21,7 +21,7 @@ pub(crate) fn dovetail() -> Result<Launch> {
 fn use_redis_cli(cluster: &Cluster) -> Result<()> {
     for key in ["a", "b", "foo"] {
         for words in [&["SET", key, "value"][..], &["GET", key]] {
-            let program = on_path("redis-cli").context("redis-cli is not on the PATH")?;
+            let program = redis7_program("redis-cli")?;
             let port = cluster.members[0].port.to_string();
             let output = Command::new(program)
                 .args(["-c", "-p", &port])
@@ -166,12 +166,11 @@ fn mix_with(other: &Launch) -> Result<()> {
 }
 
 #[test]
-fn dovetail_and_other_servers_work_in_one_cluster_in_every_role() -> Result<()> {
-    if is_long() {
-        mix_with(&launch_redis7()?).context("with Redis 7")?;
-        mix_with(&NewerServer::Redis8.launch()?).context("with Redis 8")?;
-        mix_with(&NewerServer::Valkey9.launch()?).context("with Valkey 9")?;
-    }
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_dovetail_and_other_servers_work_in_one_cluster_in_every_role() -> Result<()> {
+    mix_with(&launch_redis7()?).context("with Redis 7")?;
+    mix_with(&NewerServer::Redis8.launch()?).context("with Redis 8")?;
+    mix_with(&NewerServer::Valkey9.launch()?).context("with Valkey 9")?;
     Ok(())
 }
 
@@ -191,10 +190,9 @@ fn replace_all(cluster: &mut Cluster, launch: &Launch) -> Result<()> {
 
 /// Redis 8 and Valkey 9 cannot be in one cluster, but both can be with Dovetail.
 #[test]
-fn a_cluster_moves_from_redis_to_valkey_through_dovetail_without_losing_a_write() -> Result<()> {
-    if !is_long() {
-        return Ok(());
-    }
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_a_cluster_moves_from_redis_to_valkey_through_dovetail_without_losing_a_write()
+-> Result<()> {
     let redis = quick_replication(NewerServer::Redis8.launch()?).option("appendonly", "yes");
     let mut cluster = Cluster::create(&vec![redis; 6], 1)?;
     let writers = Writers::on(&cluster);

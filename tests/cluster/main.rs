@@ -24,7 +24,6 @@ use dovetail_cluster::{NodeAddress, NodeId, SlotSet};
 use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
 use dovetail_tests::process::{Launch, Server, free_port};
-use dovetail_tests::setup::is_long;
 use node::DovetailNode;
 use rig::{NODE_TIMEOUT_MS, as_node};
 
@@ -116,10 +115,9 @@ fn a_replica_of_redis_7_is_elected_with_the_vote_of_dovetail() -> Result<()> {
 }
 
 #[test]
-fn replicas_of_newer_servers_are_elected_with_the_vote_of_dovetail() -> Result<()> {
-    if is_long() {
-        replace_primary(&NewerServer::Redis8.launch()?)?;
-        replace_primary(&NewerServer::Valkey9.launch()?)?;
-    }
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_replicas_of_newer_servers_are_elected_with_the_vote_of_dovetail() -> Result<()> {
+    replace_primary(&NewerServer::Redis8.launch()?)?;
+    replace_primary(&NewerServer::Valkey9.launch()?)?;
     Ok(())
 }

@@ -8,7 +8,6 @@ use dovetail_tests::oracle::{NewerServer, launch_redis7};
 use dovetail_tests::own_network::{self, CUT_IP, Place};
 use dovetail_tests::process::Launch;
 use dovetail_tests::replicas::quick_replication;
-use dovetail_tests::setup::is_long;
 
 /// The primary that is cut off, and the slot of the key `a`, which it has.
 const LONELY: usize = 2;
@@ -47,12 +46,10 @@ fn cut_off(first: &Launch, second: &Launch) -> Result<()> {
 }
 
 #[test]
-fn a_primary_without_a_majority_refuses_writes_and_follows_its_replica_later() -> Result<()> {
-    if !is_long() {
-        return Ok(());
-    }
-    let name =
-        "partition::a_primary_without_a_majority_refuses_writes_and_follows_its_replica_later";
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_a_primary_without_a_majority_refuses_writes_and_follows_its_replica_later()
+-> Result<()> {
+    let name = "partition::with_peers_a_primary_without_a_majority_refuses_writes_and_follows_its_replica_later";
     match own_network::enter(name)? {
         Place::Inside => {}
         Place::Done => return Ok(()),

@@ -7,7 +7,7 @@ use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::{NewerServer, launch_redis7};
 use dovetail_tests::process::{Launch, Server};
 use dovetail_tests::replicas::quick_replication;
-use dovetail_tests::setup::{is_long, subject};
+use dovetail_tests::setup::subject;
 use std::fmt::Write as _;
 
 /// What all servers reply alike. A line begins with the node: two primaries (0 and 1), and a replica of node 0 (2).
@@ -282,10 +282,9 @@ fn replies_are_those_of_redis_7() -> Result<()> {
 }
 
 #[test]
-fn replies_are_those_of_newer_servers() -> Result<()> {
-    if is_long() {
-        compare(&NewerServer::Redis8.launch()?, &[ALIKE, NEWER])?;
-        compare(&NewerServer::Valkey9.launch()?, &[ALIKE, NEWER, VALKEY])?;
-    }
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_replies_are_those_of_newer_servers() -> Result<()> {
+    compare(&NewerServer::Redis8.launch()?, &[ALIKE, NEWER])?;
+    compare(&NewerServer::Valkey9.launch()?, &[ALIKE, NEWER, VALKEY])?;
     Ok(())
 }

@@ -5,7 +5,7 @@ use dovetail_base::hash_slot::slot_of;
 use dovetail_tests::Client;
 use dovetail_tests::client::Address;
 use dovetail_tests::deadline::until;
-use dovetail_tests::oracle::on_path;
+use dovetail_tests::oracle::redis7_program;
 use dovetail_tests::process::{Launch, Server, TempDir, free_port};
 use dovetail_tests::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -131,8 +131,7 @@ impl Cluster {
     pub(crate) fn create(launches: &[Launch], replicas: usize) -> Result<Self> {
         let members = launches.iter().map(Member::start).collect::<Result<_>>()?;
         let tool = launches.iter().find_map(Launch::command_line_client);
-        let tool = tool.or_else(|| on_path("redis-cli"));
-        let tool = tool.context("redis-cli is not on the PATH")?;
+        let tool = tool.map_or_else(|| redis7_program("redis-cli"), Ok)?;
         let cluster = Self { members, tool };
         let count = replicas.to_string();
         let addresses = cluster.members.iter().map(|it| address(it.port));

@@ -7,7 +7,7 @@ use dovetail_tests::certificates::Certificates;
 use dovetail_tests::deadline::until;
 use dovetail_tests::oracle::launch_redis7;
 use dovetail_tests::process::{Launch, Server, TempDir, free_port};
-use dovetail_tests::setup::POLLERS;
+use dovetail_tests::setup::usable_pollers;
 use std::fs;
 
 /// A node and its port of the cluster bus.
@@ -222,7 +222,7 @@ fn the_bus_works_over_every_poller_and_a_change_keeps_its_connections() -> Resul
     let first = start(&dovetail()?.option("io-threads", "2"))?;
     let second = start(&dovetail()?)?;
     let id = meet(&first, &second.0, first.0.port())?;
-    for poller in POLLERS {
+    for poller in usable_pollers() {
         let mut client = first.0.client()?;
         client.expect(&format!("CONFIG SET poller {poller}"), "+OK\r\n")?;
         let name = format!("{}.example", poller.replace('_', "-"));

@@ -95,10 +95,6 @@ impl<P: SocketPoller, const THREADS: u32> Environment for TlsSockets<P, THREADS>
     type P = P;
     type Peer = TlsPeer;
 
-    fn is_available() -> bool {
-        P::open(1).is_ok()
-    }
-
     fn new() -> Self {
         Self(PhantomData)
     }
@@ -332,11 +328,8 @@ fn an_unfinished_handshake_is_cut<P: SocketPoller>(
 
 #[test]
 fn unfinished_handshakes_are_cut_after_some_time() {
-    let host = || TestHost::new(Micros::from_millis(20));
-    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host(), 1, usize::MAX);
-    if TlsSockets::<Tls<IoUring>>::is_available() {
-        an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host(), 1, usize::MAX);
-    }
+    let host = TestHost::new(Micros::from_millis(20));
+    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host, 1, usize::MAX);
 }
 
 #[test]
@@ -348,9 +341,15 @@ fn the_oldest_unfinished_handshake_is_cut_when_there_are_too_many() {
 
 #[test]
 fn the_oldest_unfinished_handshake_gives_way_when_there_are_too_many_connections() {
-    let host = || TestHost::new(Micros::from_secs(100_000));
-    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host(), 3, 2);
-    if TlsSockets::<Tls<IoUring>>::is_available() {
-        an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host(), 3, 2);
-    }
+    let host = TestHost::new(Micros::from_secs(100_000));
+    an_unfinished_handshake_is_cut::<Tls<Epoll>>(&host, 3, 2);
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn unfinished_handshakes_are_cut_over_io_uring_too() {
+    let host = TestHost::new(Micros::from_millis(20));
+    an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host, 1, usize::MAX);
+    let host = TestHost::new(Micros::from_secs(100_000));
+    an_unfinished_handshake_is_cut::<Tls<IoUring>>(&host, 3, 2);
 }

@@ -42,10 +42,6 @@ pub(crate) trait Environment {
     type P: Poller;
     /// The other side of connections.
     type Peer: Peer;
-    /// Whether the poller works on this machine.
-    fn is_available() -> bool {
-        true
-    }
     /// A new environment.
     fn new() -> Self;
     /// An open poller.
@@ -81,10 +77,6 @@ impl<P: SocketPoller> Environment for KernelSockets<P> {
     type P = P;
     type Peer = SocketPeer;
 
-    fn is_available() -> bool {
-        P::open(1).is_ok()
-    }
-
     fn new() -> Self {
         Self(PhantomData)
     }
@@ -118,10 +110,6 @@ pub(crate) struct ThreadedSockets<P, const THREADS: u32 = 4>(PhantomData<P>);
 impl<P: SocketPoller, const THREADS: u32> Environment for ThreadedSockets<P, THREADS> {
     type P = P;
     type Peer = SocketPeer;
-
-    fn is_available() -> bool {
-        P::open(1).is_ok()
-    }
 
     fn new() -> Self {
         Self(PhantomData)

@@ -37,10 +37,10 @@ fn isolated(name: &str, case: fn()) {
 }
 
 macro_rules! isolated {
-    ($($module:ident: $member:ty;)*) => { $(
+    ($($(#[$needs:meta])? $module:ident: $member:ty;)*) => { $(
         mod $module {
             use super::*;
-            isolated!(@cases $module $member:
+            isolated!(@cases [$(#[$needs])?] $module $member:
                 accepting_resumes_when_descriptors_are_free_again,
                 thousands_of_clients_are_served_or_refused,
                 a_forked_child_does_not_keep_connections_open,
@@ -48,24 +48,26 @@ macro_rules! isolated {
             );
         }
     )* };
-    (@cases $module:ident $member:ty: $($case:ident,)*) => { $(
+    (@cases $needs:tt $module:ident $member:ty: $($case:ident,)*) => {
+        $(isolated!(@case $needs $module $member: $case);)*
+    };
+    (@case [$(#[$needs:meta])?] $module:ident $member:ty: $case:ident) => {
         #[test]
+        $(#[$needs])?
         fn $case() {
-            if KernelSockets::<$member>::is_available() {
-                let name = concat!(
-                    "isolated::", stringify!($module), "::", stringify!($case)
-                );
-                isolated(name, super::$case::<$member>);
-            }
+            let name = concat!("isolated::", stringify!($module), "::", stringify!($case));
+            isolated(name, super::$case::<$member>);
         }
-    )* };
+    };
 }
 
 isolated! {
     epoll: Epoll;
     poll: Poll;
     select_: Select;
+    #[ignore = "needs io_uring"]
     io_uring: IoUring;
+    #[ignore = "needs io_uring"]
     io_uring_with_fallbacks: MinimalUring;
 }
 

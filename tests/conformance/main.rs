@@ -29,10 +29,10 @@ use environment::{KernelSockets, SimulatedSockets, ThreadedSockets};
 
 /// Makes one module per poller with one test per case.
 macro_rules! conforms {
-    ($($module:ident: $environment:ty;)*) => { $(
+    ($($(#[$needs:meta])? $module:ident: $environment:ty;)*) => { $(
         mod $module {
             use super::*;
-            conforms!(@cases $environment:
+            conforms!(@cases [$(#[$needs])?] $environment:
                 streams::accepted_clients_get_their_bytes_back,
                 streams::single_bytes_arrive,
                 streams::a_burst_arrives_in_order,
@@ -85,38 +85,53 @@ macro_rules! conforms {
             );
         }
     )* };
-    (@cases $environment:ty: $($group:ident::$case:ident,)*) => { $(
+    (@cases $needs:tt $environment:ty: $($group:ident::$case:ident,)*) => {
+        $(conforms!(@case $needs $environment: $group::$case);)*
+    };
+    (@case [$(#[$needs:meta])?] $environment:ty: $group:ident::$case:ident) => {
         #[test]
+        $(#[$needs])?
         fn $case() {
-            if <$environment as environment::Environment>::is_available() {
-                cases::$group::$case::<$environment>();
-            }
+            cases::$group::$case::<$environment>();
         }
-    )* };
+    };
 }
 
 conforms! {
     epoll: KernelSockets<Epoll>;
     poll: KernelSockets<Poll>;
     select: KernelSockets<Select>;
+    #[ignore = "needs io_uring"]
     io_uring: KernelSockets<IoUring>;
+    #[ignore = "needs io_uring"]
     io_uring_with_fallbacks: KernelSockets<MinimalUring>;
     simulated: SimulatedSockets;
     epoll_with_tls: TlsSockets<Tls<Epoll>>;
+    #[ignore = "needs a full run"]
     poll_with_tls: TlsSockets<Tls<Poll>>;
+    #[ignore = "needs a full run"]
     select_with_tls: TlsSockets<Tls<Select>>;
+    #[ignore = "needs io_uring"]
     io_uring_with_tls: TlsSockets<Tls<IoUring>>;
+    #[ignore = "needs io_uring"]
     io_uring_with_fallbacks_and_tls: TlsSockets<Tls<MinimalUring>>;
     plain_clients_beside_tls: KernelSockets<Tls<Epoll>>;
     epoll_with_threads: ThreadedSockets<Threads<Epoll>>;
+    #[ignore = "needs a full run"]
     poll_with_threads: ThreadedSockets<Threads<Poll>>;
+    #[ignore = "needs a full run"]
     select_with_threads: ThreadedSockets<Threads<Select>>;
+    #[ignore = "needs io_uring"]
     io_uring_with_threads: ThreadedSockets<Threads<IoUring>>;
+    #[ignore = "needs io_uring"]
     io_uring_with_fallbacks_and_threads: ThreadedSockets<Threads<MinimalUring>>;
     epoll_beside_one_thread: ThreadedSockets<Threads<Epoll>, 2>;
+    #[ignore = "needs io_uring"]
     io_uring_beside_one_thread: ThreadedSockets<Threads<IoUring>, 2>;
     epoll_beside_one_thread_with_tls: TlsSockets<Threads<Tls<Epoll>>, 2>;
     epoll_with_idle_threads: KernelSockets<Threads<Epoll>>;
+    #[ignore = "needs a full run"]
     epoll_with_threads_and_tls: TlsSockets<Threads<Tls<Epoll>>>;
+    #[ignore = "needs io_uring"]
     io_uring_with_threads_and_tls: TlsSockets<Threads<Tls<IoUring>>>;
 }

@@ -304,17 +304,16 @@ fn refused<A: Switchable, B: Switchable>() {
 }
 
 macro_rules! pairs {
-    ($environment:ident, $($name:ident: $from:ty => $to:ty;)*) => { $(
+    ($environment:ident, $($(#[$needs:meta])? $name:ident: $from:ty => $to:ty;)*) => { $(
         #[test]
+        $(#[$needs])?
         fn $name() {
             type From = $environment<$from>;
             type To = $environment<$to>;
-            if From::is_available() && To::is_available() {
-                connections_in_every_state_survive_a_switch::<From, To>();
-                repeated_switches_lose_no_bytes::<From, To>();
-                values_keep_their_order::<From, To>();
-                refused::<From, To>();
-            }
+            connections_in_every_state_survive_a_switch::<From, To>();
+            repeated_switches_lose_no_bytes::<From, To>();
+            values_keep_their_order::<From, To>();
+            refused::<From, To>();
         }
     )* };
 }
@@ -326,23 +325,34 @@ pairs! {
     from_epoll_to_epoll: Epoll => Epoll;
     from_epoll_to_poll: Epoll => Poll;
     from_epoll_to_select: Epoll => Select;
+    #[ignore = "needs io_uring"]
     from_epoll_to_io_uring: Epoll => IoUring;
+    #[ignore = "needs io_uring"]
     from_epoll_to_fallbacks: Epoll => Fallbacks;
     from_poll_to_epoll: Poll => Epoll;
     from_poll_to_poll: Poll => Poll;
     from_poll_to_select: Poll => Select;
+    #[ignore = "needs io_uring"]
     from_poll_to_io_uring: Poll => IoUring;
     from_select_to_epoll: Select => Epoll;
     from_select_to_poll: Select => Poll;
     from_select_to_select: Select => Select;
+    #[ignore = "needs io_uring"]
     from_select_to_io_uring: Select => IoUring;
+    #[ignore = "needs io_uring"]
     from_io_uring_to_epoll: IoUring => Epoll;
+    #[ignore = "needs io_uring"]
     from_io_uring_to_poll: IoUring => Poll;
+    #[ignore = "needs io_uring"]
     from_io_uring_to_select: IoUring => Select;
+    #[ignore = "needs io_uring"]
     from_io_uring_to_io_uring: IoUring => IoUring;
+    #[ignore = "needs io_uring"]
     from_fallbacks_to_epoll: Fallbacks => Epoll;
+    #[ignore = "needs io_uring"]
     from_fallbacks_to_io_uring: Fallbacks => IoUring;
     from_epoll_to_epoll_with_tls: Epoll => Tls<Epoll>;
+    #[ignore = "needs io_uring"]
     from_io_uring_to_io_uring_with_tls: IoUring => Tls<IoUring>;
 }
 
@@ -355,17 +365,16 @@ mod threads {
     use crate::environment::SocketPeer;
 
     fn switch<A: Switchable<Peer = SocketPeer>, B: Switchable<Peer = SocketPeer>>() {
-        if A::is_available() && B::is_available() {
-            connections_in_every_state_survive_a_switch::<A, B>();
-            repeated_switches_lose_no_bytes::<A, B>();
-            values_keep_their_order::<A, B>();
-            refused::<A, B>();
-        }
+        connections_in_every_state_survive_a_switch::<A, B>();
+        repeated_switches_lose_no_bytes::<A, B>();
+        values_keep_their_order::<A, B>();
+        refused::<A, B>();
     }
 
     macro_rules! threads_come_and_go {
-        ($($name:ident: $one:ty => $other:ty;)*) => { $(
+        ($($(#[$needs:meta])? $name:ident: $one:ty => $other:ty;)*) => { $(
             #[test]
+            $(#[$needs])?
             fn $name() {
                 switch::<KernelSockets<$one>, ThreadedSockets<Threads<$other>>>();
                 switch::<ThreadedSockets<Threads<$one>>, KernelSockets<$other>>();
@@ -377,9 +386,13 @@ mod threads {
     threads_come_and_go! {
         from_epoll_to_epoll: Epoll => Epoll;
         from_poll_to_select: Poll => Select;
+        #[ignore = "needs io_uring"]
         from_select_to_io_uring: Select => IoUring;
+        #[ignore = "needs io_uring"]
         from_io_uring_to_poll: IoUring => Poll;
+        #[ignore = "needs io_uring"]
         from_io_uring_to_io_uring: IoUring => IoUring;
+        #[ignore = "needs io_uring"]
         from_fallbacks_to_epoll: Fallbacks => Epoll;
     }
 }

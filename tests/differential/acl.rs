@@ -302,8 +302,9 @@ fn random_rules_are_read_as_by_the_oracle(setup: &Setup) -> Result<()> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8, runs it"]
-fn redis_8_shows_the_same_rules_and_allows_the_same_commands() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_shows_the_same_rules_and_allows_the_same_commands() -> Result<(), ShortError>
+{
     setup::run("epoll", |setup| {
         let servers = ServerPair::start_with(setup, NewerServer::Redis8.launch()?, &[])?;
         let mut pair = servers.pair()?;
@@ -313,8 +314,8 @@ fn redis_8_shows_the_same_rules_and_allows_the_same_commands() -> Result<(), Sho
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Valkey 9, runs it"]
-fn valkey_9_allows_the_same_commands_in_the_same_databases() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_valkey_9_allows_the_same_commands_in_the_same_databases() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let servers = ServerPair::start_with(setup, NewerServer::Valkey9.launch()?, &[])?;
         let mut pair = servers.pair()?;

@@ -46,8 +46,8 @@ fn libraries_can_be_exchanged_with_redis(setup: &Setup) -> Result<()> {
 one_poller!(libraries_can_be_exchanged_with_redis);
 
 #[test]
-#[ignore = "the suite newer-servers, which installs the servers, runs it"]
-fn libraries_can_be_exchanged_with_newer_servers() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_libraries_can_be_exchanged_with_newer_servers() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         for newer in [NewerServer::Redis8, NewerServer::Valkey9] {
             let (ours, theirs) = (setup.launch(), newer.launch()?);
@@ -59,8 +59,8 @@ fn libraries_can_be_exchanged_with_newer_servers() -> Result<(), ShortError> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn functions_answer_as_redis_8_10_does() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_functions_answer_as_redis_8_10_does() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let mut servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
         servers.run_plan(&Plan {

@@ -69,8 +69,8 @@ fn strings_answer_as_the_oracle_does(setup: &Setup) -> Result<()> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Valkey 9, runs it"]
-fn conditions_answer_as_valkey_does() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_conditions_answer_as_valkey_does() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let options = [("notify-keyspace-events", "KEA")];
         let servers = ServerPair::start_with(setup, NewerServer::Valkey9.launch()?, &options)?;
@@ -79,8 +79,8 @@ fn conditions_answer_as_valkey_does() -> Result<(), ShortError> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn producers_are_answered_as_redis_8_10_does() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_producers_are_answered_as_redis_8_10_does() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let mut servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
         // XINFO STREAM has only the fields of the version that the server claims.

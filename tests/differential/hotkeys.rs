@@ -116,8 +116,8 @@ fn without_times(reply: Value) -> Value {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn sessions_count_the_same_bytes_as_redis_8_10() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_sessions_count_the_same_bytes_as_redis_8_10() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let servers = ServerPair::start_with(setup, NewerServer::Redis810.launch()?, &[])?;
         let mut pair = servers.pair()?;

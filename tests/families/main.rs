@@ -176,8 +176,8 @@ fn the_server_replies_as_written(setup: &Setup) -> Result<()> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8, runs it"]
-fn redis_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
     run_cases_on(
         &NewerServer::Redis8.launch()?.start()?,
         hash_deadlines::CASES,
@@ -185,8 +185,8 @@ fn redis_8_gives_the_same_replies_for_fields_with_deadlines() -> Result<()> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn redis_8_10_gives_the_same_replies_for_idempotent_ids() -> Result<()> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_10_gives_the_same_replies_for_idempotent_ids() -> Result<()> {
     run_cases_on(
         &NewerServer::Redis810.launch()?.start()?,
         streams::idempotent::CASES,

@@ -14,17 +14,17 @@ use anyhow::{Context, Result, bail, ensure};
 use crate::client::Client;
 use crate::deadline::{TIMEOUT, until};
 use crate::process::{Launch, Server, TempDir, exit_code, free_port, tail};
-use crate::setup::{POLLERS, Setup, is_long};
+use crate::setup::{Setup, is_long, usable_pollers};
 use crate::value::{Value, escape, request};
 
 /// A setup for a case that runs with one poller only. Different values of `turn` choose different pollers
-/// among those that `DOVETAIL_POLLERS` allows.
+/// among those that this machine and `DOVETAIL_POLLERS` allow.
 ///
 /// # Errors
-/// When no subject is given, or no poller is allowed.
+/// When the subject is missing, or no poller is allowed.
 pub fn setup(turn: usize) -> Result<Setup> {
     let mut setups = Vec::new();
-    for poller in POLLERS {
+    for poller in usable_pollers() {
         setups.extend(Setup::new(poller)?);
     }
     ensure!(!setups.is_empty(), "DOVETAIL_POLLERS allows no poller");
@@ -498,8 +498,11 @@ fn kill(pid: u32) -> Result<bool> {
     send_signal(pid, "KILL")
 }
 
-/// Returns false if there is no such process.
-fn send_signal(pid: u32, signal: &str) -> Result<bool> {
+/// Sends a signal by name, such as `TERM`. Returns false if there is no such process.
+///
+/// # Errors
+/// When the shell cannot be run.
+pub fn send_signal(pid: u32, signal: &str) -> Result<bool> {
     let status = Command::new("sh")
         .arg("-c")
         .arg(format!("kill -{signal} {pid}"))
@@ -646,12 +649,14 @@ pub fn boundaries(log: &[u8]) -> Result<Vec<usize>> {
 }
 
 /// Makes a test of each function `fn(&Setup) -> anyhow::Result<()>` of the module. Each runs with one poller.
+/// A name may have an `#[ignore = "needs ..."]` before it.
 #[macro_export]
 macro_rules! one_poller {
-    ($($case:ident),+ $(,)?) => {
+    ($($(#[$needs:meta])? $case:ident),+ $(,)?) => {
         mod on_one_poller {
             $(
                 #[test]
+                $(#[$needs])?
                 fn $case() -> Result<(), $crate::setup::ShortError> {
                     let turn = stringify!($case).bytes().map(usize::from).sum();
                     let setup = $crate::durable::setup(turn)?;

@@ -1,8 +1,8 @@
 //! The test harness: servers, clients, comparisons with Redis, and the simulator.
 //!
-//! The subject is the server under test: the program named by `DOVETAIL_SERVER`. The oracle is a
-//! redis-server, whose replies are the expected ones. If a required program is missing, tests fail; they are
-//! never skipped.
+//! The subject is the server under test: the one that cargo has built, or the program named by `DOVETAIL_SERVER`. The
+//! oracle is a redis-server, whose replies are the expected ones. A test that needs more than Rust and a C compiler is
+//! marked `#[ignore = "needs ..."]`. If it runs and something is missing, it fails; it is never skipped.
 
 #![forbid(unsafe_code)]
 
@@ -39,3 +39,6 @@ pub use deadline::{uninterrupted, until};
 pub use process::{Launch, Server};
 pub use setup::Setup;
 pub use value::Value;
+
+/// The folder `tests`, which has the scripts and data of the tests.
+pub const SOURCES: &str = env!("CARGO_MANIFEST_DIR");

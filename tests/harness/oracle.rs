@@ -2,39 +2,39 @@
 
 use std::env;
 use std::path::PathBuf;
-use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
 use crate::process::{Launch, Server};
+use crate::setup::installed;
 
-/// The version for which `differences` was written.
-const ORACLE: &str = "v=7.0.";
-
-/// Starts redis-server 7.0 from the PATH, with the options that every test needs.
+/// Starts redis-server 7.0, with the options that every test needs.
 ///
 /// # Errors
-/// When it is missing or of another version.
+/// When it is not installed, or does not start.
 pub fn redis7() -> Result<Server> {
     launch_redis7()?.start()
 }
 
-/// A launch of redis-server 7.0 from the PATH.
+/// A launch of redis-server 7.0.
 ///
 /// # Errors
-/// When it is missing or of another version.
+/// When it is not installed.
 pub fn launch_redis7() -> Result<Launch> {
-    let program = on_path("redis-server")
-        .context("redis-server is not on the PATH: `cargo x test` installs it")?;
-    let version = Command::new(&program).arg("--version").output()?;
-    let version = String::from_utf8_lossy(&version.stdout).into_owned();
-    if !version.contains(ORACLE) {
-        bail!(
-            "the oracle is Redis 7.0, {} is {version}",
-            program.display()
-        );
+    Ok(Launch::new(&redis7_program("redis-server")?))
+}
+
+/// A program of Redis 7.0, such as `redis-cli`. It is never taken from the PATH: `differences` is valid for this version
+/// only.
+///
+/// # Errors
+/// When it is not installed.
+pub fn redis7_program(name: &str) -> Result<PathBuf> {
+    let program = installed()?.join("redis/bin").join(name);
+    if !program.is_file() {
+        bail!("{name} of Redis 7.0 is missing: `cargo x setup` installs it");
     }
-    Ok(Launch::new(&program))
+    Ok(program)
 }
 
 /// A newer reference server, used in long runs and where it is installed.

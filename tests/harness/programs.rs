@@ -103,13 +103,10 @@ fn reader(mut stream: impl Read + Send + 'static) -> thread::JoinHandle<Vec<u8>>
 
 /// The folder in which a client library is installed.
 fn library(folder: &str, name: &str) -> Result<PathBuf> {
-    let all = env::var_os("DOVETAIL_CLIENTS").map(PathBuf::from).context(
-        "DOVETAIL_CLIENTS is not set: run `cargo x test`, which installs the client libraries",
-    )?;
-    let path = all.join(folder);
+    let path = crate::setup::installed()?.join(folder);
     ensure!(
         path.join(name).is_dir(),
-        "{name} is not in {}",
+        "{name} is not in {}: `cargo x setup` installs it",
         path.display()
     );
     Ok(path)

@@ -2,13 +2,24 @@
 
 use std::env;
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 use anyhow::{Context, Result, bail};
+use dovetail_backends::poller::io_uring::IoUring;
+use dovetail_seam::poller::Poller as _;
 
 use crate::process::{Launch, Server};
 
 /// All pollers, oldest first.
 pub const POLLERS: [&str; 4] = ["select", "poll", "epoll", "io_uring"];
+
+/// The pollers that work on this machine. Many containers forbid `io_uring`.
+#[must_use]
+pub fn usable_pollers() -> Vec<&'static str> {
+    static HAS_IO_URING: LazyLock<bool> = LazyLock::new(|| IoUring::open(1).is_ok());
+    let is_usable = |name: &&str| *name != "io_uring" || *HAS_IO_URING;
+    POLLERS.into_iter().filter(is_usable).collect()
+}
 
 /// The server under test and its poller.
 #[derive(Clone, Debug)]
@@ -23,7 +34,7 @@ impl Setup {
     /// The subject over `poller`; `None` when `DOVETAIL_POLLERS` leaves that poller out.
     ///
     /// # Errors
-    /// When no subject is given, or `DOVETAIL_POLLERS` contains an unknown name.
+    /// When the subject is missing, or `DOVETAIL_POLLERS` contains an unknown name.
     pub fn new(poller: &'static str) -> Result<Option<Self>> {
         let program = subject()?;
         if let Some(chosen) = chosen()?
@@ -75,22 +86,38 @@ impl Setup {
     }
 }
 
-/// The program named by `DOVETAIL_SERVER`.
+/// The server under test: the program named by `DOVETAIL_SERVER`, or else the one that cargo has built for this test.
 ///
 /// # Errors
-/// When it is not set or does not name a file.
+/// When it does not exist.
 pub fn subject() -> Result<PathBuf> {
-    let path = env::var_os("DOVETAIL_SERVER").map(PathBuf::from).context(
-        "DOVETAIL_SERVER is not set: run `cargo x test`, or name the server binary to be tested",
-    )?;
+    let path = match env::var_os("DOVETAIL_SERVER") {
+        Some(path) => PathBuf::from(path),
+        None => profile_folder()?.join("dovetail-server"),
+    };
     if !path.is_file() {
-        bail!("DOVETAIL_SERVER: {} is not a file", path.display());
+        bail!("the server under test {} is not a file", path.display());
     }
     Ok(path)
 }
 
-/// The program `dovetail-check`: the one named by `DOVETAIL_CHECK`, or else the one in the same folder as
-/// `DOVETAIL_SERVER`.
+/// The folder with the programs that cargo has built, such as `target/debug`. Test programs are in its `deps`.
+fn profile_folder() -> Result<PathBuf> {
+    let program = env::current_exe()?;
+    let folder = program.ancestors().nth(2);
+    Ok(folder.context("cargo did not build this test")?.to_owned())
+}
+
+/// The folder into which `cargo x setup` installs Redis and client libraries: `DOVETAIL_CLIENTS`, or else
+/// `target/clients`.
+pub(crate) fn installed() -> Result<PathBuf> {
+    match env::var_os("DOVETAIL_CLIENTS") {
+        Some(folder) => Ok(PathBuf::from(folder)),
+        None => Ok(profile_folder()?.with_file_name("clients")),
+    }
+}
+
+/// The program `dovetail-check`: the one named by `DOVETAIL_CHECK`, or else the one beside the server under test.
 ///
 /// # Errors
 /// When it does not exist.
@@ -178,19 +205,21 @@ pub fn is_dovetail(program: &Path) -> bool {
         .is_some_and(|name| name.to_string_lossy().starts_with("dovetail"))
 }
 
-/// Makes one test per poller of each function `fn(&Setup) -> anyhow::Result<()>` of the module.
+/// Makes one test per poller of each function `fn(&Setup) -> anyhow::Result<()>` of the module. Plain `cargo test` runs
+/// the one over epoll, unless the name has an `#[ignore = "needs ..."]` before it.
 #[macro_export]
 macro_rules! each_poller {
-    ($($case:ident),+ $(,)?) => {
-        $crate::each_poller!(@on on_select "select" $($case),+);
-        $crate::each_poller!(@on on_poll "poll" $($case),+);
-        $crate::each_poller!(@on on_epoll "epoll" $($case),+);
-        $crate::each_poller!(@on on_io_uring "io_uring" $($case),+);
+    ($($(#[$needs:meta])? $case:ident),+ $(,)?) => {
+        $crate::each_poller!(@on on_epoll "epoll" $($(#[$needs])? $case),+);
+        $crate::each_poller!(@on on_select "select" $(#[ignore = "needs a full run"] $case),+);
+        $crate::each_poller!(@on on_poll "poll" $(#[ignore = "needs a full run"] $case),+);
+        $crate::each_poller!(@on on_io_uring "io_uring" $(#[ignore = "needs io_uring"] $case),+);
     };
-    (@on $module:ident $poller:literal $($case:ident),+) => {
+    (@on $module:ident $poller:literal $($(#[$needs:meta])? $case:ident),+) => {
         mod $module {
             $(
                 #[test]
+                $(#[$needs])?
                 fn $case() -> Result<(), $crate::setup::ShortError> {
                     $crate::setup::run($poller, super::$case)
                 }

@@ -143,8 +143,8 @@ fn redis_and_dovetail_load_each_others_logs_with_a_snapshot(setup: &Setup) -> Re
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn redis_8_10_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_redis_8_10_and_dovetail_load_each_others_files() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let (ours, theirs) = (setup.launch(), NewerServer::Redis810.launch()?);
         for storage in STORAGES {
@@ -201,10 +201,15 @@ fn records_len(commands: &[&str]) -> u64 {
 }
 
 one_poller!(
+    #[ignore = "needs Redis 7.0"]
     redis_and_dovetail_load_each_others_snapshots,
+    #[ignore = "needs Redis 7.0"]
     redis_and_dovetail_load_each_others_new_logs,
+    #[ignore = "needs Redis 7.0"]
     redis_and_dovetail_load_each_others_rewritten_logs_of_commands,
+    #[ignore = "needs Redis 7.0"]
     redis_and_dovetail_load_each_others_logs_with_a_snapshot,
+    #[ignore = "needs Redis 7.0"]
     entries_that_xnack_has_released_are_so_in_the_files_of_all_servers,
     a_log_with_an_unknown_command_is_refused_and_the_error_names_it,
 );

@@ -69,12 +69,12 @@ impl Mount {
     fn new(bytes: u64) -> Result<Option<Self>> {
         let dir = TempDir::new()?;
         let size = format!("size={bytes}");
-        let done = mount(&["-t", "tmpfs", "-o", &size, "none"], dir.path())?;
+        let done = mount(&["-t", "tmpfs", "-o", &size, "none"], dir.path());
         Ok(done.then(|| Self(dir)))
     }
 
     fn grow(&self, bytes: u64) -> Result<()> {
-        let done = mount(&["-o", &format!("remount,size={bytes}")], self.0.path())?;
+        let done = mount(&["-o", &format!("remount,size={bytes}")], self.0.path());
         ensure!(done, "the file system doesn't grow");
         Ok(())
     }
@@ -87,14 +87,14 @@ impl Drop for Mount {
     }
 }
 
-fn mount(args: &[&str], path: &Path) -> Result<bool> {
+/// Returns false if this process may not mount, or the machine has no such program.
+fn mount(args: &[&str], path: &Path) -> bool {
     let status = Command::new("mount")
         .args(args)
         .arg(path)
         .stderr(Stdio::null())
-        .status()
-        .context("running mount")?;
-    Ok(status.success())
+        .status();
+    status.is_ok_and(|status| status.success())
 }
 
 /// A way to run out of disk space.

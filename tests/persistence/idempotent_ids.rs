@@ -11,6 +11,7 @@ use dovetail_tests::{Launch, Setup, one_poller};
 
 one_poller! {
     a_retry_after_a_restart_gets_the_id_of_the_first_entry,
+    #[ignore = "needs Redis 7.0"]
     a_snapshot_with_idempotent_ids_is_a_file_for_redis_7,
 }
 
@@ -70,8 +71,8 @@ fn a_snapshot_with_idempotent_ids_is_a_file_for_redis_7(setup: &Setup) -> Result
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn idempotent_ids_cross_between_dovetail_and_redis_8_10() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_idempotent_ids_cross_between_dovetail_and_redis_8_10() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let (ours, theirs) = (setup.launch(), NewerServer::Redis810.launch()?);
         // When Redis rewrites its log as commands, it leaves out the ids of deleted entries.

@@ -27,8 +27,9 @@ fn copy_by_payloads(from: &mut Client, to: &Launch) -> Result<()> {
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs them, runs it"]
-fn payloads_of_all_types_cross_between_dovetail_and_newer_servers() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_payloads_of_all_types_cross_between_dovetail_and_newer_servers()
+-> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let ours = setup.launch();
         for peer in [

@@ -22,6 +22,7 @@ one_poller! {
     a_log_with_a_failing_command_is_replayed_until_it_is_rewritten,
     a_resume_file_is_not_used_in_any_doubt,
     keys_that_expire_between_shutdown_and_start_give_up_their_values,
+    #[ignore = "needs Redis 7.0"]
     redis_loads_the_snapshots_of_a_child_and_of_slices,
     loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full,
     spilling_copies_no_value_into_a_slow_snapshot,

@@ -194,9 +194,14 @@ fn a_sealed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record(
 }
 
 one_poller!(
+    #[ignore = "needs Redis 7.0"]
     a_truncated_log_loads_up_to_its_last_complete_record,
+    #[ignore = "needs Redis 7.0"]
     a_truncated_log_with_timestamps_loads_up_to_its_last_complete_record,
+    #[ignore = "needs Redis 7.0"]
     a_truncated_sealed_log_loads_up_to_its_last_complete_record,
+    #[ignore = "needs Redis 7.0"]
     a_log_that_ends_in_zeros_loads_up_to_its_last_complete_record,
+    #[ignore = "needs Redis 7.0"]
     a_sealed_log_that_ends_in_zeros_loads_up_to_its_last_complete_record,
 );

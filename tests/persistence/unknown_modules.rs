@@ -17,10 +17,13 @@ one_poller! {
     snapshots_keep_values_and_blocks_in_their_order,
     rewritten_logs_keep_values_and_blocks,
     replicas_get_values_and_blocks_and_lose_their_old_blocks,
+    #[ignore = "needs Redis 7.0"]
     blocks_can_be_left_out_and_flushall_drops_them,
     errors_name_the_module_that_a_value_needs,
     a_change_of_a_carried_value_is_not_skipped,
+    #[ignore = "needs Redis 7.0"]
     the_operator_is_told_that_a_replica_of_redis_needs_a_module,
+    #[ignore = "needs Redis 7.0"]
     the_checker_shows_converts_and_drops_the_data_of_modules,
 }
 

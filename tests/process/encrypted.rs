@@ -6,7 +6,7 @@ use dovetail_tests::certificates::{Certificates, Validity};
 use dovetail_tests::deadline::TIMEOUT;
 use dovetail_tests::durable::field;
 use dovetail_tests::process::free_port;
-use dovetail_tests::setup::POLLERS;
+use dovetail_tests::setup::usable_pollers;
 use dovetail_tests::{Address, Client, Launch, Server, Setup, Value, each_poller, until};
 use rustls::pki_types::ServerName;
 use rustls::version::{TLS12, TLS13};
@@ -242,7 +242,7 @@ fn tls_can_be_turned_on_and_off_while_clients_are_connected(setup: &Setup) -> Re
     control.expect("CONFIG SET tls-port 0", "+OK\r\n")?;
     ensure!(tls.ping(Some("client")).is_err(), "the port is closed");
     client.expect("PING", "+PONG\r\n")?;
-    for poller in POLLERS {
+    for poller in usable_pollers() {
         switch(&mut control, poller)?;
         client.expect("PING", "+PONG\r\n")?;
     }
@@ -254,7 +254,7 @@ fn switching_pollers_under_encrypted_load_loses_nothing(setup: &Setup) -> Result
     let mut control = tls.server.client()?;
     under_load(&tls.address_for(Some("client"))?, |load| {
         for _ in 0..5 {
-            for poller in POLLERS {
+            for poller in usable_pollers() {
                 switch(&mut control, poller)?;
                 await_progress(load)?;
             }

@@ -2,7 +2,6 @@
 //! folder is read-only except for `/data`, and the user has no name there.
 
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -10,10 +9,7 @@ use anyhow::{Context, Result, bail, ensure};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::{Address, Client, Setup, one_poller, until};
 
-const BUILD_ROOT: &str = concat!(
-    env!("CARGO_MANIFEST_DIR"),
-    "/../server/packaging/image/build-root"
-);
+const BUILD_ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/image/build-root");
 
 /// The steps between a root folder and a process in a container. `$1` is the folder, `$2` the user if it is another.
 const CONTAIN: &str = r#"
@@ -112,15 +108,11 @@ impl Drop for Container {
     }
 }
 
-fn image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Result<()> {
+fn with_root_image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Result<()> {
     if !setup.is_dovetail() {
         return Ok(());
     }
-    let Some(rights) = Rights::find()? else {
-        let why = "left out: the container image, for this user may create no namespaces";
-        writeln!(io::stderr(), "{why}")?;
-        return Ok(());
-    };
+    let rights = Rights::find()?.context("this user may create no namespaces")?;
     let folder = TempDir::new()?;
     let root = folder.path().join("root");
     let programs = setup.program.parent().context("a folder")?;
@@ -165,4 +157,7 @@ fn image_runs_as_any_user_with_a_read_only_root(setup: &Setup) -> Result<()> {
     Ok(())
 }
 
-one_poller!(image_runs_as_any_user_with_a_read_only_root);
+one_poller!(
+    #[ignore = "needs root or user namespaces"]
+    with_root_image_runs_as_any_user_with_a_read_only_root
+);

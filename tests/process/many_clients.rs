@@ -6,11 +6,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use dovetail_backends::sys::process::raise_descriptor_limit;
+use dovetail_tests::setup::{self, ShortError};
 use dovetail_tests::{Client, Server, Setup, each_poller, until};
 
 /// The number of idle clients.
 const CROWD: usize = 10_000;
-/// The number of idle clients if the limit of descriptors is low, which a test cannot raise.
+/// The number of idle clients if the hard limit of descriptors is low.
 const SMALL_CROWD: usize = 2_000;
 /// The number of idle clients with the select poller, which cannot use descriptors above 1,023.
 const SELECT_CROWD: usize = 900;
@@ -18,22 +20,18 @@ const SELECT_CROWD: usize = 900;
 /// Only one of these tests runs at a time, because all their clients share the descriptors of this process.
 static SPACE: Mutex<()> = Mutex::new(());
 
-/// The soft limit of open files, which the server inherits from this process.
+/// Raises the limit of open files as far as the tests need, or may: it is often 1,024. Returns the limit.
 fn descriptors() -> Result<usize> {
-    let limits = fs::read_to_string("/proc/self/limits")?;
-    let line = limits
-        .lines()
-        .find(|line| line.starts_with("Max open files"))
-        .context("a limit")?;
-    let soft = line.split_whitespace().nth(3).context("a number")?;
-    Ok(soft.parse().unwrap_or(usize::MAX))
+    let limit = raise_descriptor_limit(2 * CROWD as u64)?;
+    Ok(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
 fn crowd(setup: &Setup) -> Result<usize> {
+    let descriptors = descriptors()?;
     if setup.poller == Some("select") {
         return Ok(SELECT_CROWD);
     }
-    Ok(if descriptors()? > CROWD + 1_000 {
+    Ok(if descriptors > CROWD + 1_000 {
         CROWD
     } else {
         SMALL_CROWD
@@ -61,10 +59,7 @@ fn thousands_of_idle_clients_do_not_slow_the_server_down(setup: &Setup) -> Resul
 }
 
 /// Clients below the limit are served as usual.
-fn the_select_poller_refuses_clients_over_its_descriptor_limit(setup: &Setup) -> Result<()> {
-    if setup.poller != Some("select") {
-        return Ok(());
-    }
+fn refuse_clients_over_the_limit(setup: &Setup) -> Result<()> {
     let _space = SPACE.lock().unwrap_or_else(PoisonError::into_inner);
     let launch = setup.launch().option("maxclients", "5000");
     let server = launch.option("maxclients-reserved", "0").start()?;
@@ -89,10 +84,7 @@ fn the_select_poller_refuses_clients_over_its_descriptor_limit(setup: &Setup) ->
     Ok(())
 }
 
-fn the_select_poller_keeps_its_last_places_for_operators(setup: &Setup) -> Result<()> {
-    if setup.poller != Some("select") {
-        return Ok(());
-    }
+fn keep_places_for_operators(setup: &Setup) -> Result<()> {
     let _space = SPACE.lock().unwrap_or_else(PoisonError::into_inner);
     let launch = setup.launch().option("maxclients", "5000");
     let server = launch.option("maxclients-reserved", "4").start()?;
@@ -173,7 +165,17 @@ fn without_free_descriptors_the_server_stays_idle_and_serves_connected_clients(
 
 each_poller!(
     thousands_of_idle_clients_do_not_slow_the_server_down,
-    the_select_poller_refuses_clients_over_its_descriptor_limit,
-    the_select_poller_keeps_its_last_places_for_operators,
     without_free_descriptors_the_server_stays_idle_and_serves_connected_clients,
 );
+
+#[test]
+fn the_select_poller_refuses_clients_over_its_descriptor_limit() -> Result<(), ShortError> {
+    descriptors()?;
+    setup::run("select", refuse_clients_over_the_limit)
+}
+
+#[test]
+fn the_select_poller_keeps_its_last_places_for_operators() -> Result<(), ShortError> {
+    descriptors()?;
+    setup::run("select", keep_places_for_operators)
+}

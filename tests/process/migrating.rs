@@ -7,7 +7,7 @@ use std::thread::{self, JoinHandle};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{contents, ensure_same, field};
 use dovetail_tests::oracle::redis7;
-use dovetail_tests::setup::POLLERS;
+use dovetail_tests::setup::usable_pollers;
 use dovetail_tests::{Client, Server, Setup, Value, each_poller, uninterrupted, until};
 
 const READING: &str = "-IOERR error or timeout reading to target instance\r\n";
@@ -246,7 +246,7 @@ fn migrate_survives_a_switch_of_the_poller(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let (mut client, mut operator) = (server.client()?, server.client()?);
     let mut players = Vec::new();
-    for poller in POLLERS {
+    for poller in usable_pollers() {
         client.expect("SET a 1", "+OK\r\n")?;
         let (tell, told) = std::sync::mpsc::channel::<()>();
         let (port, player) = listener(move |mut line| {
@@ -288,8 +288,11 @@ fn migrated_keys_are_deleted_in_the_log(setup: &Setup) -> Result<()> {
 
 each_poller!(
     migrate_moves_keys_between_dovetail_servers,
+    #[ignore = "needs Redis 7.0"]
     migrate_moves_keys_to_redis,
+    #[ignore = "needs Redis 7.0"]
     migrate_moves_keys_from_redis,
+    #[ignore = "needs Redis 7.0"]
     migrate_authenticates_with_a_password,
     migrate_gives_up_on_misbehaving_targets,
     writes_of_other_clients_wait_for_migrate,

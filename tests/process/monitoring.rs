@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpStream};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::deadline::TIMEOUT;
 use dovetail_tests::process::{Launch, Server, free_port};
+use dovetail_tests::setup::usable_pollers;
 use dovetail_tests::{Client, Setup, each_poller, until};
 
 /// A connection to `metrics-port`.
@@ -316,7 +317,7 @@ fn visitors_stay_connected_when_the_poller_changes(setup: &Setup) -> Result<()> 
     let (server, port) = start(&setup.launch())?;
     let mut visitor = Visitor::connect(port)?;
     visitor.0.write_all(b"GET /livez HTTP/1.1\r\n")?;
-    for poller in ["poll", "io_uring", "select", "epoll"] {
+    for poller in usable_pollers() {
         let changed = server
             .client()?
             .call(&["CONFIG", "SET", "poller", poller])?;

@@ -205,11 +205,13 @@ fn check_exchange(compression: Compression) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn redis_and_dovetail_load_each_others_snapshots() -> Result<(), ShortError> {
     Ok(check_exchange(Compression::On)?)
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn redis_and_dovetail_load_each_others_uncompressed_snapshots() -> Result<(), ShortError> {
     Ok(check_exchange(Compression::Off)?)
 }
@@ -312,6 +314,7 @@ fn restore_refuses_damaged_payloads(setup: &Setup) -> Result<()> {
 }
 
 each_poller!(
+    #[ignore = "needs Redis 7.0"]
     redis_and_dovetail_restore_each_others_dump_payloads,
     restore_refuses_damaged_payloads
 );

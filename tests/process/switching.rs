@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 
 use anyhow::{Context, Result, bail, ensure};
-use dovetail_tests::setup::POLLERS;
+use dovetail_tests::setup::usable_pollers;
 use dovetail_tests::value::{Value, escape, request};
 use dovetail_tests::{Address, Client, Setup, until};
 
@@ -235,7 +235,7 @@ fn switching_pollers_under_load_loses_nothing(setup: &Setup) -> Result<()> {
     under_load(&server.address(), |load| {
         await_progress(load)?;
         for round in 0..ROUNDS {
-            for poller in POLLERS {
+            for poller in usable_pollers() {
                 if setup.is_dovetail() {
                     switch(&mut control, poller)
                         .with_context(|| format!("round {round}, to {poller}"))?;
@@ -352,8 +352,8 @@ fn every_poller_can_be_replaced_by_every_other(setup: &Setup) -> Result<()> {
     let server = setup.start()?;
     let mut control = server.client()?;
     let mut clients: Vec<Client> = (0..50).map(|_| server.client()).collect::<Result<_>>()?;
-    for from in POLLERS {
-        for to in POLLERS {
+    for from in usable_pollers() {
+        for to in usable_pollers() {
             switch(&mut control, from)?;
             for client in &mut clients {
                 client.send_raw(b"*2\r\n$4\r\nECHO\r\n")?;
@@ -399,7 +399,7 @@ fn the_last_of_several_switches_in_one_turn_counts(setup: &Setup) -> Result<()> 
     };
     let server = setup.start()?;
     let mut control = server.client()?;
-    for other in POLLERS {
+    for other in usable_pollers() {
         let mut bytes = request(&["CONFIG", "SET", "poller", other]);
         bytes.extend(request(&["CONFIG", "SET", "poller", poller]));
         control.send_raw(&bytes)?;

@@ -10,7 +10,7 @@ use dovetail_tests::{Server, Setup, each_poller};
 
 /// A folder of these tests.
 fn folder(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
+    Path::new(dovetail_tests::SOURCES).join(name)
 }
 
 /// A command that runs Python with this package, the scripts here, and the helpers of `tests/clients`.

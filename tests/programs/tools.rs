@@ -173,7 +173,7 @@ fn ccache_compiles_once_for_two_machines(setup: &Setup) -> Result<()> {
 }
 
 fn script(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    Path::new(dovetail_tests::SOURCES)
         .join("programs")
         .join(name)
 }

@@ -16,7 +16,9 @@ use rand::{Rng, SeedableRng};
 use dovetail_tests::load::Load;
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     a_link_that_breaks_hundreds_of_times_under_load_needs_only_partial_resyncs,
+    #[ignore = "needs Redis 7.0"]
     a_replica_reconnects_if_the_link_breaks_or_hangs_during_the_first_sync,
 }
 

@@ -9,9 +9,13 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Client, Server, one_poller, until};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     a_replica_hides_expired_keys_until_the_primary_deletes_them,
+    #[ignore = "needs Redis 7.0"]
     a_replica_never_shows_half_a_transaction_or_script,
+    #[ignore = "needs Redis 7.0"]
     flushdb_swapdb_large_values_and_publish_are_replicated,
+    #[ignore = "needs Redis 7.0"]
     a_script_decides_who_gets_its_changes,
 }
 

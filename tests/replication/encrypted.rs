@@ -13,6 +13,7 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, each_poller};
 
 each_poller! {
+    #[ignore = "needs Redis 7.0"]
     replicas_follow_over_tls,
     a_certificate_for_another_host_is_refused_if_names_are_checked,
 }

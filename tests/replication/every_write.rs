@@ -15,6 +15,7 @@ use dovetail_tests::writes::{DATABASES, make_all_writes, request_of};
 use dovetail_tests::{Client, Launch, Server, Value, one_poller, tiered};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     other_servers_have_the_same_data_after_every_command_that_writes,
 }
 

@@ -44,8 +44,8 @@ fn a_retry_after_a_failover_gets_the_id_of_the_first_entry(setup: &Setup) -> Res
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8.10, runs it"]
-fn a_failover_from_redis_8_10_keeps_idempotent_ids() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_a_failover_from_redis_8_10_keeps_idempotent_ids() -> Result<(), ShortError> {
     setup::run("epoll", |setup| {
         let redis = NewerServer::Redis810.launch()?;
         fail_over(&redis, &setup.launch()).context("from Redis")

@@ -10,10 +10,15 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, one_poller};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     dovetail_and_redis_replicate_all_types_and_changes_from_dovetail,
+    #[ignore = "needs Redis 7.0"]
     dovetail_replicates_all_types_and_changes_from_redis,
+    #[ignore = "needs Redis 7.0"]
     chains_of_three_mixed_servers_have_the_same_dataset,
+    #[ignore = "needs Redis 7.0"]
     a_redis_replica_gets_a_snapshot_that_it_can_read_whatever_rdb_format_says,
+    #[ignore = "needs Redis 7.0"]
     entries_that_xnack_has_released_can_be_taken_over_on_replicas_of_all_versions,
 }
 

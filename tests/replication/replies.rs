@@ -12,9 +12,13 @@ use dovetail_tests::value::Value;
 use dovetail_tests::{Launch, Server, one_poller, until};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     a_replica_refuses_writes_with_the_errors_of_redis,
+    #[ignore = "needs Redis 7.0"]
     role_and_info_have_the_fields_of_redis_in_the_same_order,
+    #[ignore = "needs Redis 7.0"]
     wait_and_waitaof_count_replicas_as_redis_does,
+    #[ignore = "needs Redis 7.0"]
     min_replicas_to_write_refuses_writes_without_enough_replicas,
     the_log_names_each_request_for_a_sync_and_each_error_for_a_replica,
     a_replica_connects_from_bind_source_addr,

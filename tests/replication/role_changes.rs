@@ -17,9 +17,13 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{Launch, Server, one_poller, until};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     after_a_promotion_all_other_replicas_continue_with_a_partial_resync,
+    #[ignore = "needs Redis 7.0"]
     failover_between_dovetail_and_redis_loses_no_acknowledged_write,
+    #[ignore = "needs Redis 7.0"]
     a_restarted_replica_continues_with_a_partial_resync,
+    #[ignore = "needs Redis 7.0"]
     replicas_continue_with_a_primary_that_restarted_from_its_snapshot,
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::dataset::{FAR_DEADLINE, fill};
 use dovetail_tests::durable::{Findings, contents, ensure_same, field, start_in_dir};
-use dovetail_tests::oracle::{launch_redis7, on_path};
+use dovetail_tests::oracle::{launch_redis7, redis7_program};
 use dovetail_tests::process::{TempDir, tail};
 use dovetail_tests::proxy::{Direction, Proxy, ProxyConditions, ProxyFault};
 use dovetail_tests::replicas::{
@@ -20,10 +20,14 @@ use dovetail_tests::{Launch, one_poller, uninterrupted, until};
 use dovetail_tests::load::Load;
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     a_slow_snapshot_with_a_small_backlog_costs_only_one_full_resync,
+    #[ignore = "needs Redis 7.0"]
     a_replica_refuses_a_damaged_snapshot_and_serves_the_old_dataset_until_the_next_one,
     a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies,
+    #[ignore = "needs Redis 7.0"]
     redis_cli_gets_snapshots_and_changes_with_plain_sync,
+    #[ignore = "needs Redis 7.0"]
     redis_cli_gets_a_snapshot_of_the_functions_only,
 }
 
@@ -152,7 +156,7 @@ fn a_replica_asks_again_if_the_child_that_writes_the_snapshot_dies(setup: &Setup
 
 /// `redis-cli --functions-rdb` writes a snapshot without keys. A client that cannot receive it gets an error.
 fn redis_cli_gets_a_snapshot_of_the_functions_only(setup: &Setup) -> Result<()> {
-    let cli = on_path("redis-cli").context("redis-cli is not on the PATH")?;
+    let cli = redis7_program("redis-cli")?;
     let primary = quick_replication(setup.launch()).start()?;
     let mut client = primary.client()?;
     fill(&mut client)?;
@@ -174,7 +178,7 @@ fn redis_cli_gets_a_snapshot_of_the_functions_only(setup: &Setup) -> Result<()> 
 
 /// `redis-cli --rdb` writes a snapshot file that a server can load; `redis-cli --replica` prints the changes.
 fn redis_cli_gets_snapshots_and_changes_with_plain_sync(setup: &Setup) -> Result<()> {
-    let cli = on_path("redis-cli").context("redis-cli is not on the PATH")?;
+    let cli = redis7_program("redis-cli")?;
     let primary = quick_replication(setup.launch()).start()?;
     let mut client = primary.client()?;
     fill(&mut client)?;

@@ -13,7 +13,9 @@ use dovetail_tests::replicas::{
 use dovetail_tests::{Launch, Server, Setup, one_poller, until};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     redis_follows_a_primary_whose_values_are_cold,
+    #[ignore = "needs Redis 7.0"]
     a_replica_spills_while_it_loads_and_reads_ahead_for_changes,
     a_resumed_replica_needs_only_a_partial_resync,
     a_replica_that_cannot_read_a_value_gets_a_new_snapshot,

@@ -10,7 +10,9 @@ use dovetail_tests::setup::Setup;
 use dovetail_tests::{one_poller, until};
 
 one_poller! {
+    #[ignore = "needs Redis 7.0"]
     a_replica_keeps_its_data_until_the_snapshot_of_its_primary_can_be_loaded,
+    #[ignore = "needs Redis 7.0"]
     a_replica_stops_before_a_command_that_it_does_not_support,
 }
 

@@ -22,8 +22,8 @@ use crate::{await_index, named};
 const DOCUMENTS: u32 = 30;
 
 #[test]
-#[ignore = "the suite real-modules, which installs Redis with its modules, runs it"]
-fn generated_searches_answer_as_in_redis() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_generated_searches_answer_as_in_redis() -> Result<(), ShortError> {
     each_round(40, |generator, launches| {
         let servers = [launches[0].start()?, launches[1].start()?];
         let index = generator.index();
@@ -36,8 +36,8 @@ fn generated_searches_answer_as_in_redis() -> Result<(), ShortError> {
 }
 
 #[test]
-#[ignore = "the suite real-modules, which installs Redis with its modules, runs it"]
-fn snapshots_with_indexes_cross_in_both_directions() -> Result<(), ShortError> {
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_snapshots_with_indexes_cross_in_both_directions() -> Result<(), ShortError> {
     each_round(6, |generator, launches| {
         let more = [
             "FT.ALIASADD alias i",
@@ -176,7 +176,7 @@ struct Generator {
 
 impl Generator {
     fn new(seed: u64) -> Result<Self> {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("search/grammar.txt");
+        let path = Path::new(dovetail_tests::SOURCES).join("search/grammar.txt");
         let mut rules = BTreeMap::<String, Vec<String>>::new();
         for line in std::fs::read_to_string(path)?.lines() {
             if let Some((name, choices)) = line.split_once(" = ").filter(|_| !line.starts_with('#'))

@@ -10,7 +10,7 @@ use std::thread;
 
 /// Runs a script with the ports of all sentinels.
 fn run_client(mut command: Command, script: &str, group: &Group) -> Result<()> {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("sentinel");
+    let folder = Path::new(dovetail_tests::SOURCES).join("sentinel");
     command.arg(folder.join(script)).arg(NAME);
     command.args(group.sentinels.iter().map(|it| it.port().to_string()));
     let text = run(&mut command, b"").with_context(|| group.logs())?;

@@ -2,7 +2,7 @@
 
 use crate::partition::{Access, OpenAccess};
 use anyhow::{Context as _, Result, ensure};
-use dovetail_tests::oracle::{launch_redis7, on_path};
+use dovetail_tests::oracle::{launch_redis7, redis7_program};
 use dovetail_tests::process::{TempDir, free_port};
 use dovetail_tests::replicas::quick_replication;
 use dovetail_tests::setup::subject;
@@ -24,7 +24,7 @@ impl Make {
     pub(crate) fn program(self) -> Result<PathBuf> {
         match self {
             Self::Dovetail => subject(),
-            Self::Redis => on_path("redis-server").context("redis-server is on the PATH"),
+            Self::Redis => redis7_program("redis-server"),
         }
     }
 

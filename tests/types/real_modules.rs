@@ -15,11 +15,11 @@ use dovetail_tests::{Launch, Server, Setup};
 
 use crate::workload::{is_one_of, plan, rounds, run};
 
-/// Declares tests that only the suite `real-modules` runs.
+/// Declares tests that need Redis with its modules.
 macro_rules! with_real_modules {
     ($($name:ident: $case:expr;)*) => { $(
         #[test]
-        #[ignore = "the suite real-modules, which installs Redis with its modules, runs it"]
+        #[ignore = "needs the servers of `cargo x peers`"]
         fn $name() -> Result<(), ShortError> {
             $case
         }
@@ -27,20 +27,20 @@ macro_rules! with_real_modules {
 }
 
 with_real_modules! {
-    documents_answer_as_in_redis: compare(RedisWithModules, &[Family::Json], 0);
-    filters_answer_as_in_redis: compare(RedisWithModules, &[Family::Filters], 0);
-    counters_answer_as_in_redis: compare(RedisWithModules, &[Family::Counters], 0);
-    series_answer_as_in_redis: compare(RedisWithModules, &[Family::Series], 0);
-    vector_sets_answer_as_in_redis: compare(RedisWithModules, &[Family::Vectors], 0);
-    suggestions_answer_as_in_redis: compare(RedisWithModules, &[Family::Suggestions], 0);
-    all_types_answer_as_in_redis_stack: compare(RedisStack, &families_of(RedisStack), 0);
-    events_of_documents_and_series_equal_those_of_redis: compare(RedisWithModules, &[Family::Json, Family::Series], 2);
-    payloads_cross_in_both_directions: cross(by_payloads);
-    snapshots_cross_in_both_directions: cross(by_snapshot);
-    logs_cross_in_both_directions_after_a_kill: cross(by_log);
-    redis_searches_a_large_set_of_dovetail_and_the_other_way: setup::run("epoll", crate::vectors::cross_large_sets);
-    redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", load_commands);
-    replicas_follow_in_both_directions: cross(by_replication);
+    with_peers_documents_answer_as_in_redis: compare(RedisWithModules, &[Family::Json], 0);
+    with_peers_filters_answer_as_in_redis: compare(RedisWithModules, &[Family::Filters], 0);
+    with_peers_counters_answer_as_in_redis: compare(RedisWithModules, &[Family::Counters], 0);
+    with_peers_series_answer_as_in_redis: compare(RedisWithModules, &[Family::Series], 0);
+    with_peers_vector_sets_answer_as_in_redis: compare(RedisWithModules, &[Family::Vectors], 0);
+    with_peers_suggestions_answer_as_in_redis: compare(RedisWithModules, &[Family::Suggestions], 0);
+    with_peers_all_types_answer_as_in_redis_stack: compare(RedisStack, &families_of(RedisStack), 0);
+    with_peers_events_of_documents_and_series_equal_those_of_redis: compare(RedisWithModules, &[Family::Json, Family::Series], 2);
+    with_peers_payloads_cross_in_both_directions: cross(by_payloads);
+    with_peers_snapshots_cross_in_both_directions: cross(by_snapshot);
+    with_peers_logs_cross_in_both_directions_after_a_kill: cross(by_log);
+    with_peers_redis_searches_a_large_set_of_dovetail_and_the_other_way: setup::run("epoll", crate::vectors::cross_large_sets);
+    with_peers_redis_loads_a_log_that_was_rewritten_as_commands: setup::run("epoll", load_commands);
+    with_peers_replicas_follow_in_both_directions: cross(by_replication);
 }
 
 /// The families of modules that `real` knows.

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::workspace::{Workspace, cargo, output_of, program};
+use crate::workspace::{Workspace, cargo, output_of};
 
 /// A generated file, and the name of its text in the example `render`.
 const GENERATED: &[(&str, &str)] = &[
@@ -101,8 +101,12 @@ fn build(workspace: &Workspace) -> Result<()> {
     // Build the whole workspace: cargo then chooses the same features as for the tests and does not
     // build the engine twice.
     let options = "build --quiet --workspace --exclude dovetail-jetstream --example render";
-    let mut build = program(cargo(), options);
-    output_of(build.current_dir(&workspace.root)).map(drop)
+    output_of(
+        cargo()
+            .args(options.split(' '))
+            .current_dir(&workspace.root),
+    )
+    .map(drop)
 }
 
 fn text(workspace: &Workspace, name: &str) -> Result<String> {

@@ -63,7 +63,6 @@ fn paragraphs(text: &str, heading: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
 
     use super::*;
     use crate::workspace::{Workspace, cargo, output_of};
@@ -74,7 +73,7 @@ mod tests {
         let folder = std::env::temp_dir().join(format!("dovetail-lab-{}", std::process::id()));
         make(root, &folder).unwrap();
         let again = make(root, &folder).unwrap_err().to_string();
-        let mut command = Command::new(cargo());
+        let mut command = cargo();
         command.args(["metadata", "--no-deps", "--format-version", "1"]);
         let metadata = output_of(command.current_dir(&folder));
         let [manifest, settings, policy, test] = [

@@ -13,6 +13,7 @@ mod package;
 mod peers;
 mod peers_with_modules;
 mod programs;
+mod redis;
 mod setup;
 mod suites;
 mod surface;
@@ -39,7 +40,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Task {
-    /// Run every suite; this is what CI runs.
+    /// Run `cargo test`, and then the tests with real servers and clients, the sanitizers and the lints.
     Test(TestArgs),
     /// Check what the compiler and clippy cannot check: layers, file lengths, unfinished work.
     Tidy,
@@ -51,7 +52,7 @@ enum Task {
     },
     /// Compare the command table with the public list of Redis commands.
     Surface,
-    /// Install the programs that the tests use: redis-server, redis-py, ioredis, node-redis.
+    /// Install the programs that the tests use: Redis 7.0, redis-py, ioredis, node-redis.
     Setup {
         /// Install what only long runs use instead: nats-server, and programs such as Celery and nutcracker.
         #[arg(long)]
@@ -87,6 +88,9 @@ pub(crate) struct TestArgs {
     /// Run only these suites, and those that they need.
     #[arg(long, value_name = "SUITE", num_args = 1..)]
     only: Vec<String>,
+    /// Leave out these suites.
+    #[arg(long, value_name = "SUITE", num_args = 1.., conflicts_with = "only")]
+    skip: Vec<String>,
     /// Make each server in the tests serve its clients with this many threads, all the time.
     #[arg(long, value_name = "N")]
     io_threads: Option<u32>,
@@ -97,7 +101,7 @@ pub(crate) struct TestArgs {
     /// `lmdb` and `redb`, run the suite `build-libraries` first.
     #[arg(long, value_name = "STORE")]
     tiered: Option<String>,
-    /// Print the suites with their time budgets.
+    /// Print the suites.
     #[arg(long)]
     list: bool,
 }

@@ -33,7 +33,8 @@ pub(crate) fn build(workspace: &Workspace, profile: &str) -> Result<PathBuf> {
     let cargo_deb = tools.join("bin/cargo-deb");
     if !version_of(&cargo_deb).is_ok_and(|says| says.ends_with(CARGO_DEB)) {
         println!("installing cargo-deb {CARGO_DEB}");
-        let mut install = program(cargo(), "install --quiet --locked --force --root");
+        let mut install = cargo();
+        install.args(["install", "--quiet", "--locked", "--force", "--root"]);
         output_of(install.arg(&tools).arg(format!("cargo-deb@{CARGO_DEB}")))?;
     }
     crate::docs::write_packaged(workspace)?;

@@ -1,5 +1,5 @@
-//! Installs the programs that the tests use: redis-server from Debian's packages, redis-py, and
-//! packages for Node into the target folder.
+//! Installs the programs that the tests use: Redis 7.0, redis-py, and packages for Node, all into the
+//! target folder.
 //!
 //! If one cannot be installed, the run fails: without it, the tests would prove less.
 
@@ -9,13 +9,8 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
-use crate::workspace::{
-    Workspace, apt_install, is_installed, output_of, program, remove_folder, version_of,
-};
-
-/// The release series of Redis to compare with. The list of known differences is valid for this one
-/// only.
-const REDIS_LINE: &str = "7.0.";
+use crate::redis;
+use crate::workspace::{Workspace, apt_install, is_installed, output_of, program, remove_folder};
 
 const REDIS_PY: &str = "8.1.0";
 
@@ -27,8 +22,8 @@ const NODE: &[(&str, &str)] = &[
     ("happy-dom", "21.0.4"),
 ];
 
-/// The folder of the client libraries: PYTHONPATH contains its `python/`, and `node/` has the
-/// `node_modules`.
+/// The folder of Redis and the client libraries: `redis/bin` has the programs, PYTHONPATH contains
+/// `python/`, and `node/` has the `node_modules`.
 pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
     workspace.target.join("clients")
 }
@@ -36,24 +31,9 @@ pub(crate) fn folder(workspace: &Workspace) -> PathBuf {
 /// Installs the missing programs. Returns quickly if none is missing.
 pub(crate) fn install(workspace: &Workspace) -> Result<()> {
     let folder = folder(workspace);
-    redis_server().context("redis-server, which the tests compare with")?;
+    redis::install(&folder.join("redis")).context("Redis 7.0, which the tests compare with")?;
     redis_py(&folder.join("python")).context("redis-py, which the client tests run")?;
     node(&folder.join("node")).context("packages for Node, which the client tests run")
-}
-
-fn redis_server() -> Result<()> {
-    if !is_installed("redis-server") || !is_installed("redis-cli") {
-        apt_install(&["redis-server", "redis-tools"])?;
-    }
-    let says = version_of("redis-server")?;
-    let version = says.split(' ').find_map(|word| word.strip_prefix("v="));
-    let version = version.with_context(|| format!("no version in `{says}`"))?;
-    ensure!(
-        version.starts_with(REDIS_LINE),
-        "the tests compare with Redis {REDIS_LINE}x, and the redis-server in the path is {version}"
-    );
-    println!("redis-server {version}");
-    Ok(())
 }
 
 fn redis_py(folder: &Path) -> Result<()> {
@@ -123,7 +103,7 @@ fn version_in(package: &Path) -> Option<String> {
 }
 
 /// Empties the folder, so that no files of an older version remain.
-fn start_afresh(folder: &Path) -> Result<()> {
+pub(crate) fn start_afresh(folder: &Path) -> Result<()> {
     remove_folder(folder)?;
     fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))
 }

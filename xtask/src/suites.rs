@@ -1,10 +1,12 @@
-//! The suites of `cargo x test`, with the number of seconds that each may take on two cores.
+//! The suites of `cargo x test`: plain `cargo test`, and the checks that need more than it may ask for.
 
 /// The program that runs a command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Program {
     /// The cargo version of this repository.
     Cargo,
+    /// The same cargo, for tests that mount file systems. Without the right to do that, the suite is not run.
+    CargoAsRoot,
     /// This program.
     Xtask,
     /// A nightly cargo that builds with AddressSanitizer. Without a nightly toolchain, the suite is
@@ -16,28 +18,6 @@ pub(crate) enum Program {
     Miri,
 }
 
-/// Tests that leak memory on purpose. `drain` never frees the memory, because only a process that
-/// ends afterwards uses it.
-const DRAINING: &str = "memory_order::";
-
-/// A group of suites that run one after the other. Different lanes run at the same time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lane {
-    /// Suites that build or compute, and keep the processor busy.
-    Works,
-    /// Suites that mostly wait for downloads, servers and clients.
-    Waits,
-}
-
-/// When a suite runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum When {
-    /// In every run.
-    Always,
-    /// The suite runs with `--long`, or when the command line names it.
-    Long,
-}
-
 /// One row of the table: a suite.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Suite {
@@ -45,38 +25,27 @@ pub(crate) struct Suite {
     pub(crate) name: &'static str,
     /// The question that the suite answers.
     pub(crate) question: &'static str,
-    /// The seconds that the suite may take on two cores, including the time to build.
-    pub(crate) budget_s: u64,
-    /// When the suite runs.
-    pub(crate) when: When,
-    /// The lane it runs on.
-    pub(crate) lane: Lane,
+    /// Whether it runs only with `--long`, or when the command line names it.
+    pub(crate) is_long: bool,
+    /// Whether it mostly waits for downloads, servers and clients. Such suites run beside those that compute.
+    pub(crate) waits: bool,
     /// Suites that must pass before this one starts.
     pub(crate) needs: &'static [&'static str],
-    /// The command lines of the suite, in order. `HOST` is replaced by the target triple of this machine.
+    /// The command lines of the suite, in order.
     pub(crate) lines: &'static [Line],
     /// The store to which the servers of this suite spill all their values, as with `--tiered`.
     pub(crate) tiered: Option<&'static str>,
 }
 
-/// A program and its arguments.
-pub(crate) type Line = (Program, &'static [&'static str]);
+/// A program and its arguments, separated by spaces. `HOST` stands for the target triple of this machine.
+pub(crate) type Line = (Program, &'static str);
 
-/// The budgets of all suites of a lane together may not exceed this many seconds.
-pub(crate) const TOTAL_S: u64 = 15 * 60;
-
-const fn suite(
-    name: &'static str,
-    budget_s: u64,
-    question: &'static str,
-    lines: &'static [Line],
-) -> Suite {
+const fn suite(name: &'static str, question: &'static str, lines: &'static [Line]) -> Suite {
     Suite {
         name,
         question,
-        budget_s,
-        when: When::Always,
-        lane: Lane::Works,
+        is_long: false,
+        waits: false,
         needs: &[],
         lines,
         tiered: None,
@@ -89,596 +58,307 @@ impl Suite {
         self
     }
 
-    /// Whether the suite runs the tests that are marked as ignored, and those only.
-    pub(crate) fn runs_ignored(&self) -> bool {
-        self.lines
-            .iter()
-            .any(|(_, words)| words.contains(&"--ignored"))
-    }
-
     const fn long(mut self) -> Self {
-        self.when = When::Long;
+        self.is_long = true;
         self
     }
 
     const fn waits(mut self) -> Self {
-        self.lane = Lane::Waits;
+        self.waits = true;
+        self
+    }
+
+    const fn tiered(mut self, store: &'static str) -> Self {
+        self.tiered = Some(store);
         self
     }
 }
 
+/// The command lines of a suite with one line, whose parts are joined by spaces.
+macro_rules! one {
+    ($program:ident, $first:expr $(, $part:expr)*) => {
+        &[(Program::$program, concat!($first $(, " ", $part)*))]
+    };
+}
+
+/// Runs all tests of these `[[test]]` targets, also the ignored ones, except those that need the peers of long runs.
+/// It selects the same packages as plain `cargo test`: cargo then chooses the same features and builds nothing twice.
+macro_rules! targets {
+    ($($name:literal),+) => {
+        one!(Cargo, "test --no-fail-fast", $(concat!("--test ", $name),)+ "-- --include-ignored --skip with_peers_")
+    };
+}
+
+/// Selects the targets with `test = false` that every run has.
+macro_rules! unselected {
+    () => {
+        "--test differential --test clients --test sentinel --test cluster --test fuzz"
+    };
+}
+
+/// A suite that is one `[[test]]` target with `test = false`.
+macro_rules! target {
+    ($name:literal, $question:literal) => {
+        suite($name, $question, targets!($name))
+            .needs(SERVERS)
+            .waits()
+    };
+}
+
+/// Runs the tests of `dovetail-memory` that `$filter` selects. Without optimization they take minutes.
+macro_rules! sanitized_memory {
+    ($filter:literal) => {
+        concat!(
+            "test --package dovetail-memory --lib --target HOST ",
+            "--config profile.dev.package.dovetail-memory.opt-level=1 -- ",
+            $filter
+        )
+    };
+}
+
+/// A long suite that runs all tests of data and of copies with servers that spill all their values to `store`.
+const fn all_spilled(name: &'static str, store: &'static str) -> Suite {
+    let lines = targets!(
+        "families",
+        "types",
+        "search",
+        "differential",
+        "clients",
+        "process",
+        "persistence",
+        "replication",
+        "cluster"
+    );
+    suite(name, SPILLED, lines).tiered(store).long().waits()
+}
+
+/// The question of the suites whose servers spill all their values.
+const SPILLED: &str = "do clients notice nothing when each value is in a cold store?";
+
 /// The suites that must pass before a suite can compare the built server with a real Redis.
 const SERVERS: &[&str] = &["build", "setup"];
-
-/// A suite that is one `[[test]]` target of `dovetail-tests`. It builds the whole workspace: cargo
-/// then chooses the same features as for the unit tests and builds nothing twice.
-macro_rules! target {
-    ($name:literal, $budget_s:literal, $question:literal) => {
-        suite(
-            $name,
-            $budget_s,
-            $question,
-            &[(
-                Program::Cargo,
-                &[
-                    "test",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--no-fail-fast",
-                    "--test",
-                    $name,
-                ],
-            )],
-        )
-    };
-}
-
-/// A suite that runs these `[[test]]` targets with servers that spill all their values to `$store`.
-macro_rules! spilled {
-    ($name:literal, $budget_s:literal, $store:literal, $($target:literal),+) => {
-        Suite {
-            tiered: Some($store),
-            ..suite(
-                $name,
-                $budget_s,
-                concat!("do clients notice nothing when each value is in the store ", $store, "?"),
-                &[(
-                    Program::Cargo,
-                    &[
-                        "test",
-                        "--workspace",
-                        "--exclude",
-                        "dovetail-jetstream",
-                        "--no-fail-fast",
-                        $("--test", $target),+
-                    ],
-                )],
-            )
-        }
-    };
-}
-
-/// A long suite that runs all tests of data and of copies with servers that spill all their values to `$store`.
-macro_rules! all_spilled {
-    ($name:literal, $store:literal) => {
-        spilled!(
-            $name,
-            900,
-            $store,
-            "families",
-            "types",
-            "search",
-            "differential",
-            "clients",
-            "process",
-            "persistence",
-            "replication",
-            "cluster"
-        )
-        .long()
-        .waits()
-    };
-}
 
 /// The table, in the order in which the suites run.
 pub(crate) const SUITES: &[Suite] = &[
     suite(
-        "fmt",
-        10,
-        "is it formatted?",
-        &[(Program::Cargo, &["fmt", "--all", "--check"])],
-    ),
-    suite(
-        "tidy",
-        10,
-        "are the rules about layers, lengths and unsafe code kept?",
-        &[(Program::Xtask, &["tidy"])],
-    ),
-    suite(
-        "clippy",
-        200,
-        "are there warnings?",
-        &[(
-            Program::Cargo,
-            &[
-                "clippy",
-                "--workspace",
-                "--exclude",
-                "dovetail-jetstream",
-                "--all-targets",
-                "--",
-                "-D",
-                "warnings",
-            ],
-        )],
-    ),
+        "setup",
+        "are the programs installed that the tests use?",
+        one!(Xtask, "setup"),
+    )
+    .waits(),
     suite(
         "build",
-        260,
-        "does everything compile, the server and the programs of the tests?",
-        &[
-            (
-                Program::Cargo,
-                &[
-                    "build",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--bins",
-                ],
-            ),
-            (
-                Program::Cargo,
-                &[
-                    "test",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--no-run",
-                ],
-            ),
-        ],
+        "do the server and the tests compile that plain `cargo test` does not select?",
+        one!(Cargo, "test --no-run", unselected!()),
     ),
     suite(
-        "unit",
-        110,
-        "does each part do what its comment says?",
-        &[
-            (
-                Program::Cargo,
-                &[
-                    "test",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--no-fail-fast",
-                    "--lib",
-                    "--bins",
-                    "--examples",
-                ],
-            ),
-            (
-                Program::Cargo,
-                &[
-                    "test",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--no-fail-fast",
-                    "--doc",
-                ],
-            ),
-        ],
+        "cargo-test",
+        "does plain `cargo test` pass?",
+        one!(Cargo, "test --no-fail-fast"),
+    ),
+    suite("fmt", "is it formatted?", one!(Cargo, "fmt --all --check")),
+    suite(
+        "tidy",
+        "are the rules about layers, lengths and unsafe code kept?",
+        one!(Xtask, "tidy"),
+    ),
+    suite(
+        "tools",
+        "do the benchmarks, the crate with its own backends, and `cargo x` pass their tests?",
+        one!(
+            Cargo,
+            "test --no-fail-fast --package dovetail-bench --package own-parts --package xtask",
+            "-- --include-ignored"
+        ),
     ),
     suite(
         "generated",
-        10,
         "are the generated files up to date?",
-        &[(Program::Xtask, &["docs", "--check"])],
+        one!(Xtask, "docs --check"),
     ),
+    // `--all-targets` leaves out the targets with `test = false`.
     suite(
-        "memory-asan",
-        110,
-        "is the unsafe code sound under AddressSanitizer?",
+        "clippy",
+        "are there warnings?",
         &[
             (
-                Program::Sanitizer,
-                &[
-                    "test",
-                    "--package",
-                    "dovetail-memory",
-                    "--tests",
-                    "--target",
-                    "HOST",
-                    "--",
-                    "--skip",
-                    DRAINING,
-                ],
+                Program::Cargo,
+                "clippy --workspace --exclude dovetail-jetstream --all-targets -- -D warnings",
             ),
             (
-                Program::LeakySanitizer,
-                &[
-                    "test",
-                    "--package",
-                    "dovetail-memory",
-                    "--lib",
-                    "--target",
-                    "HOST",
-                    "--",
-                    DRAINING,
-                ],
+                Program::Cargo,
+                concat!("clippy --workspace --exclude dovetail-jetstream ", unselected!(), " --test programs --test replication-log -- -D warnings"),
             ),
         ],
     ),
-    // The skipped tests make no system calls, and are slow with a sanitizer.
+    // The tests in `memory_order` leak on purpose: only a process that ends afterwards uses `drain`.
+    suite(
+        "memory-asan",
+        "is the unsafe code sound under AddressSanitizer?",
+        &[
+            (Program::Sanitizer, sanitized_memory!("--skip memory_order::")),
+            (Program::LeakySanitizer, sanitized_memory!("memory_order::")),
+        ],
+    ),
     suite(
         "backends-asan",
-        70,
         "is the unsafe code around system calls sound under AddressSanitizer?",
-        &[(
-            Program::Sanitizer,
-            &[
-                "test",
-                "--package",
-                "dovetail-backends",
-                "--lib",
-                "--target",
-                "HOST",
-            ],
-        )],
+        one!(
+            Sanitizer,
+            "test --package dovetail-backends --lib --target HOST -- --include-ignored"
+        ),
     ),
-    // This covers the same code as `conformance`, which a run without `--long` tests without the sanitizer.
+    // The skipped tests make no system calls, and are slow with a sanitizer.
     suite(
         "conformance-asan",
-        600,
         "do the pollers and the disk use memory correctly?",
-        &[(
-            Program::Sanitizer,
-            &[
-                "test",
-                "--package",
-                "dovetail-tests",
-                "--test",
-                "conformance",
-                "--target",
-                "HOST",
-                "--",
-                "--skip",
-                "simulated::",
-                "--skip",
-                "persistence::crashes::",
-                "--skip",
-                "persistence::faults::",
-                "--skip",
-                "eviction::",
-            ],
-        )],
+        one!(
+            Sanitizer,
+            "test --package dovetail-tests --test conformance --target HOST -- --include-ignored",
+            "--skip simulated:: --skip persistence::crashes:: --skip persistence::faults:: --skip eviction::"
+        ),
     )
     .long(),
     suite(
         "memory-miri",
-        3_600,
         "is the unsafe code sound under Miri?",
-        &[(
-            Program::Miri,
-            &["miri", "test", "--package", "dovetail-memory", "--lib"],
-        )],
+        one!(Miri, "miri test --package dovetail-memory --lib"),
     )
     .long(),
     suite(
         "exchange",
-        120,
         "do threads hand everything over, whatever the order of their steps?",
-        &[(
-            Program::Cargo,
-            &[
-                "test",
-                "--manifest-path",
-                "tests/model/Cargo.toml",
-                "--target-dir",
-                "target/model",
-            ],
-        )],
+        one!(
+            Cargo,
+            "test --manifest-path tests/model/Cargo.toml --target-dir target/model"
+        ),
     )
     .long(),
-    // Threads over the other pollers run the same code. `conformance-asan` tests them too.
-    suite(
-        "conformance",
-        50,
-        "does every implementation keep its seam's contract?",
-        &[(
-            Program::Cargo,
-            &[
-                "test",
-                "--workspace",
-                "--exclude",
-                "dovetail-jetstream",
-                "--no-fail-fast",
-                "--test",
-                "conformance",
-                "--",
-                "--skip",
-                "select_with_threads::",
-                "--skip",
-                "fallbacks_and_threads::",
-                "--skip",
-                "epoll_with_threads_and_tls::",
-            ],
-        )],
-    ),
-    target!(
-        "takes_part",
-        30,
-        "can a crate outside bring its own member of each seam?"
-    )
-    .needs(&["build"])
-    .waits(),
-    target!(
-        "simulation",
-        50,
-        "do the promises hold with faults and crashes?"
-    ),
-    suite(
-        "setup",
-        60,
-        "are the programs installed that the tests use?",
-        &[(Program::Xtask, &["setup"])],
-    )
-    .waits(),
     suite(
         "setup-programs",
-        180,
         "are the programs installed that use Redis?",
-        &[(Program::Xtask, &["setup", "--programs"])],
+        one!(Xtask, "setup --programs"),
     )
     .long()
     .waits(),
     suite(
         "setup-peers",
-        300,
         "are the newer servers installed that long runs use?",
-        &[(Program::Xtask, &["peers"])],
+        one!(Xtask, "peers"),
     )
     .long(),
-    target!(
-        "families",
-        30,
-        "is each reply, byte for byte, what a client expects?"
+    // The three skipped pollers run the same code as others with threads. `conformance-asan` tests them.
+    suite(
+        "ignored",
+        "do the tests pass that plain `cargo test` ignores: with Redis 7.0, and over the other pollers?",
+        one!(
+            Cargo,
+            "test --no-fail-fast --tests -- --ignored --skip with_peers_ --skip with_root_",
+            "--skip select_with_threads:: --skip fallbacks_and_threads:: --skip epoll_with_threads_and_tls::"
+        ),
     )
     .needs(SERVERS)
     .waits(),
-    target!("differential", 70, "does it answer as Redis does?")
-        .needs(SERVERS)
-        .waits(),
     suite(
-        "newer-servers",
-        60,
-        "does it answer as Redis 8 and Valkey 9 do?",
-        &[(
-            Program::Cargo,
-            &[
-                "test",
-                "--workspace",
-                "--exclude",
-                "dovetail-jetstream",
-                "--no-fail-fast",
-                "--test",
-                "families",
-                "--test",
-                "differential",
-                "--test",
-                "process",
-                "--test",
-                "persistence",
-                "--test",
-                "replication",
-                "--",
-                "--ignored",
-            ],
-        )],
-    )
-    .needs(&["build", "setup-peers"])
-    .long()
-    .waits(),
-    target!(
-        "types",
-        30,
-        "do JSON, sketches and time series work with all other features?"
+        "root",
+        "does it work in a container, and on a full file system?",
+        one!(
+            CargoAsRoot,
+            "test --no-fail-fast --tests -- --ignored with_root_"
+        ),
     )
     .needs(&["build"])
     .waits(),
-    target!("search", 30, "do searches find the right documents?")
-        .needs(&["build"])
-        .waits(),
-    suite(
-        "real-modules",
-        240,
-        "do JSON, sketches, time series and search answer as in Redis, and do their data cross?",
-        &[(
-            Program::Cargo,
-            &[
-                "test",
-                "--workspace",
-                "--exclude",
-                "dovetail-jetstream",
-                "--no-fail-fast",
-                "--test",
-                "types",
-                "--test",
-                "search",
-                "--",
-                "--ignored",
-            ],
-        )],
-    )
-    .needs(&["build", "setup-peers"])
-    .long()
-    .waits(),
-    target!("clients", 70, "do the client libraries work with it?")
-        .needs(SERVERS)
-        .waits(),
-    target!(
-        "process",
-        50,
-        "do options, signals and files work as documented?"
-    )
-    .needs(SERVERS)
-    .waits(),
-    target!(
-        "persistence",
-        45,
-        "does the dataset survive restarts, kills, damaged files and full disks?"
-    )
-    .needs(SERVERS)
-    .waits(),
+    target!("differential", "does it answer as Redis does?"),
+    target!("clients", "do the client libraries work with it?"),
     target!(
         "sentinel",
-        20,
         "is a failed primary replaced, without losing acknowledged writes?"
-    )
-    .needs(SERVERS)
-    .waits(),
+    ),
     target!(
         "cluster",
-        45,
         "does a cluster keep its data, whatever happens to its nodes?"
+    ),
+    target!("fuzz", "can bytes from outside break it?"),
+    suite("spilled", SPILLED, targets!("families", "types", "search"))
+        .tiered("log")
+        .needs(SERVERS)
+        .waits(),
+    suite(
+        "peers",
+        "does it answer as Redis 8, its modules and Valkey 9 do, and do their data cross?",
+        one!(Cargo, "test --no-fail-fast", unselected!(), "--test families --test types --test search --test process --test persistence --test replication", "-- --ignored with_peers_"),
     )
-    .needs(SERVERS)
-    .waits(),
-    target!(
-        "replication",
-        30,
-        "do replicas of Dovetail and Redis stay in sync, whatever the network does?"
-    )
-    .needs(SERVERS)
+    .needs(&["build", "setup", "setup-peers"])
+    .long()
     .waits(),
     // The client of NATS is large: only this suite builds it, and the server with it.
     suite(
         "replication-log",
-        300,
         "do followers get every change through the log, whatever happens to it?",
         &[
             (
                 Program::Cargo,
-                &[
-                    "build",
-                    "--package",
-                    "dovetail-server",
-                    "--features",
-                    "jetstream",
-                    "--bin",
-                    "dovetail-server-jetstream",
-                ],
+                "build --package dovetail-server --features jetstream --bin dovetail-server-jetstream",
             ),
-            (Program::Cargo, &["test", "--package", "dovetail-jetstream"]),
-            (
-                Program::Cargo,
-                &[
-                    "test",
-                    "--workspace",
-                    "--exclude",
-                    "dovetail-jetstream",
-                    "--no-fail-fast",
-                    "--test",
-                    "replication-log",
-                ],
-            ),
+            (Program::Cargo, "test --package dovetail-jetstream"),
+            (Program::Cargo, "test --no-fail-fast --test replication-log"),
         ],
     )
     .needs(&["build", "setup", "setup-programs"])
     .long()
     .waits(),
-    // LMDB and redb take a minute to build. `conformance` checks the code that their stores share, through the
+    // LMDB and redb take a minute to build. The suite `tools` checks the code that their stores share, through the
     // example in benches/own.
     suite(
         "cold-libraries",
-        400,
         "do the stores in LMDB and redb keep the contract of their seam?",
         &[
             (
                 Program::Cargo,
-                &[
-                    "clippy",
-                    "--package",
-                    "dovetail-libraries",
-                    "--all-features",
-                    "--all-targets",
-                    "--",
-                    "-D",
-                    "warnings",
-                ],
+                "clippy --package dovetail-libraries --all-features --all-targets -- -D warnings",
             ),
             (
                 Program::Cargo,
-                &["test", "--package", "dovetail-libraries", "--all-features"],
+                "test --package dovetail-libraries --all-features",
             ),
         ],
     )
     .long(),
     suite(
         "index-libraries",
-        900,
         "does the lab measure the indexes of hnsw_rs and USearch?",
-        &[(
-            Program::Cargo,
-            &[
-                "test",
-                "--package",
-                "dovetail-bench",
-                "--lib",
-                "--all-features",
-                "indexes",
-            ],
-        )],
+        one!(
+            Cargo,
+            "test --package dovetail-bench --lib --all-features indexes"
+        ),
     )
     .long(),
+    // It has a target folder of its own, because other suites use the ordinary server meanwhile.
     suite(
         "build-libraries",
-        600,
         "does the server compile with the stores in LMDB and redb?",
-        &[(
-            Program::Cargo,
-            &[
-                "build",
-                "--package",
-                "dovetail-server",
-                "--features",
-                "lmdb,redb",
-                "--target-dir",
-                crate::tiered::LIBRARIES_TARGET,
-            ],
-        )],
+        one!(
+            Cargo,
+            "build --package dovetail-server --features lmdb,redb --target-dir target/libraries"
+        ),
     )
     .long(),
-    spilled!("spilled", 60, "log", "families", "types", "search")
-        .needs(SERVERS)
-        .waits(),
-    spilled!("spilled-simulation", 120, "memory", "simulation").long(),
-    all_spilled!("spilled-log", "log").needs(SERVERS),
-    all_spilled!("spilled-lmdb", "lmdb").needs(&["build", "setup", "build-libraries"]),
-    all_spilled!("spilled-redb", "redb").needs(&["build", "setup", "build-libraries"]),
-    target!(
-        "programs",
-        180,
-        "do programs that use Redis do their work with it?"
-    )
-    .needs(&["build", "setup-programs"])
-    .long()
-    .waits(),
+    suite("spilled-simulation", SPILLED, targets!("simulation"))
+        .tiered("memory")
+        .long(),
+    all_spilled("spilled-log", "log").needs(SERVERS),
+    all_spilled("spilled-lmdb", "lmdb").needs(&["build", "setup", "build-libraries"]),
+    all_spilled("spilled-redb", "redb").needs(&["build", "setup", "build-libraries"]),
+    target!("programs", "do programs that use Redis do their work with it?")
+        .needs(&["build", "setup", "setup-programs"])
+        .long(),
     suite(
         "package",
-        900,
         "can it be installed where there is no Rust, and does it start there?",
-        &[(
-            Program::Xtask,
-            &["package", "--check", "--profile", "release"],
-        )],
+        one!(Xtask, "package --check --profile release"),
     )
     .long(),
-    target!("fuzz", 10, "can bytes from outside break it?")
-        .needs(SERVERS)
-        .waits(),
 ];
 
 /// Finds a suite by its name.
@@ -688,17 +368,7 @@ pub(crate) fn find(name: &str) -> Option<&'static Suite> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Lane, SUITES, TOTAL_S, When, find};
-
-    #[test]
-    fn the_budgets_fit_into_the_total() {
-        for lane in [Lane::Works, Lane::Waits] {
-            let own = SUITES.iter().filter(|suite| suite.lane == lane);
-            let always = own.filter(|suite| suite.when == When::Always);
-            let sum: u64 = always.map(|suite| suite.budget_s).sum();
-            assert!(sum <= TOTAL_S, "{lane:?}: {sum} seconds of {TOTAL_S}");
-        }
-    }
+    use super::{SUITES, find};
 
     #[test]
     fn names_are_unique() {
@@ -723,6 +393,17 @@ mod tests {
                     suite.name
                 );
                 assert!(find(need).is_some_and(|need| need.needs.is_empty()));
+            }
+        }
+    }
+
+    #[test]
+    fn each_target_that_cargo_test_does_not_select_has_a_suite() {
+        let manifest = include_str!("../../server/Cargo.toml");
+        for target in manifest.split("[[test]]\nname = \"").skip(1) {
+            let (name, rest) = target.split_once('"').unwrap();
+            if rest.contains("test = false") {
+                assert!(find(name).is_some(), "{name}");
             }
         }
     }

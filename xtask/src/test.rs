@@ -18,16 +18,12 @@ use anyhow::{Context, Result, bail};
 
 use crate::TestArgs;
 use crate::setup;
-use crate::suites::{Lane, Line, Program, SUITES, Suite, TOTAL_S, When, find};
+use crate::suites::{Line, Program, SUITES, Suite, find};
 use crate::tiered;
-use crate::workspace::{Workspace, cargo, is_installed, output_of};
+use crate::workspace::{Workspace, cargo, is_installed, output_of, program};
 
-/// A suite that runs for longer than its budget times this number, and for longer than `PATIENCE`,
-/// is killed.
-const HANGS: u32 = 4;
-
-/// No suite is killed before this time, even if its budget is small.
-const PATIENCE: Duration = Duration::from_secs(1500);
+/// A suite that runs for longer is killed, except in a long run.
+const PATIENCE: Duration = Duration::from_secs(45 * 60);
 
 /// The interval between two checks whether a command has ended.
 const POLL: Duration = Duration::from_millis(50);
@@ -38,7 +34,7 @@ enum Outcome {
     Passed,
     /// The reason, in one sentence.
     Failed(String),
-    /// The program that is missing.
+    /// What is missing.
     NotRun(String),
 }
 
@@ -52,35 +48,21 @@ pub(crate) fn run(workspace: &Workspace, args: &TestArgs) -> Result<()> {
     let runner = Runner::new(workspace, args)?;
     let progress = Progress::default();
     thread::scope(|scope| {
-        for lane in [Lane::Works, Lane::Waits] {
+        for waits in [false, true] {
             let (runner, chosen, progress) = (&runner, &chosen, &progress);
             scope.spawn(move || {
-                let own = chosen.iter().filter(|suite| suite.lane == lane);
+                let own = chosen.iter().filter(|suite| suite.waits == waits);
                 own.for_each(|suite| progress.run(runner, suite));
             });
         }
     });
-    let ended = progress.into_ended();
-    let outcomes = ended.iter().map(|(name, (outcome, _))| (*name, outcome));
-    let late = chosen.iter().filter_map(|suite| {
-        let (_, took) = ended.get(suite.name)?;
-        let is_late = *took > Duration::from_secs(suite.budget_s);
-        is_late.then(|| {
-            format!(
-                "{} (took {} of {})",
-                suite.name,
-                clock(*took),
-                budget(suite)
-            )
-        })
-    });
-    summary(&chosen, &outcomes.collect(), &late.collect::<Vec<_>>())
+    summary(&chosen, &progress.into_ended())
 }
 
-/// The suites that have ended, with their outcome and duration. Both lanes share it.
+/// The suites that have ended, with their outcome. Both lanes share it.
 #[derive(Default)]
 struct Progress {
-    ended: Mutex<BTreeMap<&'static str, (Outcome, Duration)>>,
+    ended: Mutex<BTreeMap<&'static str, Outcome>>,
     changed: Condvar,
 }
 
@@ -96,15 +78,14 @@ impl Progress {
             }
             None => runner.suite(suite),
         };
-        let took = started.elapsed();
-        let verdict = verdict(suite, &outcome, took);
+        let verdict = verdict(suite, &outcome, started.elapsed());
         let mut ended = self.ended.lock().unwrap_or_else(PoisonError::into_inner);
         // Print while the lock is held, so that the reports of the two lanes do not mix.
         println!(
             "suite {}: {}\n{report}{verdict}\n",
             suite.name, suite.question
         );
-        ended.insert(suite.name, (outcome, took));
+        ended.insert(suite.name, outcome);
         self.changed.notify_all();
     }
 
@@ -114,12 +95,10 @@ impl Progress {
         let is_open = |ended: &mut BTreeMap<_, _>| !ended.contains_key(name);
         let ended = self.changed.wait_while(ended, is_open);
         let ended = ended.unwrap_or_else(PoisonError::into_inner);
-        ended
-            .get(name)
-            .is_some_and(|(outcome, _)| *outcome == Outcome::Passed)
+        ended.get(name) == Some(&Outcome::Passed)
     }
 
-    fn into_ended(self) -> BTreeMap<&'static str, (Outcome, Duration)> {
+    fn into_ended(self) -> BTreeMap<&'static str, Outcome> {
         self.ended
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner)
@@ -127,29 +106,15 @@ impl Progress {
 }
 
 fn list() {
-    println!("{:<14}{:>8}  {:<14}question", "suite", "budget", "needs");
     for suite in SUITES {
-        let long = if suite.when == When::Long {
-            " (with --long)"
-        } else {
-            ""
-        };
-        let needs = suite.needs.join(",");
-        let budget = budget(suite);
-        println!(
-            "{:<14}{budget:>8}  {needs:<14}{}{long}",
-            suite.name, suite.question
-        );
+        let long = if suite.is_long { " (with --long)" } else { "" };
+        println!("{:<20}{}{long}", suite.name, suite.question);
     }
-    println!(
-        "all of every run: {} at most",
-        clock(Duration::from_secs(TOTAL_S))
-    );
 }
 
 /// The suites to run, in the order of the table.
 fn chosen(args: &TestArgs) -> Result<Vec<&'static Suite>> {
-    for name in &args.only {
+    for name in args.only.iter().chain(&args.skip) {
         if find(name).is_none() {
             let names: Vec<&str> = SUITES.iter().map(|suite| suite.name).collect();
             bail!(
@@ -167,12 +132,22 @@ fn chosen(args: &TestArgs) -> Result<Vec<&'static Suite>> {
     };
     let belongs = |suite: &&Suite| {
         if args.only.is_empty() {
-            suite.when == When::Always || args.long
+            (!suite.is_long || args.long) && !args.skip.iter().any(|name| name == suite.name)
         } else {
             is_named(suite) || is_needed(suite)
         }
     };
-    Ok(SUITES.iter().filter(belongs).collect())
+    let chosen: Vec<&Suite> = SUITES.iter().filter(belongs).collect();
+    for suite in &chosen {
+        if let Some(need) = args
+            .skip
+            .iter()
+            .find(|name| suite.needs.contains(&name.as_str()))
+        {
+            bail!("`{need}` cannot be skipped: `{}` needs it", suite.name);
+        }
+    }
+    Ok(chosen)
 }
 
 struct Runner<'a> {
@@ -219,11 +194,9 @@ impl<'a> Runner<'a> {
 
     fn lines(&self, suite: &Suite, log: &Path) -> Result<Outcome> {
         let out = File::create(log).with_context(|| format!("cannot write {}", log.display()))?;
-        let started = Instant::now();
-        let budget = Duration::from_secs(suite.budget_s);
-        let limit = (!self.is_long).then(|| started + PATIENCE.max(budget * HANGS));
+        let limit = (!self.is_long).then(|| Instant::now() + PATIENCE);
         for line in suite.lines {
-            if let Some(missing) = missing(line) {
+            if let Some(missing) = missing(line.0) {
                 return Ok(Outcome::NotRun(missing));
             }
             let mut command = self.command(line)?;
@@ -246,7 +219,7 @@ impl<'a> Runner<'a> {
 
     fn command(&self, (program, words): &Line) -> Result<Command> {
         let mut command = match program {
-            Program::Cargo => Command::new(cargo()),
+            Program::Cargo | Program::CargoAsRoot => cargo(),
             Program::Xtask => Command::new(&self.program),
             Program::Sanitizer => self.nightly("-Zsanitizer=address"),
             Program::LeakySanitizer => {
@@ -256,17 +229,10 @@ impl<'a> Runner<'a> {
             }
             Program::Miri => self.nightly(""),
         };
-        for &word in *words {
+        for word in words.split(' ') {
             command.arg(if word == "HOST" { &self.host } else { word });
-            // A store in a library is built only with the feature of its name.
-            if let ("--workspace", Some(store @ ("lmdb" | "redb"))) = (word, self.tiered.as_deref())
-            {
-                command.arg(format!("--features=dovetail-server/{store}"));
-            }
         }
         command.current_dir(&self.workspace.root);
-        let server = self.workspace.target.join("debug/dovetail-server");
-        command.env("DOVETAIL_SERVER", server);
         command.env("DOVETAIL_CLIENTS", setup::folder(self.workspace));
         // Many tests wait for processes and use little CPU time, so run more tests than there are
         // cores.
@@ -305,9 +271,11 @@ impl<'a> Runner<'a> {
             .env_remove("RUSTC");
         command.env("CARGO_TARGET_DIR", self.workspace.target.join("nightly"));
         command.env("RUSTFLAGS", flags);
-        // Here, optimizing would take more time than it saves.
+        // For most packages, optimizing would take more time than it saves.
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
+        // Reports name the lines of our own code, and the functions of the rest.
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
+        command.args(["--config", "profile.dev.package.'*'.debug=false"]);
         self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));
         command
     }
@@ -321,10 +289,16 @@ fn jemalloc_in(folder: &Path) -> Option<PathBuf> {
     dated.max().map(|(_, path)| path)
 }
 
-/// The program that a command line needs and this machine does not have.
-fn missing((program, _): &Line) -> Option<String> {
+/// Whether this process may mount a file system. It tries that in a namespace, which leaves nothing behind.
+fn may_mount() -> bool {
+    output_of(&mut program("unshare", "--mount mount -t tmpfs tmpfs /dev")).is_ok()
+}
+
+/// What a program needs and this machine does not have.
+fn missing(program: Program) -> Option<String> {
     let component = match program {
         Program::Cargo | Program::Xtask => return None,
+        Program::CargoAsRoot => return (!may_mount()).then(|| "no right to mount".to_string()),
         Program::Sanitizer | Program::LeakySanitizer => "rust-std",
         Program::Miri => "miri",
     };
@@ -438,20 +412,15 @@ fn verdict(suite: &Suite, outcome: &Outcome, took: Duration) -> String {
         Outcome::Failed(why) => ("FAILED", format!(": {why}")),
         Outcome::NotRun(why) => ("NOT RUN", format!(": {why}")),
     };
-    format!(
-        "{word} {} in {} of {}{why}",
-        suite.name,
-        clock(took),
-        budget(suite)
-    )
+    format!("{word} {} in {}{why}", suite.name, clock(took))
 }
 
 /// Prints the summary. Its last line counts the suites.
-fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, &Outcome>, late: &[String]) -> Result<()> {
+fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, Outcome>) -> Result<()> {
     let names = |wanted: fn(&Outcome) -> bool| {
         let names = chosen.iter().map(|suite| suite.name);
         names
-            .filter(|name| ended.get(name).is_some_and(|outcome| wanted(outcome)))
+            .filter(|name| ended.get(name).is_some_and(wanted))
             .collect::<Vec<_>>()
     };
     let passed = names(|outcome| *outcome == Outcome::Passed);
@@ -461,9 +430,6 @@ fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, &Outcome>, late: &[String])
             println!("not run: {} ({why})", suite.name);
         }
     }
-    for suite in late {
-        println!("over budget: {suite}");
-    }
     if !failed.is_empty() {
         println!("failed: {}", failed.join(", "));
     }
@@ -472,10 +438,6 @@ fn summary(chosen: &[&Suite], ended: &BTreeMap<&str, &Outcome>, late: &[String])
         bail!("cargo x test: not everything passed");
     }
     Ok(())
-}
-
-fn budget(suite: &Suite) -> String {
-    clock(Duration::from_secs(suite.budget_s))
 }
 
 /// Minutes and seconds.
@@ -501,6 +463,7 @@ mod tests {
             poller: None,
             tiered: None,
             only,
+            skip: Vec::new(),
             list: false,
         };
         chosen(&args)
@@ -522,7 +485,7 @@ mod tests {
     fn a_named_suite_brings_what_it_needs_in_the_order_of_the_table() {
         assert_eq!(
             names(&["clients", "fmt"], false),
-            ["fmt", "build", "setup", "clients"]
+            ["setup", "build", "fmt", "clients"]
         );
     }
 
@@ -541,6 +504,7 @@ mod tests {
             poller: None,
             tiered: None,
             only: vec!["nosuch".to_string()],
+            skip: Vec::new(),
             list: false,
         };
         assert!(chosen(&args).is_err());
@@ -576,10 +540,10 @@ mod tests {
     fn a_suite_that_was_not_run_is_neither_passed_nor_failed() {
         let suites = [find("fmt").unwrap(), find("memory-asan").unwrap()];
         let not_run = Outcome::NotRun("no nightly toolchain".to_string());
-        let ended = [("fmt", &Outcome::Passed), ("memory-asan", &not_run)].into();
-        assert!(summary(&suites, &ended, &[]).is_ok());
+        let ended = [("fmt", Outcome::Passed), ("memory-asan", not_run)].into();
+        assert!(summary(&suites, &ended).is_ok());
         let failed = Outcome::Failed(String::new());
-        let ended = [("fmt", &failed)].into();
-        assert!(summary(&suites, &ended, &[]).is_err());
+        let ended = [("fmt", failed)].into();
+        assert!(summary(&suites, &ended).is_err());
     }
 }

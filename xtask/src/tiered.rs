@@ -5,9 +5,8 @@ use std::process::Command;
 
 use crate::workspace::Workspace;
 
-/// The folder into which the suite `build-libraries` builds a server that has the stores in [`LIBRARIES`]. It has a
-/// folder of its own, because other suites use the ordinary server meanwhile.
-pub(crate) const LIBRARIES_TARGET: &str = "target/libraries";
+/// The folder into which the suite `build-libraries` builds a server that has the stores in [`LIBRARIES`].
+const LIBRARIES_TARGET: &str = "target/libraries";
 /// The stores that the ordinary server lacks.
 const LIBRARIES: [&str; 2] = ["lmdb", "redb"];
 
@@ -99,15 +98,19 @@ const NO_SPARE_ROOM: &str = "a string loses its spare room when it is spilled";
 const FILLS_MEMORY: &str = "it sets maxmemory for a server whose values stay in memory";
 const MEASURES_MEMORY: &str = "it measures the memory of values";
 
-/// Makes the servers of `command`, which has these `words`, spill all values to `store`. Names the tests that are
+/// Makes the servers of `command`, which has the arguments `line`, spill all values to `store`. Names the tests that are
 /// left out in `log`.
 pub(crate) fn apply(
     workspace: &Workspace,
     store: &str,
     command: &mut Command,
-    words: &[&str],
+    line: &str,
     mut log: impl Write,
 ) -> io::Result<()> {
+    let words: Vec<&str> = line.split(' ').collect();
+    if words[0] != "test" || words.contains(&"--no-run") || words.contains(&"--package") {
+        return Ok(());
+    }
     command.env("DOVETAIL_TIERED", store);
     let mut left_out = LEFT_OUT.to_vec();
     if LIBRARIES.contains(&store) {
@@ -117,7 +120,8 @@ pub(crate) fn apply(
         let folder = workspace.root.join(LIBRARIES_TARGET);
         command.env("DOVETAIL_SERVER", folder.join("debug/dovetail-server"));
     }
-    let runs = |suite: &str| words.windows(2).any(|pair| pair == ["--test", suite]);
+    let runs_all = !words.contains(&"--test");
+    let runs = |suite: &str| runs_all || words.windows(2).any(|pair| pair == ["--test", suite]);
     let mut has_separator = words.contains(&"--");
     for (_, name, reason) in left_out.iter().filter(|(suite, ..)| runs(suite)) {
         if !std::mem::replace(&mut has_separator, true) {

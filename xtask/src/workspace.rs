@@ -29,8 +29,8 @@ pub(crate) struct Workspace {
 impl Workspace {
     /// Asks cargo for the workspace that contains the current folder.
     pub(crate) fn find() -> Result<Self> {
-        let mut command = program(cargo(), "metadata --no-deps --format-version 1");
-        Self::parse(&output_of(&mut command)?)
+        let arguments = ["metadata", "--no-deps", "--format-version=1"];
+        Self::parse(&output_of(cargo().args(arguments))?)
     }
 
     /// Reads the output of `cargo metadata`.
@@ -71,9 +71,18 @@ fn below(path: &str, root: &str) -> String {
     rest.trim_start_matches('/').to_string()
 }
 
-/// The cargo that started this program, or the first one in `PATH`.
-pub(crate) fn cargo() -> String {
-    env::var("CARGO").unwrap_or_else(|_| "cargo".to_string())
+/// A command for the cargo that started this program, or for the first one in `PATH`.
+pub(crate) fn cargo() -> Command {
+    let mut command = Command::new(env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    // `cargo run` has set these for this program. The build script of `ring` watches them, so all that depends on it
+    // would be built again after a plain `cargo test`.
+    for (name, _) in env::vars_os() {
+        let text = name.to_string_lossy();
+        if text.starts_with("CARGO_PKG_") || text.starts_with("CARGO_MANIFEST_") {
+            command.env_remove(&name);
+        }
+    }
+    command
 }
 
 /// Whether the program `name` is in `PATH`, or where Debian has programs for root.

@@ -1,4 +1,4 @@
-//! Full disks: `/dev/full`, and a small file system in memory if this process may mount one.
+//! Full disks: `/dev/full`, and a small file system in memory.
 
 use dovetail_backends::disk::SystemDisk;
 use dovetail_seam::disk::{Disk, Open, Sync};
@@ -24,8 +24,7 @@ fn a_full_device_gives_enospc() {
 struct Mounted(PathBuf);
 
 impl Mounted {
-    /// Returns `None` if this process may not mount.
-    fn new() -> Option<Self> {
+    fn new() -> Self {
         let folder = std::env::temp_dir().join(format!("dovetail-small-{}", std::process::id()));
         std::fs::create_dir(&folder).unwrap();
         let size = format!("size={SMALL_BYTES}");
@@ -33,11 +32,10 @@ impl Mounted {
             .args(["-t", "tmpfs", "-o", &size, "tmpfs"])
             .arg(&folder)
             .output();
-        if done.is_ok_and(|output| output.status.success()) {
-            return Some(Self(folder));
-        }
-        std::fs::remove_dir(&folder).unwrap();
-        None
+        let mounted = Self(folder);
+        let done = done.unwrap();
+        assert!(done.status.success(), "{done:?}");
+        mounted
     }
 }
 
@@ -49,12 +47,9 @@ impl Drop for Mounted {
 }
 
 #[test]
-#[expect(clippy::print_stderr, reason = "reports what was not run")]
-fn a_full_file_system_accepts_what_fits_and_recovers() {
-    let Some(mounted) = Mounted::new() else {
-        eprintln!("not run: a full file system (mounting one is not permitted here)");
-        return;
-    };
+#[ignore = "needs root"]
+fn with_root_a_full_file_system_accepts_what_fits_and_recovers() {
+    let mounted = Mounted::new();
     let mut disk = SystemDisk::new();
     let file = disk.open(&mounted.0.join("a"), Open::Create).unwrap();
     let bytes = vec![7; 2 * SMALL_BYTES];

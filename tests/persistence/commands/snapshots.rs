@@ -4,7 +4,8 @@ use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use dovetail_tests::durable::{
-    await_child, await_field, await_no_child, contents, ensure_same, field, start_in_dir, stop,
+    await_child, await_field, await_no_child, contents, ensure_same, field, send_signal,
+    start_in_dir, stop,
 };
 use dovetail_tests::{Setup, one_poller, until};
 
@@ -297,9 +298,7 @@ fn a_child_that_is_ended_on_purpose_is_no_failure(setup: &Setup) -> Result<()> {
     slow_down(&mut client, 1_000_000)?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;
     let child = await_child(&server)?;
-    let mut kill = std::process::Command::new("kill");
-    let status = kill.args(["-USR1", &child.pid.to_string()]).status()?;
-    ensure!(status.success(), "kill: {status}");
+    ensure!(send_signal(child.pid, "USR1")?, "the child has ended");
     await_no_child(&mut client)?;
     await_field(&mut client, "rdb_last_bgsave_status", "ok")?;
     client.expect("SET a 1", "+OK\r\n")

@@ -360,9 +360,12 @@ one_poller!(
     a_manifest_with_only_a_base_or_only_increments_is_enough,
     history_files_are_removed_and_unknown_files_stay,
     a_lost_manifest_stops_the_start,
+    #[ignore = "needs Redis 7.0"]
     a_single_file_log_of_older_servers_is_converted,
     an_interrupted_conversion_of_a_single_file_log_is_finished,
+    #[ignore = "needs Redis 7.0"]
     an_ignored_snapshot_is_mentioned_in_the_log_output,
+    #[ignore = "needs Redis 7.0"]
     an_ignored_append_only_log_is_mentioned_in_the_log_output,
     an_empty_folder_is_an_empty_dataset,
     configured_file_names_are_used,

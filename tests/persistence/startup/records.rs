@@ -89,6 +89,7 @@ fn records_whose_commands_fail_are_reported(setup: &Setup) -> Result<()> {
 }
 
 one_poller!(
+    #[ignore = "needs Redis 7.0"]
     malformed_records_are_refused,
     unknown_commands_in_a_log_are_refused_and_named,
     records_whose_commands_fail_are_reported,

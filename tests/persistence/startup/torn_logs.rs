@@ -202,6 +202,7 @@ one_poller!(
     with_aof_load_truncated_no_a_torn_end_stops_the_start,
     a_torn_end_of_an_earlier_file_is_refused,
     a_complete_end_is_not_changed,
+    #[ignore = "needs Redis 7.0"]
     truncated_and_damaged_snapshots_stop_the_start,
     a_transaction_that_continues_in_the_next_file_is_refused,
     a_log_can_be_torn_and_truncated_several_times,

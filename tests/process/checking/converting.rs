@@ -64,6 +64,7 @@ fn add_expired_fields(client: &mut Client) -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_snapshot_with_fading_fields_is_converted_for_redis_7_when_the_user_agrees()
 -> Result<(), ShortError> {
     let server = setup(0)?.launch().start()?;
@@ -105,6 +106,7 @@ fn ensure_same_magic(file: &[u8], magic: &str) -> Result<()> {
 
 /// No Redis 6 is installed here. Later versions load its files, too.
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_file_for_redis_6_has_all_data_but_no_functions() -> Result<(), ShortError> {
     let server = launch_redis7()?.start()?;
     let mut client = server.client()?;
@@ -128,6 +130,7 @@ fn a_file_for_redis_6_has_all_data_but_no_functions() -> Result<(), ShortError> 
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_log_is_converted_with_its_functions_and_all_changes() -> Result<(), ShortError> {
     let launch = launch_redis7()?.option("appendonly", "yes");
     let server = launch.start()?;
@@ -151,6 +154,7 @@ fn a_log_is_converted_with_its_functions_and_all_changes() -> Result<(), ShortEr
 }
 
 #[test]
+#[ignore = "needs Redis 7.0"]
 fn a_torn_log_is_converted_only_when_the_user_agrees() -> Result<(), ShortError> {
     let (source, dir) = (TempDir::new()?, TempDir::new()?);
     let manifest = "file appendonly.aof.1.incr.aof seq 1 type i\n";
@@ -238,9 +242,9 @@ fn convert_for_all(from: &Launch, targets: &[(&str, &str, Launch)]) -> Result<()
 }
 
 #[test]
-#[ignore = "the suite newer-servers, which installs Redis 8 and Valkey 9, runs it"]
-fn every_server_loads_the_snapshots_of_all_others_after_their_conversion() -> Result<(), ShortError>
-{
+#[ignore = "needs the servers of `cargo x peers`"]
+fn with_peers_every_server_loads_the_snapshots_of_all_others_after_their_conversion()
+-> Result<(), ShortError> {
     let ours = setup(0)?.launch();
     let redis8 = NewerServer::Redis8.launch()?;
     let valkey9 = NewerServer::Valkey9.launch()?;

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
-use dovetail_tests::oracle::{launch_redis7, on_path};
+use dovetail_tests::oracle::{launch_redis7, redis7_program};
 use dovetail_tests::process::{TempDir, exit_code};
 use dovetail_tests::setup::{ShortError, checker};
 use dovetail_tests::{Client, Server, until};
@@ -78,8 +78,7 @@ fn check_answering(args: &[&str], path: &Path, input: &str) -> Result<Answer> {
 
 /// Runs one of the checkers of Redis 7.0.
 fn run_redis_checker(name: &str, args: &[&str], path: &Path, input: &str) -> Result<Answer> {
-    let program = on_path(name)
-        .with_context(|| format!("{name} is not on the PATH: `cargo x test` installs it"))?;
+    let program = redis7_program(name)?;
     run(&program, args, path, input)
 }
 

@@ -2,7 +2,6 @@
 //! one machine.
 
 use super::{CODE, Finding, SourceFile, has_extension};
-use crate::suites::SUITES;
 
 /// The highest number of lines in a source file.
 const LINES_MAX: usize = 800;
@@ -54,7 +53,7 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     }
     for (number, line) in (1..).zip(lines) {
         if is_rust && ignores_test(line) {
-            let what = "an ignored test never runs: enable it, or name the suite that runs it";
+            let what = "an ignored test says what it needs: `#[ignore = \"needs ...\"]`";
             report(number, "ignored-test", what.to_owned());
         }
         if is_rust && !may_be_unsafe && lifts_unsafe_lint(line) {
@@ -75,11 +74,10 @@ pub(super) fn check(file: &SourceFile, findings: &mut Vec<Finding>) {
     }
 }
 
-/// A test may be ignored only if its reason names a suite that runs ignored tests.
+/// A test may be ignored only if it says what it needs. `cargo x test` provides that, and runs it.
 fn ignores_test(line: &str) -> bool {
-    let mut suites = SUITES.iter().filter(|suite| suite.runs_ignored());
-    line.trim_start().starts_with("#[ignore")
-        && !suites.any(|suite| line.contains(&format!("the suite {},", suite.name)))
+    let line = line.trim_start();
+    line.starts_with("#[ignore") && !line.starts_with("#[ignore = \"needs ")
 }
 
 /// The compiler refuses unsafe code unless an attribute lifts its lint. This finds such attributes.
@@ -153,12 +151,12 @@ mod tests {
     }
 
     #[test]
-    fn an_ignored_test_is_found_unless_it_names_its_suite() {
+    fn an_ignored_test_is_found_unless_it_says_what_it_needs() {
         let found = |line: &str| findings("a.rs", &format!("//! A.\n{line}\n"));
         assert_eq!(found("    #[ignore]"), [(2, "ignored-test")]);
         assert_eq!(found("#[ignore = \"slow\"]"), [(2, "ignored-test")]);
         assert_eq!(found("// #[ignore]"), []);
-        let elsewhere = "#[ignore = \"the suite newer-servers, which installs it, runs it\"]";
+        let elsewhere = "#[ignore = \"needs Redis 7.0\"]";
         assert_eq!(found(elsewhere), []);
     }
 

@@ -100,18 +100,16 @@ mod tests {
     use crate::sys::eventfd::Waker;
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn probe_returns_the_same_features_twice() {
-        // Without `io_uring` there is nothing to test.
-        if let Ok(found) = features() {
-            assert_eq!(features(), Ok(found));
-        }
+        let found = features().unwrap();
+        assert_eq!(features(), Ok(found));
     }
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn each_write_to_a_watched_descriptor_is_reported_once_although_nobody_reads_it() {
-        let Ok(found) = features() else {
-            return;
-        };
+        let found = features().unwrap();
         for features in [found, Features::MINIMUM] {
             let mut ring = Ring::open(features).unwrap();
             let waker = Waker::new().unwrap();
@@ -127,10 +125,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn cancelled_accept_ends_although_its_listener_stays_open() {
-        let Ok(mut ring) = features().and_then(Ring::open) else {
-            return;
-        };
+        let mut ring = features().and_then(Ring::open).unwrap();
         let listener = crate::sys::socket::listen_tcp(([127, 0, 0, 1], 0).into(), 1).unwrap();
         ring.accept(listener.as_fd(), 1);
         turn(&mut ring, WaitOptions::AT_ONCE).unwrap();
@@ -140,10 +137,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn ring_can_be_dropped_with_requests_in_flight() {
-        let Ok(mut ring) = Ring::open(Features::ALL) else {
-            return;
-        };
+        let mut ring = Ring::open(Features::ALL).unwrap();
         let (near, _far) = pair().unwrap();
         ring.receive(near.as_fd(), 1, Shots::Multi);
         ring.fill(near.as_fd(), 2, Vec::with_capacity(100), 100);

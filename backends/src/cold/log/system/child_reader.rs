@@ -107,6 +107,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn reads_end_with_an_error_when_the_ring_breaks() {
         let path = std::env::temp_dir().join(format!("dovetail-ring-{}", std::process::id()));
         let files = [(
@@ -114,10 +115,7 @@ mod tests {
             Arc::new(DirectFile::create(&path, crate::sys::direct::IoMode::Direct).unwrap()),
         )];
         std::fs::remove_file(&path).unwrap();
-        // Without io_uring, no child has such a reader.
-        let Ok(mut reader) = ChildReader::new(files.into()) else {
-            return;
-        };
+        let mut reader = ChildReader::new(files.into()).unwrap();
         let no_ring = std::fs::File::open("/dev/null").unwrap();
         let ring = reader.ring.redirect_for_test(no_ring);
         for token in [1, 2] {
