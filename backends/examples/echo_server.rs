@@ -3,7 +3,7 @@
 //! The difference to a real server is the cost of the engine. Usage:
 //! `echo_server POLLER PORT [MIN-EVENTS-PERCENT MAX-DELAY-US]`.
 
-use dovetail_backends::poller::{ListenSocket, Sockets, choose, run_machine};
+use dovetail_backends::poller::{ListenSocket, POLLERS, Sockets, choose, run_machine};
 use dovetail_backends::sys::{clock, socket};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_resp::ReplyBuf;
@@ -185,10 +185,13 @@ fn main() {
         min_events_percent: number(3, 0),
         max_delay: Micros(u64::from(number(4, 20))),
     };
-    let entry = choose(name).expect("a poller that works here").entry;
+    let entry = choose(POLLERS, name)
+        .expect("a poller that works here")
+        .entry;
     let sockets = Sockets::new().expect("a descriptor");
     let mut host = ExampleHost {
         listen_socket: Some(listen_socket),
     };
-    run_machine(entry, sockets, 64, &mut machine, &mut host).expect("a loop that never fails");
+    run_machine(POLLERS, entry, sockets, 64, &mut machine, &mut host)
+        .expect("a loop that never fails");
 }

@@ -52,7 +52,7 @@ pub(crate) enum Task {
     },
     /// Run Dovetail's server with the parts that another crate has added to this program
     Serve {
-        /// The options of the server, and --poller, --own-persistence, --own-ack or --own-link with the name of a part
+        /// The options of the server, in which directives such as --poller can name the added parts
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         options: Vec<OsString>,
     },

@@ -39,10 +39,9 @@ pub use dovetail_base as base;
 pub use dovetail_libraries as libraries;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
-pub use dovetail_server::OpenLink;
+pub use dovetail_server::{BackendError, Backends, LinkEntry, OpenLink};
 
 use args::{CommandLine, Task};
-use own::Own;
 
 /// The same allocator as in the server, so that the null responder and the `engine` benchmark are
 /// comparable to it.
@@ -50,9 +49,24 @@ use own::Own;
 static ALLOCATOR: Counting = Counting;
 
 /// All benchmarks, with the parts of another crate beside the built-in ones.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Lab {
-    own: Own,
+    /// [`Self::run`] reports the first name that was refused.
+    backends: Result<Backends, BackendError>,
+}
+
+impl Default for Lab {
+    fn default() -> Self {
+        Backends::default().into()
+    }
+}
+
+impl From<Backends> for Lab {
+    fn from(backends: Backends) -> Self {
+        Self {
+            backends: Ok(backends),
+        }
+    }
 }
 
 impl Lab {
@@ -63,7 +77,7 @@ impl Lab {
     }
 
     /// Adds an eviction policy. Traces are replayed through it as through the built-in ones: `compare
-    /// policy=lru,NAME`.
+    /// policy=lru,NAME`. In the server it is `allkeys-NAME` and `volatile-NAME`.
     #[must_use]
     pub fn policy(
         self,
@@ -83,64 +97,63 @@ impl Lab {
 
     /// Like [`Self::policy`], for a policy that must see each new key, or the size of each key.
     #[must_use]
-    pub fn policy_entry(mut self, entry: PolicyEntry) -> Self {
-        self.own.policies.push(entry);
-        self
+    pub fn policy_entry(self, entry: PolicyEntry) -> Self {
+        self.with(|backends| backends.with_eviction_policy(entry))
     }
 
     /// Adds a poller. This program then serves clients with it, as the server does with the built-in ones:
     /// `compare poller=epoll,NAME`.
     #[must_use]
-    pub fn poller<P: SystemPoller>(mut self) -> Self {
-        self.own.pollers.push(PollerEntry::of::<P>());
-        self
+    pub fn poller<P: SystemPoller>(self) -> Self {
+        self.with(|backends| backends.with_poller(PollerEntry::of::<P>()))
     }
 
     /// Adds a way to store the dataset: `compare persistence=aof-everysec,NAME-everysec`. The suffix after `NAME-`
     /// is a value of `appendfsync`, or `rdb` for snapshots without a log.
     #[must_use]
     pub fn persistence(
-        mut self,
+        self,
         name: &'static str,
         open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
     ) -> Self {
-        self.own.persistence.push(PersistenceEntry { name, open });
-        self
+        self.with(|backends| backends.with_persistence(PersistenceEntry { name, open }))
     }
 
     /// Adds an acknowledgement policy: `compare ack=quorum,NAME`. `open` gets the number of copies, including that
     /// of the primary.
     #[must_use]
-    pub fn ack(mut self, name: &'static str, open: fn(u32) -> Box<dyn AckPolicy>) -> Self {
-        self.own.acks.push(AckPolicyEntry { name, open });
-        self
+    pub fn ack(self, name: &'static str, open: fn(u32) -> Box<dyn AckPolicy>) -> Self {
+        self.with(|backends| backends.with_ack_policy(AckPolicyEntry { name, open }))
     }
 
     /// Adds a replication link: `compare link=none,NAME`.
     #[must_use]
-    pub fn link(mut self, name: &'static str, open: OpenLink) -> Self {
-        self.own.links.push((name, open));
-        self
+    pub fn link(self, name: &'static str, open: OpenLink) -> Self {
+        self.with(|backends| backends.with_link(LinkEntry { name, open }))
     }
 
     /// Adds a store for cold values: `compare cold=log,NAME`.
     #[must_use]
-    pub fn cold_store(mut self, entry: ColdStoreEntry) -> Self {
-        self.own.cold_stores.push(entry);
-        self
+    pub fn cold_store(self, entry: ColdStoreEntry) -> Self {
+        self.with(|backends| backends.with_cold_store(entry))
     }
 
     /// Adds an index for vectors. It is measured in this process, as the built-in ones: `compare index=hnsw,NAME`.
     #[must_use]
-    pub fn index(mut self, member: &'static IndexType) -> Self {
-        self.own.indexes.push(member);
-        self
+    pub fn index(self, member: &'static IndexType) -> Self {
+        self.with(|backends| backends.with_index(member))
+    }
+
+    fn with(self, add: impl FnOnce(Backends) -> Result<Backends, BackendError>) -> Self {
+        Self {
+            backends: self.backends.and_then(add),
+        }
     }
 
     /// Runs the program with the arguments of the process, and prints an error if there was one.
     #[must_use]
     pub fn run(self) -> ExitCode {
-        let ended = self.own.add().and_then(|()| run(CommandLine::parse().task));
+        let ended = own::install(self.backends).and_then(|()| run(CommandLine::parse().task));
         ended.unwrap_or_else(|error| {
             // If standard error is closed, the exit code still reports the failure.
             writeln!(std::io::stderr(), "Error: {error:#}").ok();
@@ -160,7 +173,7 @@ fn run(task: Task) -> Result<ExitCode> {
         Task::List { names, .. } => list::words(&names)?,
         Task::Figures { root, check } => report::figures::run(&root, check)?,
         Task::Null { poller, port } => null::serve(&poller, port)?,
-        Task::Serve { options } => return own::serve(options),
+        Task::Serve { options } => return Ok(own::serve(options)),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -25,7 +25,11 @@ pub(crate) fn everything(programs: &Programs) -> Result<()> {
         line("subject", subject.name, subject.title);
     }
     line("workloads", &workload::names().join(" "), "");
-    let pollers: Vec<&str> = own::pollers().map(|row| row.name).collect();
+    let pollers: Vec<&str> = own::backends()
+        .pollers()
+        .iter()
+        .map(|row| row.name)
+        .collect();
     line("pollers", &pollers.join(" "), "");
     for system in variants::combine(programs.find_systems()?, &[])? {
         line("server", &system.name, &system.words.join(" "));

@@ -42,7 +42,14 @@ pub(crate) fn serve(poller: &str, port: u16) -> Result<()> {
         listeners: vec![(ListenerId::clients(0), listener)],
     };
     let mut machine = NullResponder::default();
-    run_machine(entry, Sockets::new()?, EXPECTED, &mut machine, &mut host)?;
+    run_machine(
+        own::backends().pollers(),
+        entry,
+        Sockets::new()?,
+        EXPECTED,
+        &mut machine,
+        &mut host,
+    )?;
     Ok(())
 }
 

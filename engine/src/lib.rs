@@ -29,6 +29,7 @@ pub use dovetail_seam as seam;
 pub use dovetail_search as search;
 
 pub use dovetail_executor::{Engine, Parts, embed};
+pub use dovetail_search::INDEXES;
 
 /// The modules that come with Dovetail: JSON, sketches, time series, vector sets and search.
 pub static MODULES: &[&context::Module] = &[

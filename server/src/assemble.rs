@@ -1,5 +1,6 @@
 //! Creates the parts of a server from its configuration, and runs them.
 
+use crate::backends::Backends;
 use crate::cluster::ClusterNode;
 use crate::cold;
 use crate::event_loop::EventLoop;
@@ -17,11 +18,7 @@ use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::disk::SystemDisk;
-use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::lazyfree::Lazyfree;
-use dovetail_backends::persistence::PERSISTENCE_MODES;
-use dovetail_backends::poller::{POLLERS, PollerEntry};
-use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::lua::open_for_debugger;
@@ -31,15 +28,10 @@ use dovetail_backends::sys::{alloc, clock, entropy};
 use dovetail_cluster::ClusterBus;
 use dovetail_commands::{DOCUMENTS, FAMILIES};
 use dovetail_config::Config;
-use dovetail_context::module::{self, Module};
-use dovetail_engine::MODULES;
 use dovetail_executor::{Engine, Parts};
-use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
-use dovetail_seam::persistence::PersistenceEntry;
-use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -56,49 +48,6 @@ pub(crate) struct Settings {
     pub(crate) config_file: Option<PathBuf>,
     pub(crate) log: Log,
     pub(crate) supervisor: Supervisor,
-}
-
-/// Opens a replication link. A thread of the link uses the waker to wake the event loop.
-pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
-
-/// The implementations that a program embedding the server can replace. The default has the built-in ones.
-#[derive(Clone, Copy, Debug)]
-pub struct Backends {
-    /// A poller that is used instead of the configured one.
-    pub poller: Option<&'static PollerEntry>,
-    /// The available persistence implementations. The configuration selects `rdb`, `aof` or `hybrid`.
-    pub persistence: &'static [PersistenceEntry],
-    /// The available policies for acknowledging writes. `replication-mode` selects one.
-    pub ack_policies: &'static [AckPolicyEntry],
-    /// Opens an additional replication link, which receives all writes just as the configured links do.
-    pub link: Option<OpenLink>,
-    /// The available stores for cold values. `tiered-store` selects one.
-    pub cold_stores: &'static [ColdStoreEntry],
-    /// The modules that add types of values and their commands. One replaces any earlier one with the same name.
-    pub modules: &'static [&'static Module],
-}
-
-impl Default for Backends {
-    fn default() -> Self {
-        Self {
-            poller: None,
-            persistence: PERSISTENCE_MODES,
-            ack_policies: ACK_POLICIES,
-            link: None,
-            cold_stores: &cold::STORES,
-            modules: MODULES,
-        }
-    }
-}
-
-impl Backends {
-    /// The modules without those that a later module with the same name replaces.
-    pub(crate) fn modules_in_use(&self) -> &'static [&'static Module] {
-        match module::last_of_each_name(self.modules) {
-            kept if kept.len() < self.modules.len() => kept.leak(),
-            _ => self.modules,
-        }
-    }
 }
 
 /// A server with open listeners that does not run yet.
@@ -125,10 +74,11 @@ impl Assembly {
         backends: Backends,
     ) -> Result<Self> {
         let (mut config, log) = (settings.config, settings.log);
+        backends.register(&mut config)?;
         let resources = Resources::now();
         resources.choose(&mut config);
         let outgoing = OutgoingFailures::LoggedByMachine;
-        let event_loop = EventLoop::new(&config, &log, backends.poller, outgoing)?;
+        let event_loop = EventLoop::new(&config, &log, backends.pollers(), outgoing)?;
         // Lock `nodes.conf` before opening the listeners: another process may run as this node, and own the unix
         // socket.
         let node = ClusterNode::open(&config, &log)?;
@@ -141,6 +91,7 @@ impl Assembly {
         disk.waker().set(sockets.waker());
         let mut host = ServerHost {
             log,
+            pollers: backends.pollers(),
             listeners: Rc::clone(&event_loop.host.listeners),
             pages: Rc::new(MappedPages::new()),
             account: alloc::Account::current(),
@@ -205,14 +156,16 @@ fn engine(
     cluster: Option<Box<ClusterBus>>,
 ) -> Result<Engine> {
     let mut replication_links = replication_log::open(&config.replication, &waker)?;
-    if let Some(open) = backends.link {
-        let failed = |why| anyhow!("Can't open the replication link: {why}");
-        replication_links.push(open(Arc::clone(&waker)).map_err(failed)?);
+    let link = &config.replication.replication_link;
+    if let Some(entry) = backends.links().iter().find(|entry| *link == entry.name) {
+        let failed = |why| anyhow!("Can't open the replication link {link}: {why}");
+        replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
-    let cold = cold::open(&config.tiered, backends.cold_stores, waker)?;
+    let cold = cold::open(&config.tiered, backends.cold_stores(), waker)?;
     let parts = Parts {
         families: FAMILIES,
-        modules: backends.modules_in_use(),
+        modules: backends.modules(),
+        indexes: backends.added_indexes(),
         documents: DOCUMENTS,
         config,
         seed: entropy::seed()?,
@@ -220,10 +173,10 @@ fn engine(
         host: Box::new(host),
         identity,
         disk: Rc::new(RefCell::new(disk)),
-        persistence: backends.persistence,
-        policies: POLICIES,
+        persistence: backends.persistence(),
+        policies: backends.eviction_policies(),
         cold,
-        ack_policies: backends.ack_policies,
+        ack_policies: backends.ack_policies(),
         replication_links,
         cluster,
         stopwatch: clock::stopwatch,
@@ -244,7 +197,6 @@ pub(crate) fn identity(config_file: Option<&PathBuf>, supervised: &str) -> Resul
         config_file: config_file.map_or_else(String::new, text),
         run_id: run_id.map(|byte| format!("{byte:02x}")).concat(),
         allocator: alloc::name(),
-        pollers: POLLERS.iter().map(|entry| entry.name).collect(),
         supervised: supervised.to_owned(),
     })
 }

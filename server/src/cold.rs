@@ -2,7 +2,7 @@
 
 use anyhow::{Result, anyhow};
 use dovetail_backends::cold::COLD_STORES;
-use dovetail_config::Tiered;
+use dovetail_config::{BackendName, Tiered};
 use dovetail_seam::cold::{ColdSettings, ColdStore, ColdStoreEntry};
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::poller::Wake;
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 /// The stores that need a library. Each is built only with the feature of its name.
-const OPTIONAL: [&str; 2] = ["lmdb", "redb"];
+pub(crate) const OPTIONAL: [&str; 2] = ["lmdb", "redb"];
 
 /// The stores that this program was built with.
 pub(crate) static STORES: LazyLock<Vec<ColdStoreEntry>> = LazyLock::new(|| {
@@ -28,21 +28,15 @@ pub(crate) fn open(
     stores: &[ColdStoreEntry],
     wake: Arc<dyn Wake>,
 ) -> Result<Option<Box<dyn ColdStore>>> {
-    let name = config.store.to_string().to_ascii_lowercase();
-    if name == "none" {
+    let name = config.store.as_str();
+    if name == BackendName::NONE {
         return Ok(None);
     }
     let Some(entry) = stores.iter().find(|entry| entry.name == name) else {
-        if OPTIONAL.contains(&name.as_str()) {
-            return Err(anyhow!(
-                "tiered-store {name} needs a library that this program was built without. The packages have it; \
-                 with cargo, build with `--features {name}`"
-            ));
-        }
-        let names: Vec<&str> = stores.iter().map(|entry| entry.name).collect();
-        let names = names.join(", ");
+        // The directive takes only the registered stores, and the optional ones.
         return Err(anyhow!(
-            "tiered-store {name}: this server has only the stores {names}, and none"
+            "tiered-store {name} needs a library that this program was built without. The packages have it; \
+             with cargo, build with `--features {name}`"
         ));
     };
     let folder = std::path::absolute(config.dir.to_string())
@@ -55,9 +49,9 @@ pub(crate) fn open(
 
 /// The startup lines for the server's log about the store for cold values; none if it has no files.
 pub(crate) fn report(config: &Tiered) -> Vec<(LogEvent, String)> {
-    let store = config.store.to_string().to_ascii_lowercase();
+    let store = config.store.as_str();
     let folder = std::fs::canonicalize(config.dir.to_string());
-    let (Ok(folder), false) = (folder, matches!(&*store, "none" | "memory")) else {
+    let (Ok(folder), false) = (folder, matches!(store, "none" | "memory")) else {
         return Vec::new();
     };
     let shown = folder.display();

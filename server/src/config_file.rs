@@ -1,5 +1,6 @@
 //! Reads the configuration from files, standard input and options, and replaces the file atomically.
 
+use crate::backends::Backends;
 use crate::cli::Sources;
 use crate::resources::Resources;
 use anyhow::{Result, anyhow};
@@ -7,7 +8,7 @@ use dovetail_acl::Catalog;
 use dovetail_base::glob::{self, CaseFold};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
-use dovetail_context::{CommandTable, Module, is_not_yet_here};
+use dovetail_context::{CommandTable, is_not_yet_here};
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -24,17 +25,18 @@ pub(crate) struct Loaded {
     pub(crate) file: Option<PathBuf>,
 }
 
-/// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says. ACL
-/// rules and `rename-command` may name the commands of `modules`.
+/// Reads the configuration from all `sources`. Also changes the working directory as the directive `dir` says. Directives
+/// may name `backends`, and ACL rules and `rename-command` the commands of their modules.
 ///
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
-pub(crate) fn load(sources: &Sources, modules: &'static [&'static Module]) -> Result<Loaded> {
-    let config = match sources.is_container {
+pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
+    let mut config = match sources.is_container {
         true => Config::in_container(Resources::now().has_limit()),
         false => Config::default(),
     };
-    let commands = CommandTable::with_modules(FAMILIES, modules);
+    backends.register(&mut config)?;
+    let commands = CommandTable::with_modules(FAMILIES, backends.modules());
     let commands = (commands.catalog(), commands);
     load_into(config, sources, commands, &mut |_| {})
 }
@@ -350,7 +352,11 @@ mod tests {
             "main.conf",
             &format!("port 1\ninclude {}\n", pattern.display()),
         );
-        let loaded = load(&folder.sources("main.conf", &["--hz", "30"]), &[]).unwrap();
+        let loaded = load(
+            &folder.sources("main.conf", &["--hz", "30"]),
+            &Backends::default(),
+        )
+        .unwrap();
         assert_eq!(
             (loaded.config.network.port, loaded.config.network.hz),
             (2, 30)
@@ -362,7 +368,7 @@ mod tests {
     fn error_shows_the_wrong_line_with_its_number_and_file() {
         let folder = Folder::new();
         folder.write("bad.conf", "port 1\nbogus x\n");
-        let error = load(&folder.sources("bad.conf", &[]), &[])
+        let error = load(&folder.sources("bad.conf", &[]), &Backends::default())
             .unwrap_err()
             .to_string();
         assert!(
@@ -371,13 +377,16 @@ mod tests {
         );
         assert!(error.ends_with("bad.conf)"), "{error}");
         folder.write("good.conf", "port 1\n");
-        let error = load(&folder.sources("good.conf", &["--bogus"]), &[]);
+        let error = load(
+            &folder.sources("good.conf", &["--bogus"]),
+            &Backends::default(),
+        );
         let error = error.unwrap_err().to_string();
         assert!(
             error.ends_with("(on the command line or standard input)"),
             "{error}"
         );
-        let error = load(&folder.sources("none.conf", &[]), &[])
+        let error = load(&folder.sources("none.conf", &[]), &Backends::default())
             .unwrap_err()
             .to_string();
         assert!(

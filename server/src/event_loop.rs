@@ -22,30 +22,27 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct EventLoop {
     pub(crate) poller: Chosen,
+    /// The pollers that CONFIG SET can switch to.
+    pollers: &'static [PollerEntry],
     pub(crate) sockets: Sockets,
     pub(crate) host: ServerLoopHost,
 }
 
 impl EventLoop {
-    /// Chooses the poller, unless one is `given`, and reads the TLS certificates. Opens no listener yet.
+    /// Chooses one of `pollers`, and reads the TLS certificates. Opens no listener yet.
     pub(crate) fn new(
         config: &Config,
         log: &Log,
-        given: Option<&'static PollerEntry>,
+        pollers: &'static [PollerEntry],
         outgoing: OutgoingFailures,
     ) -> Result<Self> {
-        let poller = match given {
-            Some(entry) => Chosen {
-                entry,
-                unavailable: None,
-            },
-            None => choose(config.network.poller.word())
-                .map_err(|why| anyhow!("Can't start the poller: {why}"))?,
-        };
+        let poller = choose(pollers, config.network.poller.as_str())
+            .map_err(|why| anyhow!("Can't start the poller: {why}"))?;
         let tls = ServerTls::start(&config.tls, log, outgoing)
             .map_err(|why| anyhow!("Can't set up TLS: {why}"))?;
         Ok(Self {
             poller,
+            pollers,
             sockets: Sockets::new()?.with_tls(Arc::<ServerTls>::clone(&tls)),
             host: ServerLoopHost {
                 heartbeat: Heartbeat::default(),
@@ -65,7 +62,14 @@ impl EventLoop {
     /// `expected` connections. Fails if the poller fails, or if the sockets are lost in a switch to another poller.
     pub(crate) fn run(mut self, machine: &mut dyn Machine, expected: usize) -> Result<()> {
         let first = self.poller.entry;
-        let ended = run_machine(first, self.sockets, expected, machine, &mut self.host);
+        let ended = run_machine(
+            self.pollers,
+            first,
+            self.sockets,
+            expected,
+            machine,
+            &mut self.host,
+        );
         self.host.listeners.borrow_mut().remove_files();
         Ok(ended?)
     }

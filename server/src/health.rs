@@ -1,6 +1,7 @@
 //! `--check-ready` and `--check-alive`: asks the server that runs with the same configuration for its health. The
 //! container image has no other program that could do this.
 
+use crate::backends::Backends;
 use crate::cli::{self, Invocation, Question, Sources};
 use crate::config_file;
 use crate::listeners::Bind;
@@ -8,7 +9,6 @@ use crate::sentinel;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::tls::encrypt_to_itself;
 use dovetail_config::Config;
-use dovetail_context::Module;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Read, Write};
@@ -23,12 +23,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// The maximum number of bytes of replies that are read.
 const REPLY_BYTES_MAX: u64 = 1 << 16;
 
-/// Runs a health check against the running server that has the command line `server` and `modules`.
-pub(crate) fn check(
-    question: Question,
-    server: Invocation,
-    modules: &'static [&'static Module],
-) -> Result<()> {
+/// Runs a health check against the running server that has the command line `server` and `backends`.
+pub(crate) fn check(question: Question, server: Invocation, backends: &Backends) -> Result<()> {
     let server = match server {
         Invocation::Server(sources) if sources == Sources::default() => {
             first_process().unwrap_or(Invocation::Server(sources))
@@ -36,8 +32,8 @@ pub(crate) fn check(
         other => other,
     };
     let config = match &server {
-        Invocation::Server(sources) => config_file::load(sources, modules)?.config,
-        Invocation::Sentinel(sources) => sentinel::load(sources)?.0.config,
+        Invocation::Server(sources) => config_file::load(sources, backends)?.config,
+        Invocation::Sentinel(sources) => sentinel::load(sources, backends)?.0.config,
         _ => bail!("there is no server to ask"),
     };
     let answer = ask(&config)?;

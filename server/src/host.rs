@@ -14,8 +14,8 @@ use crate::watchdog::Watchdog;
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
 use dovetail_backends::lazyfree::Lazyfree;
-use dovetail_backends::poller::choose;
 use dovetail_backends::poller::select::Select;
+use dovetail_backends::poller::{PollerEntry, choose};
 use dovetail_backends::resolver::{Answer, Resolver};
 use dovetail_backends::sys::alloc::Account;
 use dovetail_backends::sys::cpus::{self, Part};
@@ -55,6 +55,7 @@ pub(crate) enum StopSource {
 #[derive(Debug)]
 pub(crate) struct ServerHost {
     pub(crate) log: Log,
+    pub(crate) pollers: &'static [PollerEntry],
     pub(crate) listeners: Rc<RefCell<Listeners>>,
     /// Allocates the memory pages of the keyspace.
     pub(crate) pages: Rc<MappedPages>,
@@ -258,7 +259,7 @@ impl Host for ServerHost {
     }
 
     fn choose_poller(&mut self, name: &str) -> Result<&'static str, HostError> {
-        let chosen = choose(name).map_err(|why| HostError(why.to_string()))?;
+        let chosen = choose(self.pollers, name).map_err(|why| HostError(why.to_string()))?;
         check_room(chosen.entry.name, process::descriptors_in_use())?;
         let line = format!("Poller: {chosen}");
         self.log

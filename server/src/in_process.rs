@@ -1,6 +1,7 @@
 //! A server that runs in a thread of another program, for tests and benchmarks.
 
-use crate::assemble::{Assembly, Backends, Settings};
+use crate::assemble::{Assembly, Settings};
+use crate::backends::Backends;
 use crate::host::StopSource;
 use crate::log::{Log, Role};
 use crate::supervisor::Supervisor;
@@ -129,7 +130,7 @@ fn run_server(
 mod tests {
     use super::*;
     use dovetail_backends::poller::POLLERS;
-    use dovetail_config::{Addresses, Choice as _, LogLevel, PollerChoice, SavePoints, Text};
+    use dovetail_config::{Addresses, LogLevel, SavePoints, Text};
     use std::io::{Read as _, Write as _};
     use std::net::{TcpListener, TcpStream};
 
@@ -140,11 +141,7 @@ mod tests {
         config.network.bind = Addresses(vec![Text::from("127.0.0.1")]);
         config.logging.loglevel = LogLevel::Nothing;
         config.persistence.save = SavePoints(Vec::new());
-        let at = PollerChoice::WORDS
-            .iter()
-            .position(|word| *word == poller)
-            .unwrap();
-        config.network.poller = PollerChoice::VALUES[at];
+        config.network.poller = poller.into();
         config
     }
 

@@ -8,6 +8,7 @@
 //! | `entrypoint` | the arguments of a container |
 //! | `health` | asks a running server how it is |
 //! | `config_file` | reads the configuration from files, standard input and options; rewrites the file |
+//! | `backends` | the registry of backends, in which directives find them by name |
 //! | `assemble` | creates the parts of a server and runs them |
 //! | `listeners` | the listening sockets |
 //! | `cluster` | the file of a node of a cluster, and its cluster bus |
@@ -35,6 +36,7 @@
 #![forbid(unsafe_code)]
 
 mod assemble;
+mod backends;
 mod cli;
 mod cluster;
 mod cold;
@@ -64,7 +66,7 @@ mod title;
 mod tls;
 mod watchdog;
 
-pub use assemble::{Backends, OpenLink};
+pub use backends::{BackendError, Backends, LinkEntry, OpenLink};
 pub use dovetail_backends::sys::alloc::Counting as CountingAllocator;
 pub use in_process::Server;
 pub use startup::{main, main_with};

@@ -123,8 +123,8 @@ pub(crate) fn descriptors_in_use() -> usize {
 
 /// The descriptors for the files of the store for cold values.
 fn store_descriptors(config: &Config) -> u64 {
-    match config.tiered.store.as_bytes() {
-        b"log" => STORE_FILES + config.tiered.max_disk / STORE_FILE_BYTES,
+    match config.tiered.store.as_str() {
+        "log" => STORE_FILES + config.tiered.max_disk / STORE_FILE_BYTES,
         _ => 0,
     }
 }

@@ -8,7 +8,7 @@
 
 use dovetail_backends::container::Allowance;
 use dovetail_backends::sys::process as system;
-use dovetail_config::{Config, MemoryOrPercent, memory_text};
+use dovetail_config::{BackendName, Config, MemoryOrPercent, memory_text};
 use dovetail_seam::log_event::{self, LogEvent};
 
 /// The percentage of memory for the dataset, if the server saves it to disk.
@@ -116,9 +116,10 @@ impl Resources {
     }
 }
 
-/// Whether persistence is on: `appendonly` is set, or there are save points.
+/// Whether persistence is on: `appendonly` or `persistence-backend` is set, or there are save points.
 fn saves(config: &Config) -> bool {
-    config.persistence.appendonly || !config.persistence.save.0.is_empty()
+    let this = &config.persistence;
+    this.appendonly || this.backend != BackendName::AUTO || !this.save.0.is_empty()
 }
 
 fn percent(config: &Config) -> u64 {

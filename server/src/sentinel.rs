@@ -1,6 +1,7 @@
 //! Runs the program as a sentinel: reads its configuration file, and provides what it needs from the process.
 
 use crate::assemble::{Settings, identity};
+use crate::backends::Backends;
 use crate::cli::Sources;
 use crate::config_file::{self, Loaded};
 use crate::event_loop::EventLoop;
@@ -8,6 +9,7 @@ use crate::host::{resolve, signals};
 use crate::log::Log;
 use crate::tls::OutgoingFailures;
 use anyhow::{Context as _, Result, anyhow, bail};
+use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::process::{self as system, CpuScope};
 use dovetail_backends::sys::{clock, entropy};
@@ -38,8 +40,9 @@ const NO_NAMES: &str = "A sentinel does not log clients in by their certificates
 ///
 /// # Errors
 /// With the full text for standard error.
-pub(crate) fn load(sources: &Sources) -> Result<(Loaded, SentinelConfig)> {
+pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, SentinelConfig)> {
     let mut config = Config::default();
+    backends.register(&mut config)?;
     config.network.port = DEFAULT_PORT;
     config.network.protected_mode = false;
     let mut all_lines = Vec::new();
@@ -79,11 +82,12 @@ fn is_executable(path: &str) -> bool {
 pub(crate) fn assemble(
     settings: Settings,
     sentinel_config: SentinelConfig,
+    pollers: &'static [PollerEntry],
 ) -> Result<(Sentinel, EventLoop)> {
     let (config, log) = (settings.config, settings.log);
     let no_file = "Sentinel needs config file on disk to save state. Exiting...";
     let file = settings.config_file.context(no_file)?;
-    let event_loop = EventLoop::new(&config, &log, None, OutgoingFailures::LoggedHere)?;
+    let event_loop = EventLoop::new(&config, &log, pollers, OutgoingFailures::LoggedHere)?;
     event_loop.listen(&config)?;
     let identity = identity(Some(&file), settings.supervisor.word())?;
     let process = HostProcess {

@@ -1,6 +1,7 @@
 //! The start and the end of the program: from the command line to the exit code.
 
-use crate::assemble::{Assembly, Backends, Settings};
+use crate::assemble::{Assembly, Settings};
+use crate::backends::Backends;
 use crate::cli::{self, Invocation, Sources};
 use crate::config_file::{self, Loaded, reason};
 use crate::daemon::Launcher;
@@ -44,19 +45,19 @@ pub fn main_with(arguments: impl IntoIterator<Item = OsString>, backends: Backen
         Invocation::Version => print(&format!("{}\n", cli::version_line())),
         Invocation::Help => print(&cli::help()),
         Invocation::Check(question, server) => {
-            health::check(question, *server, backends.modules_in_use()).map(|()| ExitCode::SUCCESS)
+            health::check(question, *server, &backends).map(|()| ExitCode::SUCCESS)
         }
         Invocation::Other(words) => entrypoint::run_other(&words).map(|()| ExitCode::SUCCESS),
         Invocation::Server(sources) => {
-            let loaded = config_file::load(&sources, backends.modules_in_use())?;
+            let loaded = config_file::load(&sources, &backends)?;
             serve(&sources, loaded, |settings, launcher| {
                 run(settings, launcher, invoked, backends)
             })
         }
         Invocation::Sentinel(sources) => {
-            let (loaded, sentinel_config) = sentinel::load(&sources)?;
+            let (loaded, sentinel_config) = sentinel::load(&sources, &backends)?;
             serve(&sources, loaded, |settings, launcher| {
-                run_sentinel(settings, launcher, sentinel_config)
+                run_sentinel(settings, launcher, sentinel_config, &backends)
             })
         }
     });
@@ -184,6 +185,7 @@ fn run_sentinel(
     mut settings: Settings,
     launcher: &Launcher,
     sentinel_config: SentinelConfig,
+    backends: &Backends,
 ) -> Result<()> {
     let (config, log) = (&mut settings.config, &settings.log);
     log.set_role(Role::Sentinel);
@@ -196,7 +198,8 @@ fn run_sentinel(
     }
     process::reserve_descriptors(config, log)?;
     let config = &settings.config;
-    let (mut sentinel, event_loop) = sentinel::assemble(settings.clone(), sentinel_config)?;
+    let (mut sentinel, event_loop) =
+        sentinel::assemble(settings.clone(), sentinel_config, backends.pollers())?;
     signal::install(&event_loop.sockets.waker())?;
     let _pid_file = PidFile::write(config, log);
     introduce(config, "sentinel", log);
@@ -292,7 +295,11 @@ mod tests {
     /// The configuration of a server that was started like this.
     fn configured<'w>(words: impl Iterator<Item = &'w &'w str>) -> Config {
         match cli::parse(words.map(OsString::from)) {
-            Ok(Invocation::Server(sources)) => config_file::load(&sources, &[]).unwrap().config,
+            Ok(Invocation::Server(sources)) => {
+                config_file::load(&sources, &Backends::default())
+                    .unwrap()
+                    .config
+            }
             _ => panic!("these options start no server"),
         }
     }

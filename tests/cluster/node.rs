@@ -60,7 +60,7 @@ impl DovetailNode {
             let epoll = POLLERS.iter().find(|row| row.name == "epoll");
             let epoll = epoll.expect("there is epoll");
             let sockets = Sockets::new().expect("there are descriptors");
-            run_machine(epoll, sockets, 16, &mut machine, &mut host).expect("epoll works");
+            run_machine(POLLERS, epoll, sockets, 16, &mut machine, &mut host).expect("epoll works");
         });
         Ok(Self {
             tasks: Some(tasks),

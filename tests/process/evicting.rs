@@ -2,7 +2,8 @@
 //! evicted keys stay deleted after a restart.
 
 use anyhow::{Context, Result, ensure};
-use dovetail_config::{Choice, MaxmemoryPolicy};
+use dovetail_backends::eviction::POLICIES;
+use dovetail_seam::eviction::maxmemory_policies;
 use dovetail_tests::durable::{contents, ensure_same, start_in_dir, stop};
 use dovetail_tests::process::has_io_threads;
 use dovetail_tests::{Client, Setup, each_poller, one_poller};
@@ -109,7 +110,7 @@ fn every_eviction_policy_keeps_maxmemory(setup: &Setup) -> Result<()> {
     let server = setup.launch().start()?;
     let mut client = server.client()?;
     client.expect(&format!("CONFIG SET maxmemory {LIMIT}"), "+OK\r\n")?;
-    for policy in MaxmemoryPolicy::WORDS {
+    for policy in &maxmemory_policies(POLICIES) {
         if *policy != "noeviction" {
             keeps_its_limit(&mut client, policy)?;
         }
@@ -250,7 +251,10 @@ fn extreme_maxmemory_settings_do_no_harm(setup: &Setup) -> Result<()> {
     let mut client = server.client()?;
     let mut random = Random(0x0dd);
     for tenacity in [0, 50, 100] {
-        for (policy, samples) in MaxmemoryPolicy::WORDS.iter().zip([1, 1000].iter().cycle()) {
+        for (policy, samples) in maxmemory_policies(POLICIES)
+            .iter()
+            .zip([1, 1000].iter().cycle())
+        {
             // Change the policy while the load continues.
             let request = format!(
                 "CONFIG SET maxmemory-policy {policy} maxmemory-samples {samples} \

@@ -5,7 +5,7 @@
 use crate::recovery::server::{SimServer, at};
 use crate::seeds;
 use dovetail_base::rng::Rng;
-use dovetail_config::{Config, MaxmemoryPolicy, Permission, SavePoints};
+use dovetail_config::{Config, Permission, SavePoints};
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
 
@@ -75,7 +75,7 @@ impl SearchRun {
         config.persistence.save = SavePoints(Vec::new());
         config.security.enable_debug_command = Permission::Yes;
         config.memory.maxmemory.bytes = MAXMEMORY;
-        config.memory.maxmemory_policy = MaxmemoryPolicy::AllkeysRandom;
+        config.memory.maxmemory_policy = "allkeys-random".into();
         let (disk, us) = (SimDisk::new(seed), 1_000_000);
         let mut server = SimServer::begin(&disk, config, 100, at(us));
         server.load(at(us));

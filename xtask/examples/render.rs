@@ -16,14 +16,18 @@ use dovetail_config as config;
 use dovetail_context::{CommandTable, docs};
 use dovetail_engine::MODULES;
 use dovetail_seam::log_event;
-use dovetail_server::command_line;
+use dovetail_server::{Backends, command_line};
 
 /// The name of a text and the function that generates it.
 type Text = (&'static str, fn() -> String);
 
 const TEXTS: &[Text] = &[
-    ("default-conf", config::render_default_conf),
-    ("config", config::render_markdown),
+    ("default-conf", || {
+        config::render_default_conf(&Backends::default().default_config())
+    }),
+    ("config", || {
+        config::render_markdown(&Backends::default().default_config())
+    }),
     ("commands", commands),
     ("log-events", log_event::render_markdown),
     ("command-names", command_names),

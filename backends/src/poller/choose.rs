@@ -1,15 +1,15 @@
 //! Finds a poller by name, and says why others are unavailable.
 
-use super::{POLLERS, PollerEntry};
+use super::PollerEntry;
 use std::fmt;
 
 /// The name that selects the first available poller.
-pub const AUTO: &str = "auto";
+pub const AUTO: &str = dovetail_config::BackendName::AUTO;
 
 /// A selected poller.
 #[derive(Clone, Debug)]
 pub struct Chosen {
-    /// The poller's row in [`POLLERS`].
+    /// The poller's row.
     pub entry: &'static PollerEntry,
     /// With [`AUTO`]: for each preferred poller that was skipped, a text that says why. `None` if the poller was
     /// chosen by its name.
@@ -40,15 +40,11 @@ impl fmt::Display for PollerError {
 
 impl std::error::Error for PollerError {}
 
-/// Returns the poller called `name`, or for [`AUTO`] the first available one. An explicit name has no fallback.
+/// Returns the poller called `name` among `rows`, or for [`AUTO`] the first available one. An explicit name has no fallback.
 ///
 /// # Errors
 /// When the name is unknown or the kernel does not support the poller.
-pub fn choose(name: &str) -> Result<Chosen, PollerError> {
-    choose_from(POLLERS, name)
-}
-
-fn choose_from(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, PollerError> {
+pub fn choose(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, PollerError> {
     let is_auto = name == AUTO;
     let mut skipped = Vec::new();
     for entry in rows.iter().filter(|entry| is_auto || entry.name == name) {
@@ -71,6 +67,7 @@ fn choose_from(rows: &'static [PollerEntry], name: &str) -> Result<Chosen, Polle
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::poller::POLLERS;
     use dovetail_seam::event_loop::LoopEnd;
     use dovetail_seam::poller::SystemError;
 
@@ -88,7 +85,7 @@ mod tests {
     ];
 
     fn text(rows: &'static [PollerEntry], name: &str) -> String {
-        match choose_from(rows, name) {
+        match choose(rows, name) {
             Ok(chosen) => chosen.to_string(),
             Err(error) => format!("no: {error}"),
         }
@@ -121,6 +118,6 @@ mod tests {
             assert_ne!(entry.name, AUTO);
             assert!(POLLERS[..at].iter().all(|other| other.name != entry.name));
         }
-        assert_eq!(choose("poll").unwrap().entry.name, "poll");
+        assert_eq!(choose(POLLERS, "poll").unwrap().entry.name, "poll");
     }
 }

@@ -44,7 +44,7 @@ type Run = fn(
 ) -> Result<LoopEnd<Sockets>, SystemError>;
 
 /// A poller that the directive `poller` can name.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub struct PollerEntry {
     /// The name in the configuration and in INFO.
     pub name: &'static str,
@@ -89,7 +89,7 @@ pub static POLLERS: &[PollerEntry] = &[
     PollerEntry::of_source::<select::Source>(),
 ];
 
-/// Runs `machine` (the engine or Sentinel) until it finishes, and switches pollers when it asks for that.
+/// Runs `machine` (the engine or Sentinel) until it finishes, and switches to another of `pollers` when it asks for that.
 ///
 /// `sockets` contains the waker with which threads and signals end a wait: [`Sockets::new`].
 /// If the new poller cannot be opened, the loop continues on the old one.
@@ -97,6 +97,7 @@ pub static POLLERS: &[PollerEntry] = &[
 /// # Errors
 /// When the first poller cannot be opened, or a poller's wait fails.
 pub fn run_machine(
+    pollers: &'static [PollerEntry],
     first: &'static PollerEntry,
     mut sockets: Sockets,
     expected: usize,
@@ -118,7 +119,7 @@ pub fn run_machine(
             } => {
                 sockets.failure.map_or(Ok(()), Err)?;
                 before = Some(entry);
-                entry = POLLERS.iter().find(|row| row.name == to).unwrap_or(entry);
+                entry = pollers.iter().find(|row| row.name == to).unwrap_or(entry);
                 (sockets, counters)
             }
             LoopEnd::OpenFailed {

@@ -32,6 +32,10 @@ impl AckPolicy for AckCount {
         self.needed > 0
     }
 
+    fn min_acks(&self) -> u32 {
+        u32::try_from(self.needed).unwrap_or(u32::MAX)
+    }
+
     fn on_ack(&mut self, replica: ConnId, offset: u64) {
         self.on_replica_gone(replica);
         let at = self.offsets.partition_point(|(other, _)| *other > offset);

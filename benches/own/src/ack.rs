@@ -3,7 +3,7 @@
 use dovetail_bench::base::ConnId;
 use dovetail_bench::seam::replication::AckPolicy;
 
-/// The name that selects this policy on the command line: `compare ack=first-replica`.
+/// The value of `replication-mode`, and the name in `compare ack=first-replica`.
 pub(crate) const NAME: &str = "first-replica";
 
 /// Delays the reply to a write until any one replica has it. Holds the offset that each replica has acknowledged.

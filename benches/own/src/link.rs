@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::mpsc::{Sender, channel};
 use std::thread::{self, JoinHandle};
 
-/// The name that selects this link on the command line: `compare link=to-file`.
+/// The value of `replication-link`, and the name in `compare link=to-file`.
 pub(crate) const NAME: &str = "to-file";
 
 /// Gives the changes to a thread, which writes them to a file that another program can follow. Changes wait in memory

@@ -8,6 +8,10 @@
 //!     cargo run --release -- compare cold=log,slots
 //!     cargo run --release -- compare index=flat,hnsw,signs
 //!
+//! It is also a server in which directives name them, at the start or by CONFIG SET:
+//!
+//!     cargo run --release -- serve --maxmemory-policy allkeys-two-choices --persistence-backend one-file
+//!
 //! In Dovetail's repository, add `-p own-parts`. Each seam has a file in its folder `engine/seam/src` that begins with
 //! the contract. `cargo test` checks that the store for cold values keeps its contract.
 

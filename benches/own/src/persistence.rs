@@ -3,28 +3,27 @@
 use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_bench::seam::persistence::{
-    FileRole, Fsync, LogFailure, LogStart, PersistError, PersistResult, Persistence, Progress,
-    Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    FileRole, Format, Fsync, LogFailure, LogStart, PersistError, PersistResult, Persistence,
+    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
-use std::path::PathBuf;
 use std::task::Poll;
 
-/// The name that selects this persistence in `compare`, with a value of `appendfsync` as a suffix:
-/// `one-file-always`.
+/// The value of `persistence-backend`. `compare` takes it with a value of `appendfsync` as a suffix: `one-file-always`.
 pub(crate) const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
 
-/// The simplest append-only file: one file that only grows. Unlike Dovetail's own, it blocks clients during each
-/// sync, makes no snapshots, and does not recover from a disk error.
+/// The simplest append-only file: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
+/// Dovetail's own, it blocks clients during each sync, saves only by a fork, and does not recover from a disk error.
 #[derive(Debug)]
 struct OneFile {
     disk: SharedDisk,
-    folder: PathBuf,
-    fsync: Fsync,
+    settings: Settings,
     file: Option<FileId>,
     /// The offset after the last record in the file.
     written: u64,
+    /// While a base file is written: the records that it lacks.
+    since_base: Option<Vec<u8>>,
     next_sync: Micros,
     progress: Progress,
 }
@@ -33,10 +32,10 @@ struct OneFile {
 pub(crate) fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
     Box::new(OneFile {
         disk,
-        folder: settings.dir.clone(),
-        fsync: settings.fsync,
+        settings: settings.clone(),
         file: None,
         written: 0,
+        since_base: None,
         next_sync: Micros(0),
         progress: Progress::default(),
     })
@@ -48,29 +47,51 @@ impl OneFile {
             return Ok(file);
         }
         let mut disk = self.disk.borrow_mut();
-        let exists = disk.file_names(&self.folder)?.contains(&FILE.to_owned());
+        let exists = disk
+            .file_names(&self.settings.dir)?
+            .contains(&FILE.to_owned());
         let how = if exists {
             Open::Append
         } else {
             Open::CreateNew
         };
-        let file = disk.open(&self.folder.join(FILE), how)?;
-        disk.sync_folder(&self.folder)?;
+        let file = disk.open(&self.settings.dir.join(FILE), how)?;
+        disk.sync_folder(&self.settings.dir)?;
         Ok(*self.file.insert(file))
     }
 
-    fn write(&mut self, mut records: &[u8]) -> DiskResult<()> {
-        let file = self.file()?;
+    fn write(&self, file: FileId, mut records: &[u8]) -> DiskResult<()> {
         while !records.is_empty() {
             records = &records[self.disk.borrow_mut().write(file, records)?..];
         }
         Ok(())
     }
 
+    /// Completes the base file of `save` with the later records, and puts it in the place of the log.
+    fn replace_log(&mut self, save: &Save) -> DiskResult<()> {
+        let records = self.since_base.take().unwrap_or_default();
+        let file = self.disk.borrow_mut().open(&save.target, Open::Append)?;
+        let written = self.write(file, &records);
+        let mut disk = self.disk.borrow_mut();
+        let synced = written.and_then(|()| disk.sync(file, Sync::Data));
+        disk.close(file);
+        synced?;
+        disk.rename(&save.target, &self.settings.dir.join(FILE))?;
+        if let Some(replaced) = self.file.take() {
+            disk.close(replaced);
+        }
+        disk.sync_folder(&self.settings.dir)?;
+        self.progress.needs_base = false;
+        self.progress.durable_offset = self.written;
+        Ok(())
+    }
+
     fn sync(&mut self) -> DiskResult<()> {
         let file = self.file()?;
         self.disk.borrow_mut().sync(file, Sync::Data)?;
-        self.progress.durable_offset = self.written;
+        if !self.progress.needs_base {
+            self.progress.durable_offset = self.written;
+        }
         Ok(())
     }
 }
@@ -86,16 +107,16 @@ impl Persistence for OneFile {
     }
 
     fn apply(&mut self, settings: &Settings) {
-        self.fsync = settings.fsync;
+        self.settings.fsync = settings.fsync;
     }
 
     /// The files that the engine must load at the start, in their order.
     fn find_files(&mut self) -> PersistResult<StoredFiles> {
         let file = self.file()?;
         let log = StoredFile {
-            path: self.folder.join(FILE),
+            path: self.settings.dir.join(FILE),
             name: FILE.to_owned(),
-            role: FileRole::Increment,
+            role: FileRole::Base,
             len: self.disk.borrow_mut().len(file)?,
         };
         Ok(StoredFiles {
@@ -121,8 +142,14 @@ impl Persistence for OneFile {
 
     /// Appends the changes of one turn to the log.
     fn append(&mut self, _now: Now, records: &[u8], end: u64) {
-        if self.progress.failure.is_none() {
-            match self.write(records) {
+        if let Some(since_base) = &mut self.since_base {
+            since_base.extend(records);
+        }
+        if self.progress.needs_base {
+            // The file belongs to an older dataset. It stays as it is until the base file replaces it.
+            self.written = end;
+        } else if self.progress.failure.is_none() {
+            match self.file().and_then(|file| self.write(file, records)) {
                 Ok(()) => self.written = end,
                 Err(error) => self.progress.failure = Some(LogFailure::Write(error)),
             }
@@ -131,9 +158,10 @@ impl Persistence for OneFile {
 
     /// Syncs the file if a sync is due. Returns the offsets up to which writes are on disk and may be answered.
     fn advance(&mut self, now: Now) -> Progress {
-        let is_behind = self.progress.durable_offset < self.written;
-        let wants_sync = is_behind && self.fsync != Fsync::No && self.progress.failure.is_none();
-        let is_always = self.fsync == Fsync::Always;
+        let is_behind = !self.progress.needs_base && self.progress.durable_offset < self.written;
+        let wants_sync =
+            is_behind && self.settings.fsync != Fsync::No && self.progress.failure.is_none();
+        let is_always = self.settings.fsync == Fsync::Always && !self.progress.needs_base;
         self.progress.next_deadline = None;
         if wants_sync && (is_always || now.monotonic >= self.next_sync) {
             self.next_sync = Micros(now.monotonic.0 + SECOND);
@@ -142,23 +170,44 @@ impl Persistence for OneFile {
             self.progress.next_deadline = Some(self.next_sync);
         }
         self.progress.delays_reads = is_always;
-        self.progress.released = match is_always {
-            true => self.progress.durable_offset,
-            false => self.written,
+        self.progress.released = if is_always {
+            self.progress.durable_offset
+        } else {
+            self.written
         };
         self.progress.clone()
     }
 
-    /// Would prepare the file for `BGSAVE` or `BGREWRITEAOF`, but this example supports neither.
-    fn begin_save(&mut self, _now: Now, _kind: SaveKind) -> PersistResult<Save> {
-        Err(PersistError::NoPersistence)
+    /// Names the file for `BGSAVE` or `BGREWRITEAOF`, which the engine then writes.
+    fn begin_save(&mut self, _now: Now, purpose: SaveKind) -> PersistResult<Save> {
+        let name = match purpose {
+            SaveKind::Snapshot => &self.settings.snapshot,
+            SaveKind::Base => {
+                self.since_base = Some(Vec::new());
+                "one-file.base"
+            }
+        };
+        let Settings { dir, pid, .. } = &self.settings;
+        Ok(Save {
+            purpose,
+            format: Format::Rdb,
+            temporary: dir.join(format!("temp-{pid}-{name}")),
+            target: dir.join(name),
+            sync_bytes: None,
+        })
     }
 
-    fn finish_save(&mut self, _now: Now, _save: Save) -> Poll<PersistResult<()>> {
-        Poll::Ready(Err(PersistError::NoPersistence))
+    fn finish_save(&mut self, _now: Now, save: Save) -> Poll<PersistResult<()>> {
+        Poll::Ready(match save.purpose {
+            SaveKind::Snapshot => Ok(()),
+            SaveKind::Base => self.replace_log(&save).map_err(PersistError::Disk),
+        })
     }
 
-    fn abort_save(&mut self, _now: Now, _save: Save) {}
+    fn abort_save(&mut self, _now: Now, save: Save) {
+        self.since_base = None;
+        self.disk.borrow_mut().start_removal(&save.temporary);
+    }
 
     /// Writes and syncs everything before the process ends.
     fn close(&mut self, _now: Now) -> PersistResult<()> {

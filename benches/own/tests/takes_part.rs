@@ -1,11 +1,8 @@
 //! The parts of this crate are compared with those of Dovetail, as a user would do it.
 
 use std::fs;
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::process::Command;
 
 /// An empty folder.
 fn folder(name: &str) -> PathBuf {
@@ -134,50 +131,4 @@ fn own_index_is_drawn_beside_the_graph() {
     assert_measured(&compare(&folder, words, &[]).unwrap(), &["hnsw", "signs"]);
     let chart = read(&folder, "paper/indexes-memory-against-recall.svg");
     assert!(chart.contains("hnsw") && chart.contains("signs"), "{chart}");
-}
-
-/// Starts the server in a folder, sends it one request, and kills it. Returns the first line of the reply.
-fn serve_once(folder: &Path, options: &str, request: &str) -> String {
-    // The path of a socket must be short.
-    let socket = std::env::temp_dir().join(format!("own-parts-{}", std::process::id()));
-    let mut server = Command::new(env!("CARGO_BIN_EXE_own-parts"))
-        .current_dir(folder)
-        .args(["serve", "--port", "0", "--unixsocket"])
-        .arg(&socket)
-        .args(options.split(' '))
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the program runs");
-    let mut log = BufReader::new(server.stdout.take().expect("a pipe")).lines();
-    log.any(|line| line.is_ok_and(|line| line.contains("Ready to accept")));
-    let mut reply = String::new();
-    let asked = UnixStream::connect(&socket).and_then(|mut client| {
-        client.set_read_timeout(Some(Duration::from_secs(60)))?;
-        writeln!(client, "{request}")?;
-        BufReader::new(client).read_line(&mut reply)
-    });
-    server
-        .kill()
-        .and_then(|()| server.wait())
-        .expect("the server ends");
-    asked
-        .and_then(|_| fs::remove_file(socket))
-        .expect("the server replies");
-    reply
-}
-
-#[test]
-fn server_depends_on_the_own_parts() {
-    let folder = folder("serve");
-    for count in [":1\r\n", ":2\r\n"] {
-        let options = "--appendonly yes --own-persistence one-file";
-        assert_eq!(serve_once(&folder, options, "INCR n"), count);
-    }
-    let options = "--tiered-store slots";
-    assert_eq!(serve_once(&folder, options, "PING"), "+PONG\r\n");
-    assert!(folder.join("tiered/values.slots").exists());
-    // The built-in quorum of one copy needs no replica.
-    let options = "--own-ack first-replica --replication-mode quorum --replication-copies 1 --replication-timeout 1";
-    let reply = serve_once(&folder, options, "INCR n");
-    assert!(reply.starts_with("-NOREPLICAS"), "{reply}");
 }

@@ -108,7 +108,7 @@ impl Programs {
         let kind = || Kind::Dovetail("epoll".to_owned());
         let dovetail = |words: &[&str]| System::new("dovetail", kind(), words.iter().copied());
         let mut systems = Vec::new();
-        if own::added().needs_server() {
+        if own::needs_server() {
             // With added parts, this program also replaces `dovetail-server` for the built-in parts, because two
             // programs that were built differently cannot be compared.
             ensure!(

@@ -1,10 +1,11 @@
 //! Variants of a server: the values of a directive, each of which is measured as a system of its own.
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use dovetail_config::{Config, Source, Visibility, all, find};
+use dovetail_backends::persistence::PERSISTENCE_MODES;
+use dovetail_config::{BackendName, Source, Visibility, all, find};
 
 use super::systems::{Kind, System};
-use crate::own::{self, NO_LINK};
+use crate::own;
 use crate::words::owned;
 
 /// The parameter that selects servers by a prefix of their names.
@@ -115,14 +116,19 @@ impl Value {
     /// Parses one value of the parameter `word`. `poller=all` gives several.
     fn parse(word: &str, text: &str) -> Result<Vec<Self>> {
         let known: Vec<Self> = match word {
-            "poller" => own::pollers()
+            "poller" => own::backends()
+                .pollers()
+                .iter()
                 .map(|row| Self::new(row.name, Effect::Poller))
                 .collect(),
             "persistence" => kinds_of_persistence(),
             "link" => {
-                let names = own::added().links.iter().map(|row| row.0);
-                let links = names.map(|name| Self::own(name, &[own::LINK_OPTION, name]));
-                [Self::own(NO_LINK, &[])].into_iter().chain(links).collect()
+                let names = own::backends().links().iter().map(|row| row.name);
+                let links = names.map(|name| Self::own(name, &["--replication-link", name]));
+                [Self::own(BackendName::NONE, &[])]
+                    .into_iter()
+                    .chain(links)
+                    .collect()
             }
             "snapshot" => return Self::of_directive("snapshot-by", text),
             "cold" => return Self::of_directive("tiered-store", text),
@@ -155,7 +161,7 @@ impl Value {
     fn of_directive(name: &str, value: &str) -> Result<Vec<Self>> {
         let (_, row) =
             find(name.as_bytes()).with_context(|| format!("Dovetail has no directive '{name}'"))?;
-        let mut config = Config::default();
+        let mut config = own::backends().default_config();
         let set = row.set(&mut config, &[value.as_bytes()], Source::FirstLine);
         set.map_err(|error| anyhow!("{name} '{value}': {error}"))?;
         let shown = value.replace(|letter: char| !letter.is_ascii_alphanumeric(), "-");
@@ -191,10 +197,10 @@ fn kinds_of_persistence() -> Vec<Value> {
     };
     let built_in = PERSISTENCE.map(|kind| Value::new(kind, Effect::All(owned(&options(kind)))));
     let mut known = built_in.to_vec();
-    for added in &own::added().persistence {
+    for added in &own::backends().persistence()[PERSISTENCE_MODES.len()..] {
         for kind in &PERSISTENCE[1..] {
             let name = format!("{}-{}", added.name, kind.trim_start_matches("aof-"));
-            let options = [options(kind), vec![own::PERSISTENCE_OPTION, added.name]];
+            let options = [options(kind), vec!["--persistence-backend", added.name]];
             known.push(Value::own(&name, &options.concat()));
         }
     }

@@ -58,28 +58,7 @@ macro_rules! choices {
     )+};
 }
 
-impl MaxmemoryPolicy {
-    /// Whether this is an LFU policy, which tracks how often a key is used instead of when it was last used.
-    #[must_use]
-    pub const fn counts_frequency(self) -> bool {
-        matches!(self, Self::AllkeysLfu | Self::VolatileLfu)
-    }
-}
-
 choices! {
-    /// The value of `poller`: the system interface with which the server waits for socket events.
-    PollerChoice {
-        /// The best poller that the system supports.
-        Auto = "auto",
-        /// select(2).
-        Select = "select",
-        /// poll(2).
-        Poll = "poll",
-        /// epoll(7).
-        Epoll = "epoll",
-        /// io_uring(7).
-        IoUring = "io_uring",
-    }
     /// The value of `enable-debug-command` and similar directives: which clients may use the feature.
     Permission {
         /// No client.
@@ -186,29 +165,6 @@ choices! {
         /// The type `bloomfltr` of Valkey.
         Valkey = "valkey",
     }
-    /// The value of `tiered-policy`: the eviction policy that chooses the values to move to disk.
-    TieredPolicy {
-        /// The policy in `maxmemory-policy`, if it can choose among all keys.
-        Auto = "auto",
-        /// As `allkeys-random`.
-        Random = "random",
-        /// As `allkeys-lru`.
-        Lru = "lru",
-        /// As `allkeys-lrm`.
-        Lrm = "lrm",
-        /// As `allkeys-lfu`.
-        Lfu = "lfu",
-        /// As `allkeys-hyperbolic`.
-        Hyperbolic = "hyperbolic",
-        /// As `allkeys-exact-lru`.
-        ExactLru = "exact-lru",
-        /// As `allkeys-sieve`.
-        Sieve = "sieve",
-        /// As `allkeys-s3fifo`.
-        S3Fifo = "s3fifo",
-        /// As `allkeys-wtinylfu`.
-        WTinyLfu = "wtinylfu",
-    }
     /// The value of `snapshot-by`: which process writes background snapshots.
     SnapshotBy {
         /// A child process, which gets a copy of the memory.
@@ -239,15 +195,6 @@ choices! {
         /// The word of Redis for `flush-before-load`.
         FlushDb = "flushdb",
     }
-    /// The value of `replication-mode`: which servers must have a write before the client gets its reply.
-    ReplicationMode {
-        /// Only the primary: the reply does not wait for replicas.
-        Async = "async",
-        /// A majority of the primary and its replicas.
-        Quorum = "quorum",
-        /// The primary and all its replicas.
-        All = "all",
-    }
     /// The value of `propagation-error-behavior`: how a replica reacts when a command from its primary fails.
     PropagationError {
         /// The replica logs the error. If a write has failed, it asks for a full resync, unless its data may differ.
@@ -257,50 +204,6 @@ choices! {
         Panic = "panic",
         /// The replica shuts down.
         PanicOnReplicas = "panic-on-replicas",
-    }
-    /// The value of `maxmemory-policy`: which keys the server evicts at the memory limit. `Volatile` policies
-    /// consider only keys with a TTL, `Allkeys` policies all keys.
-    MaxmemoryPolicy {
-        /// The least recently used key of a sample.
-        VolatileLru = "volatile-lru",
-        /// The least recently modified key of a sample.
-        VolatileLrm = "volatile-lrm",
-        /// The least frequently used key of a sample.
-        VolatileLfu = "volatile-lfu",
-        /// A random key.
-        VolatileRandom = "volatile-random",
-        /// Of some sampled keys, the one with the fewest accesses relative to its age (hyperbolic caching).
-        VolatileHyperbolic = "volatile-hyperbolic",
-        /// The least recently used of all keys, without sampling.
-        VolatileExactLru = "volatile-exact-lru",
-        /// The key that the SIEVE algorithm chooses.
-        VolatileSieve = "volatile-sieve",
-        /// The key that the S3-FIFO algorithm chooses.
-        VolatileS3Fifo = "volatile-s3fifo",
-        /// The key that the W-TinyLFU algorithm chooses.
-        VolatileWTinyLfu = "volatile-wtinylfu",
-        /// The key that expires soonest.
-        VolatileTtl = "volatile-ttl",
-        /// The least recently used key of a sample.
-        AllkeysLru = "allkeys-lru",
-        /// The least recently modified key of a sample.
-        AllkeysLrm = "allkeys-lrm",
-        /// The least frequently used key of a sample.
-        AllkeysLfu = "allkeys-lfu",
-        /// A random key.
-        AllkeysRandom = "allkeys-random",
-        /// Of some sampled keys, the one with the fewest accesses relative to its age (hyperbolic caching).
-        AllkeysHyperbolic = "allkeys-hyperbolic",
-        /// The least recently used of all keys, without sampling.
-        AllkeysExactLru = "allkeys-exact-lru",
-        /// The key that the SIEVE algorithm chooses.
-        AllkeysSieve = "allkeys-sieve",
-        /// The key that the S3-FIFO algorithm chooses.
-        AllkeysS3Fifo = "allkeys-s3fifo",
-        /// The key that the W-TinyLFU algorithm chooses.
-        AllkeysWTinyLfu = "allkeys-wtinylfu",
-        /// No key; the server refuses writes.
-        NoEviction = "noeviction",
     }
     /// The value of `expiry-cycle`: how the server finds expired keys that no client accesses.
     ExpiryCycle {

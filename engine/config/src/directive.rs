@@ -135,6 +135,10 @@ impl Directive {
         words: &[&[u8]],
         source: Source,
     ) -> Result<(), ConfigError> {
+        if let (Kind::Backend(selector), [name]) = (self.kind, words) {
+            let name = config.registered_name(selector, name)?;
+            return (self.field_mut)(config).assign(&self.kind, &[&name], source);
+        }
         let field = (self.field_mut)(config);
         match words {
             [several] if self.kind.takes_many() => {

@@ -58,10 +58,10 @@ server does not start, and CONFIG SET fails.
 ";
 
 /// The text of `dovetail.conf`: every directive that has an effect, with its description and default,
-/// then the directives that have no effect yet, then those that are refused.
+/// then the directives that have no effect yet, then those that are refused. `default` is the default configuration with the
+/// built-in backends registered.
 #[must_use]
-pub fn render_default_conf() -> String {
-    let default = Config::default();
+pub fn render_default_conf(default: &Config) -> String {
     let mut out = CONF_HEAD.to_owned();
     for (title, rows) in sections(|row| row.effect == Effect::Live) {
         debug_assert!(
@@ -73,8 +73,8 @@ pub fn render_default_conf() -> String {
         for row in rows {
             out.push('\n');
             out.extend(row.doc.iter().map(|line| format!("#{line}\n")));
-            describe(&mut out, row);
-            default_lines(&mut out, row, &default, "");
+            describe(&mut out, row, default);
+            default_lines(&mut out, row, default, "");
         }
     }
     for (head, is_later) in [(LATER_HEAD, true), (MISSING_HEAD, false)] {
@@ -87,23 +87,22 @@ pub fn render_default_conf() -> String {
         for (title, rows) in sections(|row| row.visibility == Visibility::Shown && is_listed(row)) {
             out += &format!("\n# {title}\n");
             for row in rows {
-                default_lines(&mut out, row, &default, "# ");
+                default_lines(&mut out, row, default, "# ");
             }
         }
     }
     out
 }
 
-/// The text of `docs/config.md`: one table per group.
+/// The text of `docs/config.md`: one table per group. `default` is as for [`render_default_conf`].
 #[must_use]
-pub fn render_markdown() -> String {
-    let default = Config::default();
+pub fn render_markdown(default: &Config) -> String {
     let mut out = MARKDOWN_HEAD.to_owned();
     for (title, rows) in sections(|_| true) {
         out += &format!("\n## {title}\n\n");
         out += "| directive | value | default | set | effect | what it does |\n";
         out += "| --- | --- | --- | --- | --- | --- |\n";
-        out.extend(rows.into_iter().map(|row| markdown_row(row, &default)));
+        out.extend(rows.into_iter().map(|row| markdown_row(row, default)));
     }
     out
 }
@@ -133,7 +132,7 @@ fn sections(wanted: impl Fn(&Directive) -> bool) -> Vec<(&'static str, Vec<&'sta
 }
 
 /// Writes the comment line that gives the directive's allowed values, when it can be set, and its aliases.
-fn describe(out: &mut String, row: &Directive) {
+fn describe(out: &mut String, row: &Directive, default: &Config) {
     let aliases = match row.aliases {
         [] => String::new(),
         aliases => format!("; alias {}", aliases.join(", ")),
@@ -143,7 +142,7 @@ fn describe(out: &mut String, row: &Directive) {
         Mutability::StartOnly => "; at start only",
         Mutability::Protected => "; protected",
     };
-    *out += &format!("# ({}{when}{aliases})\n", row.kind);
+    *out += &format!("# ({}{when}{aliases})\n", row.syntax(default));
 }
 
 fn default_lines(out: &mut String, row: &Directive, default: &Config, mark: &str) {
@@ -194,6 +193,6 @@ fn markdown_row(row: &Directive, default: &Config) -> String {
     let (names, doc) = (names.join(", "), doc.join(" ").replace('|', "\\|"));
     format!(
         "| {names} | {} | {value} | {set} | {effect} | {doc} |\n",
-        row.kind
+        row.syntax(default)
     )
 }

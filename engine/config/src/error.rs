@@ -23,6 +23,8 @@ pub enum ConfigError {
     NotYesNo,
     /// The value is none of the allowed words, which are listed here.
     NotOneOf(&'static [&'static str]),
+    /// The value is none of the registered backends, which are listed here.
+    NotRegistered(Vec<String>),
     /// A line with an unknown directive, or with a wrong number of arguments.
     BadDirective,
     /// A line with a missing closing quote, or with text directly after a closing quote.
@@ -56,6 +58,10 @@ impl fmt::Display for ConfigError {
             Self::NotOneOf(words) => {
                 let words = words.join(", ");
                 write!(f, "argument(s) must be one of the following: {words}")
+            }
+            Self::NotRegistered(names) => {
+                let names = names.join(", ");
+                write!(f, "argument(s) must be one of the following: {names}")
             }
             Self::DuplicateUser(name) => write!(
                 f,
@@ -96,6 +102,7 @@ impl ConfigError {
                 | Self::OctalOutOfRange { .. }
                 | Self::NotYesNo
                 | Self::NotOneOf(_)
+                | Self::NotRegistered(_)
         )
     }
 }
@@ -155,3 +162,22 @@ impl fmt::Display for SetError {
 }
 
 impl std::error::Error for SetError {}
+
+/// A directive names a backend that is not registered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnknownBackend {
+    /// The name of the directive.
+    pub directive: &'static str,
+    /// Its value.
+    pub name: String,
+    /// Lists the registered names.
+    pub reason: ConfigError,
+}
+
+impl fmt::Display for UnknownBackend {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}: {}", self.directive, self.name, self.reason)
+    }
+}
+
+impl std::error::Error for UnknownBackend {}

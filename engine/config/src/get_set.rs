@@ -1,9 +1,10 @@
-//! CONFIG GET and CONFIG SET.
+//! CONFIG GET and CONFIG SET, and the names of backends that a directive takes.
 
+use super::backend::Selector;
 use super::choice::Locality;
 use super::directive::{Directive, Mutability, Visibility};
-use super::error::{ConfigError, SetError};
-use super::setting::Source;
+use super::error::{ConfigError, SetError, UnknownBackend};
+use super::setting::{Kind, Source};
 use super::{Config, all, find};
 use dovetail_base::glob::{self, CaseFold};
 
@@ -49,6 +50,58 @@ impl Changes {
 }
 
 impl Config {
+    /// Limits the directive of `selector` to `names`; until then it takes any name. Names that were registered before
+    /// keep their order in errors and in CONFIG INFO.
+    ///
+    /// # Errors
+    /// When the present value of the directive is none of `names`.
+    pub fn register_backends(
+        &mut self,
+        selector: Selector,
+        names: Vec<String>,
+    ) -> Result<(), UnknownBackend> {
+        let registered = &mut self.backends.0[selector as usize];
+        registered.retain(|name| names.contains(name));
+        for name in names {
+            if !registered.contains(&name) {
+                registered.push(name);
+            }
+        }
+        for row in all().filter(|row| matches!(row.kind, Kind::Backend(it) if it == selector)) {
+            let value = row.value(self);
+            let checked = row.set(self, &[&value], Source::FirstLine);
+            checked.map_err(|reason| UnknownBackend {
+                directive: row.name,
+                name: String::from_utf8_lossy(&value).into_owned(),
+                reason,
+            })?;
+        }
+        Ok(())
+    }
+
+    /// The names that the directive of `selector` takes. Empty until [`Self::register_backends`].
+    #[must_use]
+    pub fn backend_names(&self, selector: Selector) -> &[String] {
+        &self.backends.0[selector as usize]
+    }
+
+    /// The registered spelling of `name`, which may be in any case.
+    pub(super) fn registered_name(
+        &self,
+        selector: Selector,
+        name: &[u8],
+    ) -> Result<Vec<u8>, ConfigError> {
+        let names = self.backend_names(selector);
+        if names.is_empty() {
+            return Ok(name.to_ascii_lowercase());
+        }
+        let mut spellings = names.iter().map(String::as_bytes);
+        let found = spellings.find(|known| known.eq_ignore_ascii_case(name));
+        found
+            .map(<[u8]>::to_vec)
+            .ok_or_else(|| ConfigError::NotRegistered(names.to_vec()))
+    }
+
     /// CONFIG GET: names and values of the directives that match any of `patterns`, sorted by name.
     #[must_use]
     pub fn get(&self, patterns: &[&[u8]]) -> Vec<(Vec<u8>, Vec<u8>)> {

@@ -10,6 +10,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backend;
 mod choice;
 mod directive;
 mod directives;
@@ -29,12 +30,13 @@ pub mod text;
 use get_set::settable_names;
 use std::collections::BTreeMap;
 
+pub use backend::{BackendName, Selector};
 pub use choice::{
     AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
-    MaxmemoryPolicy, OnSearchTimeout, OomScoreAdj, Permission, PollerChoice, PropagationError,
-    PubsubDefault, RdbFormat, RdbVersionCheck, ReplicationMode, SanitizePayload, Scorer,
-    SnapshotBy, Supervision, SyslogFacility, TieredPolicy, TlsAuthClients, TlsClientUser,
+    OnSearchTimeout, OomScoreAdj, Permission, PropagationError, PubsubDefault, RdbFormat,
+    RdbVersionCheck, SanitizePayload, Scorer, SnapshotBy, Supervision, SyslogFacility,
+    TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Directive, Effect, Mutability, Visibility};
 pub use directives::cluster::Cluster;
@@ -57,7 +59,7 @@ pub use directives::tiered::Tiered;
 pub use directives::tls::Tls;
 pub use directives::{all, find};
 pub use document::{render_default_conf, render_ignored, render_markdown};
-pub use error::{ConfigError, SetError};
+pub use error::{ConfigError, SetError, UnknownBackend};
 pub use events::EventClasses;
 pub use get_set::{Changes, matching};
 pub use lists::{
@@ -119,6 +121,8 @@ pub struct Config {
     /// For each directive that is set in an included file: its value once the whole configuration was loaded. If the
     /// current value differs, CONFIG REWRITE writes the directive after the last `include` line.
     included: BTreeMap<&'static str, Secret>,
+    /// The names that the directives which select a backend take.
+    backends: backend::Registered,
 }
 
 impl Config {
@@ -144,7 +148,7 @@ impl Config {
 
     /// The default of `snapshot-by`. With tiering it is `auto`, because a child process could double the memory.
     fn default_snapshot_by(&self) -> SnapshotBy {
-        match self.tiered.store.as_bytes().eq_ignore_ascii_case(b"none") {
+        match self.tiered.store == BackendName::NONE {
             true => SnapshotBy::Fork,
             false => SnapshotBy::Auto,
         }

@@ -132,6 +132,7 @@ fn advice(line: &[u8], reason: &ConfigError) -> Option<String> {
             _,
             ConfigError::Missing(_)
             | ConfigError::NotOneOf(_)
+            | ConfigError::NotRegistered(_)
             | ConfigError::NotYesNo
             | ConfigError::DuplicateUser(_),
         ) => return None,

@@ -1,5 +1,6 @@
 //! The syntax of directive values, and how the field types of the configuration parse and print them.
 
+use super::backend::Selector;
 use super::error::ConfigError;
 use super::number;
 use super::text::quote;
@@ -50,6 +51,8 @@ pub enum Kind {
     Choice(&'static [&'static str]),
     /// One or more of these words.
     Choices(&'static [&'static str]),
+    /// The name of a registered backend.
+    Backend(Selector),
     /// Any bytes; when empty, CONFIG REWRITE leaves the line out.
     Text,
     /// Any bytes; when empty, CONFIG REWRITE writes `""`.
@@ -104,6 +107,7 @@ impl fmt::Display for Kind {
             Self::OrAuto(value) => write!(f, "{value}, or auto"),
             Self::Choice(words) => write!(f, "one of {}", words.join(", ")),
             Self::Choices(words) => write!(f, "one or more of {}", words.join(", ")),
+            Self::Backend(_) => f.write_str("the name of a backend"),
             Self::Text | Self::PlainText => f.write_str("string"),
             Self::Checked { shape, .. } | Self::List { shape } => f.write_str(shape),
             Self::Secret => f.write_str("secret string"),

@@ -224,7 +224,7 @@ pub struct Effects {
     pub run_transaction: bool,
     /// Start a child process that saves. The executor writes the reply.
     pub background_save: Option<BackgroundSave>,
-    /// A configuration change that switches `appendonly` on or off. The executor switches the file, writes the
+    /// A configuration change of `appendonly` or `persistence-backend`. The executor switches the backend, writes the
     /// reply, and reverts the configuration if the switch fails.
     pub switch_log: Option<Changes>,
     /// Replace the dataset by what is stored on disk. The executor writes the reply.

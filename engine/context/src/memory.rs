@@ -2,7 +2,6 @@
 
 use super::ctx::ProcessStats;
 use super::{Ctx, Propagation};
-use dovetail_config::MaxmemoryPolicy;
 use dovetail_connections::Clients;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_durability::Persist;
@@ -122,8 +121,7 @@ impl Ctx<'_> {
     pub fn reason_to_stop_replica(&mut self) -> Option<Refusal> {
         let refusal = self.keyspace.tier()?.refusal()?;
         let memory = &self.config.memory;
-        let evicts =
-            !self.ignores_maxmemory() && memory.maxmemory_policy != MaxmemoryPolicy::NoEviction;
+        let evicts = !self.ignores_maxmemory() && self.keyspace.maxmemory_policy().is_some();
         let ends_by_itself = refusal == Refusal::Busy || (refusal == Refusal::Full && evicts);
         let tolerated = (memory.maxmemory.bytes / REPLICA_EXCESS_SHARE).max(REPLICA_EXCESS_MIN);
         (self.replication.is_replica() && !ends_by_itself && self.excess_memory() > tolerated)

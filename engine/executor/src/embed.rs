@@ -2,16 +2,19 @@
 
 use super::{Engine, Parts};
 use dovetail_base::{ConnId, ListenerId, Now};
-use dovetail_config::Config;
+use dovetail_config::{Config, Selector, UnknownBackend};
 use dovetail_context::Spec;
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::disk::NullDisk;
+use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
 use dovetail_seam::host::{Host, HostError, ProcessInfo, ProcessStats, StopSignal};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::{Action, Machine, Outbox};
+use dovetail_seam::persistence::backend_names;
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo, SystemError};
+use dovetail_seam::replication::replication_modes;
 use std::cell::RefCell;
 use std::rc::Rc;
 
@@ -75,6 +78,7 @@ impl Parts {
         Self {
             families,
             modules: &[],
+            indexes: &[],
             documents: &[],
             config: Config::default(),
             seed,
@@ -91,6 +95,15 @@ impl Parts {
             stopwatch: || 0,
             open_debugger: None,
         }
+    }
+
+    /// Limits the directives that select a backend of the engine to those that it has.
+    pub(crate) fn register_backends(&mut self) -> Result<(), UnknownBackend> {
+        let config = &mut self.config;
+        config.register_backends(Selector::Persistence, backend_names(self.persistence))?;
+        config.register_backends(Selector::MaxmemoryPolicy, maxmemory_policies(self.policies))?;
+        config.register_backends(Selector::TieredPolicy, tiered_policies(self.policies))?;
+        config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
     }
 }
 

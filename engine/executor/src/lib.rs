@@ -50,6 +50,7 @@ use dovetail_scripting::OpenLua;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::eviction::PolicyEntry;
 use dovetail_seam::host::{Host, ProcessInfo};
+use dovetail_seam::index::IndexType;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_seam::poller::{Event, SystemError, WaitOptions};
@@ -76,6 +77,8 @@ pub struct Parts {
     pub families: &'static [&'static [Spec]],
     /// The modules that add types of values and their commands: `dovetail_engine::MODULES`.
     pub modules: &'static [&'static Module],
+    /// The indexes for search, besides the built-in ones.
+    pub indexes: &'static [&'static IndexType],
     /// The documents that visitors can request over HTTP: `dovetail_commands::DOCUMENTS`.
     pub documents: &'static [Document],
     /// The configuration to start with.
@@ -90,14 +93,13 @@ pub struct Parts {
     pub identity: ProcessInfo,
     /// The disk that the dataset is stored on.
     pub disk: SharedDisk,
-    /// The available ways to store the dataset. If none matches the configuration, nothing is stored.
+    /// The backends that `persistence-backend` can name. Without any, nothing is stored.
     pub persistence: &'static [PersistenceEntry],
-    /// The available eviction policies. If none matches the configuration, no key is evicted.
+    /// The eviction policies that `maxmemory-policy` and `tiered-policy` can name.
     pub policies: &'static [PolicyEntry],
     /// The store for values that do not fit into memory, not started yet. `None` keeps all values in memory.
     pub cold: Option<Box<dyn ColdStore>>,
-    /// The available rules for how many replicas must acknowledge a write before its reply is sent. If
-    /// none matches the configuration, no replica must.
+    /// The acknowledgement policies that `replication-mode` can name, besides `async`.
     pub ack_policies: &'static [AckPolicyEntry],
     /// The replication links: ways to send changes to other servers besides the stream to replicas.
     pub replication_links: Vec<Box<dyn ReplicationLink>>,
@@ -148,8 +150,12 @@ impl Engine {
     /// Creates an engine with an empty dataset.
     ///
     /// # Errors
-    /// If a `rename-command` directive or the ACL rules of a user are invalid.
-    pub fn new(parts: Parts) -> Result<Self, String> {
+    /// If a `rename-command` directive or the ACL rules of a user are invalid, or a directive names a backend that
+    /// `parts` lack.
+    pub fn new(mut parts: Parts) -> Result<Self, String> {
+        parts
+            .register_backends()
+            .map_err(|error| error.to_string())?;
         Ok(Self {
             visitors: Visitors::new(parts.documents),
             world: World::new(parts)?,

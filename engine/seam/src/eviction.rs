@@ -8,7 +8,11 @@
 //! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says, without a
 //! call to the policy. With `volatile-` policies, the engine shows the policy only keys with a deadline.
 
+use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
+
+/// The value of `maxmemory-policy` that selects no policy.
+pub const NO_EVICTION: &str = "noeviction";
 
 /// How a hit (a read or write) updates a key's access clock and its mark, the sixteen bits that belong to the
 /// policy.
@@ -157,6 +161,17 @@ pub enum Scope {
     Volatile,
 }
 
+impl Scope {
+    /// What precedes the name of a policy in `maxmemory-policy`.
+    #[must_use]
+    pub const fn prefix(self) -> &'static str {
+        match self {
+            Self::AllKeys => "allkeys-",
+            Self::Volatile => "volatile-",
+        }
+    }
+}
+
 /// An entry in the table of policies.
 #[derive(Clone, Copy, Debug)]
 pub struct PolicyEntry {
@@ -164,7 +179,9 @@ pub struct PolicyEntry {
     pub name: &'static str,
     /// Set if the policy exists only with the prefix `volatile-`, as `volatile-ttl` does.
     pub volatile_only: bool,
-    /// Selects how a read or write of a key updates its access clock and the policy's data for it.
+    /// Selects how a read or write of a key updates its access clock and the policy's data for it. With
+    /// [`Touch::Frequency`], OBJECT FREQ works and snapshots store the LFU counters; with [`Touch::FineClock`], snapshots
+    /// store idle times.
     pub touch: Touch,
     /// Set if the engine must call [`EvictionPolicy::enter`] for each new key.
     pub enters: bool,
@@ -186,4 +203,45 @@ impl PolicyEntry {
         }
         self.enters || self.touch != Touch::Clock
     }
+}
+
+/// The values of `maxmemory-policy` that select one of `policies`, and `noeviction`.
+#[must_use]
+pub fn maxmemory_policies(policies: &[PolicyEntry]) -> Vec<String> {
+    // Redis lists its own policies in this order, and `volatile-ttl` after the other volatile ones.
+    let of_redis = ["lru", "lrm", "lfu", "random"];
+    let mut rows: Vec<_> = of_redis
+        .iter()
+        .filter_map(|name| policies.iter().find(|row| row.name == *name))
+        .collect();
+    rows.extend(
+        policies
+            .iter()
+            .filter(|row| !row.volatile_only && !of_redis.contains(&row.name)),
+    );
+    rows.extend(
+        policies
+            .iter()
+            .filter(|row| row.volatile_only && !of_redis.contains(&row.name)),
+    );
+    let name = |scope: Scope, row: &PolicyEntry| format!("{}{}", scope.prefix(), row.name);
+    let mut names: Vec<_> = rows.iter().map(|row| name(Scope::Volatile, row)).collect();
+    rows.retain(|row| !row.volatile_only);
+    names.extend(rows.iter().map(|row| name(Scope::AllKeys, row)));
+    names.push(NO_EVICTION.to_owned());
+    names
+}
+
+/// The values of `tiered-policy` that select one of `policies`.
+#[must_use]
+pub fn tiered_policies(policies: &[PolicyEntry]) -> Vec<String> {
+    let names = policies
+        .iter()
+        .filter(|row| !row.volatile_only)
+        .map(|row| row.name);
+    [BackendName::AUTO]
+        .into_iter()
+        .chain(names)
+        .map(String::from)
+        .collect()
 }

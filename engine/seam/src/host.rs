@@ -57,8 +57,6 @@ pub struct ProcessInfo {
     pub run_id: String,
     /// Name and version of the allocator.
     pub allocator: String,
-    /// The names of all pollers of this program, the preferred one first.
-    pub pollers: Vec<&'static str>,
     /// `no`, `systemd` or `upstart`.
     pub supervised: String,
 }

@@ -30,6 +30,7 @@
 use super::disk::{Disk, DiskError};
 use super::save_file::{BackgroundSave, Packer};
 use dovetail_base::{Micros, Now};
+use dovetail_config::BackendName;
 use std::cell::RefCell;
 use std::fmt;
 use std::path::PathBuf;
@@ -397,10 +398,22 @@ pub trait Persistence: fmt::Debug {
 /// An entry in the table of the kinds of persistence.
 #[derive(Clone, Copy, Debug)]
 pub struct PersistenceEntry {
-    /// The name of this kind.
+    /// The value of `persistence-backend` that selects it.
     pub name: &'static str,
-    /// Makes an instance. Its log has not begun yet.
+    /// Makes an instance, without touching the disk. Its log has not begun yet. During a switch two logs are open, so each
+    /// backend needs files of its own.
     pub open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
+}
+
+/// The values of `persistence-backend` that select one of `backends`.
+#[must_use]
+pub fn backend_names(backends: &[PersistenceEntry]) -> Vec<String> {
+    let names = backends.iter().map(|row| row.name);
+    [BackendName::AUTO]
+        .into_iter()
+        .chain(names)
+        .map(String::from)
+        .collect()
 }
 
 /// Stores nothing, for an engine without a disk.

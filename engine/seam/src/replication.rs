@@ -20,8 +20,6 @@
 //! Offsets are positions in the stream of changes, in bytes.
 
 use dovetail_base::{ConnId, DbIndex};
-use dovetail_config::ReplicationMode;
-use dovetail_config::text::is_same;
 use dovetail_resp::ReplyBuf;
 use std::fmt;
 
@@ -148,6 +146,11 @@ pub trait AckPolicy: fmt::Debug {
     fn name(&self) -> &'static str;
     /// Whether replies wait for replicas. If so, the engine asks replicas to acknowledge each write at once.
     fn needs_acks(&self) -> bool;
+    /// The fewest replicas that have a write when it is released. After a restart and in a failover, this tells how
+    /// many servers must be asked so that one of them has every acknowledged write.
+    fn min_acks(&self) -> u32 {
+        self.needs_acks().into()
+    }
     /// Notes that the replica has everything before `offset`. The offset never falls for one connection.
     fn on_ack(&mut self, replica: ConnId, offset: u64);
     /// Forgets a replica that has disconnected; its acknowledgements no longer count.
@@ -175,10 +178,13 @@ pub const ASYNCHRONOUS: AckPolicyEntry = AckPolicyEntry {
     open: |_| Box::new(Asynchronous),
 };
 
-const _: () = assert!(
-    is_same(ASYNCHRONOUS.name, ReplicationMode::Async.word()),
-    "the directive selects the policy by this name"
-);
+/// The values of `replication-mode` that select one of `policies`. [`ASYNCHRONOUS`] is always available.
+#[must_use]
+pub fn replication_modes(policies: &[AckPolicyEntry]) -> Vec<String> {
+    let others = policies.iter().filter(|row| row.name != ASYNCHRONOUS.name);
+    let all = [&ASYNCHRONOUS].into_iter().chain(others);
+    all.map(|row| row.name.to_owned()).collect()
+}
 
 impl AckPolicy for Asynchronous {
     fn name(&self) -> &'static str {

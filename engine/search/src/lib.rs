@@ -32,14 +32,16 @@ mod text;
 
 use dovetail_context::Module;
 use dovetail_context::module::SharedState;
-use dovetail_seam::index::{IndexType, Steps};
+use dovetail_seam::index::Steps;
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// The module, under the name that clients look for.
-pub static MODULE: Module = module(|seed| state(seed, &[]));
+pub use dovetail_indexes::INDEXES;
 
-/// The module with the state that `open` makes: see [`state`].
+/// The module, under the name that clients look for.
+pub static MODULE: Module = module(|seed| Rc::new(RefCell::new(catalog(seed))));
+
+/// The module with the state that `open` makes: see [`state_with_slice`].
 #[must_use]
 pub const fn module(open: fn(u64) -> SharedState) -> Module {
     static TYPES: [&dovetail_seam::value_type::ModuleType; 1] = [&suggestions::TYPE];
@@ -52,17 +54,14 @@ pub const fn module(open: fn(u64) -> SharedState) -> Module {
     }
 }
 
-/// The state of the module. Fields are indexed by the members in `own`, or else by those that come with Dovetail.
-#[must_use]
-pub fn state(seed: u64, own: &[&'static IndexType]) -> SharedState {
-    let members = own.iter().chain(dovetail_indexes::INDEXES).copied();
-    Rc::new(RefCell::new(catalog::Catalog::new(seed, members.collect())))
+fn catalog(seed: u64) -> catalog::Catalog {
+    catalog::Catalog::new(seed, INDEXES.to_vec())
 }
 
-/// Like [`state`], but queries pause after `slice` steps. With few steps, a test reaches each pause with few documents.
+/// A state whose queries pause after `slice` steps. With few steps, a test reaches each pause with few documents.
 #[must_use]
 pub fn state_with_slice(seed: u64, slice: Steps) -> SharedState {
-    let mut catalog = catalog::Catalog::new(seed, dovetail_indexes::INDEXES.to_vec());
+    let mut catalog = catalog(seed);
     catalog.slice = Some(slice);
     Rc::new(RefCell::new(catalog))
 }

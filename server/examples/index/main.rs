@@ -12,12 +12,10 @@
 #[cfg(test)]
 mod tests;
 
-use dovetail_engine::context::Module;
 use dovetail_engine::seam::index::{
     Component, Condition, DocId, DocSet, FieldIndex, IndexType, Kind, Metric, Nearest, Progress,
     Resume, Sizes, Steps, Value, VectorSettings,
 };
-use dovetail_engine::search;
 use dovetail_server::{Backends, CountingAllocator};
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -175,15 +173,10 @@ impl FieldIndex for Scan {
     }
 }
 
-/// The module for search, with this member beside those that come with Dovetail.
-static MODULE: Module = search::module(|seed| search::state(seed, &[&SCAN]));
-
-/// The parts of the usual server. A module replaces the earlier one with its name.
+/// The backends of the usual server, and this index.
 fn backends() -> Backends {
-    Backends {
-        modules: [dovetail_engine::MODULES, &[&MODULE]].concat().leak(),
-        ..Backends::default()
-    }
+    let backends = Backends::default().with_index(&SCAN);
+    backends.expect("no other index has this name")
 }
 
 /// `maxmemory` and INFO need this allocator, which counts the memory in use.

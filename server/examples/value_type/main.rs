@@ -137,10 +137,8 @@ static MODULE: Module = Module {
 
 /// The parts of the usual server, with this module beside those that come with Dovetail.
 fn backends() -> Backends {
-    Backends {
-        modules: [dovetail_engine::MODULES, &[&MODULE]].concat().leak(),
-        ..Backends::default()
-    }
+    let backends = Backends::default().with_module(&MODULE);
+    backends.expect("no other module has this name")
 }
 
 /// `maxmemory` and INFO need this allocator, which counts the memory in use.

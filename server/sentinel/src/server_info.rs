@@ -30,6 +30,8 @@ pub(crate) enum Copies {
     Majority(u32),
     /// The primary and all its replicas.
     All,
+    /// The primary and at least `acks` replicas, out of `copies` servers: a policy from another crate.
+    AtLeast { acks: u32, copies: u32 },
 }
 
 /// The state of a server as its INFO describes it.
@@ -93,6 +95,7 @@ impl ServerInfo {
         let mut info = Self::default();
         let (mut host, mut port) = ("", "");
         let (mut mode, mut copies) = ("", 0);
+        let mut acks = 0;
         for (field, value) in text.lines().filter_map(|line| line.split_once(':')) {
             let id = || value.chars().take(64).collect();
             match field {
@@ -122,6 +125,7 @@ impl ServerInfo {
                 "replica_announced" => info.is_announced = value != "0",
                 "replication_mode" => mode = value,
                 "replication_copies" => copies = value.parse().unwrap_or(0),
+                "replication_min_acks" => acks = value.parse().unwrap_or(0),
                 "replication_fenced" => info.fenced_epoch = value.parse().ok(),
                 _ if value.starts_with("keys=") => info.has_data = true,
                 _ => info.replicas.extend(replica(field, value)),
@@ -133,7 +137,7 @@ impl ServerInfo {
         info.copies = match mode {
             "quorum" => Some(Copies::Majority(copies)),
             "all" => Some(Copies::All),
-            _ => None,
+            _ => (acks > 0).then_some(Copies::AtLeast { acks, copies }),
         };
         info
     }
@@ -182,6 +186,13 @@ mod tests {
         assert_eq!(server_info.role, Some(Role::Primary));
         assert_eq!(server_info.copies, Some(Copies::Majority(3)));
         assert_eq!(server_info.run_id, "abc");
+    }
+
+    #[test]
+    fn an_unknown_replication_mode_is_described_by_its_acknowledgements() {
+        let text = "replication_mode:mine\r\nreplication_copies:5\r\nreplication_min_acks:1\r\n";
+        let expected = Copies::AtLeast { acks: 1, copies: 5 };
+        assert_eq!(ServerInfo::read(text).copies, Some(expected));
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! The command line of `dovetail-server`. Each directive of the configuration is an option.
 
+use crate::Backends;
 use clap::builder::{PossibleValuesParser, ValueParser};
 use clap::{Arg, ArgAction, Command, ValueHint};
 use dovetail_config::{Config, Directive, Effect, Kind, Visibility};
@@ -49,6 +50,7 @@ end. The exit status is 0 after an orderly shutdown and 1 after an error.";
 /// The options of `dovetail-server`.
 #[must_use]
 pub fn command() -> Command {
+    let config = Backends::default().default_config();
     let rows = dovetail_config::all().filter(|row| {
         let is_here = matches!(row.effect, Effect::Live) && row.visibility != Visibility::Hidden;
         // The lines `sentinel ...` of a file are no option, but there is a flag with this name.
@@ -89,15 +91,15 @@ pub fn command() -> Command {
         .arg(flag("version", "Print the version and exit").short('v'))
         .arg(flag("help", "Print this help and exit").short('h'))
         .next_help_heading("Directives")
-        .args(rows.map(option))
+        .args(rows.map(|row| option(row, &config)))
 }
 
 /// The option for a directive.
-fn option(row: &'static Directive) -> Arg {
+fn option(row: &'static Directive, config: &Config) -> Arg {
     let text = row.summary();
     let first = text.split_inclusive(". ").next().unwrap_or(&text);
     let short = first.trim_end().trim_end_matches('.').to_owned();
-    let default = row.value(&Config::default());
+    let default = row.value(config);
     let default = match String::from_utf8_lossy(&default) {
         value if value.is_empty() => String::new(),
         value => format!(" [default: {value}]"),
@@ -108,20 +110,28 @@ fn option(row: &'static Directive) -> Arg {
         .aliases(row.aliases.iter().copied())
         .action(ArgAction::Append)
         .value_name("VALUE")
-        .value_parser(values(&row.kind))
+        .value_parser(values(&row.kind, config))
         .value_hint(hint(row.name))
         .hide_possible_values(true)
         .hide_short_help(!COMMON.contains(&row.name))
         .help(format!("{short}{default}"))
-        .long_help(format!("{text} Value: {}{many}.{default}", row.kind))
+        .long_help(format!(
+            "{text} Value: {}{many}.{default}",
+            row.syntax(config)
+        ))
 }
 
 /// The values that a shell can suggest.
-fn values(kind: &Kind) -> ValueParser {
+fn values(kind: &Kind, config: &Config) -> ValueParser {
     match kind {
         Kind::Bool => PossibleValuesParser::new(["yes", "no"]).into(),
         Kind::Choice(words) | Kind::Choices(words) => {
             PossibleValuesParser::new(words.iter().copied()).into()
+        }
+        Kind::Backend(selector) => {
+            // clap takes only static names, and the definition is made once.
+            let names = config.backend_names(*selector).iter();
+            PossibleValuesParser::new(names.map(|name| &*name.clone().leak())).into()
         }
         _ => ValueParser::string(),
     }

@@ -8,8 +8,6 @@ mod quality;
 mod textbook;
 mod traces;
 
-use dovetail_config::{Choice, MaxmemoryPolicy};
-
 /// Makes one module per policy with one test per case.
 macro_rules! conforms {
     ($($module:ident: $name:literal;)*) => {
@@ -42,21 +40,6 @@ macro_rules! conforms {
             super::cases::$case($name);
         }
     )* };
-}
-
-#[test]
-fn maxmemory_policy_has_exactly_two_names_per_policy() {
-    let mut rows = vec!["noeviction".to_owned()];
-    for row in dovetail_backends::eviction::POLICIES {
-        rows.push(format!("volatile-{}", row.name));
-        if !row.volatile_only {
-            rows.push(format!("allkeys-{}", row.name));
-        }
-    }
-    let mut words: Vec<&str> = MaxmemoryPolicy::WORDS.to_vec();
-    rows.sort_unstable();
-    words.sort_unstable();
-    assert_eq!(words, rows);
 }
 
 conforms! {

@@ -489,10 +489,10 @@ impl Life {
         let mut uncertain = Uncertain(words.map(str::to_owned).collect());
         // A request of the last turn may have evicted keys, and the process exits before it sends the notifications.
         if ending != Ending::Shutdown || !uncertain.0.is_empty() {
-            let policy = self.server.engine.config().memory.maxmemory_policy;
+            let policy = &self.server.engine.config().memory.maxmemory_policy;
             uncertain
                 .0
-                .extend((policy.word() != "noeviction").then(|| "evictions".to_owned()));
+                .extend((*policy != "noeviction").then(|| "evictions".to_owned()));
         }
         self.server.kill();
         if ending == Ending::PowerFailure {

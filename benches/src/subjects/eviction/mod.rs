@@ -99,7 +99,10 @@ pub(super) const HITS: &str = "requests that find their key, %";
 
 /// The names of all policies, except those that need keys with a TTL: traces have none.
 fn policy_names() -> Vec<&'static str> {
-    let served = own::policies().filter(|row| !row.volatile_only);
+    let served = own::backends()
+        .eviction_policies()
+        .iter()
+        .filter(|row| !row.volatile_only);
     let references = REFERENCES.map(|row| row.0);
     served.map(|row| row.name).chain(references).collect()
 }
@@ -148,7 +151,11 @@ pub(super) fn replay_named(
     settings: &Settings,
     seed: u64,
 ) -> Result<Outcome> {
-    if let Some(entry) = own::policies().find(|row| row.name == policy) {
+    if let Some(entry) = own::backends()
+        .eviction_policies()
+        .iter()
+        .find(|row| row.name == policy)
+    {
         return replay::replay(entry, trace, capacity, settings, seed);
     }
     match REFERENCES.iter().find(|row| row.0 == policy) {
@@ -224,7 +231,10 @@ fn measure(trial: Trial<'_>, trace: &Trace, row: &mut Row) -> Result<()> {
     row.detail("hits", outcome.hits as f64);
     row.detail("evictions", outcome.evictions as f64);
     if let Some(cost) = outcome.cost {
-        let has_marks = own::policies().any(|entry| entry.name == policy && entry.marks());
+        let has_marks = own::backends()
+            .eviction_policies()
+            .iter()
+            .any(|entry| entry.name == policy && entry.marks());
         let per_key = |bytes: u64| {
             bytes as f64 / outcome.residents as f64 + if has_marks { 2.0 } else { 0.0 }
         };

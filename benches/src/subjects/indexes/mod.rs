@@ -17,8 +17,9 @@ use super::common::CORES;
 use super::vectors::{
     ADDING, DATA, DIMENSION, Data, FOUND, MEMORY, NEAREST, RECALL, VECTORS, bytes_of,
 };
+use crate::Backends;
 use crate::measure::timed;
-use crate::own::{self, Own};
+use crate::own;
 use crate::record::{Plot, Row};
 use crate::round::{Round, Subject, Trial};
 use crate::server::{Kind, System};
@@ -35,7 +36,7 @@ pub(super) static SUBJECT: Subject = Subject {
             "all",
             "indexes; those of libraries need the feature index-libraries",
         )
-        .one_of(|| members(own::added()).map(|member| member.name).collect())
+        .one_of(|| members(own::backends()).map(|member| member.name).collect())
         .with_role(Role::List),
         DATA,
         VECTORS.usually("20k"),
@@ -60,8 +61,12 @@ static LIBRARIES: &[&IndexType] = &[
 ];
 
 /// All indexes for vectors: those of Dovetail, of libraries, and of another crate.
-pub(crate) fn members(own: &Own) -> impl Iterator<Item = &'static IndexType> {
-    let all = INDEXES.iter().chain(LIBRARIES).chain(&own.indexes).copied();
+pub(crate) fn members(backends: &Backends) -> impl Iterator<Item = &'static IndexType> {
+    let all = INDEXES
+        .iter()
+        .chain(LIBRARIES)
+        .chain(backends.added_indexes())
+        .copied();
     all.filter(|member| member.kind == index::Kind::Vector)
 }
 
@@ -83,7 +88,7 @@ fn round(round: &mut Round) -> Result<()> {
 }
 
 fn measure(trial: Trial<'_>, data: &Data, row: &mut Row) -> Result<()> {
-    let member = members(own::added()).find(|member| member.name == trial.system.name);
+    let member = members(own::backends()).find(|member| member.name == trial.system.name);
     let member = member.context("the index does not exist")?;
     let empty = Account::PROCESS.used();
     let (index, cpu_ns) = timed(|| build(trial, member, &data.vectors));
@@ -154,7 +159,7 @@ mod tests {
     #[test]
     fn every_index_finds_the_nearest_of_a_few_vectors() {
         let load = load("data=random keys=200 dimension=8 links=16 recall=0.95");
-        for member in members(&Own::default()) {
+        for member in members(&Backends::default()) {
             let trial = Trial {
                 system: &System::new(member.name, Kind::Peer, []),
                 load: &load,

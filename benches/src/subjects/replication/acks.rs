@@ -11,7 +11,7 @@ use super::group::{Group, offset};
 use crate::load::{
     Acknowledged, Client, Relay, Reply, WARM_UP, Worker, Writers, wait_until, writer_key,
 };
-use crate::own::{self, BUILT_IN_ACKS};
+use crate::own::{self, WAIT};
 use crate::record::Row;
 use crate::round::{Round, Subject, Trial};
 use crate::server::Kind;
@@ -24,8 +24,13 @@ const ACK: Word = Word::text(
     "when a write counts as acknowledged",
 )
 .one_of(|| {
-    let added = own::added().acks.iter().map(|row| row.name);
-    BUILT_IN_ACKS.into_iter().chain(added).collect()
+    let mut names: Vec<_> = own::backends()
+        .ack_policies()
+        .iter()
+        .map(|row| row.name)
+        .collect();
+    names.insert(1, WAIT);
+    names
 })
 .with_role(Role::List);
 
@@ -75,13 +80,10 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The server options for a value of the parameter `ack`. Values that need no options work on every server.
 fn options(ack: &str) -> Vec<&str> {
-    let mode: &[&str] = match ack {
-        "async" | "wait" => return Vec::new(),
-        "quorum" | "all" => &[ack],
-        _ => &[own::ACK_PLACE, own::ACK_OPTION, ack],
-    };
-    let copies = ["--replication-copies", "3"];
-    [&["--replication-mode"], mode, &copies].concat()
+    match ack {
+        "async" | WAIT => Vec::new(),
+        mode => vec!["--replication-mode", mode, "--replication-copies", "3"],
+    }
 }
 
 fn start_primary(trial: Trial<'_>) -> Result<Group> {

@@ -55,7 +55,7 @@ fn freq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(frequency) = look_up(ctx, args, Db::frequency) else {
         return Ok(());
     };
-    if !ctx.config.memory.maxmemory_policy.counts_frequency() {
+    if !ctx.keyspace.has_lfu_policy() {
         return refuse(
             "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please \
              note that when switching between policies at runtime LRU and LFU data will take some \
@@ -74,7 +74,7 @@ fn idletime(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(idle) = look_up(ctx, args, Db::idle_secs) else {
         return Ok(());
     };
-    if ctx.config.memory.maxmemory_policy.counts_frequency() {
+    if ctx.keyspace.has_lfu_policy() {
         return refuse(
             "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that \
              when switching between policies at runtime LRU and LFU data will take some time to \

@@ -103,7 +103,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     ctx.reply.array(rows.len());
     for row in rows {
-        let (kind, values, range) = syntax_of(&row.kind);
+        let (kind, values, range) = syntax_of(&row.kind, ctx.config);
         let default = row.value(&Config::default());
         let fields = [
             ("name", row.name.to_owned()),
@@ -112,7 +112,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ("alias", row.aliases.join(" ")),
             ("values", values),
             ("range", range),
-            ("syntax", row.kind.to_string()),
+            ("syntax", row.syntax(ctx.config)),
             ("default", String::from_utf8_lossy(&default).into_owned()),
             ("summary", row.summary()),
         ];
@@ -125,7 +125,7 @@ fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Describes a directive's values for CONFIG INFO: the type name, the allowed words, and the numeric range.
-fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
+fn syntax_of(kind: &Kind, config: &Config) -> (&'static str, String, String) {
     let number = |range: String| ("numeric", String::new(), range);
     match kind {
         Kind::Bool => ("bool", "yes no".to_owned(), String::new()),
@@ -134,8 +134,13 @@ fn syntax_of(kind: &Kind) -> (&'static str, String, String) {
         Kind::Memory { low, high } => number(format!("{low}..{high}")),
         Kind::SignedMemory => number(format!("-1..{}", i64::MAX)),
         Kind::MemoryOrPercent => number(String::new()),
-        Kind::OrAuto(inner) => ("special", "auto".to_owned(), syntax_of(inner).2),
+        Kind::OrAuto(inner) => ("special", "auto".to_owned(), syntax_of(inner, config).2),
         Kind::Choice(words) | Kind::Choices(words) => ("enum", words.join(" "), String::new()),
+        Kind::Backend(selector) => (
+            "enum",
+            config.backend_names(*selector).join(" "),
+            String::new(),
+        ),
         Kind::Text | Kind::PlainText | Kind::Checked { .. } | Kind::Secret => {
             ("string", String::new(), String::new())
         }
@@ -199,7 +204,7 @@ pub(super) fn rewrite_quietly(ctx: &mut Ctx<'_>, rewrite: Rewrite) -> Result<(),
 
 /// Directives that say where the dataset is stored. They may not change while the dataset is being loaded, or is
 /// about to be replaced by another dataset.
-const REFUSED_WHILE_LOADING: &[&str] = &["appendonly", "dir"];
+const REFUSED_WHILE_LOADING: &[&str] = &["appendonly", "persistence-backend", "dir"];
 
 /// Effects: the new values are applied before the reply. If one of them fails, all values are reverted.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
@@ -221,6 +226,11 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let locality = super::locality(ctx);
     let refused = |error: SetError| CmdError::text(format!("ERR {error}"));
     let changes = ctx.config.set(&pairs, locality).map_err(refused)?;
+    let is_given = |directive: &str| pairs.iter().any(|(name, _)| is(name, directive));
+    if let Err((name, why)) = ctx.persist.follow_backend(ctx.config, &is_given) {
+        changes.revert(ctx.config);
+        return Err(refused(SetError::refused(name, why)));
+    }
     // Setting the name of a certificate file again asks the server to read the file again.
     let sets_tls = (pairs.iter()).any(|(name, _)| name.to_ascii_lowercase().starts_with(b"tls-"));
     if changes.is_empty() && !sets_tls {
@@ -251,7 +261,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     }
     apply_to_engine(ctx, &changes);
     log_ignored(ctx, &changes);
-    if changes.contains("appendonly") {
+    if changes.contains("appendonly") || changes.contains("persistence-backend") {
         ctx.effects().switch_log = Some(changes);
     } else {
         ctx.reply.ok();
@@ -294,13 +304,9 @@ fn apply_to_process(
     };
     let mut poller = None;
     if changes.contains("poller") {
-        let name = ctx.config.network.poller.word();
+        let name = ctx.config.network.poller.as_str();
         let chosen = ctx.host.choose_poller(name);
         poller = Some(chosen.map_err(|why| ("poller", why))?);
-    }
-    if !ctx.keyspace.is_policy_available(&ctx.config.memory) {
-        let why = HostError("this server does not have this eviction policy".into());
-        return Err(("maxmemory-policy", why));
     }
     let done = ctx.host.reconfigure(ctx.config);
     let suspects = ["maxclients", "oom-score-adj-values", "oom-score-adj", "dir"];

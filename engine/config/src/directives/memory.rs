@@ -1,7 +1,8 @@
 //! Directives for the memory limit, eviction, expiry and lazy freeing.
 
 use super::{COUNT, int, memory};
-use crate::choice::{ExpiryCycle, MaxmemoryPolicy, choice};
+use crate::backend::{BackendName, Selector};
+use crate::choice::{ExpiryCycle, choice};
 use crate::directive::group;
 use crate::memory_limit::MemoryLimit;
 use crate::setting::{Kind, Secret};
@@ -22,8 +23,8 @@ group! {
         /// again (sieve, s3fifo), those that expire soonest (ttl), or random ones. `allkeys` policies
         /// consider every key, `volatile` policies only keys with an expiry time. `noeviction` evicts
         /// nothing and refuses writes.
-        maxmemory_policy: MaxmemoryPolicy = MaxmemoryPolicy::NoEviction,
-        "maxmemory-policy", choice::<MaxmemoryPolicy>(), Mutable, Live;
+        maxmemory_policy: BackendName = "noeviction".into(),
+        "maxmemory-policy", Kind::Backend(Selector::MaxmemoryPolicy), Mutable, Live;
 
         /// How many random keys the server compares to find one to evict.
         maxmemory_samples: u32 = 5,

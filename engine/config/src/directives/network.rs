@@ -1,7 +1,7 @@
 //! Directives for listening, connections and the event loop.
 
 use super::{COUNT, PORT, int};
-use crate::choice::{PollerChoice, choice};
+use crate::backend::{BackendName, Selector};
 use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::Addresses;
@@ -26,8 +26,8 @@ group! {
     Network at network {
         /// The system interface with which the server waits for socket events. `auto` picks the best
         /// one that the system supports. CONFIG SET changes it without closing any connection.
-        poller: PollerChoice = PollerChoice::Auto,
-        "poller", choice::<PollerChoice>(), Mutable, Live;
+        poller: BackendName = BackendName::AUTO.into(),
+        "poller", Kind::Backend(Selector::Poller), Mutable, Live;
 
         /// With at least this many active connections, the event loop waits a moment for more requests
         /// and then serves them together. 0, the default, turns this off. The benefit depends on the

@@ -1,6 +1,7 @@
 //! Directives for snapshots and the append-only file.
 
 use super::{COUNT, LONG, MEMORY};
+use crate::backend::{BackendName, Selector};
 use crate::choice::{AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotBy, choice};
 use crate::directive::group;
 use crate::error::ConfigError;
@@ -104,6 +105,12 @@ group! {
         /// Whether the server records every write in the append-only file.
         appendonly: bool = false,
         "appendonly", Kind::Bool, Mutable, Live;
+
+        /// The backend that stores the dataset. `auto` is `rdb` with `appendonly no`, else `hybrid` or `aof` as
+        /// `aof-use-rdb-preamble` says. Any other name sets these two directives to what its backend does.
+        /// When CONFIG SET switches from one append-only log to another, both are written until the new one is complete.
+        backend: BackendName = BackendName::AUTO.into(),
+        "persistence-backend", Kind::Backend(Selector::Persistence), Mutable, Live;
 
         /// Prefix of the file names of the append-only file.
         appendfilename: Text = Text::from("appendonly.aof"),

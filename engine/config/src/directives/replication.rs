@@ -2,7 +2,8 @@
 
 use super::{COUNT, LONG, MEMORY, PORT, int, memory};
 use crate::ConfigError;
-use crate::choice::{DisklessLoad, PropagationError, ReplicationMode, choice};
+use crate::backend::{BackendName, Selector};
+use crate::choice::{DisklessLoad, PropagationError, choice};
 use crate::directive::group;
 use crate::lists::ReplicaOf;
 use crate::setting::{Kind, OrAuto, Secret, Text};
@@ -143,8 +144,8 @@ group! {
 
         /// Which servers must have a write before the client gets its reply: only the primary (async), a
         /// majority of all copies (quorum), or all copies (all).
-        replication_mode: ReplicationMode = ReplicationMode::Async,
-        "replication-mode", choice::<ReplicationMode>(), Mutable, Live;
+        replication_mode: BackendName = "async".into(),
+        "replication-mode", Kind::Backend(Selector::AckPolicy), Mutable, Live;
 
         /// Number of copies of the dataset, including the primary, for the replication modes quorum and
         /// all.
@@ -183,6 +184,11 @@ group! {
         replication_log_name: Text = Text::from("dovetail"),
         "replication-log-name", Kind::Checked { shape: "letters, digits, - and _", check: check_log_name },
         StartOnly, Live;
+
+        /// A replication link that gets all changes, besides the replicas and `replication-log`. A program that embeds
+        /// the server can register such links.
+        replication_link: BackendName = BackendName::NONE.into(),
+        "replication-link", Kind::Backend(Selector::Link), StartOnly, Live;
 
         /// Whether data is being imported. The server does not expire or evict keys meanwhile.
         import_mode: bool = false,

@@ -1,7 +1,7 @@
 //! Directives for keeping cold values on disk when memory is full.
 
 use super::{MEMORY, int};
-use crate::choice::{TieredPolicy, choice};
+use crate::backend::{BackendName, Selector};
 use crate::directive::group;
 use crate::setting::{Kind, Text};
 
@@ -12,8 +12,8 @@ group! {
         /// `log` (its own files), `lmdb` or `redb` (libraries, if the server was built with them), or
         /// `none`, which keeps all values in memory. Keys always stay in memory. It needs `maxmemory`;
         /// docs/operations/tiering.md explains the rest.
-        store: Text = Text::from("none"),
-        "tiered-store", Kind::PlainText, StartOnly, Live;
+        store: BackendName = BackendName::NONE.into(),
+        "tiered-store", Kind::Backend(Selector::ColdStore), StartOnly, Live;
 
         /// The directory for the files of cold values; a relative name is in `dir`. Use a local SSD. These
         /// files do not replace snapshots or the append-only file.
@@ -31,8 +31,8 @@ group! {
 
         /// The eviction policy that chooses the values to move to disk. `auto` takes the one in
         /// `maxmemory-policy`, or `wtinylfu` if that is `noeviction` or `volatile-ttl`.
-        policy: TieredPolicy = TieredPolicy::Auto,
-        "tiered-policy", choice::<TieredPolicy>(), Mutable, Live;
+        policy: BackendName = BackendName::AUTO.into(),
+        "tiered-policy", Kind::Backend(Selector::TieredPolicy), Mutable, Live;
 
         /// For tests: the server moves all values to disk after each request, whatever `maxmemory` is.
         spill_all: bool = false,

@@ -511,7 +511,10 @@ fn renames_are_kept_in_order() {
 
 #[test]
 fn the_generated_file_contains_the_defaults() {
-    assert_eq!(load(&render_default_conf()).unwrap(), Config::default());
+    assert_eq!(
+        load(&render_default_conf(&Config::default())).unwrap(),
+        Config::default()
+    );
 }
 
 #[test]

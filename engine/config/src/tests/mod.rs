@@ -309,17 +309,3 @@ fn set_refuses_values_that_need_a_missing_feature() {
     config.set(&pairs, Locality::Local).unwrap_err();
     assert_eq!(config, Config::default());
 }
-
-#[test]
-#[expect(clippy::disallowed_methods, reason = "the test reads the files")]
-fn generated_files_are_up_to_date() {
-    let root = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
-    for (path, text) in [
-        ("dovetail.conf", render_default_conf()),
-        ("docs/config.md", render_markdown()),
-    ] {
-        let found = std::fs::read_to_string(format!("{root}/{path}")).unwrap_or_default();
-        assert!(found == text, "{path} is out of date: run `cargo x docs`");
-        assert!(text.is_ascii(), "{path}");
-    }
-}

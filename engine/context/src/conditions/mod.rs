@@ -11,7 +11,6 @@ mod tiering;
 use super::Ctx;
 use super::roles::replica_address;
 use dovetail_base::Micros;
-use dovetail_config::MaxmemoryPolicy;
 use dovetail_durability::PersistRestriction;
 use dovetail_monitoring::conditions::{Condition, Counters};
 use dovetail_monitoring::jobs::Job;
@@ -207,7 +206,7 @@ fn memory_full(view: &Look<'_, '_>) -> Option<String> {
     let (used, most) = (view.used_memory, memory.maxmemory.bytes);
     let tier = view.ctx.keyspace.tier();
     let used = used.saturating_sub(tier.map_or(0, |it| it.buffer_memory() as u64));
-    let is_near = memory.maxmemory_policy == MaxmemoryPolicy::NoEviction && used > most / 20 * 19;
+    let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > most / 20 * 19;
     (most > 0 && is_near).then(|| {
         let percent = used * 100 / most;
         format!("Memory is at {percent}% of maxmemory; when it is full, writes get errors")

@@ -1,7 +1,6 @@
 //! The conditions of tiering. None of them holds on a server without a store for cold values.
 
 use super::Look;
-use dovetail_config::MaxmemoryPolicy;
 use dovetail_seam::cold::Refusal;
 
 /// The operator is warned when the values take this percentage of `tiered-max-disk`. A store is full at about two
@@ -55,7 +54,7 @@ pub(super) fn read_errors(view: &Look<'_, '_>) -> Option<String> {
 pub(super) fn full(view: &Look<'_, '_>) -> Option<String> {
     const REMEDY: &str = "Raise tiered-max-disk, delete keys, or choose another maxmemory-policy";
     let (tier, config) = (view.ctx.keyspace.tier()?, &view.ctx.config);
-    let refuses = config.memory.maxmemory_policy == MaxmemoryPolicy::NoEviction;
+    let refuses = view.ctx.keyspace.maxmemory_policy().is_none();
     if tier.refusal() == Some(Refusal::Full)
         && (refuses || view.growth(|it| it.out_of_memory).is_some())
     {
@@ -121,7 +120,7 @@ pub(super) fn unsaved(view: &Look<'_, '_>) -> Option<String> {
     let is_copied = ctx.replication.is_replica()
         || ctx.replication.replicas.count() > 0
         || !ctx.replication.added_links.is_empty();
-    let is_cache = config.memory.maxmemory_policy != MaxmemoryPolicy::NoEviction;
+    let is_cache = view.ctx.keyspace.maxmemory_policy().is_some();
     let text = "A restart loses all data, also the cold values on disk: this server saves nothing and has no \
                 replica. Set appendonly yes or save points, or add a replica";
     (!is_saved && !is_copied && !is_cache && !config.tiered.spill_all).then(|| text.to_owned())

@@ -9,6 +9,7 @@ use crate::Ctx;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_durability::{CachePart, CacheParts, ModuleCommands};
+use dovetail_seam::index::IndexType;
 use dovetail_seam::value_type::{ModuleId, ModuleValue as _};
 use std::any::{Any, TypeId};
 use std::cell::{Ref, RefCell, RefMut};
@@ -18,6 +19,9 @@ use std::rc::Rc;
 
 /// What the server tells the state of a module, and asks of it.
 pub trait ModuleState: Any + Debug {
+    /// Offers the indexes that the program has registered besides the built-in ones. The call comes before all others.
+    fn add_index_types(&mut self, _types: &[&'static IndexType]) {}
+
     /// Whether the state wants [`Self::key_changed`]. While no state does, writes cost nothing more. The server asks
     /// after [`state_changed`], [`Self::dataset_replaced`] and [`Self::work`].
     fn follows_keys(&self) -> bool;
@@ -91,9 +95,10 @@ struct Opened {
 impl ModuleStates {
     /// Makes the states of those `modules` that have one.
     #[must_use]
-    pub fn open(modules: &[&Module], seed: u64) -> Self {
+    pub fn open(modules: &[&Module], indexes: &[&'static IndexType], seed: u64) -> Self {
         let opened = modules.iter().filter_map(|module| {
             let state = module.state?(seed);
+            state.borrow_mut().add_index_types(indexes);
             let type_id = (&*state.borrow() as &dyn Any).type_id();
             Some(Opened { type_id, state })
         });

@@ -8,7 +8,7 @@ use super::evictor::NEWCOMERS_AT_ONCE;
 use super::{Db, Entry};
 use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_config::{MaxmemoryPolicy, Memory, TieredPolicy};
+use dovetail_config::{BackendName, Memory};
 use dovetail_memory::{Among, Store};
 use dovetail_seam::eviction::{
     EvictionPolicy, Pick, PolicyEntry, PolicySettings, Scope, Touch, Victim,
@@ -76,22 +76,45 @@ pub enum Evicted {
     Nothing,
 }
 
-/// Splits `policy` into its scope and its name in the table of policies. `None` for `noeviction`.
-pub(super) fn parse_policy(policy: MaxmemoryPolicy) -> Option<(Scope, &'static str)> {
-    let (scope, name) = policy.word().split_once('-')?;
-    let scope = match scope {
-        "volatile" => Scope::Volatile,
-        _ => Scope::AllKeys,
-    };
-    Some((scope, name))
+/// The policy among `policies` that a value of `maxmemory-policy` selects. `None` for `noeviction`.
+fn find_policy(
+    policies: &'static [PolicyEntry],
+    value: &str,
+) -> Option<(Scope, &'static PolicyEntry)> {
+    [Scope::AllKeys, Scope::Volatile]
+        .into_iter()
+        .find_map(|scope| {
+            let name = value.strip_prefix(scope.prefix())?;
+            Some((scope, policies.iter().find(|row| row.name == name)?))
+        })
 }
 
 /// The name of the policy that chooses the values to spill.
-fn spilling_policy(tiered: TieredPolicy, evicting: MaxmemoryPolicy) -> &'static str {
-    match (tiered, parse_policy(evicting)) {
-        (TieredPolicy::Auto, None | Some((_, "ttl"))) => TieredPolicy::WTinyLfu.word(),
-        (TieredPolicy::Auto, Some((_, name))) => name,
-        (named, _) => named.word(),
+fn spilling_policy<'a>(tiered: &'a BackendName, evicting: Option<&PolicyEntry>) -> &'a str {
+    match (tiered.as_str(), evicting) {
+        (BackendName::AUTO, Some(entry)) if !entry.volatile_only => entry.name,
+        (BackendName::AUTO, _) => "wtinylfu",
+        (named, _) => named,
+    }
+}
+
+/// How [`Eviction::evict_idle`] imitates a policy, whose own state knows only the hot keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Ranking {
+    Random,
+    Ttl,
+    Recency,
+    Frequency,
+}
+
+impl Ranking {
+    const fn of(entry: &PolicyEntry) -> Self {
+        match entry.touch {
+            Touch::Clock if entry.volatile_only => Self::Ttl,
+            Touch::Clock if !entry.enters => Self::Random,
+            Touch::Clock | Touch::FineClock | Touch::FineClockOfWrites => Self::Recency,
+            Touch::Count { .. } | Touch::Frequency | Touch::Age => Self::Frequency,
+        }
     }
 }
 
@@ -108,7 +131,7 @@ pub(super) struct Eviction {
     /// The eviction policy in force.
     pub(super) policy: Option<Policy>,
     /// `maxmemory-policy`, which says what [`Self::evict_idle`] may evict.
-    configured: MaxmemoryPolicy,
+    pub(super) configured: Option<(Scope, &'static PolicyEntry)>,
     /// All available eviction policies.
     pub(super) policies: &'static [PolicyEntry],
     /// Seed for the random choices of policies.
@@ -132,7 +155,7 @@ impl Eviction {
         Self {
             common,
             policy: None,
-            configured: MaxmemoryPolicy::NoEviction,
+            configured: None,
             policies: &[],
             seed,
             evicted_key: Vec::new(),
@@ -149,16 +172,19 @@ impl Eviction {
     pub(super) fn configure<'a>(
         &mut self,
         memory: &Memory,
-        tiered: Option<TieredPolicy>,
+        tiered: Option<&BackendName>,
         dbs: impl Iterator<Item = &'a mut Db>,
     ) {
-        self.configured = memory.maxmemory_policy;
-        let named = match tiered {
-            Some(tiered) => Some((Scope::AllKeys, spilling_policy(tiered, self.configured))),
-            None => parse_policy(self.configured),
+        self.configured = find_policy(self.policies, memory.maxmemory_policy.as_str());
+        let selected = match tiered {
+            Some(tiered) => {
+                let name = spilling_policy(tiered, self.configured.map(|(_, entry)| entry));
+                let entry = self.policies.iter().find(|row| row.name == name);
+                entry.map(|entry| (Scope::AllKeys, entry))
+            }
+            None => self.configured,
         };
-        let wanted = named.and_then(|(scope, name)| {
-            let entry = self.policies.iter().find(|row| row.name == name)?;
+        let wanted = selected.and_then(|(scope, entry)| {
             let is_wanted = memory.maxmemory.bytes > 0 || entry.touch == Touch::Frequency;
             is_wanted.then_some(Policy {
                 entry,
@@ -182,11 +208,6 @@ impl Eviction {
         } else {
             self.change_policy(wanted, dbs);
         }
-    }
-
-    pub(super) fn is_available(&self, memory: &Memory) -> bool {
-        let named = parse_policy(memory.maxmemory_policy);
-        named.is_none_or(|(_, name)| self.policies.iter().any(|row| row.name == name))
     }
 
     fn configure_access_tracker(&self) {
@@ -310,20 +331,21 @@ impl Eviction {
         steps: &mut u32,
         on_evicted: impl FnOnce(DbIndex, &[u8]),
     ) -> Evicted {
-        let Some((scope, name)) = parse_policy(self.configured) else {
+        let Some((scope, policy)) = self.configured else {
             return Evicted::Nothing;
         };
-        let samples = match name {
-            "random" | "ttl" => 1,
+        let ranking = Ranking::of(policy);
+        let samples = match ranking {
+            Ranking::Random | Ranking::Ttl => 1,
             _ => (self.policy.map_or(0, |it| it.settings.samples))
                 .clamp(IDLE_SAMPLES_MIN, IDLE_SAMPLES_MAX),
         };
         let (access, mut best, mut has_keys) = (&self.common.access, None, false);
-        let rank_of = |entry: &Entry<'_>| match name {
-            "random" => access.bits(),
-            "ttl" => !entry.deadline().unwrap_or(u64::MAX),
-            "lru" | "lrm" | "exact-lru" => access.rank_by_recency(entry),
-            _ => access.rank_by_frequency(entry),
+        let rank_of = |entry: &Entry<'_>| match ranking {
+            Ranking::Random => access.bits(),
+            Ranking::Ttl => !entry.deadline().unwrap_or(u64::MAX),
+            Ranking::Recency => access.rank_by_recency(entry),
+            Ranking::Frequency => access.rank_by_frequency(entry),
         };
         for (index, db) in (0..).map(DbIndex).zip(dbs.iter_mut()) {
             let store = &mut db.store;
@@ -332,8 +354,8 @@ impl Eviction {
             }
             has_keys = true;
             for _ in 0..samples {
-                let entry = match (scope, name) {
-                    (_, "ttl") => store.nearest_deadline(steps),
+                let entry = match (scope, ranking) {
+                    (_, Ranking::Ttl) => store.nearest_deadline(steps),
                     (Scope::AllKeys, _) => store.sample(access.bits()),
                     (Scope::Volatile, _) => store.sample_with_deadline(access.bits()),
                 };

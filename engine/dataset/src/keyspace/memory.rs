@@ -2,16 +2,16 @@
 
 use super::access::{RECENT_SECS, idle_secs};
 use super::cold::Tier;
-use super::evict::{Evicted, Policy, parse_policy};
+use super::evict::{Evicted, Policy};
 use super::evictor::NEWCOMERS_AT_ONCE;
 use super::{Keyspace, SlowestRemovals};
 use crate::rdb::Usage;
 use crate::value::Value;
 use dovetail_base::DbIndex;
-use dovetail_config::{Config, EventClasses, MaxmemoryPolicy, Memory};
+use dovetail_config::{Config, EventClasses};
 use dovetail_memory::{ColdCounts, EntryRef};
 use dovetail_seam::cold::Refusal;
-use dovetail_seam::eviction::{PolicyEntry, PolicyMemory};
+use dovetail_seam::eviction::{PolicyEntry, PolicyMemory, Touch};
 use std::rc::Rc;
 
 impl Keyspace {
@@ -23,7 +23,7 @@ impl Keyspace {
     /// Applies the policy and the limits of tiering in `config`. Without `maxmemory` nothing is evicted, but the LFU
     /// counters are maintained, because OBJECT FREQ shows them.
     pub fn configure(&mut self, config: &Config) {
-        let tiered = self.tier.as_ref().map(|_| config.tiered.policy);
+        let tiered = self.tier.as_ref().map(|_| &config.tiered.policy);
         let dbs = self.dbs.iter_mut().chain(&mut self.async_load);
         self.eviction.configure(&config.memory, tiered, dbs);
         if let Some(tier) = &self.tier {
@@ -53,10 +53,17 @@ impl Keyspace {
         sum
     }
 
-    /// Whether the `maxmemory-policy` in `memory` is `noeviction` or an available policy. CONFIG SET checks this.
+    /// The policy that `maxmemory-policy` selects, even if it is not in force. `None` for `noeviction`.
     #[must_use]
-    pub fn is_policy_available(&self, memory: &Memory) -> bool {
-        self.eviction.is_available(memory)
+    #[inline]
+    pub fn maxmemory_policy(&self) -> Option<&'static PolicyEntry> {
+        self.eviction.configured.map(|(_, entry)| entry)
+    }
+
+    /// Whether `maxmemory-policy` is an LFU policy, which tracks how often a key is used instead of when.
+    #[must_use]
+    pub fn has_lfu_policy(&self) -> bool {
+        (self.maxmemory_policy()).is_some_and(|policy| policy.touch == Touch::Frequency)
     }
 
     /// Changes the eviction policy. Unless the new policy can use the per-key data of the old one, existing keys are
@@ -157,24 +164,22 @@ impl Keyspace {
         sum
     }
 
-    /// Whether `policy` is an LRU or LFU policy. Snapshots then store each key's idle time or LFU counter.
+    /// Whether `maxmemory-policy` is an LRU or LFU policy. Snapshots then store each key's idle time or LFU counter.
     #[must_use]
-    pub fn records_usage(policy: MaxmemoryPolicy) -> bool {
-        let counts_recency = || parse_policy(policy).is_some_and(|(_, name)| name.ends_with("lru"));
-        policy.counts_frequency() || counts_recency()
+    pub fn records_usage(&self) -> bool {
+        let policy = self.maxmemory_policy();
+        policy.is_some_and(|policy| matches!(policy.touch, Touch::FineClock | Touch::Frequency))
     }
 
     /// Returns a function that reads the usage to store with a key in a snapshot: its LFU counter under an LFU
-    /// `policy`, its idle time under an LRU one, else nothing.
-    pub fn usage_reader(
-        &self,
-        policy: MaxmemoryPolicy,
-    ) -> impl Fn(EntryRef<'_, Value>) -> Option<Usage> + use<> {
+    /// policy, its idle time under an LRU one, else nothing.
+    pub fn usage_reader(&self) -> impl Fn(EntryRef<'_, Value>) -> Option<Usage> + use<> {
         let common = Rc::clone(&self.common);
-        let is_recorded = Self::records_usage(policy);
+        let is_recorded = self.records_usage();
+        let is_lfu = self.has_lfu_policy();
         move |entry| {
             let access = &common.access;
-            if policy.counts_frequency() {
+            if is_lfu {
                 let frequency = u8::try_from(access.frequency(&entry));
                 return Some(Usage::Frequency(frequency.unwrap_or(u8::MAX)));
             }
@@ -184,11 +189,12 @@ impl Keyspace {
 
     /// The usage to store with a cold value in a snapshot: it counts as long unused, so that a server which loads the
     /// snapshot keeps the other values in memory.
-    pub fn usage_of_cold(policy: MaxmemoryPolicy) -> Option<Usage> {
-        match policy.counts_frequency() {
-            true => Some(Usage::Frequency(0)),
-            false => Self::records_usage(policy).then_some(Usage::Idle(RECENT_SECS)),
+    #[must_use]
+    pub fn usage_of_cold(&self) -> Option<Usage> {
+        if self.has_lfu_policy() {
+            return Some(Usage::Frequency(0));
         }
+        self.records_usage().then_some(Usage::Idle(RECENT_SECS))
     }
 
     /// Bytes that the databases hold but do not use, such as the space of removed records.

@@ -1,11 +1,11 @@
-//! Passes each turn's changes to the append-only log, and turns the log on and off for CONFIG SET.
+//! Passes each turn's changes to the append-only log, and switches the persistence backend for CONFIG SET.
 
 use super::saves::start_save;
 use crate::NEVER;
 use crate::monitoring::{note_disk_time, reply_with_error};
 use crate::world::World;
 use dovetail_base::Micros;
-use dovetail_config::Changes;
+use dovetail_config::{BackendName, Changes, Config};
 use dovetail_connections::SessionFlags;
 use dovetail_context::{CmdError, Ctx};
 use dovetail_seam::log_event;
@@ -56,8 +56,8 @@ fn report_log_write(world: &mut World, micros: u64, was_syncing: bool) {
     latency.note("aof-fsync-always", sync.0, now.unix_secs());
 }
 
-/// Runs CONFIG SET appendonly, and replies. If the log cannot be switched, undoes all `changes` of that
-/// command.
+/// Runs CONFIG SET appendonly or persistence-backend, and replies. If the backend cannot be switched, undoes all
+/// `changes` of that command.
 pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
     if ctx.session().flags.intersects(SessionFlags::EXECUTING) {
         // The log must not begin inside a transaction: turn it on or off at the end of the turn.
@@ -69,10 +69,15 @@ pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
         }
         return ctx.reply.ok();
     }
+    let directive = if changes.contains("persistence-backend") {
+        "persistence-backend"
+    } else {
+        "appendonly"
+    };
+    let action = describe_switch(ctx.config, "turn on AOF", "turn off AOF");
     let Err(why) = try_switch(ctx) else {
         return ctx.reply.ok();
     };
-    let on = ctx.config.persistence.appendonly;
     let has_new_password = changes.contains("requirepass");
     changes.revert(ctx.config);
     if has_new_password {
@@ -83,9 +88,10 @@ pub(crate) fn switch_log(ctx: &mut Ctx<'_>, changes: Changes) {
         ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
     }
     ctx.persist.apply(ctx.config);
-    let word = if on { "on" } else { "off" };
+    ctx.keyspace.configure(ctx.config);
+    ctx.replication.apply(ctx.config);
     let text = format!(
-        "ERR CONFIG SET failed (possibly related to argument 'appendonly') - Unable to turn {word} AOF: {why}"
+        "ERR CONFIG SET failed (possibly related to argument '{directive}') - Unable to {action}: {why}"
     );
     reply_with_error(ctx, &CmdError::text(text));
 }
@@ -98,22 +104,49 @@ pub(crate) fn restart_log(ctx: &mut Ctx<'_>) {
     let end = ctx.propagation.end_offset();
     let (persist, mut context) = ctx.save_context();
     persist.kill_rewrite(&mut context);
-    if let Err(error) = persist.switch(context.now, end, context.config) {
+    if let Err(error) = persist.restart_log(context.now, end, context.config) {
         let line = format!("Can't begin a new AOF after a full resync: {error}");
         context.host.log(log_event::AOF_SWITCH_FAILED, &line);
     }
     persist.rewrite_scheduled = true;
 }
 
-/// Turns the log on or off, as `appendonly` says.
+/// What the switch to the backend that `config` selects does, for a message. Without a name, it is `on` or `off`.
+fn describe_switch(config: &Config, on: &str, off: &str) -> String {
+    match config.persistence.backend.as_str() {
+        BackendName::AUTO if config.persistence.appendonly => on.to_owned(),
+        BackendName::AUTO => off.to_owned(),
+        name => format!("switch to the persistence backend {name}"),
+    }
+}
+
+/// Switches to the backend that `appendonly` and `persistence-backend` select.
 ///
 /// # Errors
-/// Why that is not possible.
+/// Why that is not possible. The backend and these directives are as before.
 fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
-    let is_on = ctx.config.persistence.appendonly;
-    if is_on == ctx.persist.keeps_log() {
-        return Ok(());
+    if ctx.persist.needs_switch(ctx.config)
+        && let Err(why) = begin_backend(ctx)
+    {
+        ctx.persist.restore_selection(ctx.config);
+        // A log whose base file could not be begun cannot be loaded: go back.
+        if ctx.persist.needs_switch(ctx.config) {
+            let end = ctx.propagation.end_offset();
+            if let Err(error) = ctx.persist.switch(ctx.now, end, ctx.config) {
+                let line = format!("Can't go back to the previous persistence backend: {error}");
+                ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
+            }
+            ctx.update_recording();
+        }
+        return Err(why);
     }
+    ctx.persist.confirm_selection(ctx.config);
+    Ok(())
+}
+
+/// Puts the selected backend to use, and begins or schedules the base file of its log.
+fn begin_backend(ctx: &mut Ctx<'_>) -> Result<(), String> {
+    let is_on = ctx.config.persistence.appendonly;
     if ctx.persist.load.is_some() {
         return Err("the dataset is being loaded".to_owned());
     }
@@ -131,8 +164,8 @@ fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
             ctx.host.log(log_event::AOF_CHANGES_LOST, &line);
         }
         Err(error) => {
-            let word = if is_on { "on" } else { "off" };
-            let line = format!("Can't turn the AOF {word}: {error}");
+            let action = describe_switch(ctx.config, "turn the AOF on", "turn the AOF off");
+            let line = format!("Can't {action}: {error}");
             ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
             return Err(error.to_string());
         }
@@ -149,22 +182,14 @@ fn try_switch(ctx: &mut Ctx<'_>) -> Result<(), String> {
         ctx.persist.rewrite_scheduled = true;
         return Ok(());
     }
-    start_save(ctx, SaveKind::Base).inspect_err(|_| {
-        // A log without a base file cannot be loaded: turn `appendonly` off again.
-        ctx.config.persistence.appendonly = false;
-        if let Err(error) = ctx.persist.switch(now, end, ctx.config) {
-            let line = format!("Can't turn the AOF off again: {error}");
-            ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
-        }
-        ctx.update_recording();
-        ctx.config.persistence.appendonly = true;
-    })
+    start_save(ctx, SaveKind::Base)
 }
 
-/// Turns the log on or off at the end of a turn, if CONFIG SET appendonly ran inside a transaction.
+/// Switches the backend at the end of a turn: CONFIG SET ran inside a transaction, or the dataset was loaded from
+/// another backend than the configured one.
 pub(crate) fn run_scheduled_log_switch(world: &mut World) {
-    if std::mem::take(&mut world.persist.switch_scheduled) && try_switch(&mut world.ctx()).is_err()
-    {
-        world.config.persistence.appendonly ^= true;
+    if std::mem::take(&mut world.persist.switch_scheduled) {
+        // No client waits for the result, and a failure of the disk is logged.
+        drop(try_switch(&mut world.ctx()));
     }
 }

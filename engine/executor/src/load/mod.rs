@@ -182,8 +182,8 @@ pub(crate) struct Loader {
 impl Loader {
     /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
     pub(crate) fn begin_loading(&mut self, world: &mut World) -> Option<Loaded> {
-        let stored = world.persist.stored();
-        let stored = (stored.map_err(|error| fail_loading(world, &error.to_string()))).ok()?;
+        let stored = world.persist.stored_at_start(&world.config);
+        let stored = stored.map_err(|why| fail_loading(world, &why)).ok()?;
         for note in &stored.notes {
             world.host.log(log_event::LOAD_NOTE, note);
         }

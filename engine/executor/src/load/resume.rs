@@ -9,7 +9,7 @@ use super::{LoadReason, LoadResult, Loading, OpenPart, flush_all, new_loading, r
 use crate::world::World;
 use dovetail_base::DbIndex;
 use dovetail_dataset::keyspace::cold::{HandleSet, Tiering};
-use dovetail_dataset::keyspace::{Expired, Keyspace, LoadCounts};
+use dovetail_dataset::keyspace::{Expired, LoadCounts};
 use dovetail_dataset::rdb::{ReadOptions, VerifyChecksum};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::{LogEnd, StoredFile};
@@ -32,7 +32,7 @@ impl Resume {
         packed: &[u8],
         expired: Expired,
     ) -> LoadResult<LoadCounts> {
-        let usage = Keyspace::usage_of_cold(world.config.memory.maxmemory_policy);
+        let usage = world.keyspace.usage_of_cold();
         let mut tiering = Tiering::of(&mut world.keyspace).ok_or("tiering is off")?;
         Ok(tiering.load_cold_keys(db, packed, &mut self.unclaimed, (expired, usage))?)
     }

@@ -10,7 +10,6 @@ use super::disconnect::PrimaryLost;
 use crate::outbound::send_bytes;
 use crate::world::World;
 use dovetail_cluster::NodeId;
-use dovetail_config::ReplicationMode;
 use dovetail_replication::{Holdings, PrimaryConn};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::ConnectTicket;
@@ -62,7 +61,7 @@ fn holdings(world: &World) -> Holdings {
         ancestors: replication.ancestors,
         keys: keys.saturating_sub(expired) as u64,
         keys_min_percent: u64::from(settings.replica_min_keys_percent),
-        are_acknowledged: settings.replication_mode != ReplicationMode::Async
+        are_acknowledged: replication.would_wait_for_acks()
             && primary.is_some_and(|primary| primary.was_online),
     }
 }

@@ -12,7 +12,7 @@ use crate::NEVER;
 use crate::run::as_server;
 use crate::world::World;
 use dovetail_base::Micros;
-use dovetail_config::{AppendFsync, ReplicationMode, Text};
+use dovetail_config::{AppendFsync, Text};
 use dovetail_connections::WritePause;
 use dovetail_context::roles;
 use dovetail_dataset::keyspace::Db;
@@ -207,10 +207,15 @@ pub(super) fn next_restart_check(world: &World) -> Micros {
 
 /// How many servers must report their data to be sure that at least one of them has every acknowledged write.
 fn witnesses(world: &World) -> usize {
-    let settings = &world.config.replication;
-    match settings.replication_mode {
-        ReplicationMode::Quorum => settings.replication_copies.div_ceil(2) as usize,
-        ReplicationMode::All | ReplicationMode::Async => 1,
+    match world.replication.min_acks() {
+        0 => 1,
+        // One more than the replicas that may lack a write.
+        acks => world
+            .config
+            .replication
+            .replication_copies
+            .saturating_sub(acks)
+            .max(1) as usize,
     }
 }
 

@@ -470,7 +470,9 @@ fn a_new_policy_is_told_about_existing_keys_in_slices() {
     assert_eq!(rig.all_keys(), 0);
     let refused = rig.run(conn, &["CONFIG SET maxmemory-policy allkeys-s3fifo"]);
     assert!(
-        refused.contains("this server does not have this eviction policy"),
+        refused.contains(
+            "must be one of the following: volatile-lfu, volatile-random, volatile-sieve,"
+        ),
         "{refused}"
     );
     let policy = rig.run(conn, &["CONFIG GET maxmemory-policy"]);

@@ -133,7 +133,7 @@ impl World {
     /// # Errors
     /// If a `rename-command` directive or the ACL rules of a user are invalid.
     pub(crate) fn new(parts: Parts) -> Result<Self, String> {
-        let (config, seed, mut host) = (parts.config, parts.seed, parts.host);
+        let (mut config, seed, mut host) = (parts.config, parts.seed, parts.host);
         let commands = command_table(parts.families, parts.modules, &config)?;
         let acl = users(&commands, &config, &mut *host)?;
         let mut rng = Rng::new(seed);
@@ -142,7 +142,12 @@ impl World {
         let mut keyspace =
             empty_keyspace(&config, is_node, rng.bits(), parts.pages, parts.policies);
         keyspace.set_module_types(module::types_of(parts.modules)?);
-        let mut persist = Persist::new(parts.persistence, parts.disk, &config, parts.identity.pid);
+        let mut persist = Persist::new(
+            parts.persistence,
+            parts.disk,
+            &mut config,
+            parts.identity.pid,
+        )?;
         if let Some(mut store) = parts.cold {
             let limits = keyspace.limits(&config.encodings);
             let program = Path::new(&parts.identity.executable);
@@ -173,7 +178,7 @@ impl World {
             cluster: parts.cluster,
             migrations: SlotMigrations::default(),
             commands,
-            modules: ModuleStates::open(parts.modules, !seed),
+            modules: ModuleStates::open(parts.modules, parts.indexes, !seed),
             observed,
             rng,
             host,

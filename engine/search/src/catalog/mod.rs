@@ -303,6 +303,10 @@ fn enqueue(busy: &mut VecDeque<SharedIndex>, shared: &SharedIndex, index: &mut I
 }
 
 impl ModuleState for Catalog {
+    fn add_index_types(&mut self, types: &[&'static IndexType]) {
+        self.members.types = [types, &self.members.types].concat();
+    }
+
     fn follows_keys(&self) -> bool {
         !self.indexes.is_empty()
     }

@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backend;
 mod begin_save;
 mod caches;
 mod key_commands;
@@ -26,18 +27,19 @@ pub use resume::{COLD_KEYS_FIELD, Resumable, Resuming};
 pub use save::{FinishedSave, ModuleCommands, SaveContext};
 pub use schedule::DueSave;
 
+use backend::{Selection, Transition};
 use dovetail_base::{Micros, Now};
 use dovetail_config::{AppendFsync, Config, ShutdownOptions};
 use dovetail_dataset::keyspace::LoadCounts;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::rdb::{self, VerifyChecksum};
+use dovetail_replication::StreamPosition;
 use dovetail_seam::disk::DiskError;
 use dovetail_seam::host::ChildProgress;
 use dovetail_seam::log_event::{self, LogEvent};
 use dovetail_seam::persistence::{
-    FileRole, Format, Fsync, LogFailure, LogStart, NULL, PersistError, PersistResult, Persistence,
-    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
-    unfinished_stem,
+    FileRole, Format, Fsync, LogFailure, LogStart, PersistResult, Persistence, PersistenceEntry,
+    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
 };
 use slices::Slices;
 use std::path::PathBuf;
@@ -48,10 +50,6 @@ use std::rc::Rc;
 const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
 /// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
 const SYNC_BYTES: u64 = 4 << 20;
-/// The names of the persistence implementations, as the configuration spells them.
-const SNAPSHOTS_ONLY: &str = "rdb";
-const LOG: &str = "aof";
-const LOG_ON_SNAPSHOT: &str = "hybrid";
 
 /// The commands that persistence refuses at the moment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -170,6 +168,11 @@ pub struct Persist {
     disk: SharedDisk,
     pid: u32,
     store: Box<dyn Persistence>,
+    /// The directives that have selected `store`.
+    selection: Selection,
+    transition: Option<Transition>,
+    /// Set while the dataset is loaded from another backend than the configured one.
+    switches_after_load: bool,
     progress: Progress,
     restriction: PersistRestriction,
     /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
@@ -185,7 +188,7 @@ pub struct Persist {
     pub snapshot_scheduled: bool,
     /// A rewrite of the append-only file starts as soon as no other save is running.
     pub rewrite_scheduled: bool,
-    /// The append-only file is switched on or off at the end of this turn.
+    /// The backend is switched at the end of this turn.
     pub switch_scheduled: bool,
     /// Results of snapshots.
     pub snapshots: SaveHistory,
@@ -220,21 +223,30 @@ pub struct Persist {
 }
 
 impl Persist {
-    /// Creates the persistence state, with the implementation that `config` selects from the list `members`.
-    #[must_use]
+    /// Creates the persistence state, with the backend that `config` selects from the list `members`. Makes
+    /// `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
+    ///
+    /// # Errors
+    /// When `appendonly yes` asks for a log that the backend does not keep.
     pub fn new(
         members: &'static [PersistenceEntry],
         disk: SharedDisk,
-        config: &Config,
+        config: &mut Config,
         pid: u32,
-    ) -> Self {
-        let row = choose(members, config.persistence.appendonly, config);
-        let store = (row.open)(disk.clone(), &settings(config, pid));
-        Self {
+    ) -> Result<Self, String> {
+        // `appendonly no` may be there only because it is the default.
+        let wants_log = config.persistence.appendonly;
+        let is_given = |directive: &str| wants_log && directive == "appendonly";
+        backend::follow_backend(members, &disk, config, &is_given).map_err(|(_, why)| why)?;
+        let store = (backend::selected(members, config).open)(disk.clone(), &settings(config, pid));
+        Ok(Self {
             members,
             disk,
             pid,
             store,
+            selection: Selection::of(config),
+            transition: None,
+            switches_after_load: false,
             progress: Progress::without_log(),
             restriction: PersistRestriction::None,
             failing_since: None,
@@ -259,7 +271,7 @@ impl Persist {
             flush_delay_us: 0,
             slowest_sync: Micros(0),
             resuming: Resuming::default(),
-        }
+        })
     }
 
     /// The name of the implementation.
@@ -390,7 +402,7 @@ impl Persist {
         if self.keeps_log() {
             return self.store.find_files();
         }
-        let row = choose(self.members, true, config);
+        let row = backend::built_in_log(self.members, config);
         (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
     }
 
@@ -432,6 +444,7 @@ impl Persist {
             "the log would begin before the dataset is complete"
         );
         self.store.begin(offset, begin, &rdb::empty_snapshot(now))?;
+        self.switch_scheduled |= std::mem::take(&mut self.switches_after_load);
         self.mark_saved(changes);
         self.snapshots.last_good_unix_secs = now.unix_secs();
         self.update_progress(now);
@@ -441,6 +454,9 @@ impl Persist {
     /// Appends the changes of a turn, which end at offset `end`.
     pub fn append(&mut self, now: Now, records: &[u8], end: u64) {
         self.store.append(now, records, end);
+        if let Some(old) = self.old_backend() {
+            old.append(now, records, end);
+        }
     }
 
     /// Continues to write and sync the append-only file. Returns a line for the server's log when writing starts to
@@ -464,7 +480,10 @@ impl Persist {
     /// Lets the append-only file write and sync, stores its progress, and tracks since when writes fail. Returns the
     /// old progress.
     fn update_progress(&mut self, now: Now) -> Progress {
-        let next = self.store.advance(now);
+        let mut next = self.store.advance(now);
+        if self.transition.is_some() {
+            self.advance_transition(now, &mut next);
+        }
         self.failing_since = match next.failure {
             Some(_) => self.failing_since.or(Some(now.monotonic)),
             None => None,
@@ -497,9 +516,13 @@ impl Persist {
         }
     }
 
-    /// Applies new settings, except `appendonly`: see [`Self::switch`].
+    /// Applies new settings, except those that select another backend: see [`Self::switch`].
     pub fn apply(&mut self, config: &Config) {
-        self.store.apply(&settings(config, self.pid));
+        let settings = settings(config, self.pid);
+        self.store.apply(&settings);
+        if let Some(old) = self.old_backend() {
+            old.apply(&settings);
+        }
         self.update_restriction(config);
     }
 
@@ -577,38 +600,6 @@ impl Persist {
         (until > progress.released).then_some(until)
     }
 
-    /// Switches the append-only file on or off at runtime. `offset` is the current offset of the recorded changes.
-    /// Closes the old persistence implementation, and returns the error of that step if its file may lack changes.
-    ///
-    /// # Errors
-    /// When the new file cannot be created. The old implementation stays in use.
-    pub fn switch(
-        &mut self,
-        now: Now,
-        offset: u64,
-        config: &Config,
-    ) -> PersistResult<Option<PersistError>> {
-        debug_assert!(
-            self.load.is_none(),
-            "the new log would begin without the rest of the dataset"
-        );
-        debug_assert!(
-            !self.is_rewriting(),
-            "the new log would take over the base file of the old one"
-        );
-        let lost = self.store.close(now).err();
-        let row = choose(self.members, config.persistence.appendonly, config);
-        let mut next = (row.open)(self.disk.clone(), &settings(config, self.pid));
-        next.begin(offset, LogStart::Live, &rdb::empty_snapshot(now))?;
-        if self.running.as_ref().is_some_and(|it| it.save.is_some()) {
-            next.note_running_save();
-        }
-        self.store = next;
-        self.update_progress(now);
-        self.update_restriction(config);
-        Ok(lost)
-    }
-
     /// Asserts that the offsets reported as stored do not exceed `end`, the end of the recorded changes.
     ///
     /// # Panics
@@ -672,11 +663,40 @@ impl Persist {
         }
     }
 
+    /// Stores that the closed log ends at the replication `position`.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub fn write_log_position(
+        &mut self,
+        position: StreamPosition,
+        config: &Config,
+    ) -> PersistResult<()> {
+        if self.progress.needs_base || self.progress.failure.is_some() {
+            // The log lacks some changes, so it does not end at `position`.
+            return Ok(());
+        }
+        let log = self.store.find_files()?.files;
+        log_position::write(&mut *self.disk.borrow_mut(), &log, position, config)
+    }
+
+    /// The replication position at which `log` ends, if that was stored. It is returned once.
+    pub fn take_log_position(
+        &mut self,
+        log: &[StoredFile],
+        config: &Config,
+    ) -> Option<StreamPosition> {
+        log_position::take(&mut *self.disk.borrow_mut(), log, config)
+    }
+
     /// Writes and syncs everything before the process exits.
     ///
     /// # Errors
     /// When changes may be lost.
     pub fn close(&mut self, now: Now) -> PersistResult<()> {
+        if let Some(old) = self.old_backend() {
+            old.close(now)?;
+        }
         self.store.close(now)?;
         self.update_progress(now);
         Ok(())
@@ -692,24 +712,6 @@ pub fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
         role: FileRole::Snapshot,
         len,
     }
-}
-
-/// Selects the persistence implementation from `members`, by `keeps_log` and `aof-use-rdb-preamble`.
-fn choose(
-    members: &'static [PersistenceEntry],
-    keeps_log: bool,
-    config: &Config,
-) -> &'static PersistenceEntry {
-    let name = match (keeps_log, config.persistence.aof_use_rdb_preamble) {
-        (false, _) => SNAPSHOTS_ONLY,
-        (true, true) => LOG_ON_SNAPSHOT,
-        (true, false) => LOG,
-    };
-    debug_assert!(
-        members.iter().filter(|row| row.name == name).count() <= 1,
-        "the second implementation called {name} can never be selected"
-    );
-    members.iter().find(|row| row.name == name).unwrap_or(&NULL)
 }
 
 /// The settings that the implementation needs.

@@ -4,11 +4,10 @@
 //! the name of the log's last file and the length of all files, so it is ignored if another server or an operator
 //! has changed the log meanwhile.
 
-use super::Persist;
 use dovetail_base::DbIndex;
 use dovetail_config::Config;
 use dovetail_replication::{Ancestors, ReplicationId, StreamPosition};
-use dovetail_seam::disk::Open;
+use dovetail_seam::disk::{Disk, Open};
 use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
 use std::path::PathBuf;
 
@@ -28,58 +27,47 @@ fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     Some((last.path.with_file_name(name), end))
 }
 
-impl Persist {
-    /// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
-    /// file.
-    ///
-    /// # Errors
-    /// Those of the disk.
-    pub fn write_log_position(
-        &mut self,
-        position: StreamPosition,
-        config: &Config,
-    ) -> PersistResult<()> {
-        let progress = self.progress();
-        if progress.needs_base || progress.failure.is_some() {
-            // The log lacks some changes, so it does not end at `position`.
-            return Ok(());
-        }
-        let Some((path, end)) = describe(&self.store.find_files()?.files, config) else {
-            return Ok(());
-        };
-        let (id, offset, db) = (position.id, position.offset, position.db.0);
-        let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
-        let mut disk = self.disk.borrow_mut();
-        let file = disk.open(&path, Open::Create)?;
-        // After a short write, the next start ignores the incomplete line.
-        let written = disk.write(file, line.as_bytes());
-        disk.close(file);
-        Ok(written.map(drop)?)
-    }
+/// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
+/// file.
+pub(super) fn write(
+    disk: &mut dyn Disk,
+    log: &[StoredFile],
+    position: StreamPosition,
+    config: &Config,
+) -> PersistResult<()> {
+    let Some((path, end)) = describe(log, config) else {
+        return Ok(());
+    };
+    let (id, offset, db) = (position.id, position.offset, position.db.0);
+    let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
+    let file = disk.open(&path, Open::Create)?;
+    // After a short write, the next start ignores the incomplete line.
+    let written = disk.write(file, line.as_bytes());
+    disk.close(file);
+    Ok(written.map(drop)?)
+}
 
-    /// Reads from the position file the replication position at which this log ends, if there is one. Removes that
-    /// file, because the log will grow again.
-    pub fn take_log_position(
-        &mut self,
-        log: &[StoredFile],
-        config: &Config,
-    ) -> Option<StreamPosition> {
-        let (path, end) = describe(log, config)?;
-        let mut disk = self.disk.borrow_mut();
-        let file = disk.open(&path, Open::Read).ok()?;
-        let mut line = [0; LINE_BYTES_MAX];
-        let len = disk.read(file, 0, &mut line);
-        disk.close(file);
-        disk.remove(&path).ok()?;
-        let line = str::from_utf8(&line[..len.ok()?]).ok()?;
-        let mut words = line.strip_suffix(&end)?.split(' ');
-        let id = ReplicationId::parse(words.next()?.as_bytes())?;
-        let (offset, db) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
-        (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
-            id,
-            offset,
-            db: DbIndex(db),
-            ancestors: Ancestors::read(words.next()?.as_bytes()),
-        })
-    }
+/// Reads from the position file the replication position at which this log ends, if there is one. Removes that
+/// file, because the log will grow again.
+pub(super) fn take(
+    disk: &mut dyn Disk,
+    log: &[StoredFile],
+    config: &Config,
+) -> Option<StreamPosition> {
+    let (path, end) = describe(log, config)?;
+    let file = disk.open(&path, Open::Read).ok()?;
+    let mut line = [0; LINE_BYTES_MAX];
+    let len = disk.read(file, 0, &mut line);
+    disk.close(file);
+    disk.remove(&path).ok()?;
+    let line = str::from_utf8(&line[..len.ok()?]).ok()?;
+    let mut words = line.strip_suffix(&end)?.split(' ');
+    let id = ReplicationId::parse(words.next()?.as_bytes())?;
+    let (offset, db) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
+        id,
+        offset,
+        db: DbIndex(db),
+        ancestors: Ancestors::read(words.next()?.as_bytes()),
+    })
 }

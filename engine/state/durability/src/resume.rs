@@ -38,7 +38,7 @@ const COLD_KEYS_BYTES: usize = 32 << 10;
 /// The fingerprint of a file covers this many bytes at its beginning, and as many at its end.
 const SAMPLE_BYTES: usize = 4096;
 /// `ENOENT` ("No such file or directory").
-const NO_SUCH_FILE: i32 = 2;
+pub(super) const NO_SUCH_FILE: i32 = 2;
 
 /// A resume file whose cold values are in the store.
 #[derive(Debug)]
@@ -253,7 +253,7 @@ fn write_contents(
     write_head(&mut writer, SaveKind::Snapshot, context.functions, &options)?;
     options.module_caches.write_all(&mut writer)?;
     for index in (0..).map(DbIndex).take(context.keyspace.count()) {
-        write_database(&mut writer, context.keyspace, index, &options)?;
+        write_database(&mut writer, context.keyspace, index)?;
     }
     writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
     writer.finish().map(drop)
@@ -264,14 +264,13 @@ fn write_database(
     writer: &mut Writer<FileSink<'_>>,
     keyspace: &mut Keyspace,
     index: DbIndex,
-    options: &SnapshotOptions,
 ) -> DiskResult<()> {
     let db = keyspace.peek_db(index);
     if db.is_empty() {
         return Ok(());
     }
     writer.select(index.0.into(), db.len() as u64, db.with_deadline() as u64)?;
-    let (usage_of, mut cold) = (keyspace.usage_reader(options.policy), Vec::new());
+    let (usage_of, mut cold) = (keyspace.usage_reader(), Vec::new());
     let mut write = |entry: Entry<'_>| {
         if !entry.is_cold() {
             return writer.key(entry, usage_of(entry));
@@ -283,7 +282,7 @@ fn write_database(
         pack_cold_key(entry, &mut cold);
         Ok(())
     };
-    match Keyspace::records_usage(options.policy) {
+    match keyspace.records_usage() {
         true => keyspace.walk_with_clocks(index, &mut write)?,
         false => keyspace.walk(index, AfterVisit::Keep, &mut write)?,
     }

@@ -176,7 +176,8 @@ mod tests {
 
     fn persist(failures: u32) -> Persist {
         let disk = Rc::new(RefCell::new(NullDisk));
-        let mut persist = Persist::new(&[], disk, &Config::default(), 1);
+        let mut persist =
+            Persist::new(&[], disk, &mut Config::default(), 1).expect("the default needs no log");
         persist.rewrites.last_try = Some(LAST);
         persist.rewrites.failures_in_a_row = failures;
         persist

@@ -8,7 +8,7 @@ use super::caches::Caches;
 use super::key_commands::{CommandOutput, write_key};
 use dovetail_aof::write as log;
 use dovetail_base::DbIndex;
-use dovetail_config::{MaxmemoryPolicy, REDIS_VERSION};
+use dovetail_config::REDIS_VERSION;
 use dovetail_dataset::keyspace::cold::ColdSnapshot;
 use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
 use dovetail_dataset::rdb::{
@@ -38,8 +38,6 @@ pub(super) struct SnapshotOptions {
     pub(super) unix_secs: u64,
     /// Memory in use, in bytes.
     pub(super) used_memory: u64,
-    /// The eviction policy: it decides whether idle times or frequencies are saved.
-    pub(super) policy: MaxmemoryPolicy,
     /// `aof-timestamp-enabled`: whether an AOF base file made of commands begins with a timestamp.
     pub(super) timestamps: bool,
     /// `rdb-key-save-delay`: slows the save down by a pause between keys, for tests.
@@ -369,17 +367,18 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     };
     let keys = dataset.keys_in(&databases);
     for index in databases {
-        let usage_of = dataset.keyspace.usage_reader(options.policy);
+        let usage_of = dataset.keyspace.usage_reader();
         let db = dataset.keyspace.peek_db(index);
         writer.select(index.0.into(), db.len() as u64, db.with_deadline() as u64)?;
         let mut write = |entry: Entry<'_>| writer.key(entry, usage_of(entry));
-        dataset.each(index, Keyspace::records_usage(options.policy), &mut write)?;
+        dataset.each(index, dataset.keyspace.records_usage(), &mut write)?;
     }
+    let cold_usage = dataset.keyspace.usage_of_cold();
     dataset.each_cold(&mut |select, entry| {
         if let Some(index) = select {
             writer.select(u64::from(index.0), 0, 0)?;
         }
-        writer.key(entry, Keyspace::usage_of_cold(options.policy))
+        writer.key(entry, cold_usage)
     })?;
     debug_assert_eq!(
         dataset.counter.keys, keys,

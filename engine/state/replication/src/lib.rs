@@ -259,7 +259,7 @@ impl Replication {
     /// Applies the configuration.
     pub fn apply(&mut self, config: &Config) {
         let this = &config.replication;
-        let name = this.replication_mode.word();
+        let name = this.replication_mode.as_str();
         if self.ack_policy.name() != name || self.copies != this.replication_copies {
             self.copies = this.replication_copies;
             debug_assert!(
@@ -267,6 +267,7 @@ impl Replication {
                 "this server itself has one copy of each write"
             );
             let row = self.ack_policies.iter().find(|row| row.name == name);
+            // The directive takes only registered names, and `async`.
             self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
             self.policy_waits = self.ack_policy.needs_acks();
             for replica in (self.replicas.servers()).filter(|row| row.stage == Stage::Online) {
@@ -403,6 +404,18 @@ impl Replication {
     #[inline]
     pub const fn would_wait_for_acks(&self) -> bool {
         self.policy_waits
+    }
+
+    /// Whether `replication-mode` is `async`.
+    #[must_use]
+    pub fn is_async(&self) -> bool {
+        self.ack_policy.name() == ASYNCHRONOUS.name
+    }
+
+    /// The fewest replicas that have a write when its reply is sent.
+    #[must_use]
+    pub fn min_acks(&self) -> u32 {
+        self.ack_policy.min_acks()
     }
 
     /// The commands that this server refuses now because of its replication state.

@@ -55,6 +55,7 @@ impl Fencing {
             // Any set of this many replicas overlaps with every majority that can have acknowledged a write.
             Copies::Majority(copies) => copies.saturating_sub(1) as usize / 2 + 1,
             Copies::All => 1,
+            Copies::AtLeast { acks, copies } => copies.saturating_sub(acks).max(1) as usize,
         };
         let mut fencing = Self {
             epoch,

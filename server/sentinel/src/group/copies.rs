@@ -34,6 +34,9 @@ impl Group {
             Some(Copies::Majority(copies)) if self.has_been_followed_by(replica) => {
                 u32::try_from(with.count() + 1).is_ok_and(|with| with > copies / 2)
             }
+            Some(Copies::AtLeast { acks, copies }) if self.has_been_followed_by(replica) => {
+                with.count() + 1 >= copies.saturating_sub(acks) as usize
+            }
             _ => true,
         }
     }

@@ -54,7 +54,7 @@ fn allocator(view: &View<'_, '_>, usage: &Usage, out: &mut InfoFields) {
     let [allocated, active, resident, muzzy] = usage.allocator;
 
     out.put_size("maxmemory", memory.maxmemory.bytes);
-    out.put("maxmemory_policy", memory.maxmemory_policy.word());
+    out.put("maxmemory_policy", memory.maxmemory_policy.as_str());
     out.put("allocator_allocated", allocated);
     out.put("allocator_active", active);
     out.put("allocator_resident", resident);

@@ -1,7 +1,6 @@
 //! The `replication` section of INFO. Tools and Sentinel depend on its field names.
 
 use super::{InfoFields, View};
-use dovetail_config::ReplicationMode;
 use dovetail_context::roles::replica_address;
 use dovetail_replication::{Primary, PrimaryConn, ReplicationId, Stream};
 
@@ -55,9 +54,10 @@ pub(super) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
     if !reason.is_empty() {
         out.put("last_full_sync_reason", reason);
     }
-    if config.replication_mode != ReplicationMode::Async {
-        out.put("replication_mode", config.replication_mode.word());
+    if !replication.is_async() {
+        out.put("replication_mode", &config.replication_mode);
         out.put("replication_copies", config.replication_copies);
+        out.put("replication_min_acks", replication.min_acks());
     }
     if replication.fence.is_active {
         out.put("replication_fenced", replication.fence.epoch);

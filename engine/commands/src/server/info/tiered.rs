@@ -27,8 +27,7 @@ pub(super) fn tiered(view: &View<'_, '_>, out: &mut InfoFields) {
     let Some(tier) = ctx.keyspace.tier() else {
         return out.put("tiered_store", "none");
     };
-    let store = ctx.config.tiered.store.to_string();
-    out.put("tiered_store", store.to_ascii_lowercase());
+    out.put("tiered_store", &ctx.config.tiered.store);
     out.put("tiered_state", state(tier));
     let policy = ctx.keyspace.policy_name();
     out.put("tiered_policy", policy.unwrap_or("none"));

@@ -467,7 +467,7 @@ fn tiering(ctx: &Ctx<'_>, out: &mut MetricText) {
     let Some(tier) = ctx.keyspace.tier() else {
         return;
     };
-    let store = ctx.config.tiered.store.to_string().to_ascii_lowercase();
+    let store = ctx.config.tiered.store.to_string();
     let policy = ctx.keyspace.policy_name().unwrap_or("none");
     let help = "The store for cold values, and the policy that chooses them.";
     out.metric("dovetail_tiered_info", "gauge", help);

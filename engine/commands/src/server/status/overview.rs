@@ -120,7 +120,7 @@ fn memory(view: &View<'_, '_>, json: &mut JsonText) {
         ("resident", view.facts.rss),
         ("max", memory.maxmemory.bytes),
     ]);
-    json.name("policy").text(memory.maxmemory_policy.word());
+    json.name("policy").text(memory.maxmemory_policy.as_str());
     let purposes = Usage::of(view.ctx, &view.facts).purposes();
     json.name("purposes").open('{').numbers(&purposes);
     json.close('}').close('}');
@@ -132,8 +132,7 @@ fn tiering(ctx: &Ctx<'_>, json: &mut JsonText) {
         return;
     };
     json.name("tiered").open('{');
-    json.name("store")
-        .text(&ctx.config.tiered.store.to_string());
+    json.name("store").text(ctx.config.tiered.store.as_str());
     json.name("state").text(state(tier));
     for (name, value, _) in gauges(ctx, tier).into_iter().chain(counters(ctx, tier)) {
         json.name(name).value(value);

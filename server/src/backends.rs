@@ -1,0 +1,381 @@
+//! The registry of backends: the built-in ones and those of other crates, in which directives find them by name.
+
+use crate::cold;
+use dovetail_backends::eviction::POLICIES;
+use dovetail_backends::persistence::PERSISTENCE_MODES;
+use dovetail_backends::poller::{POLLERS, PollerEntry};
+use dovetail_backends::replication::ACK_POLICIES;
+use dovetail_backends::sys::eventfd::Waker;
+use dovetail_config::{BackendName, Config, Selector, UnknownBackend};
+use dovetail_context::module::{self, Module};
+use dovetail_engine::{INDEXES, MODULES};
+use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_seam::eviction::{PolicyEntry, maxmemory_policies, tiered_policies};
+use dovetail_seam::index::IndexType;
+use dovetail_seam::persistence::{PersistenceEntry, backend_names};
+use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink, replication_modes};
+use std::fmt;
+use std::sync::Arc;
+
+/// The most bytes of a backend's name.
+const NAME_BYTES_MAX: usize = 64;
+
+/// Opens a replication link. A thread of the link uses the waker to wake the event loop.
+pub type OpenLink = fn(Arc<Waker>) -> std::io::Result<Box<dyn ReplicationLink>>;
+
+/// A replication link that the directive `replication-link` can name.
+#[derive(Clone, Copy, Debug)]
+pub struct LinkEntry {
+    /// The value of the directive.
+    pub name: &'static str,
+    /// Opens the link when the server starts.
+    pub open: OpenLink,
+}
+
+/// Why a backend cannot be registered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum BackendError {
+    /// Another backend of the seam has this name, ignoring case, or it is `auto` or `none`.
+    NameTaken {
+        /// The kind of backend, such as `poller`.
+        seam: &'static str,
+        /// The refused name.
+        name: &'static str,
+    },
+    /// The name is empty or too long, or has other characters than letters, digits, `-`, `_` and `.`.
+    MalformedName {
+        /// The kind of backend, such as `poller`.
+        seam: &'static str,
+        /// The refused name.
+        name: &'static str,
+    },
+}
+
+impl fmt::Display for BackendError {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NameTaken { seam, name } => {
+                write!(out, "{seam} '{name}' exists already: choose another name")
+            }
+            Self::MalformedName { seam, name } => write!(
+                out,
+                "{seam} '{name}': a name consists of 1 to {NAME_BYTES_MAX} letters, digits, '-', '_' and '.'"
+            ),
+        }
+    }
+}
+
+impl std::error::Error for BackendError {}
+
+/// The backends of a server. The default has the built-in ones, and each `with_` method adds one beside them.
+///
+/// Build it once and copy it: the tables stay in memory until the process ends.
+///
+/// ```
+/// use dovetail_seam::replication::{ASYNCHRONOUS, AckPolicyEntry};
+/// use dovetail_server::Backends;
+///
+/// let mine = AckPolicyEntry { name: "mine", ..ASYNCHRONOUS };
+/// let backends = Backends::default().with_ack_policy(mine)?;
+/// // A server that `main_with` or `Server::start_with` runs now takes `CONFIG SET replication-mode mine`.
+/// assert!(backends.with_ack_policy(mine).is_err());
+/// # Ok::<(), dovetail_server::BackendError>(())
+/// ```
+#[derive(Clone, Copy, Debug)]
+pub struct Backends {
+    pollers: &'static [PollerEntry],
+    persistence: &'static [PersistenceEntry],
+    eviction_policies: &'static [PolicyEntry],
+    ack_policies: &'static [AckPolicyEntry],
+    links: &'static [LinkEntry],
+    cold_stores: &'static [ColdStoreEntry],
+    /// Without the built-in ones, which the search module brings.
+    indexes: &'static [&'static IndexType],
+    modules: &'static [&'static Module],
+}
+
+impl Default for Backends {
+    fn default() -> Self {
+        Self {
+            pollers: POLLERS,
+            persistence: PERSISTENCE_MODES,
+            eviction_policies: POLICIES,
+            ack_policies: ACK_POLICIES,
+            links: &[],
+            cold_stores: &cold::STORES,
+            indexes: &[],
+            modules: MODULES,
+        }
+    }
+}
+
+impl Backends {
+    /// Adds a poller, for the directive `poller`. `auto` prefers the built-in ones.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_poller(mut self, entry: PollerEntry) -> Result<Self, BackendError> {
+        self.pollers = add("poller", self.pollers, entry, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds a persistence backend, for the directive `persistence-backend`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_persistence(mut self, entry: PersistenceEntry) -> Result<Self, BackendError> {
+        self.persistence = add("persistence", self.persistence, entry, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds an eviction policy: `allkeys-NAME` and `volatile-NAME` for `maxmemory-policy`, `NAME` for `tiered-policy`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_eviction_policy(mut self, entry: PolicyEntry) -> Result<Self, BackendError> {
+        self.eviction_policies = add("eviction policy", self.eviction_policies, entry, |it| {
+            it.name
+        })?;
+        Ok(self)
+    }
+
+    /// Adds an acknowledgement policy, for the directive `replication-mode`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_ack_policy(mut self, entry: AckPolicyEntry) -> Result<Self, BackendError> {
+        self.ack_policies = add("ack policy", self.ack_policies, entry, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds a replication link, for the directive `replication-link`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_link(mut self, entry: LinkEntry) -> Result<Self, BackendError> {
+        self.links = add("link", self.links, entry, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds a store for cold values, for the directive `tiered-store`.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_cold_store(mut self, entry: ColdStoreEntry) -> Result<Self, BackendError> {
+        self.cold_stores = add("cold store", self.cold_stores, entry, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds an index for search. FT.CREATE names an index for vectors as its algorithm; an index of another kind is
+    /// used for all fields of that kind.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_index(mut self, index: &'static IndexType) -> Result<Self, BackendError> {
+        check_name("index", index.name, INDEXES.iter().map(|it| it.name))?;
+        self.indexes = add("index", self.indexes, index, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Adds a module: value types and their commands.
+    ///
+    /// # Errors
+    /// When its name is taken or malformed.
+    pub fn with_module(mut self, module: &'static Module) -> Result<Self, BackendError> {
+        self.modules = add("module", self.modules, module, |it| it.name)?;
+        Ok(self)
+    }
+
+    /// Puts `module` in the place of the one with the same name, or adds it if there is none.
+    #[must_use]
+    pub fn replace_module(mut self, module: &'static Module) -> Self {
+        self.modules = module::last_of_each_name(&[self.modules, &[module]].concat()).leak();
+        self
+    }
+
+    /// All pollers, in the order in which `auto` tries them.
+    #[must_use]
+    pub const fn pollers(&self) -> &'static [PollerEntry] {
+        self.pollers
+    }
+
+    /// All persistence backends, the built-in ones first.
+    #[must_use]
+    pub const fn persistence(&self) -> &'static [PersistenceEntry] {
+        self.persistence
+    }
+
+    /// All eviction policies, the built-in ones first.
+    #[must_use]
+    pub const fn eviction_policies(&self) -> &'static [PolicyEntry] {
+        self.eviction_policies
+    }
+
+    /// All acknowledgement policies, the built-in ones first.
+    #[must_use]
+    pub const fn ack_policies(&self) -> &'static [AckPolicyEntry] {
+        self.ack_policies
+    }
+
+    /// All links that `replication-link` can name.
+    #[must_use]
+    pub const fn links(&self) -> &'static [LinkEntry] {
+        self.links
+    }
+
+    /// All stores for cold values, the built-in ones first.
+    #[must_use]
+    pub const fn cold_stores(&self) -> &'static [ColdStoreEntry] {
+        self.cold_stores
+    }
+
+    /// The indexes besides the built-in ones.
+    #[must_use]
+    pub const fn added_indexes(&self) -> &'static [&'static IndexType] {
+        self.indexes
+    }
+
+    /// All modules, the built-in ones first.
+    #[must_use]
+    pub const fn modules(&self) -> &'static [&'static Module] {
+        self.modules
+    }
+
+    /// The default configuration, whose directives take the names of these backends.
+    #[must_use]
+    pub fn default_config(&self) -> Config {
+        let mut config = Config::default();
+        let registered = self.register(&mut config);
+        debug_assert!(registered.is_ok(), "the defaults name built-in backends");
+        config
+    }
+
+    /// Limits the directives in `config` to the names of these backends: the built-in names, and then the added ones.
+    pub(crate) fn register(&self, config: &mut Config) -> Result<(), UnknownBackend> {
+        for ((selector, built_in), (_, all)) in
+            Self::default().names().into_iter().zip(self.names())
+        {
+            config.register_backends(selector, [built_in, all].concat())?;
+        }
+        Ok(())
+    }
+
+    /// The values of each directive that selects a backend.
+    fn names(&self) -> [(Selector, Vec<String>); 7] {
+        fn list<'a>(first: &'a str, rest: impl Iterator<Item = &'a str>) -> Vec<String> {
+            [first].into_iter().chain(rest).map(String::from).collect()
+        }
+        // From the oldest interface to the newest.
+        let pollers = self.pollers.iter().rev().map(|it| it.name);
+        // For a store that was not built, the start fails with an error that names its feature.
+        let stores = self
+            .cold_stores
+            .iter()
+            .map(|it| it.name)
+            .chain(cold::OPTIONAL);
+        let links = self.links.iter().map(|it| it.name);
+        [
+            (Selector::Poller, list(BackendName::AUTO, pollers)),
+            (Selector::Persistence, backend_names(self.persistence)),
+            (
+                Selector::MaxmemoryPolicy,
+                maxmemory_policies(self.eviction_policies),
+            ),
+            (
+                Selector::TieredPolicy,
+                tiered_policies(self.eviction_policies),
+            ),
+            (Selector::ColdStore, list(BackendName::NONE, stores)),
+            (Selector::AckPolicy, replication_modes(self.ack_policies)),
+            (Selector::Link, list(BackendName::NONE, links)),
+        ]
+    }
+}
+
+/// `table` with `entry` at its end.
+fn add<T: Copy>(
+    seam: &'static str,
+    table: &[T],
+    entry: T,
+    name_of: fn(&T) -> &'static str,
+) -> Result<&'static [T], BackendError> {
+    check_name(seam, name_of(&entry), table.iter().map(name_of))?;
+    Ok([table, &[entry]].concat().leak())
+}
+
+fn check_name(
+    seam: &'static str,
+    name: &'static str,
+    taken: impl Iterator<Item = &'static str>,
+) -> Result<(), BackendError> {
+    // Configuration files, INFO and the names of files need no quotes for such a name.
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    if !(1..=NAME_BYTES_MAX).contains(&name.len()) || !name.bytes().all(is_plain) {
+        return Err(BackendError::MalformedName { seam, name });
+    }
+    let mut taken = taken.chain([BackendName::AUTO, BackendName::NONE]);
+    if taken.any(|other| other.eq_ignore_ascii_case(name)) {
+        return Err(BackendError::NameTaken { seam, name });
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_config::{render_default_conf, render_markdown};
+
+    fn with_policy(name: &'static str) -> Result<Backends, BackendError> {
+        Backends::default().with_eviction_policy(PolicyEntry {
+            name,
+            ..POLICIES[0]
+        })
+    }
+
+    #[test]
+    fn a_name_must_be_new_and_plain() {
+        let seam = "eviction policy";
+        for name in ["lru", "LRU", "auto", "none"] {
+            let error = with_policy(name).unwrap_err();
+            assert_eq!(error, BackendError::NameTaken { seam, name });
+        }
+        for name in ["", "a b", "a,b", "a/b"] {
+            let error = with_policy(name).unwrap_err();
+            assert_eq!(error, BackendError::MalformedName { seam, name });
+        }
+    }
+
+    #[test]
+    fn added_names_are_listed_after_the_built_in_ones() {
+        let config = with_policy("mine").unwrap().default_config();
+        let names = |selector| config.backend_names(selector).join(" ");
+        let policies = names(Selector::MaxmemoryPolicy);
+        let first = "volatile-lru volatile-lrm volatile-lfu volatile-random volatile-hyperbolic ";
+        assert!(policies.starts_with(first), "{policies}");
+        assert!(
+            policies.contains(" volatile-ttl allkeys-lru "),
+            "{policies}"
+        );
+        assert!(
+            policies.ends_with(" noeviction volatile-mine allkeys-mine"),
+            "{policies}"
+        );
+        assert!(names(Selector::TieredPolicy).ends_with(" mine"));
+        assert_eq!(names(Selector::Poller), "auto select poll epoll io_uring");
+    }
+
+    #[test]
+    fn generated_files_are_up_to_date() {
+        let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
+        let config = Backends::default().default_config();
+        for (path, text) in [
+            ("dovetail.conf", render_default_conf(&config)),
+            ("docs/config.md", render_markdown(&config)),
+        ] {
+            let found = std::fs::read_to_string(format!("{root}/{path}")).unwrap_or_default();
+            assert!(found == text, "{path} is out of date: run `cargo x docs`");
+            assert!(text.is_ascii(), "{path}");
+        }
+    }
+}
