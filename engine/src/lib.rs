@@ -6,7 +6,7 @@
 //!
 //! | package | what it holds |
 //! | --- | --- |
-//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands; and [`search`] |
+//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands; and `search`. Each is a cargo feature |
 //! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
 //! | [`context`] | what a command is, and what its handler gets; below it, a package in `state/` for each feature |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
@@ -26,17 +26,28 @@ pub use dovetail_executor as executor;
 pub use dovetail_memory as memory;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
+#[cfg(feature = "search")]
 pub use dovetail_search as search;
 
 pub use dovetail_executor::{Engine, Parts, embed};
+#[cfg(feature = "search")]
 pub use dovetail_search::INDEXES;
 
-/// The modules that come with Dovetail: JSON, sketches, time series, vector sets and search.
+/// The built-in indexes: none without the feature `search`.
+#[cfg(not(feature = "search"))]
+pub static INDEXES: &[&seam::index::IndexType] = &[];
+
+/// The modules that come with Dovetail, as far as their cargo features are on.
 pub static MODULES: &[&context::Module] = &[
+    #[cfg(feature = "json")]
     &dovetail_json::MODULE,
+    #[cfg(feature = "bloom")]
     &dovetail_sketches::MODULE,
+    #[cfg(feature = "timeseries")]
     &dovetail_series::MODULE,
+    #[cfg(feature = "vectorset")]
     &dovetail_vectors::MODULE,
+    #[cfg(feature = "search")]
     &dovetail_search::MODULE,
 ];
 

@@ -22,6 +22,8 @@ struct Foreign {
     types: &'static str,
     /// Its commands, separated by spaces. A word that ends with a dot stands for all commands that begin with it.
     commands: &'static str,
+    /// The cargo feature that builds it into Dovetail, if there is one.
+    feature: Option<&'static str>,
 }
 
 const FOREIGN: &[Foreign] = &[
@@ -29,16 +31,43 @@ const FOREIGN: &[Foreign] = &[
         name: "search",
         types: "ft_index0 ft_invidx ft_tagidx numericdx scdtype00 trietype0 Vk-Search",
         commands: "FT. _FT.",
+        feature: Some("search"),
+    },
+    Foreign {
+        name: "ReJSON",
+        types: "ReJSON-RL",
+        commands: "JSON.",
+        feature: Some("json"),
+    },
+    Foreign {
+        name: "bf",
+        types: "MBbloom-- bloomfltr MBbloomCF CMSk-TYPE TopK-TYPE TDIS-TYPE",
+        commands: "BF. CF. CMS. TOPK. TDIGEST.",
+        feature: Some("bloom"),
+    },
+    Foreign {
+        name: "timeseries",
+        types: "TSDB-TYPE",
+        commands: "TS.",
+        feature: Some("timeseries"),
+    },
+    Foreign {
+        name: "vectorset",
+        types: "vectorset",
+        commands: "VADD VCARD VDIM VEMB VGETATTR VINFO VISMEMBER VLINKS VRANDMEMBER VRANGE VREM VSETATTR VSIM",
+        feature: Some("vectorset"),
     },
     Foreign {
         name: "graph",
         types: "graphdata graphmeta",
         commands: "GRAPH.",
+        feature: None,
     },
     Foreign {
         name: "redisgears_2",
         types: "GearsType",
         commands: "TFCALL TFCALLASYNC TFUNCTION _RG_INTERNALS.",
+        feature: None,
     },
 ];
 
@@ -79,7 +108,12 @@ pub fn describe(modules: &[&Module], carried: StoredType) -> String {
 const UNNAMED: &str = "a module that this server does not have";
 
 fn missing(module: &str) -> String {
-    format!("the module '{module}', which this server does not have")
+    let text = format!("the module '{module}', which this server does not have");
+    let row = FOREIGN.iter().find(|it| it.name == module);
+    match row.and_then(|it| it.feature) {
+        Some(feature) => format!("{text}: build it with the cargo feature '{feature}'"),
+        None => text,
+    }
 }
 
 /// The row of [`FOREIGN`] that has the command `name`. `None` also if that module is among `modules`.
