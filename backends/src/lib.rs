@@ -9,7 +9,7 @@
 //! | [`disk`] | files, with threads for syncs, removals and other jobs |
 //! | [`eviction`] | the eviction policies |
 //! | [`lazyfree`] | the thread that frees large values |
-//! | [`persistence`] | snapshots and the append-only log |
+//! | [`persistence`] | RDB snapshots and the AOF |
 //! | [`poller`] | `io_uring`, `epoll`, `poll` and `select` |
 //! | [`replication`] | how many replicas must acknowledge a change before its reply is sent |
 //! | [`resolver`] | threads that look up host names |

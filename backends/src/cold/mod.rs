@@ -1,4 +1,4 @@
-//! The stores for cold values: where values lie that the engine has moved out of memory.
+//! The cold stores for tiering, which keep the values that the engine has spilled.
 
 mod in_memory;
 pub mod log;

@@ -1,9 +1,9 @@
 //! The persistence modes: snapshots only, or snapshots and an append-only log (AOF).
 //!
-//! | mode | writes | base file of the log |
+//! | mode | writes | base file of the AOF |
 //! | --- | --- | --- |
 //! | `rdb` | snapshots | |
-//! | `aof` | snapshots on request, and the log | commands |
+//! | `aof` | snapshots on request, and the AOF | commands |
 //! | `hybrid` | the same | an RDB snapshot |
 //!
 //! Shape: all file access goes through handles of the engine's [`Disk`](dovetail_seam::disk::Disk), which

@@ -3,10 +3,10 @@
 //! | module | task |
 //! | --- | --- |
 //! | `budget` | the steps and the memory for one row or document |
-//! | `text` | splits text into words, and finds their stems |
+//! | `text` | the tokenizer, stemming, stop words and synonyms |
 //! | `arguments` | reads the arguments that several commands have in common |
 //! | `expression` | values and formulas, for aggregation and for the `FILTER` of an index |
-//! | `schema` | the definition of an index: its words in `FT.CREATE`, and its form in snapshots |
+//! | `schema` | the definition of an index: its arguments in `FT.CREATE`, and its RDB encoding |
 //! | `query` | the query language |
 //! | `catalog` | all indexes, and how they follow the keys |
 //! | `matching` | finds and scores the documents of a query |
@@ -14,7 +14,7 @@
 //! | `suggestions` | the value type of `FT.SUGADD` |
 //! | `commands` | the commands |
 //!
-//! Each module imports only those above it. The index of a single field is a member of [`dovetail_seam::index`].
+//! Each module imports only those above it. The index of a single field is a backend of [`dovetail_seam::index`].
 
 #![forbid(unsafe_code)]
 
