@@ -5,9 +5,6 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-/// The conformance suite for stores of cold values, which the test of the crate includes.
-const SUITE: &str = "tests/conformance/cold/suite/mod.rs";
-
 /// Makes the crate, and says what to do next.
 pub(crate) fn run(root: &Path, folder: &Path) -> Result<()> {
     let shown = folder.display();
@@ -34,18 +31,12 @@ fn make(root: &Path, folder: &Path) -> Result<()> {
     let manifest = fs::read_to_string(root.join("Cargo.toml"))?;
     let settings = fs::read_to_string(root.join(".cargo/config.toml"))?;
     let quoted = |path: &str| serde_json::to_string(&root.join(path));
-    let [lab, base, seam, backends] =
-        ["benches", "engine/base", "engine/seam", "backends"].map(quoted);
-    let (lab, base, seam, backends) = (lab?, base?, seam?, backends?);
-    let test = fs::read_to_string(root.join("benches/own/tests/conformance.rs"))?;
-    let test = test.replace(&format!("\"../../../{SUITE}\""), &quoted(SUITE)?);
-    fs::create_dir(folder.join("tests"))?;
-    fs::write(folder.join("tests/conformance.rs"), test)?;
+    let lab = quoted("benches")?;
+    let conformance = quoted("tests/conformance")?;
     let manifest = format!(
         "[package]\nname = \"own-parts\"\nversion = \"0.1.0\"\nedition = \"2024\"\n\n[workspace]\n\n\
          [dependencies]\ndovetail-bench = {{ path = {lab} }}\n\n\
-         [dev-dependencies]\ndovetail-base = {{ path = {base} }}\ndovetail-seam = {{ path = {seam} }}\n\
-         dovetail-backends = {{ path = {backends} }}\n\n{}",
+         [dev-dependencies]\ndovetail-conformance = {{ path = {conformance} }}\n\n{}",
         paragraphs(&manifest, "[profile.")
     );
     fs::write(folder.join("Cargo.toml"), manifest)?;
@@ -80,14 +71,15 @@ mod tests {
             "Cargo.toml",
             ".cargo/config.toml",
             "src/policy.rs",
-            "tests/conformance.rs",
+            "src/conformance.rs",
         ]
         .map(|name| fs::read_to_string(folder.join(name)).unwrap());
         fs::remove_dir_all(&folder).unwrap();
         let packages = Workspace::parse(&metadata.unwrap()).unwrap().packages;
         assert_eq!(packages.len(), 1);
-        assert_eq!(packages[0].roots, ["src/main.rs", "tests/conformance.rs"]);
-        assert!(test.contains(root.join(SUITE).to_str().unwrap()), "{test}");
+        assert_eq!(packages[0].roots, ["src/main.rs"]);
+        assert!(test.contains("dovetail_conformance::"), "{test}");
+        assert!(manifest.contains("dovetail-conformance"), "{manifest}");
         assert!(manifest.contains("dovetail-bench"), "{manifest}");
         assert!(manifest.contains("[profile.release]\npanic = \"abort\""));
         assert!(!manifest.contains("dovetail-tests"), "{manifest}");

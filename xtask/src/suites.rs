@@ -214,8 +214,8 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the pollers and the disk use memory correctly?",
         one!(
             Sanitizer,
-            "test --package dovetail-tests --test conformance --target HOST -- --include-ignored",
-            "--skip simulated:: --skip persistence::crashes:: --skip persistence::faults:: --skip eviction::"
+            "test --package dovetail-conformance --lib --target HOST -- --include-ignored",
+            "--skip simulated:: --skip persistence::crashes:: --skip a_crash_at_any_disk_call --skip persistence::faults:: --skip eviction::"
         ),
     )
     .long(),

@@ -3,18 +3,19 @@
 #![forbid(unsafe_code)]
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[macro_use]
-#[path = "../../../tests/conformance/cold/suite/mod.rs"]
-mod suite;
-
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_libraries::STORES;
+use dovetail_seam::cold::ColdStoreEntry;
 
 /// With this allocator, the cases see the memory of the libraries, too.
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
-conforms! {
-    lmdb: suite::member(STORES, "lmdb") => values, scans, files, no_child, no_keep;
-    redb: suite::member(STORES, "redb") => values, scans, files, no_child, no_keep;
+fn row(name: &str) -> ColdStoreEntry {
+    *STORES.iter().find(|row| row.name == name).unwrap()
+}
+
+dovetail_conformance::cold_store! {
+    lmdb: row("lmdb") => values, scans, files, no_child, no_keep;
+    redb: row("redb") => values, scans, files, no_child, no_keep;
 }

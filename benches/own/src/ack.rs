@@ -1,14 +1,19 @@
 //! An acknowledgement policy: which replicas must have a write before the client gets its reply.
 
 use dovetail_bench::base::ConnId;
-use dovetail_bench::seam::replication::AckPolicy;
+use dovetail_bench::seam::replication::{AckPolicy, AckPolicyEntry};
 
 /// The value of `replication-mode`, and the name in `compare ack=first-replica`.
-pub(crate) const NAME: &str = "first-replica";
+const NAME: &str = "first-replica";
+
+pub(crate) const ROW: AckPolicyEntry = AckPolicyEntry {
+    name: NAME,
+    open: |_copies| Box::new(FirstReplica::default()),
+};
 
 /// Delays the reply to a write until any one replica has it. Holds the offset that each replica has acknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct FirstReplica(Vec<(ConnId, u64)>);
+struct FirstReplica(Vec<(ConnId, u64)>);
 
 impl AckPolicy for FirstReplica {
     fn name(&self) -> &'static str {

@@ -13,10 +13,12 @@
 //!     cargo run --release -- serve --maxmemory-policy allkeys-two-choices --persistence-backend one-file
 //!
 //! In Dovetail's repository, add `-p own-parts`. Each seam has a file in its folder `engine/seam/src` that begins with
-//! the contract. `cargo test` checks that the store for cold values keeps its contract.
+//! the contract. `cargo test` checks that they keep it: see `conformance.rs`.
 
 mod ack;
 mod cold;
+#[cfg(test)]
+mod conformance;
 mod index;
 mod link;
 mod persistence;
@@ -25,17 +27,14 @@ mod poller;
 
 use dovetail_bench::Lab;
 use dovetail_bench::backends::poller::readiness::Readiness;
-use dovetail_bench::seam::eviction::Touch;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     Lab::new()
-        .policy("two-choices", Touch::FineClock, |_| {
-            Box::new(policy::TwoChoices)
-        })
+        .policy_entry(policy::ROW)
         .poller::<Readiness<poller::Spinning>>()
-        .persistence(persistence::NAME, persistence::open)
-        .ack(ack::NAME, |_copies| Box::new(ack::FirstReplica::default()))
+        .persistence(persistence::ROW.name, persistence::ROW.open)
+        .ack(ack::ROW.name, ack::ROW.open)
         .link(link::NAME, link::open)
         .cold_store(cold::STORE)
         .index(&index::SIGNS)

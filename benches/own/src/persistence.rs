@@ -4,14 +4,16 @@ use dovetail_bench::base::{Micros, Now};
 use dovetail_bench::seam::disk::{DiskResult, FileId, Open, Sync};
 use dovetail_bench::seam::persistence::{
     FileRole, Format, Fsync, LogFailure, LogStart, PersistError, PersistResult, Persistence,
-    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
+    PersistenceEntry, Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles,
 };
 use std::task::Poll;
 
 /// The value of `persistence-backend`. `compare` takes it with a value of `appendfsync` as a suffix: `one-file-always`.
-pub(crate) const NAME: &str = "one-file";
+const NAME: &str = "one-file";
 const FILE: &str = "one-file.log";
 const SECOND: u64 = 1_000_000;
+
+pub(crate) const ROW: PersistenceEntry = PersistenceEntry { name: NAME, open };
 
 /// The simplest append-only file: one file, which a rewrite replaces by a snapshot and the later changes. Unlike
 /// Dovetail's own, it blocks clients during each sync, saves only by a fork, and does not recover from a disk error.
@@ -29,7 +31,7 @@ struct OneFile {
 }
 
 /// Creates an instance, without opening any file yet.
-pub(crate) fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
+fn open(disk: SharedDisk, settings: &Settings) -> Box<dyn Persistence> {
     Box::new(OneFile {
         disk,
         settings: settings.clone(),

@@ -1,9 +1,21 @@
 //! An eviction policy: which key is removed when the memory is full.
 
-use dovetail_bench::seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Residents, Victim};
+use dovetail_bench::seam::eviction::{
+    EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Residents, Touch, Victim,
+};
+
+/// The name of the policy, and what the engine records for it.
+pub(crate) const ROW: PolicyEntry = PolicyEntry {
+    name: "two-choices",
+    volatile_only: false,
+    touch: Touch::FineClock,
+    enters: false,
+    weighs: false,
+    open: |_settings| Box::new(TwoChoices),
+};
 
 /// Picks two random keys, and evicts the one that has been unused for longer.
-pub(crate) struct TwoChoices;
+struct TwoChoices;
 
 impl EvictionPolicy for TwoChoices {
     /// Chooses a key to evict, in about `steps` operations at most. Among the picks of all databases, the key with

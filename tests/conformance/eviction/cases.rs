@@ -2,7 +2,7 @@
 
 use super::model::PolicyRig;
 use super::traces;
-use dovetail_seam::eviction::Scope;
+use dovetail_seam::eviction::{PolicyEntry, Scope};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use std::collections::HashSet;
@@ -14,8 +14,8 @@ const LOOKS_PER_HIT: u64 = 4;
 /// The allowed number of steps for one-time work.
 const LOOKS_BESIDE: u64 = 4096;
 
-fn filled(name: &str, keys: u64) -> PolicyRig {
-    let mut rig = PolicyRig::new(name);
+fn filled(row: PolicyEntry, keys: u64) -> PolicyRig {
+    let mut rig = PolicyRig::new(row);
     (0..keys).for_each(|id| rig.insert(id));
     rig
 }
@@ -29,8 +29,8 @@ fn assert_few_steps(rig: &PolicyRig, victims: u64, hits: u64) {
     );
 }
 
-pub(super) fn no_victim_is_named_exactly_when_all_keys_are_gone(name: &str) {
-    let mut rig = PolicyRig::new(name);
+pub fn no_victim_is_named_exactly_when_all_keys_are_gone(row: PolicyEntry) {
+    let mut rig = PolicyRig::new(row);
     assert_eq!(rig.evict(), None);
     (0..500).for_each(|id| rig.insert(id));
     let gone: HashSet<u64> = rig.drain().into_iter().collect();
@@ -39,8 +39,8 @@ pub(super) fn no_victim_is_named_exactly_when_all_keys_are_gone(name: &str) {
     assert_eq!(rig.drain(), [7]);
 }
 
-pub(super) fn a_named_victim_that_stays_must_be_added_again(name: &str) {
-    let mut rig = filled(name, 300);
+pub fn a_named_victim_that_stays_must_be_added_again(row: PolicyEntry) {
+    let mut rig = filled(row, 300);
     if !rig.row.enters {
         // The policy remembers nothing about named victims.
         return;
@@ -52,10 +52,10 @@ pub(super) fn a_named_victim_that_stays_must_be_added_again(name: &str) {
     assert_eq!(again, (0..20).collect());
 }
 
-pub(super) fn steps_per_eviction_are_limited_if_all_keys_are_hot(name: &str) {
+pub fn steps_per_eviction_are_limited_if_all_keys_are_hot(row: PolicyEntry) {
     const KEYS: u64 = 2000;
     const USES: u64 = 20;
-    let mut rig = filled(name, KEYS);
+    let mut rig = filled(row, KEYS);
     for _ in 0..USES {
         (0..KEYS).for_each(|id| assert!(rig.hit(id)));
     }
@@ -66,9 +66,9 @@ pub(super) fn steps_per_eviction_are_limited_if_all_keys_are_hot(name: &str) {
     assert_few_steps(&rig, KEYS, KEYS);
 }
 
-pub(super) fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(name: &str) {
+pub fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(row: PolicyEntry) {
     const KEYS: u64 = 1000;
-    let mut rig = filled(name, KEYS);
+    let mut rig = filled(row, KEYS);
     let mut random = SmallRng::seed_from_u64(3);
     let (mut hits, mut next) = (0, KEYS);
     for _ in 0..3 * KEYS {
@@ -82,10 +82,10 @@ pub(super) fn steps_per_eviction_are_limited_if_hot_keys_stay_hot(name: &str) {
     assert_few_steps(&rig, 3 * KEYS, hits);
 }
 
-pub(super) fn the_step_limit_does_not_change_the_victims(name: &str) {
+pub fn the_step_limit_does_not_change_the_victims(row: PolicyEntry) {
     let trace = traces::skewed(4000, 11);
     let all = [1, 7, 1000].map(|steps| {
-        let mut rig = PolicyRig::new(name);
+        let mut rig = PolicyRig::new(row);
         rig.steps = steps;
         let mut gone = Vec::new();
         for &id in &trace {
@@ -101,9 +101,9 @@ pub(super) fn the_step_limit_does_not_change_the_victims(name: &str) {
 
 /// Adds, uses, changes and deletes random keys. In the end the policy must name every key in scope exactly
 /// once.
-fn disordered(name: &str, scope: Scope, sharers: u64, seed: u64) {
+fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     const NAMES: u64 = 400;
-    let mut rig = PolicyRig::with(name, scope);
+    let mut rig = PolicyRig::with(row, scope);
     rig.share_names(sharers);
     let mut random = SmallRng::seed_from_u64(seed);
     for _ in 0..20_000 {
@@ -135,26 +135,26 @@ fn disordered(name: &str, scope: Scope, sharers: u64, seed: u64) {
     assert_eq!(gone, left);
 }
 
-pub(super) fn deleted_and_changed_keys_do_no_harm(name: &str) {
+pub fn deleted_and_changed_keys_do_no_harm(row: PolicyEntry) {
     for seed in 1..4 {
-        disordered(name, Scope::Volatile, 1, seed);
-        if !PolicyRig::new(name).row.volatile_only {
-            disordered(name, Scope::AllKeys, 1, seed);
+        disordered(row, Scope::Volatile, 1, seed);
+        if !row.volatile_only {
+            disordered(row, Scope::AllKeys, 1, seed);
         }
     }
 }
 
-pub(super) fn keys_with_the_same_hash_are_all_evicted(name: &str) {
+pub fn keys_with_the_same_hash_are_all_evicted(row: PolicyEntry) {
     for seed in 1..4 {
-        disordered(name, Scope::Volatile, 3, seed);
-        if !PolicyRig::new(name).row.volatile_only {
-            disordered(name, Scope::AllKeys, 2, seed);
+        disordered(row, Scope::Volatile, 3, seed);
+        if !row.volatile_only {
+            disordered(row, Scope::AllKeys, 2, seed);
         }
     }
 }
 
-pub(super) fn adding_a_key_twice_equals_adding_it_once(name: &str) {
-    let mut rig = filled(name, 300);
+pub fn adding_a_key_twice_equals_adding_it_once(row: PolicyEntry) {
+    let mut rig = filled(row, 300);
     (0..300).step_by(2).for_each(|id| rig.enter(id));
     (0..300).step_by(3).for_each(|id| rig.enter(id));
     let gone = rig.drain();
@@ -170,9 +170,9 @@ fn assert_small(rig: &PolicyRig) {
     assert!(memory.sum() < FOR_A_THOUSAND, "{memory:?}");
 }
 
-pub(super) fn memory_stays_limited_while_keys_come_and_go(name: &str) {
+pub fn memory_stays_limited_while_keys_come_and_go(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
-    let mut rig = filled(name, ALIVE);
+    let mut rig = filled(row, ALIVE);
     for id in ALIVE..1_000_000 {
         rig.delete(id - ALIVE);
         rig.insert(id);
@@ -184,9 +184,9 @@ pub(super) fn memory_stays_limited_while_keys_come_and_go(name: &str) {
     assert_eq!(rig.drain().len() as u64, ALIVE);
 }
 
-pub(super) fn memory_stays_limited_while_the_same_keys_return(name: &str) {
+pub fn memory_stays_limited_while_the_same_keys_return(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
-    let mut rig = filled(name, ALIVE);
+    let mut rig = filled(row, ALIVE);
     let mut random = SmallRng::seed_from_u64(5);
     for turn in 0..300_000 {
         let id = random.random_range(0..ALIVE);
@@ -206,10 +206,10 @@ pub(super) fn memory_stays_limited_while_the_same_keys_return(name: &str) {
     assert_eq!(rig.drain().len() as u64, ALIVE);
 }
 
-pub(super) fn memory_is_released_even_if_no_key_is_added(name: &str) {
+pub fn memory_is_released_even_if_no_key_is_added(row: PolicyEntry) {
     const ALIVE: u64 = 1000;
     const KEYS: u64 = 100 * ALIVE;
-    let mut rig = filled(name, KEYS);
+    let mut rig = filled(row, KEYS);
     for id in KEYS..2 * KEYS {
         rig.evict();
         rig.insert(id);
@@ -232,9 +232,9 @@ pub(super) fn memory_is_released_even_if_no_key_is_added(name: &str) {
 const WORD: usize = 8;
 const GROWTH_PERCENT: usize = 125;
 
-pub(super) fn a_policy_uses_about_one_word_per_key_and_one_per_remembered_key(name: &str) {
+pub fn a_policy_uses_about_one_word_per_key_and_one_per_remembered_key(row: PolicyEntry) {
     const KEYS: usize = 20_000;
-    let mut rig = PolicyRig::new(name);
+    let mut rig = PolicyRig::new(row);
     let trace = traces::zipf(200_000, 400_000, 2);
     let mut gone = Vec::new();
     for &id in &trace {

@@ -1,18 +1,50 @@
-//! Checks that every eviction policy keeps the contract of its trait: with a simple cache, in comparison with
-//! textbook algorithms, and with the real keyspace.
+//! The suite for eviction policies, which runs them on a simple cache. The built-in ones are also compared with
+//! textbook algorithms, and run with the real keyspace.
 
-mod cases;
-mod keyspace;
+#[doc(hidden)]
+pub mod cases;
 mod model;
-mod quality;
-mod textbook;
 mod traces;
 
-/// Makes one module per policy with one test per case.
-macro_rules! conforms {
-    ($($module:ident: $name:literal;)*) => {
-        $( mod $module {
-            conforms!(@cases $name:
+#[cfg(test)]
+mod built_in {
+    use dovetail_backends::eviction::POLICIES;
+    use dovetail_seam::eviction::PolicyEntry;
+
+    pub(super) fn row(name: &str) -> PolicyEntry {
+        *POLICIES.iter().find(|row| row.name == name).unwrap()
+    }
+
+    crate::eviction_policy!(@table every_policy: POLICIES);
+}
+#[cfg(test)]
+mod keyspace;
+#[cfg(test)]
+mod quality;
+#[cfg(test)]
+mod textbook;
+
+use dovetail_seam::eviction::PolicyEntry;
+use std::thread;
+
+/// Runs a case with each policy. It runs in a thread with the name of the policy, so a panic shows that name.
+pub fn each(rows: &[PolicyEntry], case: fn(PolicyEntry)) {
+    for &row in rows {
+        let thread = thread::Builder::new().name(row.name.to_owned());
+        thread.spawn(move || case(row)).unwrap().join().unwrap();
+    }
+}
+
+/// Tests the `EvictionPolicy` of a `PolicyEntry`: `eviction_policy!(two_choices: TWO_CHOICES);`.
+#[macro_export]
+macro_rules! eviction_policy {
+    ($($module:ident: $row:expr);* $(;)?) => {
+        $($crate::eviction_policy!(@table $module: &[$row]);)*
+    };
+    (@table $module:ident: $rows:expr) => {
+        mod $module {
+            use super::*;
+            $crate::eviction_policy!(@cases $rows =>
                 no_victim_is_named_exactly_when_all_keys_are_gone,
                 a_named_victim_that_stays_must_be_added_again,
                 steps_per_eviction_are_limited_if_all_keys_are_hot,
@@ -26,31 +58,12 @@ macro_rules! conforms {
                 memory_is_released_even_if_no_key_is_added,
                 a_policy_uses_about_one_word_per_key_and_one_per_remembered_key,
             );
-        } )*
-
-        #[test]
-        fn no_policy_is_left_out() {
-            let rows = dovetail_backends::eviction::POLICIES.iter().map(|row| row.name);
-            assert!(rows.eq([$($name),*]));
         }
     };
-    (@cases $name:literal: $($case:ident,)*) => { $(
+    (@cases $rows:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            super::cases::$case($name);
+            $crate::eviction::each($rows, $crate::eviction::cases::$case);
         }
     )* };
-}
-
-conforms! {
-    random: "random";
-    ttl: "ttl";
-    lru: "lru";
-    lrm: "lrm";
-    lfu: "lfu";
-    hyperbolic: "hyperbolic";
-    exact_lru: "exact-lru";
-    sieve: "sieve";
-    s3fifo: "s3fifo";
-    wtinylfu: "wtinylfu";
 }

@@ -1,6 +1,5 @@
 //! A simple cache made of maps, and the rig that runs an eviction policy on it.
 
-use dovetail_backends::eviction::POLICIES;
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker};
 use dovetail_seam::eviction::{
     EvictionPolicy, Locator, Pick, PolicyEntry, PolicySettings, Resident, Residents, Scope,
@@ -208,7 +207,7 @@ impl Residents for ModelCache {
 
 /// A policy and the keys that it chooses from.
 pub(super) struct PolicyRig {
-    pub(super) row: &'static PolicyEntry,
+    pub(super) row: PolicyEntry,
     pub(super) policy: Box<dyn EvictionPolicy>,
     pub(super) cache: ModelCache,
     /// How many steps a policy gets at a time.
@@ -219,18 +218,16 @@ pub(super) struct PolicyRig {
 
 impl PolicyRig {
     /// A rig in which all keys are in scope: they have expiry times if the policy needs them.
-    pub(super) fn new(name: &str) -> Self {
-        let row = POLICIES.iter().find(|row| row.name == name).unwrap();
+    pub(super) fn new(row: PolicyEntry) -> Self {
         let scope = if row.volatile_only {
             Scope::Volatile
         } else {
             Scope::AllKeys
         };
-        Self::with(name, scope)
+        Self::with(row, scope)
     }
 
-    pub(super) fn with(name: &str, scope: Scope) -> Self {
-        let row = POLICIES.iter().find(|row| row.name == name).unwrap();
+    pub(super) fn with(row: PolicyEntry, scope: Scope) -> Self {
         let settings = PolicySettings {
             samples: 5,
             decay_minutes: 1,
@@ -370,8 +367,9 @@ impl PolicyRig {
 }
 
 /// The number of hits of a trace in a cache with this capacity.
+#[cfg(test)]
 pub(super) fn hits(name: &str, capacity: usize, trace: &[u64]) -> usize {
-    let mut rig = PolicyRig::new(name);
+    let mut rig = PolicyRig::new(super::built_in::row(name));
     let mut gone = Vec::new();
     let found = trace.iter().filter(|id| {
         gone.clear();

@@ -11,7 +11,7 @@ use std::ops::{Bound, ControlFlow};
 
 type Member = &'static IndexType;
 
-pub(super) fn each_change_is_visible_to_the_next_call(member: Member) {
+pub fn each_change_is_visible_to_the_next_call(member: Member) {
     let mut rig = Rig::new(member, 0);
     for _ in 0..2 * DOCS {
         let doc = rig.change(30);
@@ -31,7 +31,7 @@ pub(super) fn each_change_is_visible_to_the_next_call(member: Member) {
     assert_eq!((sizes.words, sizes.records), (0, 0));
 }
 
-pub(super) fn searches_find_what_the_model_finds(member: Member) {
+pub fn searches_find_what_the_model_finds(member: Member) {
     let (mut rig, mut recall) = (Rig::new(member, 0), Recall::default());
     // The index grows, becomes almost empty, and grows again.
     for (rounds, removals) in [(40, 0), (60, 100), (20, 20)] {
@@ -49,7 +49,7 @@ pub(super) fn searches_find_what_the_model_finds(member: Member) {
     recall.assert_high();
 }
 
-pub(super) fn a_search_finds_all_that_has_not_changed_since_it_began(member: Member) {
+pub fn a_search_finds_all_that_has_not_changed_since_it_began(member: Member) {
     let (mut rig, mut recall) = (Rig::after(member, 2 * DOCS), Recall::default());
     for _ in 0..80 {
         let condition = rig.condition();
@@ -62,7 +62,7 @@ pub(super) fn a_search_finds_all_that_has_not_changed_since_it_began(member: Mem
     recall.assert_high();
 }
 
-pub(super) fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
+pub fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member) {
     let mut rig = Rig::new(member, 0);
     let common = Owned::Word(String::new(), 0, u32::MAX, 1);
     for doc in 0..DOCS {
@@ -96,7 +96,7 @@ pub(super) fn few_steps_do_a_small_part_of_a_search_or_of_freeing(member: Member
     assert!(calls > Some(1), "{calls:?}");
 }
 
-pub(super) fn the_seed_changes_no_result(member: Member) {
+pub fn the_seed_changes_no_result(member: Member) {
     let [one, other] = [1, 2].map(|seed| {
         let (mut rig, mut results) = (Rig::new(member, seed), Vec::new());
         for _ in 0..40 {
@@ -114,7 +114,7 @@ pub(super) fn the_seed_changes_no_result(member: Member) {
     assert!(one == other);
 }
 
-pub(super) fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
+pub fn values_and_conditions_of_other_kinds_are_ignored(member: Member) {
     let mut rig = Rig::after(member, 500);
     let (own, records) = (
         std::mem::discriminant(&rig.condition()),
@@ -185,7 +185,7 @@ fn expected_words<'r>(
     words
 }
 
-pub(super) fn patterns_select_their_words_in_order(member: Member) {
+pub fn patterns_select_their_words_in_order(member: Member) {
     let mut rig = Rig::after(member, if member.kind == Kind::Text { 400 } else { 2000 });
     let all = Pattern::Prefix(Vec::new());
     assert_eq!(
@@ -227,7 +227,7 @@ pub(super) fn patterns_select_their_words_in_order(member: Member) {
     }
 }
 
-pub(super) fn occurrences_are_those_of_the_document(member: Member) {
+pub fn occurrences_are_those_of_the_document(member: Member) {
     let mut rig = Rig::after(member, 2 * DOCS);
     let all = words(&mut rig, false, &Pattern::Prefix(Vec::new()));
     let ids: BTreeMap<&str, u32> = all.iter().map(|(word, id, _)| (&word[..], *id)).collect();
@@ -256,7 +256,7 @@ pub(super) fn occurrences_are_those_of_the_document(member: Member) {
     }
 }
 
-pub(super) fn the_nearest_documents_come_first(member: Member) {
+pub fn the_nearest_documents_come_first(member: Member) {
     let (mut rig, mut recall) = (Rig::after(member, DOCS), Recall::default());
     for has_changes in (0..100).map(|round| round % 4 == 0) {
         let (vector, count) = (&rig.dice.vector(), rig.dice.pick(&[0, 1, 10, 50]));

@@ -1,44 +1,70 @@
-//! Checks that every index keeps the contract of its trait, by comparing it with a plain model under random changes.
+//! The suite for indexes, which compares them with a plain model under random changes.
 
-mod cases;
+#[doc(hidden)]
+pub mod cases;
 mod model;
 mod rig;
 
-/// Makes one module per member with one test per case: those for all members, and those that follow its name.
-macro_rules! conforms {
-    ($($member:ident: $($own:ident),*;)*) => {
-        $( mod $member {
-            conforms!(@cases $member:
+/// Tests the `FieldIndex` of a `&'static IndexType`: `index!(signs: &SIGNS => vectors);`.
+///
+/// Add `=> terms` for an index of text or tags, and `=> vectors` for one of vectors.
+#[macro_export]
+macro_rules! index {
+    ($($module:ident: $row:expr $(=> $group:ident)?);* $(;)?) => { $(
+        mod $module {
+            use super::*;
+            $crate::index!(@cases $row =>
                 each_change_is_visible_to_the_next_call,
                 searches_find_what_the_model_finds,
                 a_search_finds_all_that_has_not_changed_since_it_began,
                 few_steps_do_a_small_part_of_a_search_or_of_freeing,
                 the_seed_changes_no_result,
                 values_and_conditions_of_other_kinds_are_ignored,
-                $($own,)*
             );
-        } )*
-
-        #[test]
-        fn no_member_is_left_out() {
-            let rows = dovetail_indexes::INDEXES.iter().map(|row| row.name);
-            assert!(rows.eq([$(stringify!($member)),*]));
+            $($crate::index!(@$group $row);)?
         }
-    };
-    (@cases $member:ident: $($case:ident,)*) => { $(
+    )* };
+    (@terms $row:expr) => { $crate::index!(@cases $row =>
+        patterns_select_their_words_in_order,
+        occurrences_are_those_of_the_document,
+    ); };
+    (@vectors $row:expr) => { $crate::index!(@cases $row => the_nearest_documents_come_first,); };
+    (@cases $row:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            super::cases::$case(super::rig::member(stringify!($member)));
+            $crate::indexes::cases::$case($row);
         }
     )* };
 }
 
-conforms! {
-    text: patterns_select_their_words_in_order, occurrences_are_those_of_the_document;
-    tags: patterns_select_their_words_in_order, occurrences_are_those_of_the_document;
-    numbers: ;
-    places: ;
-    shapes: ;
-    flat: the_nearest_documents_come_first;
-    hnsw: the_nearest_documents_come_first;
+#[cfg(test)]
+mod built_in {
+    use dovetail_indexes::INDEXES;
+    use dovetail_seam::index::IndexType;
+
+    fn row(name: &str) -> &'static IndexType {
+        INDEXES.iter().find(|row| row.name == name).unwrap()
+    }
+
+    /// Tests these indexes, and checks that they are all.
+    macro_rules! indexes {
+        ($($name:ident $(=> $group:ident)?;)*) => {
+            crate::index!($($name: row(stringify!($name)) $(=> $group)?;)*);
+
+            #[test]
+            fn no_index_is_left_out() {
+                assert!(INDEXES.iter().map(|row| row.name).eq([$(stringify!($name)),*]));
+            }
+        };
+    }
+
+    indexes! {
+        text => terms;
+        tags => terms;
+        numbers;
+        places;
+        shapes;
+        flat => vectors;
+        hnsw => vectors;
+    }
 }

@@ -11,11 +11,6 @@ use std::collections::BTreeMap;
 /// The number of documents that may exist.
 pub(super) const DOCS: u32 = 4000;
 
-pub(super) fn member(name: &str) -> &'static IndexType {
-    let mut rows = dovetail_indexes::INDEXES.iter();
-    rows.find(|row| row.name == name).unwrap()
-}
-
 pub(super) struct Rig {
     pub(super) member: &'static IndexType,
     pub(super) index: Box<dyn FieldIndex>,

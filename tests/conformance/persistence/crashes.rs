@@ -1,8 +1,8 @@
 //! Crashes at every disk call, and crashes together with other disk errors: released or durable records must
 //! be there after the restart.
 
+use super::SimulatedFolder;
 use super::rig::{Integrity, LOG, Rig, SNAPSHOT, record, whole};
-use super::{SimulatedFolder, logs};
 use dovetail_base::rng::Rng;
 use dovetail_seam::persistence::{Format, Fsync, PersistError, PersistenceEntry, SaveKind};
 use dovetail_tests::sim::{Call, SimDisk, TornWrite};
@@ -16,7 +16,7 @@ enum Crash {
 
 /// The files at the first start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum InitialState {
+pub(super) enum InitialState {
     Nothing,
     Snapshot,
     OldFile,
@@ -26,15 +26,6 @@ enum InitialState {
     /// The same with an old log in the folder.
     LiveBesideLog,
 }
-
-const INITIAL_STATES: [InitialState; 6] = [
-    InitialState::Nothing,
-    InitialState::Snapshot,
-    InitialState::OldFile,
-    InitialState::Log,
-    InitialState::Live,
-    InitialState::LiveBesideLog,
-];
 
 /// Runs processes that crash at any disk call.
 struct CrashTest {
@@ -48,7 +39,7 @@ struct CrashTest {
 }
 
 impl CrashTest {
-    fn new(entry: &'static PersistenceEntry, seed: u64) -> Self {
+    fn new(entry: PersistenceEntry, seed: u64) -> Self {
         let mut rig = Rig::<SimulatedFolder>::new(entry, "crash");
         rig.test_folder.0 = SimDisk::new(seed);
         rig.sim().set_short_writes(40);
@@ -197,12 +188,7 @@ fn settings_of(seed: u64) -> (Fsync, Crash) {
 
 /// Runs a process that crashes at disk call `last`, and a second one that crashes soon after its start.
 /// Returns whether the first one ended without a crash.
-fn crash_twice(
-    entry: &'static PersistenceEntry,
-    before: InitialState,
-    last: u64,
-    seed: u64,
-) -> bool {
+fn crash_twice(entry: PersistenceEntry, before: InitialState, last: u64, seed: u64) -> bool {
     let (fsync, crash) = settings_of(seed);
     let mut test = CrashTest::new(entry, seed);
     test.rig.apply(|settings| {
@@ -237,26 +223,38 @@ fn crash_twice(
     is_over
 }
 
+/// Crashes at each disk call of a process in turn. Returns the number of calls.
+pub(super) fn crash_at_each_call(entry: PersistenceEntry, before: InitialState) -> u64 {
+    let mut last = 0;
+    let mut is_over = false;
+    while !is_over {
+        last += 1;
+        is_over = true;
+        for seed in 0..6 {
+            is_over &= crash_twice(entry, before, last, last * 6 + seed);
+        }
+    }
+    last
+}
+
 #[test]
-fn a_crash_at_any_disk_call_loses_nothing_that_was_promised() {
-    for entry in logs() {
-        for before in INITIAL_STATES {
-            let mut last = 0;
-            let mut is_over = false;
-            while !is_over {
-                last += 1;
-                is_over = true;
-                for seed in 0..6 {
-                    is_over &= crash_twice(entry, before, last, last * 6 + seed);
-                }
-            }
-            assert!(last > 60, "{last} calls are too few for such a life");
+fn a_crash_after_a_start_with_older_files_loses_nothing_that_was_promised() {
+    for entry in super::built_in::logs() {
+        for before in [
+            InitialState::Snapshot,
+            InitialState::OldFile,
+            InitialState::Log,
+            InitialState::Live,
+            InitialState::LiveBesideLog,
+        ] {
+            let calls = crash_at_each_call(entry, before);
+            assert!(calls > 60, "{calls} calls are too few for such a life");
         }
     }
 }
 
 /// Runs processes with many random disk errors and crashes. Returns false if the stored files were refused.
-fn run_with_random_faults(entry: &'static PersistenceEntry, seed: u64) -> bool {
+fn run_with_random_faults(entry: PersistenceEntry, seed: u64) -> bool {
     let mut rng = Rng::new(seed);
     let (fsync, _) = settings_of(seed);
     let mut test = CrashTest::new(entry, seed);
@@ -331,7 +329,7 @@ fn run_with_random_faults(entry: &'static PersistenceEntry, seed: u64) -> bool {
 
 #[test]
 fn random_disk_errors_and_crashes_lose_nothing_that_was_promised() {
-    for entry in logs() {
+    for entry in super::built_in::logs() {
         let ended = (0..250)
             .filter(|seed| run_with_random_faults(entry, *seed))
             .count();

@@ -1,7 +1,8 @@
 //! The behaviour of persistence members on disk errors.
 
+use super::SimulatedFolder;
+use super::built_in::logs;
 use super::rig::{Integrity, Rig, SNAPSHOT, whole};
-use super::{SimulatedFolder, logs};
 use dovetail_base::Micros;
 use dovetail_seam::persistence::{
     Format, Fsync, LogEnd, LogFailure, LogStart, PersistError, Progress, SaveKind,

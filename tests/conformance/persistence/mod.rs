@@ -1,17 +1,23 @@
-//! Checks that all persistence members keep the contract of their trait: on real and simulated disks, with
-//! all kinds of disk errors, and with a crash at every disk call.
+//! The suite for persistence: on a real and a simulated disk, and with a crash at every disk call. The built-in
+//! backends also meet all kinds of disk errors.
 //!
 //! The dataset of these tests is a number. Each record sets it to the next number, and a snapshot contains
 //! the current one. So the tests notice every lost, repeated or misplaced record.
 
-mod cases;
+mod contract;
 mod crashes;
-mod faults;
 mod rig;
+
+#[cfg(test)]
+mod built_in;
+#[cfg(test)]
+mod faults;
+#[cfg(test)]
+mod layout;
+#[cfg(test)]
 mod storing;
 
 use dovetail_backends::disk::SystemDisk;
-use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
 use dovetail_tests::sim::SimDisk;
 use rig::Rig;
@@ -103,71 +109,58 @@ impl TestFolder for SimulatedFolder {
     }
 }
 
-/// Members that keep a log.
-fn logs() -> impl Iterator<Item = &'static PersistenceEntry> {
-    PERSISTENCE_MODES.iter().filter(|entry| entry.name != "rdb")
+/// Makes a function of each case of `contract`, which runs it on both disks.
+macro_rules! on_both_disks {
+    ($($case:ident,)*) => { $(
+        pub fn $case(row: PersistenceEntry) {
+            contract::$case(&mut Rig::<SystemFolder>::new(row, stringify!($case)));
+            contract::$case(&mut Rig::<SimulatedFolder>::new(row, stringify!($case)));
+        }
+    )* };
 }
 
-/// Makes one module per disk with one test per case. Each test runs the case with every member.
-macro_rules! conforms {
-    ($($module:ident: $test_folder:ty;)*) => { $(
+on_both_disks! {
+    a_snapshot_is_found_again,
+    appended_records_are_read_back_in_order,
+    all_records_survive_a_restart,
+    everysec_syncs_once_a_second,
+    always_releases_replies_only_after_the_sync,
+    fsync_no_requests_no_syncs,
+    closing_makes_everything_durable,
+}
+
+pub fn a_crash_at_any_disk_call_loses_nothing_that_was_promised(row: PersistenceEntry) {
+    crashes::crash_at_each_call(row, crashes::InitialState::Nothing);
+}
+
+/// Tests the `Persistence` of a `PersistenceEntry`: `persistence!(one_file: ONE_FILE => snapshots, log);`.
+///
+/// A row names the groups of cases that apply: `snapshots` for all backends, and `log` for those that keep an AOF. The
+/// cases read the stored files as the engine does: an RDB snapshot, commands, or one after the other.
+#[macro_export]
+macro_rules! persistence {
+    ($($module:ident: $row:expr => $($group:ident),+);* $(;)?) => { $(
         mod $module {
             use super::*;
-            conforms!(@cases PERSISTENCE_MODES.iter(), $test_folder:
-                cases::a_snapshot_is_found_again,
-                cases::a_base_written_without_a_log_can_be_used_as_a_log,
-                cases::an_aborted_snapshot_leaves_the_previous_one,
-                cases::unfinished_snapshots_of_dead_processes_are_removed,
-                cases::each_row_has_the_name_of_its_member,
-                cases::a_truncated_file_stays_truncated,
-            );
-            conforms!(@cases logs(), $test_folder:
-                cases::appended_records_are_read_back_in_order,
-                cases::all_records_survive_a_restart,
-                cases::everysec_syncs_once_a_second,
-                cases::always_releases_replies_only_after_the_sync,
-                cases::the_longest_sync_that_replies_waited_for_is_reported_once,
-                cases::fsync_no_requests_no_syncs,
-                cases::closing_makes_everything_durable,
-                cases::a_new_base_replaces_the_older_files,
-                cases::an_aborted_base_leaves_all_increments,
-                cases::sizes_are_those_of_the_files,
-                cases::replaced_files_are_kept_if_configured,
-                cases::settings_can_change_while_the_log_runs,
-                cases::times_are_annotated_once_a_second,
-                cases::seals_continue_after_a_restart,
-                storing::a_log_begins_with_an_empty_base,
-                storing::a_new_log_begins_with_the_existing_snapshot,
-                storing::a_single_file_log_is_moved_into_the_folder,
-                storing::a_single_file_log_that_was_already_moved_is_found,
-                storing::files_without_a_manifest_are_refused,
-                storing::a_broken_manifest_is_refused,
-                storing::a_missing_file_is_refused,
-                storing::a_shortened_earlier_file_is_refused,
-                storing::a_log_whose_first_start_crashed_is_created_again,
-                storing::a_torn_end_is_truncated_and_the_log_continues,
-                storing::a_changed_file_is_refused,
-                storing::a_manifest_without_increments_gets_one,
-                storing::unfinished_files_are_removed,
-                storing::a_log_switched_on_at_runtime_counts_once_its_base_is_complete,
-                storing::switching_a_log_on_can_be_repeated_after_a_failure,
-                storing::a_log_switched_on_at_runtime_replaces_an_older_one,
-                storing::a_log_switched_off_before_its_base_is_complete_changes_nothing,
-                storing::a_running_log_can_be_read_again,
-            );
+            $($crate::persistence!(@$group $row);)+
         }
     )* };
-    (@cases $members:expr, $test_folder:ty: $($group:ident::$case:ident,)*) => { $(
+    (@snapshots $row:expr) => { $crate::persistence!(@cases $row =>
+        a_snapshot_is_found_again,
+    ); };
+    (@log $row:expr) => { $crate::persistence!(@cases $row =>
+        appended_records_are_read_back_in_order,
+        all_records_survive_a_restart,
+        everysec_syncs_once_a_second,
+        always_releases_replies_only_after_the_sync,
+        fsync_no_requests_no_syncs,
+        closing_makes_everything_durable,
+        a_crash_at_any_disk_call_loses_nothing_that_was_promised,
+    ); };
+    (@cases $row:expr => $($case:ident,)*) => { $(
         #[test]
         fn $case() {
-            for entry in $members {
-                super::$group::$case(&mut Rig::<$test_folder>::new(entry, stringify!($case)));
-            }
+            $crate::persistence::$case($row);
         }
     )* };
-}
-
-conforms! {
-    system: SystemFolder;
-    simulated: SimulatedFolder;
 }

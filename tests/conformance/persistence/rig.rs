@@ -53,7 +53,7 @@ pub(super) enum Integrity {
 
 pub(super) struct Rig<P: TestFolder> {
     pub(super) test_folder: P,
-    pub(super) entry: &'static PersistenceEntry,
+    pub(super) entry: PersistenceEntry,
     pub(super) disk: SharedDisk,
     pub(super) member: Box<dyn Persistence>,
     pub(super) settings: Settings,
@@ -69,7 +69,7 @@ pub(super) struct Rig<P: TestFolder> {
 }
 
 impl<P: TestFolder> Rig<P> {
-    pub(super) fn new(entry: &'static PersistenceEntry, name: &str) -> Self {
+    pub(super) fn new(entry: PersistenceEntry, name: &str) -> Self {
         let mut test_folder = P::new(&format!("{name}-{}", entry.name));
         let settings = Settings {
             dir: test_folder.folder().to_path_buf(),
@@ -359,16 +359,23 @@ impl<P: TestFolder> Rig<P> {
             let bytes = self.contents(&part.path);
             assert_eq!(bytes.len() as u64, part.len, "{}", part.name);
             assert_eq!(part.path.file_name().unwrap().to_str(), Some(&*part.name));
-            let is_whole = BaseFormat::of(&bytes) == BaseFormat::Rdb;
-            if is_whole {
+            let mut preamble = 0;
+            if BaseFormat::of(&bytes) == BaseFormat::Rdb {
                 assert_ne!(part.role, FileRole::Increment);
                 found.number = snapshot_number(&bytes);
                 found.end = LogEnd::default();
-                continue;
+                preamble = whole(Format::Rdb, found.number).len();
+                if !bytes.starts_with(&whole(Format::Rdb, found.number)) {
+                    preamble = empty_snapshot(self.now).len();
+                }
+                // Commands or annotations may follow the snapshot in the same file.
+                if !matches!(bytes.get(preamble), Some(b'*' | b'#')) {
+                    continue;
+                }
             }
             assert_ne!(part.role, FileRole::Snapshot, "{}", part.name);
             let is_last = index + 1 == parts.len();
-            if !read_log(&mut found, &bytes, part, integrity) {
+            if !read_log(&mut found, &bytes, preamble, part, integrity) {
                 assert!(
                     is_last || integrity == Integrity::Damaged,
                     "{} is torn and not the last",
@@ -388,10 +395,18 @@ impl Rig<SimulatedFolder> {
     }
 }
 
-/// Reads a log into the dataset; returns false if it ends early.
-fn read_log(found: &mut ReadBack, bytes: &[u8], part: &StoredFile, integrity: Integrity) -> bool {
-    let mut reader = Reader::new(0);
-    for piece in bytes.chunks(4096) {
+/// Reads the commands after the `preamble` of a file into the dataset; returns false if it ends early.
+fn read_log(
+    found: &mut ReadBack,
+    bytes: &[u8],
+    preamble: usize,
+    part: &StoredFile,
+    integrity: Integrity,
+) -> bool {
+    let mut reader = Reader::new(preamble as u64);
+    // Only the first command of a base file sets the whole dataset.
+    let mut must_follow = part.role == FileRole::Increment || preamble > 0;
+    for piece in bytes[preamble..].chunks(4096) {
         reader.room()[..piece.len()].copy_from_slice(piece);
         reader.mark_filled(piece.len());
         loop {
@@ -409,10 +424,11 @@ fn read_log(found: &mut ReadBack, bytes: &[u8], part: &StoredFile, integrity: In
                     assert_eq!((args.len(), args.get(0)), (3, b"SET".as_slice()));
                     let text = str::from_utf8(args.get(2)).unwrap();
                     let number: u64 = text.parse().unwrap();
-                    if part.role == FileRole::Increment {
+                    if must_follow {
                         assert_eq!(number, found.number + 1, "in {}", part.name);
                     }
                     found.number = number;
+                    must_follow = true;
                 }
                 LogItem::Timestamp(_) => found.times += 1,
                 LogItem::Sealed(_) => {}

@@ -1,7 +1,7 @@
 //! The cases for values that are not damaged.
 
+use super::Sample;
 use super::items::Saved;
-use super::members::Member;
 use super::rig::{KEY, Rig, restore};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::rdb::Compression;
@@ -20,14 +20,14 @@ const PART_BYTES_MAX: usize = 512 << 10;
 
 /// Asserts that two engines have equal values, which also stay equal when both get the same changes. Otherwise a replica
 /// that has loaded the value would drift away from its primary.
-fn assert_equal_from_now_on(member: &Member, one: &mut Rig, other: &mut Rig) {
+fn assert_equal_from_now_on(sample: &Sample, one: &mut Rig, other: &mut Rig) {
     other.check(KEY);
     assert_eq!(one.digest(KEY), other.digest(KEY));
-    for command in member
+    for command in sample
         .reads
         .iter()
-        .chain(&member.changes)
-        .chain(&member.reads)
+        .chain(&sample.changes)
+        .chain(&sample.reads)
     {
         assert_eq!(one.must(command), other.must(command), "{}", shown(command));
     }
@@ -35,24 +35,24 @@ fn assert_equal_from_now_on(member: &Member, one: &mut Rig, other: &mut Rig) {
     other.check(KEY);
 }
 
-pub(super) fn a_restored_value_equals_the_dumped_one(member: &Member) {
-    let (mut rig, mut other) = (Rig::with(member), Rig::empty(2));
+pub fn a_restored_value_equals_the_dumped_one(sample: &Sample) {
+    let (mut rig, mut other) = (Rig::with(sample), Rig::empty(sample, 2));
     other.must(&restore(rig.dump()));
-    assert_equal_from_now_on(member, &mut rig, &mut other);
+    assert_equal_from_now_on(sample, &mut rig, &mut other);
     rig.must(&restore(other.dump()));
     assert_eq!(rig.digest(KEY), other.digest(KEY), "the changed value");
 }
 
-pub(super) fn saving_in_parts_equals_saving_at_once(member: &Member) {
-    let rig = Rig::with(member);
+pub fn saving_in_parts_equals_saving_at_once(sample: &Sample) {
+    let rig = Rig::with(sample);
     let entry = rig.entry(KEY).unwrap();
     let is_long = matches!(entry.body(), Body::Object(value) if value.is_long());
-    assert_eq!(is_long, member.is_long);
+    assert_eq!(is_long, sample.is_long);
     let (mut partial, mut steps) = (PartialDump::new(Compression::Off), 1);
     while !partial.advance(entry) {
         steps += 1;
     }
-    assert_eq!(steps > 1, member.is_long, "{steps} steps");
+    assert_eq!(steps > 1, sample.is_long, "{steps} steps");
     assert!(partial.finish().concat() == dump(entry, Compression::Off));
     if kind_of(entry) == Kind::Module {
         let at_once = module::with_value(entry, |value| Saved::of(value, None));
@@ -103,8 +103,8 @@ impl CommandSink for Commands {
     }
 }
 
-pub(super) fn its_commands_rebuild_the_value(member: &Member) {
-    let (mut rig, mut other) = (Rig::with(member), Rig::empty(2));
+pub fn its_commands_rebuild_the_value(sample: &Sample) {
+    let (mut rig, mut other) = (Rig::with(sample), Rig::empty(sample, 2));
     let (mut commands, mut from) = (Commands::default(), Some(PartStart::BEGINNING));
     while let Some(start) = from {
         from = commands_from(rig.entry(KEY).unwrap(), start, &mut commands);
@@ -112,14 +112,14 @@ pub(super) fn its_commands_rebuild_the_value(member: &Member) {
     for command in &commands.0 {
         other.must(command);
     }
-    assert_equal_from_now_on(member, &mut rig, &mut other);
+    assert_equal_from_now_on(sample, &mut rig, &mut other);
 }
 
-pub(super) fn a_copy_is_independent(member: &Member) {
-    let mut rig = Rig::with(member);
+pub fn a_copy_is_independent(sample: &Sample) {
+    let mut rig = Rig::with(sample);
     let before = rig.digest(KEY);
     let change = |rig: &mut Rig| {
-        member
+        sample
             .changes
             .iter()
             .for_each(|command| drop(rig.must(command)));
@@ -139,15 +139,15 @@ pub(super) fn a_copy_is_independent(member: &Member) {
     rig.check("copy");
 }
 
-pub(super) fn each_change_changes_the_digest_and_no_read_does(member: &Member) {
-    let mut rig = Rig::with(member);
+pub fn each_change_changes_the_digest_and_no_read_does(sample: &Sample) {
+    let mut rig = Rig::with(sample);
     let mut digest = rig.digest(KEY);
-    member
+    sample
         .reads
         .iter()
         .for_each(|command| drop(rig.must(command)));
     assert_eq!(rig.digest(KEY), digest, "after the reads");
-    for command in &member.changes {
+    for command in &sample.changes {
         rig.must(command);
         rig.check(KEY);
         let before = std::mem::replace(&mut digest, rig.digest(KEY));
@@ -156,8 +156,8 @@ pub(super) fn each_change_changes_the_digest_and_no_read_does(member: &Member) {
 }
 
 /// Compares the memory with the length of the saved value, which is a rough measure of its content.
-pub(super) fn the_reported_memory_is_plausible(member: &Member) {
-    let mut rig = Rig::with(member);
+pub fn the_reported_memory_is_plausible(sample: &Sample) {
+    let mut rig = Rig::with(sample);
     for when in ["built", "restored"] {
         let saved = serialized_length(rig.entry(KEY).unwrap(), Compression::Off);
         let memory = rig.say("MEMORY USAGE k SAMPLES 0").integer().unwrap();
@@ -171,10 +171,10 @@ pub(super) fn the_reported_memory_is_plausible(member: &Member) {
     }
 }
 
-pub(super) fn draining_ends(member: &Member) {
-    let rig = Rig::with(member);
+pub fn draining_ends(sample: &Sample) {
+    let rig = Rig::with(sample);
     let Body::Object(value) = rig.entry(KEY).unwrap().body() else {
-        return assert!(!member.is_long, "a long value is not stored in its record");
+        return assert!(!sample.is_long, "a long value is not stored in its record");
     };
     for step in [1, 7, u32::MAX] {
         let mut value = value.duplicate();

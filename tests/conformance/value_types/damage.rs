@@ -1,7 +1,7 @@
 //! The case for payloads that are damaged and have a correct checksum, as an attacker would make them.
 
+use super::Sample;
 use super::items::{Saved, payload, with_checksum};
-use super::members::Member;
 use super::rig::{KEY, Rig, restore};
 use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::dump;
@@ -117,21 +117,21 @@ fn assert_sound(rig: &mut Rig) {
     }
 }
 
-pub(super) fn a_damaged_payload_is_refused_or_gives_a_usable_value(member: &Member) {
-    let (source, mut rig) = (Rig::with(member), Rig::empty(2));
+pub fn a_damaged_payload_is_refused_or_gives_a_usable_value(sample: &Sample) {
+    let (source, mut rig) = (Rig::with(sample), Rig::empty(sample, 2));
     // A damaged growth factor must not make the changes allocate much.
     rig.say("CONFIG SET proto-max-bulk-len 4mb");
-    let rounds = if member.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };
+    let rounds = if sample.is_long { 2 } else { 300 } * if is_long() { 10 } else { 1 };
     for seed in 0..rounds {
         let payload = damaged_payload(&source, &mut SmallRng::seed_from_u64(seed));
         let ended = catch_unwind(AssertUnwindSafe(|| {
             if !rig.call(&restore(payload.clone())).is_error() {
                 assert_sound(&mut rig);
-                for command in member
+                for command in sample
                     .reads
                     .iter()
-                    .chain(&member.changes)
-                    .chain(&member.reads)
+                    .chain(&sample.changes)
+                    .chain(&sample.reads)
                 {
                     rig.call(command);
                 }

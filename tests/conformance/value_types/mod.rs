@@ -1,19 +1,70 @@
-//! Checks that every type of values keeps the contract in `dovetail_seam::value_type`.
-//!
-//! Shape: `members` has a row for each type, and for each form in which a type stores its values. Every case runs
-//! with every row, on an engine in this process.
+//! The suite for value types. Its cases run on an engine in this process.
 
-mod cases;
-mod damage;
+#[doc(hidden)]
+pub mod cases;
+#[doc(hidden)]
+pub mod damage;
 mod items;
-mod members;
 mod rig;
 
-/// Makes one module per member with one test per case.
-macro_rules! conforms {
-    ($($member:ident),* $(,)?) => { $(
-        mod $member {
-            conforms!(@cases $member:
+#[cfg(test)]
+mod built_in;
+
+use dovetail_engine::context::Module;
+use dovetail_tests::generate::{Command, words};
+
+/// A value of one type, for [`value_type!`](crate::value_type). All commands name the key `k`.
+#[derive(Debug)]
+pub struct Sample {
+    /// The reply of TYPE.
+    type_name: &'static str,
+    /// The commands that make the value.
+    build: Vec<Command>,
+    /// Commands that show the value and do not change it.
+    reads: Vec<Command>,
+    /// Commands of which each one changes the value a little, in this order.
+    changes: Vec<Command>,
+    /// Whether the value is so large that it must be saved in parts.
+    is_long: bool,
+    /// The modules of the engine.
+    modules: &'static [&'static Module],
+}
+
+impl Sample {
+    /// The value that `build` makes, and for which TYPE replies `type_name`. `reads` show it, and each of `changes`
+    /// changes it a little. Commands are separated by `; `.
+    #[must_use]
+    pub fn new(type_name: &'static str, build: &str, reads: &str, changes: &str) -> Self {
+        Self {
+            type_name,
+            build: commands(build),
+            reads: commands(reads),
+            changes: commands(changes),
+            is_long: false,
+            modules: dovetail_engine::MODULES,
+        }
+    }
+
+    /// The same sample in an engine with these modules instead of the built-in ones.
+    #[must_use]
+    pub fn with_modules(self, modules: &'static [&'static Module]) -> Self {
+        Self { modules, ..self }
+    }
+}
+
+/// Splits commands at `; `.
+fn commands(text: &str) -> Vec<Command> {
+    text.split_terminator("; ").map(words).collect()
+}
+
+/// Tests a `ValueType` with a [`Sample`](crate::Sample) of it:
+/// `value_type!(counter: Sample::new("MyCounter", "C.ADD k 5", "C.GET k", "C.ADD k 1").with_modules(MODULES));`.
+#[macro_export]
+macro_rules! value_type {
+    ($($module:ident: $sample:expr);* $(;)?) => { $(
+        mod $module {
+            use super::*;
+            $crate::value_type!(@cases $sample =>
                 cases::a_restored_value_equals_the_dumped_one,
                 cases::saving_in_parts_equals_saving_at_once,
                 cases::its_commands_rebuild_the_value,
@@ -25,32 +76,10 @@ macro_rules! conforms {
             );
         }
     )* };
-    (@cases $member:ident: $($group:ident::$case:ident,)*) => { $(
+    (@cases $sample:expr => $($group:ident::$case:ident,)*) => { $(
         #[test]
         fn $case() {
-            super::$group::$case(&super::members::$member());
+            $crate::value_types::$group::$case(&$sample);
         }
     )* };
-}
-
-/// Declares the tests of the members, and checks that no type of a module lacks a member.
-macro_rules! members {
-    ($($member:ident),* $(,)?) => {
-        conforms!($($member),*);
-
-        #[test]
-        fn every_type_of_every_module_is_a_member() {
-            let tested = [$(members::$member().type_name),*];
-            for known in dovetail_engine::MODULES.iter().flat_map(|module| module.types) {
-                assert!(tested.contains(&known.name.as_str()), "{} has no row", known.name);
-            }
-        }
-    };
-}
-
-members! {
-    string, long_string, list, long_list, hash, long_hash, set, long_set, sorted_set, long_sorted_set, stream, long_stream,
-    opaque, long_opaque, json, long_json, bloom, long_bloom, valkey_bloom, cuckoo, long_cuckoo, count_min, long_count_min,
-    top_k, long_top_k, t_digest, long_t_digest, series, uncompressed_series, long_series, vector_set, reduced_vector_set,
-    long_vector_set, suggestions, long_suggestions,
 }

@@ -1,6 +1,6 @@
-//! An engine in this process that holds the value of a member.
+//! An engine in this process that holds the value of a sample.
 
-use super::members::Member;
+use super::Sample;
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_config::Permission;
 use dovetail_dataset::keyspace::Entry;
@@ -10,7 +10,7 @@ use dovetail_tests::Value;
 use dovetail_tests::generate::{Command, words};
 use dovetail_tests::value::shown;
 
-/// The key of a member's value.
+/// The key of a sample's value.
 pub(super) const KEY: &str = "k";
 
 /// The time stands still.
@@ -19,24 +19,25 @@ const NOW: Now = Now {
     unix_us: 1_700_000_000_000_000,
 };
 
-/// An engine with all modules.
+/// An engine with the modules of a sample.
 pub(super) struct Rig(Embedded);
 
 impl Rig {
     /// An engine without keys. Engines with different seeds have different hash tables and random numbers.
-    pub(super) fn empty(seed: u64) -> Self {
+    pub(super) fn empty(sample: &Sample, seed: u64) -> Self {
         let mut parts = dovetail_engine::parts(seed);
+        parts.modules = sample.modules;
         parts.config.security.enable_debug_command = Permission::Yes;
         Self(Embedded::new(parts, NOW).unwrap())
     }
 
-    /// An engine with the value of `member` at [`KEY`].
-    pub(super) fn with(member: &Member) -> Self {
-        let mut rig = Self::empty(1);
-        for command in &member.build {
+    /// An engine with the value of `sample` at [`KEY`].
+    pub(super) fn with(sample: &Sample) -> Self {
+        let mut rig = Self::empty(sample, 1);
+        for command in &sample.build {
             rig.must(command);
         }
-        assert_eq!(rig.say("TYPE k").text(), member.type_name);
+        assert_eq!(rig.say("TYPE k").text(), sample.type_name);
         rig.check(KEY);
         rig
     }

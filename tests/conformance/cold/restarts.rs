@@ -24,7 +24,7 @@ fn assert_starts_empty(member: ColdStoreEntry, folder: Folder, stamp: Option<u64
     rig.stop().0
 }
 
-pub(crate) fn kept_values_come_back_under_their_handles(member: ColdStoreEntry) {
+pub fn kept_values_come_back_under_their_handles(member: ColdStoreEntry) {
     let (mut folder, mut model) = kept(member);
     for stamp in STAMP..STAMP + 2 {
         // A store that is opened and not started leaves the files alone.
@@ -47,7 +47,7 @@ pub(crate) fn kept_values_come_back_under_their_handles(member: ColdStoreEntry) 
     }
 }
 
-pub(crate) fn an_empty_store_can_be_kept(member: ColdStoreEntry) {
+pub fn an_empty_store_can_be_kept(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.store.keep(0).unwrap();
     let (mut rig, has_values) = Rig::start(member, rig.stop().0, Some(0));
@@ -56,14 +56,14 @@ pub(crate) fn an_empty_store_can_be_kept(member: ColdStoreEntry) {
     rig.check();
 }
 
-pub(crate) fn another_stamp_or_none_gives_an_empty_store(member: ColdStoreEntry) {
+pub fn another_stamp_or_none_gives_an_empty_store(member: ColdStoreEntry) {
     for stamp in [None, Some(STAMP + 1), Some(STAMP ^ (1 << 63))] {
         let folder = assert_starts_empty(member, kept(member).0, stamp);
         assert_starts_empty(member, folder, Some(STAMP));
     }
 }
 
-pub(crate) fn kept_values_come_back_once_at_most(member: ColdStoreEntry) {
+pub fn kept_values_come_back_once_at_most(member: ColdStoreEntry) {
     let (rig, has_values) = Rig::start(member, kept(member).0, Some(STAMP));
     assert!(has_values);
     // It makes no difference whether the process is killed or ends in order.
@@ -71,7 +71,7 @@ pub(crate) fn kept_values_come_back_once_at_most(member: ColdStoreEntry) {
     assert_starts_empty(member, rig.stop().0, Some(STAMP));
 }
 
-pub(crate) fn the_store_says_that_it_keeps_nothing(member: ColdStoreEntry) {
+pub fn the_store_says_that_it_keeps_nothing(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     assert!(rig.store.keep(STAMP).is_err());

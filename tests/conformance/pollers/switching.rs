@@ -1,11 +1,11 @@
 //! Switches from every poller to every other one under traffic: no byte may be lost, repeated or reordered.
 
-use crate::cases::frames::Traffic;
-use crate::encrypted::TlsSockets;
-use crate::environment::{
+use crate::pollers::cases::frames::Traffic;
+use crate::pollers::encrypted::TlsSockets;
+use crate::pollers::environment::{
     Environment, KernelSockets, Peer, ReadResult, SocketPoller, ThreadedSockets,
 };
-use crate::rig::{ConnectionRecord, Rig, pattern};
+use crate::pollers::rig::{ConnectionRecord, Rig, pattern};
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
@@ -288,7 +288,7 @@ fn speak_and_read<S: Switchable>(rig: &mut Rig<S>, traffic: &mut Traffic<S::Peer
 
 /// A connection attempt that fails after the switch must give exactly one error.
 fn refused<A: Switchable, B: Switchable>() {
-    let (listen_socket, at) = crate::environment::tcp_listen_socket("127.0.0.1:0");
+    let (listen_socket, at) = crate::pollers::environment::tcp_listen_socket("127.0.0.1:0");
     drop(listen_socket);
     let mut rig = Rig::<A>::bare();
     let Ok(out) = A::connect_from(&mut rig.poller, &at) else {
@@ -362,7 +362,7 @@ mod threads {
         Threads, connections_in_every_state_survive_a_switch, refused,
         repeated_switches_lose_no_bytes, values_keep_their_order,
     };
-    use crate::environment::SocketPeer;
+    use crate::pollers::environment::SocketPeer;
 
     fn switch<A: Switchable<Peer = SocketPeer>, B: Switchable<Peer = SocketPeer>>() {
         connections_in_every_state_survive_a_switch::<A, B>();
@@ -410,8 +410,8 @@ pairs! {
 }
 
 mod simulated {
-    use crate::environment::{Environment, SimulatedSockets};
-    use crate::rig::Rig;
+    use crate::pollers::environment::{Environment, SimulatedSockets};
+    use crate::pollers::rig::Rig;
     use dovetail_seam::poller::Poller;
 
     #[test]

@@ -5,7 +5,7 @@ use dovetail_base::Micros;
 use dovetail_base::rng::Rng;
 use dovetail_seam::cold::{ColdStoreEntry, Handle, Refusal, Scanned, Scanner, VALUE_BYTES_MAX};
 
-pub(crate) fn a_new_store_is_empty_and_has_nothing_to_do(member: ColdStoreEntry) {
+pub fn a_new_store_is_empty_and_has_nothing_to_do(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     let sizes = rig.store.sizes();
     assert_eq!(
@@ -21,7 +21,7 @@ pub(crate) fn a_new_store_is_empty_and_has_nothing_to_do(member: ColdStoreEntry)
     rig.until("it is idle again", |rig| rig.turn() == Micros::NEVER);
 }
 
-pub(crate) fn values_of_any_length_are_read_exactly(member: ColdStoreEntry) {
+pub fn values_of_any_length_are_read_exactly(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     // Lengths near the powers of two fill pages and buffers exactly, with or without a header.
     let near = |power: usize| [32, 16, 12, 8, 1, 0].map(|less| (1 << power) - less);
@@ -43,7 +43,7 @@ pub(crate) fn values_of_any_length_are_read_exactly(member: ColdStoreEntry) {
     rig.scan_all(Scanner::Slices);
 }
 
-pub(crate) fn a_value_is_the_concatenation_of_its_parts(member: ColdStoreEntry) {
+pub fn a_value_is_the_concatenation_of_its_parts(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     for (len, cut) in [(1, 0), (1, 1), (100, 1), (9 * KB, 4 * KB), (2 * MB, 7)] {
         let value = rig.noise(len);
@@ -54,7 +54,7 @@ pub(crate) fn a_value_is_the_concatenation_of_its_parts(member: ColdStoreEntry) 
     rig.check();
 }
 
-pub(crate) fn many_reads_end_once_each(member: ColdStoreEntry) {
+pub fn many_reads_end_once_each(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     let handles = rig.fill(3000, KB);
     rig.until_written();
@@ -72,7 +72,7 @@ pub(crate) fn many_reads_end_once_each(member: ColdStoreEntry) {
     rig.take_reads();
 }
 
-pub(crate) fn a_reused_handle_gives_the_new_value(member: ColdStoreEntry) {
+pub fn a_reused_handle_gives_the_new_value(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     // The old value is removed before its write begins, while it runs, and after it.
     for round in 0..60 {
@@ -90,7 +90,7 @@ pub(crate) fn a_reused_handle_gives_the_new_value(member: ColdStoreEntry) {
     rig.scan_all(Scanner::Blocking);
 }
 
-pub(crate) fn handles_stay_small(member: ColdStoreEntry) {
+pub fn handles_stay_small(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill(500, 50);
     for _ in 0..10 {
@@ -118,7 +118,7 @@ pub(super) fn fill_to_limit(rig: &mut Rig, limit: usize) -> usize {
     bytes
 }
 
-pub(crate) fn a_full_store_takes_values_as_soon_as_others_are_removed(member: ColdStoreEntry) {
+pub fn a_full_store_takes_values_as_soon_as_others_are_removed(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.store.set_limit(8 * MB as u64);
     let bytes = fill_to_limit(&mut rig, 8 * MB);
@@ -134,7 +134,7 @@ pub(crate) fn a_full_store_takes_values_as_soon_as_others_are_removed(member: Co
     rig.check();
 }
 
-pub(crate) fn a_new_limit_applies_at_once_and_removes_nothing(member: ColdStoreEntry) {
+pub fn a_new_limit_applies_at_once_and_removes_nothing(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill(100, 30 * KB);
     for wider in [64 * MB as u64, 0] {
@@ -150,7 +150,7 @@ pub(crate) fn a_new_limit_applies_at_once_and_removes_nothing(member: ColdStoreE
 }
 
 /// This is how the engine loads a snapshot that is larger than memory.
-pub(crate) fn waiting_until_ready_needs_no_turns(member: ColdStoreEntry) {
+pub fn waiting_until_ready_needs_no_turns(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     for _ in 0..400 {
         rig.store.wait_until_ready();
@@ -164,7 +164,7 @@ pub(crate) fn waiting_until_ready_needs_no_turns(member: ColdStoreEntry) {
     }
 }
 
-pub(crate) fn sizes_follow_the_values(member: ColdStoreEntry) {
+pub fn sizes_follow_the_values(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     let handles = rig.fill(400, 10_000);
     let sizes = rig.store.sizes();
@@ -182,7 +182,7 @@ pub(crate) fn sizes_follow_the_values(member: ColdStoreEntry) {
     assert!(empty.written_bytes >= written.written_bytes.max(empty.copied_bytes));
 }
 
-pub(crate) fn random_calls_agree_with_a_model(member: ColdStoreEntry) {
+pub fn random_calls_agree_with_a_model(member: ColdStoreEntry) {
     for seed in 0..if is_long() { 40 } else { 2 } {
         let mut rig = Rig::new(member);
         rig.rng = Rng::new(seed);

@@ -1,39 +1,11 @@
-//! The members of the seam: for each one a value, and commands that read and change it.
+//! The value types of Dovetail: a sample of each type, and of each form in which it stores its values.
 
 use super::items::payload;
 use super::rig::restore;
+use super::{Sample, commands};
 use dovetail_seam::value_type::ModuleItem::{Double, Float, Signed, Text, Unsigned};
 use dovetail_seam::value_type::{ModuleId, ModuleItem, TypeName};
-use dovetail_tests::generate::{Command, words};
-
-/// A value of one type. All commands name the key `k`.
-pub(super) struct Member {
-    /// The reply of TYPE.
-    pub(super) type_name: &'static str,
-    /// The commands that make the value.
-    pub(super) build: Vec<Command>,
-    /// Commands that show the value and do not change it.
-    pub(super) reads: Vec<Command>,
-    /// Commands of which each one changes the value a little, in this order.
-    pub(super) changes: Vec<Command>,
-    /// Whether the value is so large that it must be saved in parts.
-    pub(super) is_long: bool,
-}
-
-/// Splits commands at `; `.
-fn commands(text: &str) -> Vec<Command> {
-    text.split_terminator("; ").map(words).collect()
-}
-
-fn member(type_name: &'static str, build: &str, reads: &str, changes: &str) -> Member {
-    Member {
-        type_name,
-        build: commands(build),
-        reads: commands(reads),
-        changes: commands(changes),
-        is_long: false,
-    }
-}
+use dovetail_tests::generate::words;
 
 /// `pattern` `count` times, with 1, 2 and so on in place of `#`.
 fn repeated(pattern: &str, count: usize) -> String {
@@ -42,8 +14,8 @@ fn repeated(pattern: &str, count: usize) -> String {
         .collect()
 }
 
-impl Member {
-    /// The member of the same type whose long value `build` makes.
+impl Sample {
+    /// The sample of the same type whose long value `build` makes.
     fn long(self, build: &str) -> Self {
         Self {
             build: commands(build),
@@ -52,7 +24,7 @@ impl Member {
         }
     }
 
-    /// The member whose value is restored from `items`.
+    /// The sample whose value is restored from `items`.
     fn restored(self, version: u16, items: &[ModuleItem]) -> Self {
         let id = ModuleId::new(TypeName::new(self.type_name), version);
         Self {
@@ -67,8 +39,8 @@ fn wide() -> String {
     format!("#{}", "-".repeat(400))
 }
 
-pub(super) fn string() -> Member {
-    member(
+fn string() -> Sample {
+    Sample::new(
         "string",
         "SET k hello",
         "GETRANGE k 0 99",
@@ -76,12 +48,12 @@ pub(super) fn string() -> Member {
     )
 }
 
-pub(super) fn long_string() -> Member {
+fn long_string() -> Sample {
     string().long("SETRANGE k 1100000 end")
 }
 
-pub(super) fn list() -> Member {
-    member(
+fn list() -> Sample {
+    Sample::new(
         "list",
         "RPUSH k a 1 b 70000",
         "LRANGE k 0 9",
@@ -89,16 +61,16 @@ pub(super) fn list() -> Member {
     )
 }
 
-pub(super) fn long_list() -> Member {
+fn long_list() -> Sample {
     list().long(&format!(
         "RPUSH k{}",
         repeated(&format!(" {}", wide()), 1_000)
     ))
 }
 
-pub(super) fn hash() -> Member {
+fn hash() -> Sample {
     let changes = "HSET k f1 x; HPEXPIREAT k 33177117420000 FIELDS 1 f1; HDEL k f2";
-    member(
+    Sample::new(
         "hash",
         "HSET k f1 a f2 2 f3 c",
         "HMGET k f1 f2 f3; HLEN k",
@@ -106,15 +78,15 @@ pub(super) fn hash() -> Member {
     )
 }
 
-pub(super) fn long_hash() -> Member {
+fn long_hash() -> Sample {
     hash().long(&format!(
         "HSET k{}",
         repeated(&format!(" f# {}", wide()), 1_000)
     ))
 }
 
-pub(super) fn set() -> Member {
-    member(
+fn set() -> Sample {
+    Sample::new(
         "set",
         "SADD k 1 2 70000",
         "SMISMEMBER k 1 2 x; SCARD k",
@@ -122,15 +94,15 @@ pub(super) fn set() -> Member {
     )
 }
 
-pub(super) fn long_set() -> Member {
+fn long_set() -> Sample {
     set().long(&format!(
         "SADD k{}",
         repeated(&format!(" {}", wide()), 1_000)
     ))
 }
 
-pub(super) fn sorted_set() -> Member {
-    member(
+fn sorted_set() -> Sample {
+    Sample::new(
         "zset",
         "ZADD k 1 a 2.5 b 3 c",
         "ZRANGE k 0 9 WITHSCORES",
@@ -138,16 +110,16 @@ pub(super) fn sorted_set() -> Member {
     )
 }
 
-pub(super) fn long_sorted_set() -> Member {
+fn long_sorted_set() -> Sample {
     sorted_set().long(&format!(
         "ZADD k{}",
         repeated(&format!(" # {}", wide()), 1_000)
     ))
 }
 
-pub(super) fn stream() -> Member {
+fn stream() -> Sample {
     let build = "XADD k 1 a 1; XADD k 2 a 2; XADD k 3 b 3; XGROUP CREATE k g 0; XREADGROUP GROUP g c COUNT 2 STREAMS k >";
-    member(
+    Sample::new(
         "stream",
         build,
         "XRANGE k - + COUNT 9; XLEN k",
@@ -155,12 +127,12 @@ pub(super) fn stream() -> Member {
     )
 }
 
-pub(super) fn long_stream() -> Member {
+fn long_stream() -> Sample {
     stream().long(&repeated(&format!("XADD k # a {}; ", wide()), 1_000))
 }
 
 /// A value of a module that the server does not have. It can only be replaced.
-pub(super) fn opaque() -> Member {
+fn opaque() -> Sample {
     let items = |last| {
         [
             Unsigned(7),
@@ -171,21 +143,21 @@ pub(super) fn opaque() -> Member {
             Double(last),
         ]
     };
-    let member = || member("Unknown-1", "", "TYPE k", "");
-    Member {
+    let member = || Sample::new("Unknown-1", "", "TYPE k", "");
+    Sample {
         changes: member().restored(3, &items(2.0)).build,
         ..member().restored(3, &items(1.0))
     }
 }
 
-pub(super) fn long_opaque() -> Member {
+fn long_opaque() -> Sample {
     let mut items: Vec<_> = (0..5_000).map(Unsigned).collect();
     items.insert(100, Text(vec![7; 600_000]));
     opaque().long("").restored(3, &items)
 }
 
-pub(super) fn json() -> Member {
-    member(
+fn json() -> Sample {
+    Sample::new(
         "ReJSON-RL",
         r#"JSON.SET k $ {"n":1,"s":"a\n\u00e9","b":true,"l":[1.5,null,{"n":-7},[]],"o":{"n":18446744073709551615}}"#,
         "JSON.GET k $.n $.s $.l[0:3]; JSON.RESP k $.o; JSON.OBJLEN k $; JSON.TYPE k $.l[-1]",
@@ -193,7 +165,7 @@ pub(super) fn json() -> Member {
     )
 }
 
-pub(super) fn long_json() -> Member {
+fn long_json() -> Sample {
     let elements = repeated(&format!(r#"{{"n":#,"s":"{}"}},"#, wide()), 1_200);
     let (names, text) = (repeated(r#""name#":#.5,"#, 2_000), "t".repeat(100_000));
     json().long(&format!(
@@ -201,10 +173,10 @@ pub(super) fn long_json() -> Member {
     ))
 }
 
-pub(super) fn bloom() -> Member {
+fn bloom() -> Sample {
     let build = format!("BF.RESERVE k 0.01 4; BF.MADD k{}", repeated(" #", 10));
     let changes = format!("BF.ADD k new; BF.MADD k{}", repeated(" n#", 30));
-    member(
+    Sample::new(
         "MBbloom--",
         &build,
         "BF.MEXISTS k 1 2 3 x y z; BF.INFO k; BF.CARD k",
@@ -212,7 +184,7 @@ pub(super) fn bloom() -> Member {
     )
 }
 
-pub(super) fn long_bloom() -> Member {
+fn long_bloom() -> Sample {
     bloom().long(&format!(
         "BF.RESERVE k 0.01 400000; BF.MADD k{}",
         repeated(" #", 1_000)
@@ -220,7 +192,7 @@ pub(super) fn long_bloom() -> Member {
 }
 
 /// A filter of Valkey's module for ten items, with the rate 0.01. It has 12 bytes and 7 hash functions.
-pub(super) fn valkey_bloom() -> Member {
+fn valkey_bloom() -> Sample {
     let table = [
         &[1][..],
         &12_u64.to_le_bytes(),
@@ -238,14 +210,14 @@ pub(super) fn valkey_bloom() -> Member {
     ];
     let items = [&head[..], &[Text(table), Unsigned(10), Unsigned(3)]].concat();
     let type_name = "bloomfltr";
-    Member {
+    Sample {
         type_name,
         ..bloom()
     }
     .restored(1, &items)
 }
 
-pub(super) fn cuckoo() -> Member {
+fn cuckoo() -> Sample {
     let build = format!(
         "CF.RESERVE k 8 EXPANSION 2; CF.INSERT k ITEMS{}",
         repeated(" #", 14)
@@ -254,7 +226,7 @@ pub(super) fn cuckoo() -> Member {
         "CF.ADD k 1; CF.DEL k 2; CF.INSERT k ITEMS{}; CF.DEL k 3",
         repeated(" n#", 30)
     );
-    member(
+    Sample::new(
         "MBbloomCF",
         &build,
         "CF.MEXISTS k 1 2 3 x y z; CF.COUNT k 1; CF.INFO k",
@@ -262,16 +234,16 @@ pub(super) fn cuckoo() -> Member {
     )
 }
 
-pub(super) fn long_cuckoo() -> Member {
+fn long_cuckoo() -> Sample {
     cuckoo().long(&format!(
         "CF.RESERVE k 1000000; CF.INSERT k ITEMS{}",
         repeated(" #", 1_000)
     ))
 }
 
-pub(super) fn count_min() -> Member {
+fn count_min() -> Sample {
     let build = "CMS.INITBYDIM k 10 3; CMS.INCRBY k a 1 b 70000";
-    member(
+    Sample::new(
         "CMSk-TYPE",
         build,
         "CMS.QUERY k a b c; CMS.INFO k",
@@ -279,7 +251,7 @@ pub(super) fn count_min() -> Member {
     )
 }
 
-pub(super) fn long_count_min() -> Member {
+fn long_count_min() -> Sample {
     count_min().long(&format!(
         "CMS.INITBYDIM k 40000 4; CMS.INCRBY k{}",
         repeated(" # #", 1_000)
@@ -287,13 +259,13 @@ pub(super) fn long_count_min() -> Member {
 }
 
 /// Its few counters make items collide, so that random numbers decide which counter decays.
-pub(super) fn top_k() -> Member {
+fn top_k() -> Sample {
     let changes = format!(
         "TOPK.INCRBY k new 500; TOPK.ADD k{}",
         repeated(" # # n#", 40)
     );
     let reads = "TOPK.LIST k WITHCOUNT; TOPK.COUNT k a b c; TOPK.QUERY k a x; TOPK.INFO k";
-    member(
+    Sample::new(
         "TopK-TYPE",
         "TOPK.RESERVE k 3 4 2 0.9; TOPK.ADD k a a a b b c d e a f b",
         reads,
@@ -301,15 +273,15 @@ pub(super) fn top_k() -> Member {
     )
 }
 
-pub(super) fn long_top_k() -> Member {
+fn long_top_k() -> Sample {
     top_k().long(&format!(
         "TOPK.RESERVE k 500 20000 4 0.9; TOPK.ADD k{}",
         repeated(&format!(" {}", wide()), 600)
     ))
 }
 
-pub(super) fn t_digest() -> Member {
-    member(
+fn t_digest() -> Sample {
+    Sample::new(
         "TDIS-TYPE",
         &format!(
             "TDIGEST.CREATE k COMPRESSION 10; TDIGEST.ADD k{}",
@@ -323,16 +295,16 @@ pub(super) fn t_digest() -> Member {
     )
 }
 
-pub(super) fn long_t_digest() -> Member {
+fn long_t_digest() -> Sample {
     t_digest().long(&format!(
         "TDIGEST.CREATE k COMPRESSION 100000; TDIGEST.ADD k{}",
         repeated(" #", 10_000)
     ))
 }
 
-pub(super) fn series() -> Member {
+fn series() -> Sample {
     let create = "TS.CREATE k CHUNK_SIZE 48 RETENTION 900000 DUPLICATE_POLICY LAST LABELS room a";
-    member(
+    Sample::new(
         "TSDB-TYPE",
         &format!("{create}; TS.MADD{}", repeated(" k #0 #.1", 20)),
         "TS.GET k; TS.RANGE k - + COUNT 30; TS.REVRANGE k - + COUNT 5 AGGREGATION twa 25 EMPTY; TS.MGET WITHLABELS FILTER room=a",
@@ -340,13 +312,13 @@ pub(super) fn series() -> Member {
     )
 }
 
-pub(super) fn uncompressed_series() -> Member {
+fn uncompressed_series() -> Sample {
     let mut member = series();
     member.build[0].splice(2..2, words("ENCODING UNCOMPRESSED"));
     member
 }
 
-pub(super) fn long_series() -> Member {
+fn long_series() -> Sample {
     series().long(&format!(
         "TS.CREATE k DUPLICATE_POLICY LAST LABELS room a; TS.MADD{}",
         repeated(" k #0 0.#1234567#", 20_000)
@@ -354,9 +326,9 @@ pub(super) fn long_series() -> Member {
 }
 
 /// A vector set of `count` elements. Each VADD has the words `before` and `after` around its vector and element.
-fn vectors_with(count: usize, before: &str, after: &str) -> Member {
+fn vectors_with(count: usize, before: &str, after: &str) -> Sample {
     let add = |rest: &str| format!("VADD k {before}VALUES 3 {rest} {after}; ");
-    member(
+    Sample::new(
         "vectorset",
         &repeated(&add("# -7 0.# e# SETATTR {\"n\":#}"), count),
         "VINFO k; VSIM k VALUES 3 9 -7 1 WITHSCORES EF 1 COUNT 3; VSIM k ELE e2 WITHATTRIBS FILTER .n%2; VEMB k e2; \
@@ -369,23 +341,23 @@ fn vectors_with(count: usize, before: &str, after: &str) -> Member {
     )
 }
 
-pub(super) fn vector_set() -> Member {
+fn vector_set() -> Sample {
     vectors_with(12, "", "M 4")
 }
 
-pub(super) fn reduced_vector_set() -> Member {
+fn reduced_vector_set() -> Sample {
     vectors_with(5, "REDUCE 2 ", "BIN")
 }
 
-pub(super) fn long_vector_set() -> Member {
-    Member {
+fn long_vector_set() -> Sample {
+    Sample {
         is_long: true,
         ..vectors_with(1_200, "", "NOQUANT M 4 EF 4")
     }
 }
 
-pub(super) fn suggestions() -> Member {
-    member(
+fn suggestions() -> Sample {
+    Sample::new(
         "trietype0",
         &repeated("FT.SUGADD k word# #.1 PAYLOAD p#; ", 12),
         "FT.SUGLEN k; FT.SUGGET k Wo WITHSCORES WITHPAYLOADS; FT.SUGGET k ward1 FUZZY MAX 20",
@@ -393,8 +365,30 @@ pub(super) fn suggestions() -> Member {
     )
 }
 
-pub(super) fn long_suggestions() -> Member {
+fn long_suggestions() -> Sample {
     let payload = "x".repeat(600_000);
     let many = repeated("FT.SUGADD k word# #.1; ", 2_000);
     suggestions().long(&format!("FT.SUGADD k large 1 PAYLOAD {payload}; {many}"))
+}
+
+/// Tests these samples, and checks that no type of a module lacks one.
+macro_rules! samples {
+    ($($sample:ident),* $(,)?) => {
+        crate::value_type!($($sample: $sample();)*);
+
+        #[test]
+        fn every_type_of_every_module_has_a_sample() {
+            let tested = [$($sample().type_name),*];
+            for known in dovetail_engine::MODULES.iter().flat_map(|module| module.types) {
+                assert!(tested.contains(&known.name.as_str()), "{} has no sample", known.name);
+            }
+        }
+    };
+}
+
+samples! {
+    string, long_string, list, long_list, hash, long_hash, set, long_set, sorted_set, long_sorted_set, stream, long_stream,
+    opaque, long_opaque, json, long_json, bloom, long_bloom, valkey_bloom, cuckoo, long_cuckoo, count_min, long_count_min,
+    top_k, long_top_k, t_digest, long_t_digest, series, uncompressed_series, long_series, vector_set, reduced_vector_set,
+    long_vector_set, suggestions, long_suggestions,
 }

@@ -1,11 +1,11 @@
 //! Listeners, outgoing connections, and wakes.
 
-use crate::environment::Environment;
-use crate::rig::Rig;
+use crate::pollers::environment::Environment;
+use crate::pollers::rig::Rig;
 use dovetail_base::Micros;
 use dovetail_seam::poller::{Close, Poller, WaitOptions};
 
-pub(crate) fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: Environment>() {
+pub fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.run_idle_turns();
@@ -20,7 +20,7 @@ pub(crate) fn a_closed_listener_refuses_new_clients_and_keeps_existing_ones<S: E
     rig.until_received(conn, b"alive");
 }
 
-pub(crate) fn events_name_the_listener_of_a_client<S: Environment>() {
+pub fn events_name_the_listener_of_a_client<S: Environment>() {
     let (mut rig, first) = Rig::<S>::new();
     let (_, second) = rig.listen();
     let (_a, a) = rig.client(&first);
@@ -29,7 +29,7 @@ pub(crate) fn events_name_the_listener_of_a_client<S: Environment>() {
     assert_eq!(rig.connections[&b].listener, Some(S::listener(1)));
 }
 
-pub(crate) fn outgoing_connections_succeed<S: Environment>() {
+pub fn outgoing_connections_succeed<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let out = rig.connect(&at);
     rig.until("both sides are there", |rig| {
@@ -45,14 +45,14 @@ pub(crate) fn outgoing_connections_succeed<S: Environment>() {
     assert_eq!(rig.until_closed(out), Ok(()));
 }
 
-pub(crate) fn a_refused_outgoing_connection_gives_an_error<S: Environment>() {
+pub fn a_refused_outgoing_connection_gives_an_error<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.poller.unlisten(S::listener(0));
     rig.run_idle_turns();
     // The attempt fails at once, or its only event contains the error.
     if let Ok(out) = S::connect_from(&mut rig.poller, &at) {
         rig.connections
-            .insert(out, crate::rig::ConnectionRecord::outgoing());
+            .insert(out, crate::pollers::rig::ConnectionRecord::outgoing());
         rig.until("the attempt has ended", |rig| {
             rig.connections[&out].connected.is_some()
         });
@@ -61,7 +61,7 @@ pub(crate) fn a_refused_outgoing_connection_gives_an_error<S: Environment>() {
     }
 }
 
-pub(crate) fn a_cancelled_connection_attempt_gives_one_event<S: Environment>() {
+pub fn a_cancelled_connection_attempt_gives_one_event<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let out = rig.connect(&at);
     rig.close(out, Close::Now);
@@ -72,7 +72,7 @@ pub(crate) fn a_cancelled_connection_attempt_gives_one_event<S: Environment>() {
     rig.run_idle_turns();
 }
 
-pub(crate) fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environment>() {
+pub fn several_wakes_are_merged_and_a_later_wake_gives_a_new_event<S: Environment>() {
     let (mut rig, _) = Rig::<S>::new();
     let waker = rig.poller.waker();
     for _ in 0..3 {

@@ -1,7 +1,7 @@
 //! Random traffic from a seed: all bytes must arrive, and come back.
 
-use crate::environment::{Environment, Peer, ReadResult};
-use crate::rig::{Rig, pattern};
+use crate::pollers::environment::{Environment, Peer, ReadResult};
+use crate::pollers::rig::{Rig, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Close, Endpoint, Reading};
@@ -117,7 +117,7 @@ fn join<S: Environment>(rig: &mut Rig<S>, at: &Endpoint) -> Client<S::Peer> {
     }
 }
 
-pub(crate) fn random_traffic_is_echoed_exactly<S: Environment>() {
+pub fn random_traffic_is_echoed_exactly<S: Environment>() {
     for seed in 0..S::SOAK_SEEDS {
         traffic::<S>(seed);
     }

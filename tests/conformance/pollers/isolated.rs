@@ -1,8 +1,10 @@
 //! Cases that affect their whole process: descriptor limits, forks, thousands of sockets. Each one starts
 //! this test program again as a separate process that runs only this case.
 
-use crate::environment::{Environment, KernelSockets, Peer, ReadResult, SocketPeer, SocketPoller};
-use crate::rig::Rig;
+use crate::pollers::environment::{
+    Environment, KernelSockets, Peer, ReadResult, SocketPeer, SocketPoller,
+};
+use crate::pollers::rig::Rig;
 use dovetail_backends::poller::epoll::Epoll;
 use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
 use dovetail_backends::poller::poll::Poll;
@@ -23,14 +25,15 @@ fn isolated(name: &str, case: fn()) {
     }
     let program = std::env::current_exe().unwrap();
     let output = std::process::Command::new(program)
-        .args(["--exact", name, "--test-threads", "1", "--nocapture"])
+        .args(["--include-ignored", "--exact", name])
+        .args(["--test-threads", "1", "--nocapture"])
         .env(CHILD, "1")
         .output()
         .unwrap();
     let (out, err) = (&output.stdout, &output.stderr);
     let written = [out.as_slice(), err.as_slice()].concat();
     assert!(
-        output.status.success(),
+        output.status.success() && String::from_utf8_lossy(out).contains(" 1 passed"),
         "{}",
         String::from_utf8_lossy(&written)
     );
@@ -55,7 +58,7 @@ macro_rules! isolated {
         #[test]
         $(#[$needs])?
         fn $case() {
-            let name = concat!("isolated::", stringify!($module), "::", stringify!($case));
+            let name = concat!("pollers::isolated::", stringify!($module), "::", stringify!($case));
             isolated(name, super::$case::<$member>);
         }
     };

@@ -1,7 +1,7 @@
 //! Streams of values, read as the engine reads requests: what has not arrived of a large value goes into a buffer of its own.
 
-use crate::environment::{Environment, Peer};
-use crate::rig::{Arrived, Rig, pattern};
+use crate::pollers::environment::{Environment, Peer};
+use crate::pollers::rig::{Arrived, Rig, pattern};
 use dovetail_base::ConnId;
 use dovetail_base::rng::Rng;
 use dovetail_seam::poller::{Endpoint, Poller, Reading};
@@ -162,7 +162,7 @@ impl<P: Peer> Traffic<P> {
     }
 }
 
-pub(crate) fn values_of_any_length_keep_their_order<S: Environment>() {
+pub fn values_of_any_length_keep_their_order<S: Environment>() {
     for seed in 0..S::SOAK_SEEDS {
         let (mut rig, at) = Rig::<S>::new();
         let mut traffic = Traffic::new(&mut rig, &at, seed);

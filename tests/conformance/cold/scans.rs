@@ -7,7 +7,7 @@ use std::io::{Read as _, Write as _};
 use std::os::fd::AsFd as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-pub(crate) fn a_scan_of_an_empty_store_ends(member: ColdStoreEntry) {
+pub fn a_scan_of_an_empty_store_ends(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     for _ in 0..2 {
         rig.scan_all(Scanner::Slices);
@@ -18,7 +18,7 @@ pub(crate) fn a_scan_of_an_empty_store_ends(member: ColdStoreEntry) {
     }
 }
 
-pub(crate) fn a_scan_in_slices_shows_each_value_once(member: ColdStoreEntry) {
+pub fn a_scan_in_slices_shows_each_value_once(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     rig.scan_all(Scanner::Slices);
@@ -26,7 +26,7 @@ pub(crate) fn a_scan_in_slices_shows_each_value_once(member: ColdStoreEntry) {
     rig.scan_all(Scanner::Slices);
 }
 
-pub(crate) fn a_blocking_scan_needs_no_turns(member: ColdStoreEntry) {
+pub fn a_blocking_scan_needs_no_turns(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     // Reads that run at the beginning of the scan end afterwards.
@@ -46,7 +46,7 @@ pub(crate) fn a_blocking_scan_needs_no_turns(member: ColdStoreEntry) {
     rig.store.end_scan();
 }
 
-pub(crate) fn puts_and_reads_work_during_a_scan(member: ColdStoreEntry) {
+pub fn puts_and_reads_work_during_a_scan(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     // These removals leave space to reclaim, and free handles.
@@ -72,7 +72,7 @@ pub(crate) fn puts_and_reads_work_during_a_scan(member: ColdStoreEntry) {
     rig.check();
 }
 
-pub(crate) fn a_scan_can_be_ended_early(member: ColdStoreEntry) {
+pub fn a_scan_can_be_ended_early(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     for steps in [0, 1, 5] {
@@ -88,11 +88,11 @@ pub(crate) fn a_scan_can_be_ended_early(member: ColdStoreEntry) {
     }
 }
 
-pub(crate) fn the_store_allows_no_child(member: ColdStoreEntry) {
+pub fn the_store_allows_no_child(member: ColdStoreEntry) {
     assert!(!Rig::new(member).store.allows_child());
 }
 
-pub(crate) fn a_child_scans_while_its_parent_goes_on(member: ColdStoreEntry) {
+pub fn a_child_scans_while_its_parent_goes_on(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     assert!(rig.store.allows_child());
     rig.store.set_limit(24 * MB as u64);

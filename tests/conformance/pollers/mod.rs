@@ -1,38 +1,30 @@
-//! Checks that all members of each seam keep its contract: pollers, disks, persistence, eviction policies,
-//! stores for cold values, replication modes, indexes and types of values, including the simulated ones.
+//! The suite for pollers: each one serves clients that send, pause, close and reset at any moment.
 
-#![forbid(unsafe_code)]
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
-mod cases;
-mod cold;
-mod disk;
-mod encrypted;
-mod environment;
-mod eviction;
-mod indexes;
-mod isolated;
-mod persistence;
-mod replication;
+#[doc(hidden)]
+pub mod cases;
+#[doc(hidden)]
+pub mod environment;
 mod rig;
+
+#[cfg(test)]
+mod built_in;
+#[cfg(test)]
+mod encrypted;
+#[cfg(test)]
+mod isolated;
+#[cfg(test)]
 mod switching;
-mod value_types;
 
-use dovetail_backends::poller::epoll::Epoll;
-use dovetail_backends::poller::io_uring::{IoUring, MinimalUring};
-use dovetail_backends::poller::poll::Poll;
-use dovetail_backends::poller::select::Select;
-use dovetail_backends::poller::threads::Threads;
-use dovetail_backends::poller::tls::Tls;
-use encrypted::TlsSockets;
-use environment::{KernelSockets, SimulatedSockets, ThreadedSockets};
-
-/// Makes one module per poller with one test per case.
-macro_rules! conforms {
-    ($($(#[$needs:meta])? $module:ident: $environment:ty;)*) => { $(
+/// Tests a `Poller` with sockets of the kernel: `poller!(spinning: Readiness<Spinning>);`.
+#[macro_export]
+macro_rules! poller {
+    ($($(#[$needs:meta])? $module:ident: $poller:ty);* $(;)?) => {
+        $crate::poller!(@in $($(#[$needs])? $module: $crate::pollers::environment::KernelSockets<$poller>;)*);
+    };
+    (@in $($(#[$needs:meta])? $module:ident: $environment:ty;)*) => { $(
         mod $module {
             use super::*;
-            conforms!(@cases [$(#[$needs])?] $environment:
+            $crate::poller!(@cases [$(#[$needs])?] $environment:
                 streams::accepted_clients_get_their_bytes_back,
                 streams::single_bytes_arrive,
                 streams::a_burst_arrives_in_order,
@@ -86,52 +78,13 @@ macro_rules! conforms {
         }
     )* };
     (@cases $needs:tt $environment:ty: $($group:ident::$case:ident,)*) => {
-        $(conforms!(@case $needs $environment: $group::$case);)*
+        $($crate::poller!(@case $needs $environment: $group::$case);)*
     };
     (@case [$(#[$needs:meta])?] $environment:ty: $group:ident::$case:ident) => {
         #[test]
         $(#[$needs])?
         fn $case() {
-            cases::$group::$case::<$environment>();
+            $crate::pollers::cases::$group::$case::<$environment>();
         }
     };
-}
-
-conforms! {
-    epoll: KernelSockets<Epoll>;
-    poll: KernelSockets<Poll>;
-    select: KernelSockets<Select>;
-    #[ignore = "needs io_uring"]
-    io_uring: KernelSockets<IoUring>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_fallbacks: KernelSockets<MinimalUring>;
-    simulated: SimulatedSockets;
-    epoll_with_tls: TlsSockets<Tls<Epoll>>;
-    #[ignore = "needs a full run"]
-    poll_with_tls: TlsSockets<Tls<Poll>>;
-    #[ignore = "needs a full run"]
-    select_with_tls: TlsSockets<Tls<Select>>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_tls: TlsSockets<Tls<IoUring>>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_fallbacks_and_tls: TlsSockets<Tls<MinimalUring>>;
-    plain_clients_beside_tls: KernelSockets<Tls<Epoll>>;
-    epoll_with_threads: ThreadedSockets<Threads<Epoll>>;
-    #[ignore = "needs a full run"]
-    poll_with_threads: ThreadedSockets<Threads<Poll>>;
-    #[ignore = "needs a full run"]
-    select_with_threads: ThreadedSockets<Threads<Select>>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_threads: ThreadedSockets<Threads<IoUring>>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_fallbacks_and_threads: ThreadedSockets<Threads<MinimalUring>>;
-    epoll_beside_one_thread: ThreadedSockets<Threads<Epoll>, 2>;
-    #[ignore = "needs io_uring"]
-    io_uring_beside_one_thread: ThreadedSockets<Threads<IoUring>, 2>;
-    epoll_beside_one_thread_with_tls: TlsSockets<Threads<Tls<Epoll>>, 2>;
-    epoll_with_idle_threads: KernelSockets<Threads<Epoll>>;
-    #[ignore = "needs a full run"]
-    epoll_with_threads_and_tls: TlsSockets<Threads<Tls<Epoll>>>;
-    #[ignore = "needs io_uring"]
-    io_uring_with_threads_and_tls: TlsSockets<Threads<Tls<IoUring>>>;
 }

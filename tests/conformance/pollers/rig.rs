@@ -1,6 +1,6 @@
 //! Drives one poller step by step and checks the contract after every event.
 
-use crate::environment::{Environment, Peer, ReadResult};
+use crate::pollers::environment::{Environment, Peer, ReadResult};
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{

@@ -1,11 +1,11 @@
 //! Pausing reads, and receiving into buffers of the engine.
 
-use crate::environment::{Environment, Peer};
-use crate::rig::{Arrived, Rig, pattern};
+use crate::pollers::environment::{Environment, Peer};
+use crate::pollers::rig::{Arrived, Rig, pattern};
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
-pub(crate) fn pausing_reads_loses_no_bytes<S: Environment>() {
+pub fn pausing_reads_loses_no_bytes<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let written = pattern(5, 200_000);
@@ -25,7 +25,7 @@ pub(crate) fn pausing_reads_loses_no_bytes<S: Environment>() {
     rig.until_received(conn, &written);
 }
 
-pub(crate) fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
+pub fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
@@ -47,7 +47,7 @@ pub(crate) fn a_paused_peer_cannot_send_without_limit<S: Environment>() {
     rig.until_received(conn, &written);
 }
 
-pub(crate) fn a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read<S: Environment>() {
+pub fn a_paused_peer_that_disconnects_is_closed_after_its_bytes_were_read<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
@@ -103,15 +103,15 @@ fn fills<S: Environment>(len: usize) {
     rig.until_received(conn, b"*headnext");
 }
 
-pub(crate) fn a_small_value_is_received_into_a_given_buffer<S: Environment>() {
+pub fn a_small_value_is_received_into_a_given_buffer<S: Environment>() {
     fills::<S>(1000);
 }
 
-pub(crate) fn a_large_value_is_received_into_a_given_buffer<S: Environment>() {
+pub fn a_large_value_is_received_into_a_given_buffer<S: Environment>() {
     fills::<S>(5 << 20);
 }
 
-pub(crate) fn bytes_after_a_filled_value_arrive_after_it<S: Environment>() {
+pub fn bytes_after_a_filled_value_arrive_after_it<S: Environment>() {
     for len in [3000, 70_000, 2 << 20] {
         let (mut rig, at) = Rig::<S>::new();
         let (mut peer, conn) = rig.client(&at);
@@ -134,7 +134,7 @@ pub(crate) fn bytes_after_a_filled_value_arrive_after_it<S: Environment>() {
     }
 }
 
-pub(crate) fn a_full_buffer_is_returned_at_once<S: Environment>() {
+pub fn a_full_buffer_is_returned_at_once<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.poller.fill(conn, b"whole".to_vec(), 5);
@@ -146,7 +146,7 @@ pub(crate) fn a_full_buffer_is_returned_at_once<S: Environment>() {
     rig.until_received(conn, b"next");
 }
 
-pub(crate) fn values_are_filled_one_after_the_other<S: Environment>() {
+pub fn values_are_filled_one_after_the_other<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let values: Vec<Vec<u8>> = (0..6).map(|seed| pattern(seed, 50_000 << seed)).collect();
@@ -176,7 +176,7 @@ pub(crate) fn values_are_filled_one_after_the_other<S: Environment>() {
     rig.until_received(conn, b"end");
 }
 
-pub(crate) fn pausing_within_values_loses_no_bytes<S: Environment>() {
+pub fn pausing_within_values_loses_no_bytes<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     for seed in 0..4 {
@@ -207,7 +207,7 @@ pub(crate) fn pausing_within_values_loses_no_bytes<S: Environment>() {
     assert_eq!(rig.received(conn), b"****");
 }
 
-pub(crate) fn a_peer_that_disconnects_within_a_value_is_closed<S: Environment>() {
+pub fn a_peer_that_disconnects_within_a_value_is_closed<S: Environment>() {
     for len in [1000, 1 << 20] {
         let (mut rig, at) = Rig::<S>::new();
         let (mut peer, conn) = rig.client(&at);
@@ -219,7 +219,7 @@ pub(crate) fn a_peer_that_disconnects_within_a_value_is_closed<S: Environment>()
     }
 }
 
-pub(crate) fn a_connection_can_be_closed_within_a_value<S: Environment>() {
+pub fn a_connection_can_be_closed_within_a_value<S: Environment>() {
     for how in [Close::Now, Close::Graceful] {
         for len in [1000, 1 << 20] {
             let (mut rig, at) = Rig::<S>::new();

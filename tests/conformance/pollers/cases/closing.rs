@@ -1,11 +1,11 @@
 //! Closing connections in every state.
 
-use crate::environment::{Environment, Peer, ReadResult};
-use crate::rig::Rig;
+use crate::pollers::environment::{Environment, Peer, ReadResult};
+use crate::pollers::rig::Rig;
 use dovetail_base::ConnId;
 use dovetail_seam::poller::{Close, Poller, Reading};
 
-pub(crate) fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
+pub fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.run_idle_turns();
@@ -18,7 +18,7 @@ pub(crate) fn close_now_ends_an_idle_connection_at_once<S: Environment>() {
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub(crate) fn close_now_drops_unsent_output<S: Environment>() {
+pub fn close_now_drops_unsent_output<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
@@ -30,7 +30,7 @@ pub(crate) fn close_now_drops_unsent_output<S: Environment>() {
     );
 }
 
-pub(crate) fn graceful_close_sends_unsent_output_first<S: Environment>() {
+pub fn graceful_close_sends_unsent_output_first<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
@@ -44,7 +44,7 @@ pub(crate) fn graceful_close_sends_unsent_output_first<S: Environment>() {
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub(crate) fn graceful_close_sends_a_reply_of_the_same_turn<S: Environment>() {
+pub fn graceful_close_sends_a_reply_of_the_same_turn<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     for _ in 0..10 {
         let (mut peer, conn) = rig.client(&at);
@@ -63,7 +63,7 @@ pub(crate) fn graceful_close_sends_a_reply_of_the_same_turn<S: Environment>() {
     }
 }
 
-pub(crate) fn close_now_overrides_a_graceful_close<S: Environment>() {
+pub fn close_now_overrides_a_graceful_close<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
@@ -77,7 +77,7 @@ pub(crate) fn close_now_overrides_a_graceful_close<S: Environment>() {
     );
 }
 
-pub(crate) fn closing_twice_gives_one_closed_event<S: Environment>() {
+pub fn closing_twice_gives_one_closed_event<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     for how in [Close::Now, Close::Graceful] {
         let (_peer, conn) = rig.client(&at);
@@ -89,7 +89,7 @@ pub(crate) fn closing_twice_gives_one_closed_event<S: Environment>() {
     }
 }
 
-pub(crate) fn a_reset_gives_a_closed_event<S: Environment>() {
+pub fn a_reset_gives_a_closed_event<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.peer_sends(&mut peer, b"hello");
@@ -98,7 +98,7 @@ pub(crate) fn a_reset_gives_a_closed_event<S: Environment>() {
     let _ = rig.until_closed(conn);
 }
 
-pub(crate) fn a_reset_with_unsent_output_gives_a_closed_event<S: Environment>() {
+pub fn a_reset_with_unsent_output_gives_a_closed_event<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     for reading in [Reading::On, Reading::Off] {
         let (peer, conn) = rig.client(&at);
@@ -114,7 +114,7 @@ pub(crate) fn a_reset_with_unsent_output_gives_a_closed_event<S: Environment>() 
     }
 }
 
-pub(crate) fn a_failed_send_drops_no_input<S: Environment>() {
+pub fn a_failed_send_drops_no_input<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.pause(conn, Reading::Off);
@@ -132,7 +132,7 @@ pub(crate) fn a_failed_send_drops_no_input<S: Environment>() {
     assert_eq!(rig.received(conn), b"last words");
 }
 
-pub(crate) fn replies_reach_a_half_closed_peer<S: Environment>() {
+pub fn replies_reach_a_half_closed_peer<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     for _ in 0..20 {
         let (mut peer, conn) = rig.client(&at);
@@ -147,7 +147,7 @@ pub(crate) fn replies_reach_a_half_closed_peer<S: Environment>() {
     }
 }
 
-pub(crate) fn a_half_closed_peer_that_reads_late_gets_everything<S: Environment>() {
+pub fn a_half_closed_peer_that_reads_late_gets_everything<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
@@ -161,7 +161,7 @@ pub(crate) fn a_half_closed_peer_that_reads_late_gets_everything<S: Environment>
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub(crate) fn a_half_closed_peer_can_be_answered_in_a_later_turn<S: Environment>() {
+pub fn a_half_closed_peer_can_be_answered_in_a_later_turn<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.lingers = true;
     for how in [Close::Graceful, Close::Now] {
@@ -188,7 +188,7 @@ pub(crate) fn a_half_closed_peer_can_be_answered_in_a_later_turn<S: Environment>
     }
 }
 
-pub(crate) fn unsent_output_for_a_half_closed_peer_drains_later<S: Environment>() {
+pub fn unsent_output_for_a_half_closed_peer_drains_later<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.lingers = true;
     let (mut peer, conn) = rig.client(&at);
@@ -207,7 +207,7 @@ pub(crate) fn unsent_output_for_a_half_closed_peer_drains_later<S: Environment>(
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub(crate) fn a_half_closed_peer_that_disappears_is_no_error<S: Environment>() {
+pub fn a_half_closed_peer_that_disappears_is_no_error<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.lingers = true;
     let (mut peer, conn) = rig.client(&at);
@@ -223,7 +223,7 @@ pub(crate) fn a_half_closed_peer_that_disappears_is_no_error<S: Environment>() {
     assert_eq!(rig.closed(conn), Some(Ok(())));
 }
 
-pub(crate) fn filling_a_buffer_ends_when_the_peer_half_closes<S: Environment>() {
+pub fn filling_a_buffer_ends_when_the_peer_half_closes<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     rig.lingers = true;
     let (mut peer, conn) = rig.client(&at);
@@ -240,7 +240,7 @@ pub(crate) fn filling_a_buffer_ends_when_the_peer_half_closes<S: Environment>() 
     assert_eq!(rig.until_closed(conn), Ok(()));
 }
 
-pub(crate) fn nothing_arrives_after_a_graceful_close<S: Environment>() {
+pub fn nothing_arrives_after_a_graceful_close<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.fill_output(conn);
@@ -253,7 +253,7 @@ pub(crate) fn nothing_arrives_after_a_graceful_close<S: Environment>() {
     assert_eq!(rig.received(conn).len(), before);
 }
 
-pub(crate) fn a_reused_slot_has_a_new_generation<S: Environment>() {
+pub fn a_reused_slot_has_a_new_generation<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     // Without its peer, it might be reset before it is closed.
     let (_first_peer, first) = rig.client(&at);
@@ -273,7 +273,7 @@ pub(crate) fn a_reused_slot_has_a_new_generation<S: Environment>() {
     assert_eq!(rig.peer_receives(&mut peer, 3), b"yes");
 }
 
-pub(crate) fn calls_for_closed_connections_are_ignored<S: Environment>() {
+pub fn calls_for_closed_connections_are_ignored<S: Environment>() {
     let (mut rig, _) = Rig::<S>::new();
     for conn in [
         ConnId {
@@ -294,7 +294,7 @@ pub(crate) fn calls_for_closed_connections_are_ignored<S: Environment>() {
     rig.run_idle_turns();
 }
 
-pub(crate) fn many_clients_can_connect_and_disconnect<S: Environment>() {
+pub fn many_clients_can_connect_and_disconnect<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     // More clients than receive buffers, so that the test notices if each client loses one.
     for round in 0..300 {
@@ -309,7 +309,7 @@ pub(crate) fn many_clients_can_connect_and_disconnect<S: Environment>() {
         let _ = rig.until_closed(conn);
     }
     let (mut peer, conn) = rig.client(&at);
-    let written = crate::rig::pattern(9, 4 << 20);
+    let written = crate::pollers::rig::pattern(9, 4 << 20);
     rig.peer_sends(&mut peer, &written);
     rig.until_received(conn, &written);
 }

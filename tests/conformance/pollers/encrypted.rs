@@ -1,6 +1,6 @@
 //! The environment in which pollers serve encrypted connections: the cases see the plain bytes.
 
-use crate::environment::{
+use crate::pollers::environment::{
     Environment, Peer, ReadResult, SocketPoller, tcp_listen_socket, with_threads,
 };
 use dovetail_backends::poller::epoll::Epoll;

@@ -13,7 +13,7 @@ use std::os::unix::net::UnixStream;
 
 /// The result of a non-blocking read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReadResult {
+pub enum ReadResult {
     /// This many bytes were read.
     Bytes(usize),
     /// No bytes are available yet.
@@ -23,7 +23,7 @@ pub(crate) enum ReadResult {
 }
 
 /// The other side of a connection. Its calls never block.
-pub(crate) trait Peer {
+pub trait Peer {
     /// Writes bytes; returns how many were accepted.
     fn write(&mut self, bytes: &[u8]) -> usize;
     /// Appends all available bytes to `into`.
@@ -35,7 +35,7 @@ pub(crate) trait Peer {
 }
 
 /// Creates pollers of one kind, and peers that connect to them.
-pub(crate) trait Environment {
+pub trait Environment {
     /// How many times random traffic is sent, each time with another seed.
     const SOAK_SEEDS: u64 = 3;
     /// The poller.
@@ -63,15 +63,12 @@ pub(crate) trait Environment {
 }
 
 /// A poller over the kernel's sockets.
-pub(crate) trait SocketPoller:
-    Poller<ListenSocket = ListenSocket, Sockets = Sockets>
-{
-}
+pub trait SocketPoller: Poller<ListenSocket = ListenSocket, Sockets = Sockets> {}
 impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> SocketPoller for P {}
 
 /// Real sockets with one of the pollers.
 #[derive(Debug)]
-pub(crate) struct KernelSockets<P>(PhantomData<P>);
+pub struct KernelSockets<P>(PhantomData<P>);
 
 impl<P: SocketPoller> Environment for KernelSockets<P> {
     type P = P;
@@ -144,7 +141,7 @@ pub(crate) fn tcp_listen_socket(address: &str) -> (ListenSocket, Endpoint) {
 
 /// A peer with a real socket.
 #[derive(Debug)]
-pub(crate) enum SocketPeer {
+pub enum SocketPeer {
     /// Over TCP.
     Tcp(TcpStream),
     /// Over a unix socket.

@@ -22,7 +22,7 @@ fn try_start(member: ColdStoreEntry, folder: &Folder) -> ColdResult<bool> {
     folder.open(member)?.start(None)
 }
 
-pub(crate) fn memory_is_bounded_however_fast_values_come(member: ColdStoreEntry) {
+pub fn memory_is_bounded_however_fast_values_come(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill(10_000, 10);
     let index = rig.store.sizes().index_memory;
@@ -38,7 +38,7 @@ pub(crate) fn memory_is_bounded_however_fast_values_come(member: ColdStoreEntry)
     assert!(rig.store.buffer_memory() <= BUFFERS_MAX);
 }
 
-pub(crate) fn written_values_are_counted(member: ColdStoreEntry) {
+pub fn written_values_are_counted(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill(400, 10_000);
     rig.until_written();
@@ -48,7 +48,7 @@ pub(crate) fn written_values_are_counted(member: ColdStoreEntry) {
     }
 }
 
-pub(crate) fn the_space_of_removed_values_is_used_again(member: ColdStoreEntry) {
+pub fn the_space_of_removed_values_is_used_again(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.store.set_limit(8 * MB as u64);
     for _ in 0..8 {
@@ -64,7 +64,7 @@ pub(crate) fn the_space_of_removed_values_is_used_again(member: ColdStoreEntry) 
     );
 }
 
-pub(crate) fn the_files_stay_near_the_limit(member: ColdStoreEntry) {
+pub fn the_files_stay_near_the_limit(member: ColdStoreEntry) {
     const LIMIT: usize = 16 * MB;
     let mut rig = Rig::new(member);
     rig.store.set_limit(LIMIT as u64);
@@ -94,7 +94,7 @@ pub(crate) fn the_files_stay_near_the_limit(member: ColdStoreEntry) {
 }
 
 /// Short values share pages, and random removals leave many of those nearly empty.
-pub(crate) fn short_values_stay_near_the_limit_too(member: ColdStoreEntry) {
+pub fn short_values_stay_near_the_limit_too(member: ColdStoreEntry) {
     const LIMIT: u64 = 8 * MB as u64;
     let mut rig = Rig::new(member);
     rig.store.set_limit(LIMIT);
@@ -112,7 +112,7 @@ pub(crate) fn short_values_stay_near_the_limit_too(member: ColdStoreEntry) {
     );
 }
 
-pub(crate) fn a_damaged_value_gives_an_error(member: ColdStoreEntry) {
+pub fn a_damaged_value_gives_an_error(member: ColdStoreEntry) {
     static MARKED: [u8; 3 * KB] = [0xa5; 3 * KB];
     let mut rig = Rig::new(member);
     rig.fill(20, KB);
@@ -159,14 +159,14 @@ pub(crate) fn a_damaged_value_gives_an_error(member: ColdStoreEntry) {
     rig.scan_all(Scanner::Blocking);
 }
 
-pub(crate) fn a_folder_that_cannot_be_made_is_named_in_the_error(member: ColdStoreEntry) {
+pub fn a_folder_that_cannot_be_made_is_named_in_the_error(member: ColdStoreEntry) {
     let folder = Folder::new();
     fs::create_dir_all(folder.path().parent().unwrap()).unwrap();
     fs::write(folder.path(), "a file").unwrap();
     assert_names(&try_start(member, &folder).unwrap_err(), &folder);
 }
 
-pub(crate) fn dropping_the_store_removes_its_files_and_no_others(member: ColdStoreEntry) {
+pub fn dropping_the_store_removes_its_files_and_no_others(member: ColdStoreEntry) {
     let folder = Folder::new();
     let foreign = folder.path().join("dump.rdb");
     fs::create_dir_all(folder.path()).unwrap();
@@ -187,7 +187,7 @@ pub(crate) fn dropping_the_store_removes_its_files_and_no_others(member: ColdSto
     assert_eq!(left, [foreign]);
 }
 
-pub(crate) fn the_files_of_a_killed_process_are_removed(member: ColdStoreEntry) {
+pub fn the_files_of_a_killed_process_are_removed(member: ColdStoreEntry) {
     let mut killed = Rig::new(member);
     killed.fill_mixed();
     for stamp in [None, Some(0)] {
@@ -200,7 +200,7 @@ pub(crate) fn the_files_of_a_killed_process_are_removed(member: ColdStoreEntry) 
     }
 }
 
-pub(crate) fn the_folder_is_locked_while_the_store_lives(member: ColdStoreEntry) {
+pub fn the_folder_is_locked_while_the_store_lives(member: ColdStoreEntry) {
     let mut rig = Rig::new(member);
     rig.fill_mixed();
     assert_names(&try_start(member, &rig.folder).unwrap_err(), &rig.folder);
@@ -221,7 +221,7 @@ fn limit_files(bytes: &str) {
     assert!(status.expect("prlimit, of util-linux, runs").success());
 }
 
-pub(crate) fn failed_writes_lose_nothing_and_are_tried_again(member: ColdStoreEntry) {
+pub fn failed_writes_lose_nothing_and_are_tried_again(member: ColdStoreEntry) {
     let has_failed = |rig: &mut Rig| matches!(rig.store.refusal(), Some(Refusal::Failed(_)));
     let mut rig = Rig::new(member);
     rig.fill_mixed();

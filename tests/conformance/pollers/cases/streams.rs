@@ -1,7 +1,7 @@
 //! Receiving and sending bytes in order.
 
-use crate::environment::{Environment, Peer, ReadResult};
-use crate::rig::{Rig, pattern};
+use crate::pollers::environment::{Environment, Peer, ReadResult};
+use crate::pollers::rig::{Rig, pattern};
 use bytes::Bytes;
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::Poller;
@@ -17,7 +17,7 @@ fn echo_until<S: Environment>(rig: &mut Rig<S>, peer: &mut S::Peer, len: usize) 
     got
 }
 
-pub(crate) fn accepted_clients_get_their_bytes_back<S: Environment>() {
+pub fn accepted_clients_get_their_bytes_back<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     for round in 0..5 {
@@ -32,7 +32,7 @@ pub(crate) fn accepted_clients_get_their_bytes_back<S: Environment>() {
     assert_eq!(socket_info.local, at);
 }
 
-pub(crate) fn single_bytes_arrive<S: Environment>() {
+pub fn single_bytes_arrive<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let written = pattern(1, 100);
@@ -42,7 +42,7 @@ pub(crate) fn single_bytes_arrive<S: Environment>() {
     }
 }
 
-pub(crate) fn a_burst_arrives_in_order<S: Environment>() {
+pub fn a_burst_arrives_in_order<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let written = pattern(2, 3 << 20);
@@ -50,7 +50,7 @@ pub(crate) fn a_burst_arrives_in_order<S: Environment>() {
     rig.until_received(conn, &written);
 }
 
-pub(crate) fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Environment>() {
+pub fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Environment>() {
     /// Some pollers take 2 MiB in one turn. The other client gets its turn long before so many bytes, even if another thread
     /// serves it.
     const TOO_LATE: usize = 512 << 20;
@@ -72,7 +72,7 @@ pub(crate) fn a_client_that_sends_without_a_pause_keeps_no_other_waiting<S: Envi
     }
 }
 
-pub(crate) fn the_bytes_of_several_clients_do_not_mix<S: Environment>() {
+pub fn the_bytes_of_several_clients_do_not_mix<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let mut clients: Vec<_> = (0..40).map(|_| rig.client(&at)).collect();
     for round in 0..5 {
@@ -88,7 +88,7 @@ pub(crate) fn the_bytes_of_several_clients_do_not_mix<S: Environment>() {
     }
 }
 
-pub(crate) fn a_large_reply_waits_until_the_peer_reads<S: Environment>() {
+pub fn a_large_reply_waits_until_the_peer_reads<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let sent = rig.fill_output(conn);
@@ -108,7 +108,7 @@ pub(crate) fn a_large_reply_waits_until_the_peer_reads<S: Environment>() {
     assert_eq!(rig.peer_receives(&mut peer, 5), b"after");
 }
 
-pub(crate) fn replies_after_a_stalled_one_keep_their_order<S: Environment>() {
+pub fn replies_after_a_stalled_one_keep_their_order<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     let mut sent = rig.fill_output(conn);
@@ -127,7 +127,7 @@ pub(crate) fn replies_after_a_stalled_one_keep_their_order<S: Environment>() {
     });
 }
 
-pub(crate) fn replies_with_shared_values_are_sent_completely<S: Environment>() {
+pub fn replies_with_shared_values_are_sent_completely<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     for piece in [1, 1 << 10, 1 << 20, 8 << 20] {
@@ -147,7 +147,7 @@ pub(crate) fn replies_with_shared_values_are_sent_completely<S: Environment>() {
     }
 }
 
-pub(crate) fn replies_of_many_small_pieces_are_sent_completely<S: Environment>() {
+pub fn replies_of_many_small_pieces_are_sent_completely<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     for pieces in [63, 64, 65, 1000] {
@@ -166,7 +166,7 @@ pub(crate) fn replies_of_many_small_pieces_are_sent_completely<S: Environment>()
     }
 }
 
-pub(crate) fn an_empty_reply_sends_nothing<S: Environment>() {
+pub fn an_empty_reply_sends_nothing<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, conn) = rig.client(&at);
     rig.send(conn, b"");
@@ -175,7 +175,7 @@ pub(crate) fn an_empty_reply_sends_nothing<S: Environment>() {
     assert_eq!(rig.peer_receives(&mut peer, 1), b"x");
 }
 
-pub(crate) fn waiting_for_more_events_does_not_block_a_single_client<S: Environment>() {
+pub fn waiting_for_more_events_does_not_block_a_single_client<S: Environment>() {
     let (mut rig, at) = Rig::<S>::new();
     let (mut peer, _) = rig.client(&at);
     rig.gather = 50;

@@ -1,0 +1,44 @@
+//! The cold stores of Dovetail.
+//!
+//! The stores that need a library have their rows in `backends/libraries/tests`, so that only a long run builds them.
+
+use dovetail_backends::cold::COLD_STORES;
+use dovetail_backends::cold::log::{LogSizes, LogStore, ReadsBy, SystemIo};
+use dovetail_seam::cold::ColdStoreEntry;
+use dovetail_tests::sim::SimBlocks;
+
+/// The log as it runs where the system refuses `io_uring`.
+const LOG_WITH_THREADS: ColdStoreEntry = ColdStoreEntry {
+    name: "log",
+    open: |settings| {
+        let io = SystemIo::new(settings, ReadsBy::Threads)?;
+        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::DEFAULT)))
+    },
+};
+
+/// The log with tiny files and buffers, on the disk of the simulations.
+const SIMULATED_LOG: ColdStoreEntry = ColdStoreEntry {
+    name: "log",
+    open: |settings| {
+        let io = SimBlocks::with_own_clock(1, settings.wake);
+        Ok(Box::new(LogStore::new(Box::new(io), LogSizes::TINY)))
+    },
+};
+
+fn row(name: &str) -> ColdStoreEntry {
+    *COLD_STORES.iter().find(|row| row.name == name).unwrap()
+}
+
+crate::cold_store! {
+    log: row("log") => values, scans, files, child, keep;
+    log_with_threads: LOG_WITH_THREADS => values, scans, files, child, keep;
+    simulated_log: SIMULATED_LOG => values, scans, child;
+    memory: row("memory") => values, scans, child, no_keep;
+}
+
+#[test]
+fn no_store_is_left_out() {
+    let mut rows: Vec<&str> = COLD_STORES.iter().map(|row| row.name).collect();
+    rows.sort_unstable();
+    assert_eq!(rows, ["log", "memory"]);
+}

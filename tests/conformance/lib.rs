@@ -1,0 +1,54 @@
+//! The conformance suites of Dovetail's seams. Each macro makes the tests of one backend, in any crate.
+//!
+//! | trait | macro |
+//! | --- | --- |
+//! | `EvictionPolicy` | [`eviction_policy!`] |
+//! | `AckPolicy` | [`ack_policy!`] |
+//! | `Persistence` | [`persistence!`](macro@persistence) |
+//! | `ColdStore` | [`cold_store!`] |
+//! | `FieldIndex` | [`index!`] |
+//! | `ValueType` | [`value_type!`] |
+//! | `Poller` | [`poller!`] |
+//!
+//! Add this package to your `dev-dependencies`, and write one line into a file of tests:
+//!
+//! ```
+//! use dovetail_seam::replication::ASYNCHRONOUS;
+//!
+//! dovetail_conformance::ack_policy!(asynchronous: ASYNCHRONOUS => |_copies| 1);
+//! # fn main() {}
+//! ```
+//!
+//! The name before the colon becomes a module with one test per case. Several rows are separated by `;`.
+//! The unit tests of this package run the same macros for the built-in backends.
+
+#![forbid(unsafe_code)]
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+#![cfg_attr(
+    not(test),
+    expect(
+        dead_code,
+        reason = "the rigs also serve the cases that only the built-in backends have"
+    )
+)]
+
+// The macros expand to calls into these modules.
+#[doc(hidden)]
+pub mod acks;
+#[doc(hidden)]
+pub mod cold;
+#[doc(hidden)]
+pub mod eviction;
+#[doc(hidden)]
+pub mod indexes;
+#[doc(hidden)]
+pub mod persistence;
+#[doc(hidden)]
+pub mod pollers;
+#[doc(hidden)]
+pub mod value_types;
+
+#[cfg(test)]
+mod disk;
+
+pub use value_types::Sample;

@@ -1,0 +1,8 @@
+//! The test cases for pollers, by topic.
+
+pub mod closing;
+pub mod frames;
+pub mod listeners;
+pub mod reading;
+pub mod soak;
+pub mod streams;
