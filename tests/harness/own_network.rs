@@ -48,7 +48,8 @@ pub fn enter(name: &str) -> Result<Place> {
     }
     let mut again = Command::new("unshare");
     own_network(&mut again);
-    again.arg(env::current_exe()?).args(["--exact", name]);
+    again.arg(env::current_exe()?);
+    again.args(["--include-ignored", "--exact", name]);
     let said = run(again.env(OWN_NETWORK_VAR, "1"), b"").context("in a network of its own")?;
     ensure!(
         said.contains("1 passed"),

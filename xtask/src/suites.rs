@@ -105,12 +105,20 @@ macro_rules! target {
     };
 }
 
+/// The options of a build with the sanitizer. Its reports name the lines of our own code, and the functions of the rest.
+macro_rules! sanitized {
+    () => {
+        "--lib --target HOST --config profile.dev.package.'*'.debug=false"
+    };
+}
+
 /// Runs the tests of `dovetail-memory` that `$filter` selects. Without optimization they take minutes.
 macro_rules! sanitized_memory {
     ($filter:literal) => {
         concat!(
-            "test --package dovetail-memory --lib --target HOST ",
-            "--config profile.dev.package.dovetail-memory.opt-level=1 -- ",
+            "test --package dovetail-memory ",
+            sanitized!(),
+            " --config profile.dev.package.dovetail-memory.opt-level=1 -- ",
             $filter
         )
     };
@@ -205,7 +213,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "is the unsafe code around system calls sound under AddressSanitizer?",
         one!(
             Sanitizer,
-            "test --package dovetail-backends --lib --target HOST -- --include-ignored"
+            "test --package dovetail-backends", sanitized!(), "-- --include-ignored"
         ),
     ),
     // The skipped tests make no system calls, and are slow with a sanitizer.
@@ -214,7 +222,7 @@ pub(crate) const SUITES: &[Suite] = &[
         "do the pollers and the disk use memory correctly?",
         one!(
             Sanitizer,
-            "test --package dovetail-conformance --lib --target HOST -- --include-ignored",
+            "test --package dovetail-conformance", sanitized!(), "-- --include-ignored",
             "--skip simulated:: --skip persistence::crashes:: --skip a_crash_at_any_disk_call --skip persistence::faults:: --skip eviction::"
         ),
     )

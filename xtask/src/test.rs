@@ -273,9 +273,7 @@ impl<'a> Runner<'a> {
         command.env("RUSTFLAGS", flags);
         // For most packages, optimizing would take more time than it saves.
         command.env("CARGO_PROFILE_DEV_OPT_LEVEL", "0");
-        // Reports name the lines of our own code, and the functions of the rest.
         command.env("CARGO_PROFILE_DEV_DEBUG", "line-tables-only");
-        command.args(["--config", "profile.dev.package.'*'.debug=false"]);
         self.lend_jemalloc(&mut command, &format!("nightly/{}/debug", self.host));
         command
     }

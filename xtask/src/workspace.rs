@@ -66,9 +66,17 @@ fn list<'a>(json: &'a Value, field: &str) -> &'a [Value] {
     json[field].as_array().map_or(&[], Vec::as_slice)
 }
 
+/// The path relative to `root`, without `..`: a target may be outside the folder of its package.
 fn below(path: &str, root: &str) -> String {
-    let rest = path.strip_prefix(root).unwrap_or(path);
-    rest.trim_start_matches('/').to_string()
+    let mut parts = Vec::new();
+    for part in path.strip_prefix(root).unwrap_or(path).split('/') {
+        match part {
+            "" => {}
+            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            _ => parts.push(part),
+        }
+    }
+    parts.join("/")
 }
 
 /// A command for the cargo that started this program, or for the first one in `PATH`.
@@ -173,11 +181,11 @@ mod tests {
         let workspace = Workspace::parse(
             r#"{"workspace_root": "/r", "target_directory": "/t", "packages": [{
                 "name": "a", "manifest_path": "/r/x/a/Cargo.toml",
-                "targets": [{"src_path": "/r/x/a/src/lib.rs"}]}]}"#,
+                "targets": [{"src_path": "/r/x/a/src/lib.rs"}, {"src_path": "/r/x/a/../t.rs"}]}]}"#,
         )
         .unwrap();
         let package = &workspace.packages[0];
         assert_eq!(package.dir, "x/a");
-        assert_eq!(package.roots, ["x/a/src/lib.rs"]);
+        assert_eq!(package.roots, ["x/a/src/lib.rs", "x/t.rs"]);
     }
 }
