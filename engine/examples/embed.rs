@@ -9,7 +9,7 @@
 
 use dovetail_base::{Micros, Now};
 use dovetail_engine::embed::Embedded;
-use dovetail_engine::parts;
+use dovetail_engine::options;
 use std::io::Write as _;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
@@ -26,7 +26,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     };
     // The seed determines all random choices: the same calls at the same times get the same
     // replies.
-    let mut engine = Embedded::new(parts(1), now())?;
+    let mut engine = Embedded::new(options(1), now())?;
     let words: Vec<String> = std::env::args().skip(1).collect();
     let mut out = std::io::stdout().lock();
     for request in words.split(|word| word == ",") {

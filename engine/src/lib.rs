@@ -6,9 +6,10 @@
 //!
 //! | package | what it holds |
 //! | --- | --- |
-//! | [`MODULES`] | the packages in `types/`: more types of values, with their commands; and `search`. Each is a cargo feature |
-//! | [`executor`] and [`commands`] | the one thread that runs commands, and the commands; neither uses the other |
-//! | [`context`] | what a command is, and what its handler gets; below it, a package in `state/` for each feature |
+//! | [`MODULES`] | the packages in `modules/`: more types of values, with their commands; and `search`. Each is a cargo feature |
+//! | [`mod@core`] | the single-threaded executor, with a folder for each feature of the server |
+//! | [`commands`] | the data commands; they and `core` do not use each other |
+//! | [`command`] | what a command is, and what its handler gets |
 //! | [`dataset`] | the types of values, the databases, and the format of snapshots |
 //! | [`seam`] | the traits that backends implement, and the event loop |
 //! | [`config`], [`resp`] | the directives, and the Redis protocol |
@@ -18,18 +19,18 @@
 #![forbid(unsafe_code)]
 
 pub use dovetail_base as base;
+pub use dovetail_command as command;
 pub use dovetail_commands as commands;
 pub use dovetail_config as config;
-pub use dovetail_context as context;
+pub use dovetail_core as core;
 pub use dovetail_dataset as dataset;
-pub use dovetail_executor as executor;
 pub use dovetail_memory as memory;
 pub use dovetail_resp as resp;
 pub use dovetail_seam as seam;
 #[cfg(feature = "search")]
 pub use dovetail_search as search;
 
-pub use dovetail_executor::{Engine, Parts, embed};
+pub use dovetail_core::{Engine, EngineOptions, embed};
 #[cfg(feature = "search")]
 pub use dovetail_search::INDEXES;
 
@@ -38,15 +39,15 @@ pub use dovetail_search::INDEXES;
 pub static INDEXES: &[&seam::index::IndexType] = &[];
 
 /// The modules that come with Dovetail, as far as their cargo features are on.
-pub static MODULES: &[&context::Module] = &[
+pub static MODULES: &[&command::Module] = &[
     #[cfg(feature = "json")]
     &dovetail_json::MODULE,
     #[cfg(feature = "bloom")]
     &dovetail_sketches::MODULE,
     #[cfg(feature = "timeseries")]
-    &dovetail_series::MODULE,
+    &dovetail_timeseries::MODULE,
     #[cfg(feature = "vectorset")]
-    &dovetail_vectors::MODULE,
+    &dovetail_vectorset::MODULE,
     #[cfg(feature = "search")]
     &dovetail_search::MODULE,
 ];
@@ -55,11 +56,11 @@ pub static MODULES: &[&context::Module] = &[
 /// comes from the heap. `seed` determines all random choices. Replace the fields for which you have
 /// an implementation.
 #[must_use]
-pub fn parts(seed: u64) -> Parts {
-    Parts {
+pub fn options(seed: u64) -> EngineOptions {
+    EngineOptions {
         modules: MODULES,
-        documents: commands::DOCUMENTS,
-        ..Parts::bare(commands::FAMILIES, seed)
+        http_endpoints: dovetail_core::HTTP_ENDPOINTS,
+        ..EngineOptions::bare(commands::FAMILIES, seed)
     }
 }
 

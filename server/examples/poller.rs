@@ -184,7 +184,7 @@ impl LoopHost<()> for Frozen {
 
 /// Runs the engine over the poller until the client has its reply.
 fn reply_to(request: &str) -> Result<String, Box<dyn std::error::Error>> {
-    let mut engine = dovetail_engine::Engine::new(dovetail_engine::parts(1))?;
+    let mut engine = dovetail_engine::Engine::new(dovetail_engine::options(1))?;
     let mut poller = InMemory::open(1)?;
     poller.request = request.as_bytes().to_vec();
     let mut event_loop = EventLoop::begin(

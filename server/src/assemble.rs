@@ -2,18 +2,17 @@
 
 use crate::backends::Backends;
 use crate::cluster::ClusterNode;
-use crate::cold;
 use crate::event_loop::EventLoop;
 use crate::host::{ServerHost, StopSource};
 use crate::log::Log;
 use crate::oom_score::OomScore;
-use crate::replication_log;
 use crate::resources::Resources;
 use crate::restart::Invoked;
 use crate::supervisor::{LoadingReports, Supervisor};
 use crate::title::Title;
 use crate::tls::OutgoingFailures;
 use crate::watchdog::Watchdog;
+use crate::{cold, replication_log};
 use anyhow::{Result, anyhow};
 use dovetail_backends::child::Child;
 use dovetail_backends::debug_children::DebugChildren;
@@ -23,12 +22,12 @@ use dovetail_backends::resolver::Resolver;
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_backends::sys::lua::open_for_debugger;
 use dovetail_backends::sys::memory::MappedPages;
-use dovetail_backends::sys::process as system;
-use dovetail_backends::sys::{alloc, clock, entropy};
+use dovetail_backends::sys::{alloc, clock, entropy, process as system};
 use dovetail_cluster::ClusterBus;
-use dovetail_commands::{DOCUMENTS, FAMILIES};
+use dovetail_commands::FAMILIES;
 use dovetail_config::Config;
-use dovetail_executor::{Engine, Parts};
+use dovetail_core::commands::SERVER_FAMILIES;
+use dovetail_core::{Engine, EngineOptions, HTTP_ENDPOINTS};
 use dovetail_seam::disk::Disk as _;
 use dovetail_seam::host::{Host as _, ProcessInfo};
 use dovetail_seam::log_event::LogEvent;
@@ -162,11 +161,12 @@ fn engine(
         replication_links.push((entry.open)(Arc::clone(&waker)).map_err(failed)?);
     }
     let cold = cold::open(&config.tiered, backends.cold_stores(), waker)?;
-    let parts = Parts {
+    let options = EngineOptions {
+        server_families: SERVER_FAMILIES,
         families: FAMILIES,
         modules: backends.modules(),
         indexes: backends.added_indexes(),
-        documents: DOCUMENTS,
+        http_endpoints: HTTP_ENDPOINTS,
         config,
         seed: entropy::seed()?,
         pages: Rc::<MappedPages>::clone(&host.pages),
@@ -182,7 +182,7 @@ fn engine(
         stopwatch: clock::stopwatch,
         open_debugger: Some(open_for_debugger),
     };
-    Engine::new(parts).map_err(|reason| anyhow!(reason))
+    Engine::new(options).map_err(|reason| anyhow!(reason))
 }
 
 /// The facts about this process that INFO shows, with a new random run id.

@@ -107,9 +107,10 @@ fn parse_words(
         words.pop();
     }
     sources.options = words.into_iter().map(OsStringExt::into_vec).collect();
-    Ok(match is_sentinel {
-        true => Invocation::Sentinel(sources),
-        false => Invocation::Server(sources),
+    Ok(if is_sentinel {
+        Invocation::Sentinel(sources)
+    } else {
+        Invocation::Server(sources)
     })
 }
 

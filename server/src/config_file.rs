@@ -6,9 +6,10 @@ use crate::resources::Resources;
 use anyhow::{Result, anyhow};
 use dovetail_acl::Catalog;
 use dovetail_base::glob::{self, CaseFold};
+use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, ConfigSource, LoadError, Text, text};
-use dovetail_context::{CommandTable, is_not_yet_here};
+use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::HostError;
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
@@ -31,12 +32,13 @@ pub(crate) struct Loaded {
 /// # Errors
 /// With the full text for standard error: the wrong line, its location and the reason.
 pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<Loaded> {
-    let mut config = match sources.is_container {
-        true => Config::in_container(Resources::now().has_limit()),
-        false => Config::default(),
+    let mut config = if sources.is_container {
+        Config::in_container(Resources::now().has_limit())
+    } else {
+        Config::default()
     };
     backends.register(&mut config)?;
-    let commands = CommandTable::with_modules(FAMILIES, backends.modules());
+    let commands = CommandTable::new(SERVER_FAMILIES, FAMILIES, backends.modules());
     let commands = (commands.catalog(), commands);
     load_into(config, sources, commands, &mut |_| {})
 }
@@ -231,10 +233,11 @@ pub(crate) fn rewrite(path: &Path, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> io
     };
     // An error means that the temporary file was not created.
     let _ignored = fs::remove_file(&temporary);
-    match is_irreplaceable(&error) {
+    if is_irreplaceable(&error) {
         // If writing in place fails too, report that error: it is the one that the operator can fix.
-        true => write_in_place(&path, &old, &new),
-        false => Err(error),
+        write_in_place(&path, &old, &new)
+    } else {
+        Err(error)
     }
 }
 

@@ -96,9 +96,10 @@ impl ServerHost {
     /// Shows the addresses and the mode of the server in the title of the process.
     pub(crate) fn show_title(&mut self, config: &Config) {
         if let Some(title) = &mut self.title {
-            let mode = match config.cluster.cluster_enabled {
-                true => "[cluster]",
-                false => "",
+            let mode = if config.cluster.cluster_enabled {
+                "[cluster]"
+            } else {
+                ""
             };
             title.show(config, self.config_file.as_deref(), mode);
         }
@@ -106,9 +107,10 @@ impl ServerHost {
 
     /// Sets the out-of-memory score for the present role. A failure is logged.
     pub(crate) fn apply_oom_score(&mut self, config: &Config) -> Result<(), HostError> {
-        let process = match self.is_replica {
-            true => Process::Replica,
-            false => Process::Primary,
+        let process = if self.is_replica {
+            Process::Replica
+        } else {
+            Process::Primary
         };
         self.oom_score.apply(config, process).map_err(|why| {
             let line = format!("Unable to write oom_score_adj: {why}");
@@ -190,9 +192,10 @@ impl Host for ServerHost {
     }
 
     fn set_replica(&mut self, is_replica: bool) {
-        self.log.set_role(match is_replica {
-            true => Role::Replica,
-            false => Role::Primary,
+        self.log.set_role(if is_replica {
+            Role::Replica
+        } else {
+            Role::Primary
         });
         if self.is_replica != is_replica {
             self.is_replica = is_replica;
@@ -288,9 +291,10 @@ impl Host for ServerHost {
             let is_port = new.port != old.port
                 || new.metrics_port != old.metrics_port
                 || config.tls.tls_port != self.applied.tls.tls_port;
-            let (name, why) = match is_port {
-                true => ("port", "Unable to listen on this port. Check server logs."),
-                false => ("bind", "Failed to bind to specified addresses."),
+            let (name, why) = if is_port {
+                ("port", "Unable to listen on this port. Check server logs.")
+            } else {
+                ("bind", "Failed to bind to specified addresses.")
             };
             let line = format!(
                 "Failed applying new configuration. Possibly related to new {name} setting. \

@@ -321,9 +321,10 @@ impl Listeners {
         backlog: u32,
     ) -> Result<NewListener, SystemError> {
         let is_beside_own = self.tcp.iter().any(|open| open.addr.port() == addr.port());
-        let sharing = match is_beside_own {
-            true => Sharing::Shared,
-            false => Sharing::Exclusive,
+        let sharing = if is_beside_own {
+            Sharing::Shared
+        } else {
+            Sharing::Exclusive
         };
         let is_start = self.next == 0;
         let mut retries = if is_start { RETRIES } else { 0 };
@@ -363,13 +364,15 @@ fn ports_of(config: &Config) -> Result<[Port<'_>; 4], &'static str> {
         purpose,
         bind,
     };
-    let bus_port = match config.cluster.cluster_enabled {
-        true => config.bus_port()?,
-        false => 0,
+    let bus_port = if config.cluster.cluster_enabled {
+        config.bus_port()?
+    } else {
+        0
     };
-    let for_nodes = match tls.tls_cluster {
-        true => TlsClusterBus,
-        false => ClusterBus,
+    let for_nodes = if tls.tls_cluster {
+        TlsClusterBus
+    } else {
+        ClusterBus
     };
     let (bind, metrics_bind) = (&network.bind, &network.metrics_bind);
     Ok([

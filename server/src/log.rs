@@ -127,9 +127,10 @@ impl Log {
     /// Opens the log that `config` describes. A relative path refers to the present working directory.
     pub(crate) fn open(config: &Config) -> io::Result<Self> {
         let name = &config.logging.logfile;
-        let path = match name.is_empty() {
-            true => None,
-            false => Some(std::path::absolute(name.to_text())?),
+        let path = if name.is_empty() {
+            None
+        } else {
+            Some(std::path::absolute(name.to_text())?)
         };
         let file = path.as_deref().map(LogFile::open).transpose()?;
         Ok(Self {

@@ -31,9 +31,10 @@ pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {
 }
 
 fn render(message: &str, place: &str, backtrace: &str) -> String {
-    let kind = match message.starts_with("assertion") {
-        true => "=== ASSERTION FAILED ===",
-        false => "Guru Meditation",
+    let kind = if message.starts_with("assertion") {
+        "=== ASSERTION FAILED ==="
+    } else {
+        "Guru Meditation"
     };
     let version = env!("CARGO_PKG_VERSION");
     let pid = std::process::id();

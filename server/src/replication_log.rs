@@ -14,9 +14,10 @@ pub(crate) fn open(
     config: &Replication,
     waker: &Arc<Waker>,
 ) -> Result<Vec<Box<dyn ReplicationLink>>> {
-    match config.replication_log.is_empty() {
-        true => Ok(Vec::new()),
-        false => connect(config, waker),
+    if config.replication_log.is_empty() {
+        Ok(Vec::new())
+    } else {
+        connect(config, waker)
     }
 }
 

@@ -90,9 +90,10 @@ impl Resources {
         let bytes = memory_text(maxmemory.bytes);
         let chosen = match (maxmemory.is_auto, maxmemory.bytes) {
             (true, _) => {
-                let why = match saves(config) {
-                    true => "saving the data needs room for copies",
-                    false => "buffers and new replicas need room too",
+                let why = if saves(config) {
+                    "saving the data needs room for copies"
+                } else {
+                    "buffers and new replicas need room too"
                 };
                 format!("maxmemory is {bytes}, {}% of it: {why}", percent(config))
             }
@@ -123,9 +124,10 @@ fn saves(config: &Config) -> bool {
 }
 
 fn percent(config: &Config) -> u64 {
-    match saves(config) {
-        true => SAVED_PERCENT,
-        false => UNSAVED_PERCENT,
+    if saves(config) {
+        SAVED_PERCENT
+    } else {
+        UNSAVED_PERCENT
     }
 }
 

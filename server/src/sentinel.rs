@@ -11,12 +11,13 @@ use crate::tls::OutgoingFailures;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::poller::PollerEntry;
 use dovetail_backends::resolver::Resolver;
-use dovetail_backends::sys::process::{self as system, CpuScope};
-use dovetail_backends::sys::{clock, entropy};
+use dovetail_backends::sys::process::CpuScope;
+use dovetail_backends::sys::{clock, entropy, process as system};
 use dovetail_base::Endpoint;
+use dovetail_command::CommandTable;
 use dovetail_commands::FAMILIES;
 use dovetail_config::{Config, TlsClientUser, text};
-use dovetail_context::CommandTable;
+use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_seam::host::{HostError, Lookup, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LogEvent, LogField};
 use dovetail_sentinel::{
@@ -46,7 +47,7 @@ pub(crate) fn load(sources: &Sources, backends: &Backends) -> Result<(Loaded, Se
     config.network.port = DEFAULT_PORT;
     config.network.protected_mode = false;
     let mut all_lines = Vec::new();
-    let commands = (catalog(), CommandTable::new(FAMILIES));
+    let commands = (catalog(), CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]));
     let loaded = config_file::load_into(config, sources, commands, &mut |lines| {
         all_lines.clone_from(lines);
         blank_sentinel_lines(lines);
@@ -179,9 +180,12 @@ impl SentinelHost for HostProcess {
     }
 
     fn save(&mut self, edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
-        let done = config_file::rewrite(&self.file, &mut |old| match self.has_new_level {
-            true => self.config.rewrite_directive("loglevel", &edit(old)),
-            false => edit(old),
+        let done = config_file::rewrite(&self.file, &mut |old| {
+            if self.has_new_level {
+                self.config.rewrite_directive("loglevel", &edit(old))
+            } else {
+                edit(old)
+            }
         });
         done.map_err(config_file::host_error)
     }

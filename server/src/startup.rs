@@ -164,9 +164,10 @@ fn run(
     }
     signal::install(&assembly.event_loop.sockets.waker())?;
     let _pid_file = PidFile::write(config, log);
-    let mode = match config.cluster.cluster_enabled {
-        true => "cluster",
-        false => "standalone",
+    let mode = if config.cluster.cluster_enabled {
+        "cluster"
+    } else {
+        "standalone"
     };
     introduce(config, mode, log);
     log.line(log_event::INITIALIZED, "Server initialized");

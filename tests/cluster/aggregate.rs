@@ -53,9 +53,10 @@ fn rows(client: &mut Client, text: &str) -> Result<Vec<String>> {
     let (mut reply, mut rows) = (client.call(&words)?, Vec::new());
     loop {
         let parts = reply.items().with_context(|| format!("{text}: {reply}"))?;
-        let (page, id) = match text.contains("WITHCURSOR") {
-            true => (parts[0].items().context("no page")?, parts[1].integer()),
-            false => (parts, Some(0)),
+        let (page, id) = if text.contains("WITHCURSOR") {
+            (parts[0].items().context("no page")?, parts[1].integer())
+        } else {
+            (parts, Some(0))
         };
         let skipped = usize::from(!rows.is_empty());
         rows.extend(page.iter().skip(skipped).map(|it| format!("{it:?}")));

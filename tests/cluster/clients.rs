@@ -59,8 +59,9 @@ fn serve_clients(launch: &Launch) -> Result<()> {
 
 #[test]
 fn cluster_clients_lose_no_write_whatever_a_cluster_goes_through() -> Result<()> {
-    match is_long() {
-        true => serve_clients(&dovetail()?),
-        false => Ok(()),
+    if is_long() {
+        serve_clients(&dovetail()?)
+    } else {
+        Ok(())
     }
 }

@@ -223,9 +223,10 @@ impl Trio {
             words = words.replace(&format!("${index}"), name);
         }
         let reply = self.client(index.parse()?)?.say(&words)?;
-        let mut text = match words.ends_with("NODES") {
-            true => without_times(&reply.text())?,
-            false => reply.to_string(),
+        let mut text = if words.ends_with("NODES") {
+            without_times(&reply.text())?
+        } else {
+            reply.to_string()
         };
         if words.contains("REPLICAS") || words.contains("SLAVES") {
             text = match reply.items() {

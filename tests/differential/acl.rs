@@ -110,9 +110,10 @@ const PROBES: &[&str] = &[
 /// The answer to ACL DRYRUN in the words of Redis 8.
 fn normal(reply: &Value) -> String {
     let text = reply.text().replace("This user has", "User u has");
-    match reply.is_error() {
-        true => format!("-{text}"),
-        false => text,
+    if reply.is_error() {
+        format!("-{text}")
+    } else {
+        text
     }
 }
 

@@ -82,21 +82,21 @@ fn file_of(own: usize, count: usize) -> String {
     for index in 0..count {
         let [high, low] = u16::try_from(index + 1).unwrap_or(u16::MAX).to_be_bytes();
         let myself = if index == own { "myself," } else { "" };
-        let role = match index < primaries {
-            true => format!("{myself}master - 0 0 {} connected", index + 1),
-            false => {
-                let primary = (index - primaries) % primaries;
-                format!(
-                    "{myself}slave {} 0 0 {} connected",
-                    id(primary),
-                    primary + 1
-                )
-            }
+        let role = if index < primaries {
+            format!("{myself}master - 0 0 {} connected", index + 1)
+        } else {
+            let primary = (index - primaries) % primaries;
+            format!(
+                "{myself}slave {} 0 0 {} connected",
+                id(primary),
+                primary + 1
+            )
         };
         let slot = |index: usize| index * usize::from(SLOTS) / primaries;
-        let slots = match index < primaries {
-            true => format!(" {}-{}", slot(index), slot(index + 1) - 1),
-            false => String::new(),
+        let slots = if index < primaries {
+            format!(" {}-{}", slot(index), slot(index + 1) - 1)
+        } else {
+            String::new()
         };
         let address = format!("10.0.{high}.{low}:6379@16379");
         // Writing to a string cannot fail.

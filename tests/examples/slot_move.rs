@@ -75,12 +75,13 @@ impl Connection {
             self.output.drain(..sent);
         }
         let mut bytes = [0; 16 << 10];
-        let received = match self.waiting.is_empty() {
-            true => 0,
-            false => match self.stream.read(&mut bytes) {
+        let received = if self.waiting.is_empty() {
+            0
+        } else {
+            match self.stream.read(&mut bytes) {
                 Ok(0) => bail!("a node has closed the connection"),
                 read => unless_blocked(read)?,
-            },
+            }
         };
         self.input.extend_from_slice(&bytes[..received]);
         let mut replies = Vec::new();

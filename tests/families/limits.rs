@@ -8,9 +8,10 @@ use dovetail_tests::{Address, Client, Setup, each_poller, until};
 
 fn clients_beyond_maxclients_are_refused(setup: &Setup) -> Result<()> {
     let launch = setup.launch().option("maxclients", "3");
-    let launch = match setup.is_dovetail() {
-        true => launch.option("maxclients-reserved", "0"),
-        false => launch,
+    let launch = if setup.is_dovetail() {
+        launch.option("maxclients-reserved", "0")
+    } else {
+        launch
     };
     let server = launch.start()?;
     let mut admitted = Vec::new();

@@ -18,7 +18,7 @@ pub const LITTLE_MEMORY: u64 = 4 << 20;
 #[must_use]
 pub fn with_little_memory(launch: Launch) -> Launch {
     launch
-        .without("snapshot-by")
+        .without("snapshot-method")
         .option("tiered-store", "log")
         .option("tiered-spill-all", "no")
         .option("tiered-min-value-size", "16")

@@ -6,7 +6,7 @@
 use std::env;
 
 use dovetail_backends::cold::InMemory;
-use dovetail_engine::Parts;
+use dovetail_engine::EngineOptions;
 
 /// The variable with the store of all servers.
 const STORE: &str = "DOVETAIL_TIERED";
@@ -28,7 +28,7 @@ pub fn options() -> Vec<(&'static str, String)> {
         ("tiered-store", store),
         ("tiered-spill-all", "yes".to_owned()),
         // Tiering changes this default.
-        ("snapshot-by", "fork".to_owned()),
+        ("snapshot-method", "fork".to_owned()),
         ("tiered-min-value-size", "0".to_owned()),
     ]
 }
@@ -36,7 +36,7 @@ pub fn options() -> Vec<(&'static str, String)> {
 /// If the switch is on, makes an engine inside the test's process spill all values to the store `memory`. An engine
 /// that has a store already stays as it is.
 #[must_use]
-pub fn apply(mut parts: Parts) -> Parts {
+pub fn apply(mut parts: EngineOptions) -> EngineOptions {
     if is_on() && parts.cold.is_none() {
         let tiered = &mut parts.config.tiered;
         (tiered.store, tiered.spill_all, tiered.min_value_size) = ("memory".into(), true, 0);

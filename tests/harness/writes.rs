@@ -1,4 +1,4 @@
-//! Every command that writes, with all of its options. `engine/executor` has a test that `writes.txt` is complete.
+//! Every command that writes, with all of its options. `engine/core` has a test that `writes.txt` is complete.
 
 use anyhow::{Context, Result, ensure};
 

@@ -44,9 +44,10 @@ fn write(
         let at = rng.random_range(0..keys.len());
         keys[at].sent += 1;
         let (key, value) = (format!("k{}", first + at), value(first + at, keys[at].sent));
-        let reply = match rng.random_bool(0.8) {
-            true => client.call(&["SETRANGE", &key, "0", &value[..8]]),
-            false => client.call(&["SET", &key, &value]),
+        let reply = if rng.random_bool(0.8) {
+            client.call(&["SETRANGE", &key, "0", &value[..8]])
+        } else {
+            client.call(&["SET", &key, &value])
         };
         let Ok(reply) = reply else { return Ok(()) };
         ensure!(!reply.is_error(), "{key}: {reply}");
@@ -117,8 +118,8 @@ fn kill_again_and_again() -> Result<()> {
     for life in 0..if is_long() { KILLS_LONG } else { KILLS } {
         let about = || format!("seed {seed}, life {life}");
         let way = ["fork", "slices"][usize::from(life % 2 == 1)];
-        let server =
-            start_in_dir(&launch.clone().option("snapshot-by", way), dir).with_context(about)?;
+        let server = start_in_dir(&launch.clone().option("snapshot-method", way), dir)
+            .with_context(about)?;
         if life == 0 {
             let set = |key| vec!["SET".to_owned(), format!("k{key}"), value(key, 0)];
             server

@@ -223,13 +223,13 @@ fn redis_loads_the_snapshots_of_a_child_and_of_slices(setup: &Setup) -> Result<(
     let server = start_filled(&with_little_memory(setup.launch()))?;
     let mut client = server.client()?;
     let expected = contents(&mut client)?;
-    let default = client.say("CONFIG GET snapshot-by")?;
+    let default = client.say("CONFIG GET snapshot-method")?;
     ensure!(
         default.items().is_some_and(|pair| pair[1].text() == "auto"),
         "{default}"
     );
     for (by, forks) in [("auto", 0), ("fork", 1)] {
-        client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
+        client.expect(&format!("CONFIG SET snapshot-method {by}"), "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         await_no_child(&mut client)?;
         ensure!(counter(&server, "total_forks")? == forks, "{by}");
@@ -275,7 +275,7 @@ fn loading_keeps_the_first_values_hot_and_ends_if_the_store_is_full(setup: &Setu
 }
 
 fn spilling_copies_no_value_into_a_slow_snapshot(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("snapshot-by", "slices");
+    let launch = with_little_memory(setup.launch()).option("snapshot-method", "slices");
     let server = launch.clone().option("maxmemory", "0").start()?;
     write_ballast(&server)?;
     let mut client = server.client()?;
@@ -299,7 +299,7 @@ fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Set
     damage_cold_values(&server)?;
     ensure!(client.say("SAVE")?.is_error());
     for (by, failures) in [("slices", 2), ("fork", 3)] {
-        client.expect(&format!("CONFIG SET snapshot-by {by}"), "+OK\r\n")?;
+        client.expect(&format!("CONFIG SET snapshot-method {by}"), "+OK\r\n")?;
         client.expect("BGSAVE", "+Background saving started\r\n")?;
         await_no_child(&mut client)?;
         ensure!(
@@ -325,7 +325,7 @@ fn a_value_that_cannot_be_read_fails_the_save_and_keeps_the_old_file(setup: &Set
 }
 
 fn the_store_frees_values_again_after_a_child_was_killed(setup: &Setup) -> Result<()> {
-    let launch = with_little_memory(setup.launch()).option("snapshot-by", "fork");
+    let launch = with_little_memory(setup.launch()).option("snapshot-method", "fork");
     let server = start_filled(&launch.option("rdb-key-save-delay", "100000"))?;
     let mut client = server.client()?;
     client.expect("BGSAVE", "+Background saving started\r\n")?;

@@ -86,7 +86,7 @@ fn has_blocks(server: &Server) -> Result<bool> {
 
 fn snapshots_keep_values_and_blocks_in_their_order(setup: &Setup) -> Result<()> {
     for way in ["fork", "slices"] {
-        let mut server = start_in_dir(&setup.launch().option("snapshot-by", way), folder()?)?;
+        let mut server = start_in_dir(&setup.launch().option("snapshot-method", way), folder()?)?;
         server.wait_log("values of the type graphdata of the module 'graph'")?;
         server
             .wait_log("data beside the keys, of the type GearsType of the module 'redisgears_2'")?;
@@ -119,7 +119,7 @@ fn rewritten_logs_keep_values_and_blocks(setup: &Setup) -> Result<()> {
 fn replicas_get_values_and_blocks_and_lose_their_old_blocks(setup: &Setup) -> Result<()> {
     let launch = || quick_replication(setup.launch());
     for (way, load) in [("fork", "disabled"), ("slices", "swapdb")] {
-        let primary = start_in_dir(&launch().option("snapshot-by", way), folder()?)?;
+        let primary = start_in_dir(&launch().option("snapshot-method", way), folder()?)?;
         let replica = launch().option("repl-diskless-load", load).start()?;
         replicate_from(&replica, primary.port())?;
         await_replication(&replica)?;

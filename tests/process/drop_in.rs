@@ -186,9 +186,10 @@ fn packaged_files_start_as_a_systemd_service(setup: &Setup) -> Result<()> {
         let pid = fs::read_to_string(root.path().join(package.pid_file))
             .context("the pid file exists when the service is ready")?;
         ensure!(pid.trim() == started.child.id().to_string(), "{pid}");
-        let rewrite = match package.is_sentinel {
-            true => "SENTINEL FLUSHCONFIG",
-            false => "CONFIG REWRITE",
+        let rewrite = if package.is_sentinel {
+            "SENTINEL FLUSHCONFIG"
+        } else {
+            "CONFIG REWRITE"
         };
         started.client()?.expect(rewrite, "+OK\r\n")?;
         ensure!(started.terminate()? == 0, "{}", started.output());

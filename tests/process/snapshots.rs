@@ -140,7 +140,7 @@ fn save(keyspace: &Keyspace, compression: Compression) -> Result<Vec<u8>> {
     writer.begin()?;
     writer.aux(b"redis-ver", b"7.0.15")?;
     for (index, db) in keyspace.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
-        writer.select(index as u64, db.len() as u64, db.with_deadline() as u64)?;
+        writer.select(index as u64, db.len() as u64, db.with_ttl() as u64)?;
         let (mut cursor, mut written) = (0, Ok(()));
         loop {
             cursor = db.scan(cursor, &mut |entry| {

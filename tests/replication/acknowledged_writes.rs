@@ -30,7 +30,7 @@ impl Copies {
     fn start(setup: &Setup, mode: &str, timeout: &str) -> Result<Self> {
         let launch = quick_replication(setup.launch())
             .option("replication-mode", mode)
-            .option("replication-timeout", timeout);
+            .option("repl-ack-timeout-ms", timeout);
         let primary = launch.start()?;
         let (mut replicas, mut proxies) = (Vec::new(), Vec::new());
         for _ in 0..2 {

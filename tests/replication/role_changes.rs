@@ -182,13 +182,13 @@ fn a_replica_whose_log_was_changed_meanwhile_copies_everything(setup: &Setup) ->
         let dir = stop_with_snapshot(replica)?;
         let path = last_increment(dir.path())?;
         let mut log = fs::read(&path)?;
-        match is_longer {
-            true => log.extend(records(&["SET foreign value"])),
+        if is_longer {
+            log.extend(records(&["SET foreign value"]))
+        } else {
             // As after a power failure: the start cuts this end off.
-            false => log
-                .last_chunk_mut::<5>()
+            log.last_chunk_mut::<5>()
                 .into_iter()
-                .for_each(|end| end.fill(0)),
+                .for_each(|end| end.fill(0))
         }
         fs::write(path, log)?;
         replica = start_in_dir(&launch, dir)?;

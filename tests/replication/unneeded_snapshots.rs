@@ -83,7 +83,7 @@ fn a_replica_ends_its_own_snapshot_when_it_takes_over_other_data(setup: &Setup) 
         // The snapshot would need a quarter of an hour.
         let replica = quick_replication(setup.launch())
             .option("repl-diskless-load", load)
-            .option("snapshot-by", "slices")
+            .option("snapshot-method", "slices")
             .option("save", "")
             .option("rdb-key-save-delay", "1000000")
             .start()?;

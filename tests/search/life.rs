@@ -271,7 +271,7 @@ fn an_index_follows_a_swap_of_databases(setup: &Setup) -> Result<()> {
 
 fn definitions_outlast_a_snapshot(setup: &Setup) -> Result<()> {
     for way in ["fork", "slices"] {
-        let launch = setup.launch().option("snapshot-by", way);
+        let launch = setup.launch().option("snapshot-method", way);
         let server = launch.start()?;
         let mut client = indexed(&server)?;
         define_more(&mut client)?;

@@ -277,7 +277,7 @@ fn saved_graph_length(server: &Server) -> Result<[u8; 2]> {
 fn a_graph_outlasts_a_restart_and_a_full_resync(setup: &Setup) -> Result<()> {
     for way in ["fork", "slices"] {
         let launch = quick_replication(setup.launch()).option("rdbcompression", "no");
-        let launch = launch.option("snapshot-by", way);
+        let launch = launch.option("snapshot-method", way);
         let (server, replica) = (launch.start()?, launch.start()?);
         let (client, mut rng) = (&mut server.client()?, SmallRng::seed_from_u64(1));
         let mut vector = || [(); 8].map(|()| rng.random::<f32>());

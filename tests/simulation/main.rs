@@ -16,7 +16,7 @@ mod tiering;
 
 use dovetail_backends::sys::alloc::Counting;
 use dovetail_base::{ListenerId, Micros, Now};
-use dovetail_engine::{Engine, parts};
+use dovetail_engine::{Engine, options};
 use dovetail_seam::event_loop::{LoopEnd, run_event_loop};
 use dovetail_seam::host::LoopHost;
 use dovetail_seam::machine::LoopCounters;
@@ -129,7 +129,7 @@ fn run(seed: u64, scripts: &[(Vec<u8>, Vec<u8>)]) -> Vec<Vec<u8>> {
         .map(|(requests, expected)| (requests.clone(), expected.len()))
         .collect();
     let mut host = ScriptedHost::new(seed, lens);
-    let parts = dovetail_tests::tiered::apply(parts(seed));
+    let parts = dovetail_tests::tiered::apply(options(seed));
     let mut engine = Engine::new(parts).expect("the default configuration is valid");
     let (sockets, counters) = (SimSockets::over(&host.net), LoopCounters::default());
     let ended = run_event_loop::<SimPoller>(

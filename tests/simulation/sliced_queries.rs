@@ -6,8 +6,8 @@ use crate::seeds;
 use dovetail_backends::cold::InMemory;
 use dovetail_base::rng::Rng;
 use dovetail_config::{Config, SavePoints};
-use dovetail_engine::context::Module;
-use dovetail_engine::{MODULES, Parts, search};
+use dovetail_engine::command::Module;
+use dovetail_engine::{EngineOptions, MODULES, search};
 use dovetail_seam::index::Steps;
 use dovetail_tests::Value;
 use dovetail_tests::sim::SimDisk;
@@ -92,13 +92,13 @@ impl Run {
         let mut config = Config::default();
         config.process.dir = SimDisk::HOME.into();
         config.persistence.save = SavePoints(Vec::new());
-        let adjust = |parts: &mut Parts| {
-            parts.modules = &WITH_SHORT_SLICES;
+        let adjust = |options: &mut EngineOptions| {
+            options.modules = &WITH_SHORT_SLICES;
             if seed % 2 == 1 {
-                let tiered = &mut parts.config.tiered;
+                let tiered = &mut options.config.tiered;
                 (tiered.store, tiered.spill_all) = ("memory".into(), true);
                 tiered.min_value_size = 0;
-                parts.cold = Some(Box::new(InMemory::default()));
+                options.cold = Some(Box::new(InMemory::default()));
             }
         };
         let us = 1_000_000;
@@ -181,14 +181,16 @@ impl Run {
         let [first, wanted] = &items(&replies[3])[..] else {
             return Err(format!("{query:?}: {}", replies[3]));
         };
-        let is_right = match plain.len() == query.len() {
-            true => replies[4] == *wanted,
-            false => self.rows_of_cursor(replies[4].clone()) == items(wanted)[1..],
+        let is_right = if plain.len() == query.len() {
+            replies[4] == *wanted
+        } else {
+            self.rows_of_cursor(replies[4].clone()) == items(wanted)[1..]
         };
         // The first two differ if the query has found expired keys, and so has removed them.
-        match !wanted.is_error() && (is_right || first != wanted) {
-            true => Ok(()),
-            false => Err(format!("{query:?}:\n got {}\nwant {wanted}", replies[4])),
+        if !wanted.is_error() && (is_right || first != wanted) {
+            Ok(())
+        } else {
+            Err(format!("{query:?}:\n got {}\nwant {wanted}", replies[4]))
         }
     }
 
@@ -210,9 +212,10 @@ impl Run {
         (QUERIES.repeat(3).iter()).try_for_each(|line| self.compare(line))?;
         // The check of this turn fails if an old version is left.
         self.settle();
-        match self.disturbed > 3 * QUERIES.len() {
-            true => Ok(()),
-            false => Err("the queries have hardly paused".to_owned()),
+        if self.disturbed > 3 * QUERIES.len() {
+            Ok(())
+        } else {
+            Err("the queries have hardly paused".to_owned())
         }
     }
 }

@@ -9,7 +9,7 @@
 use crate::recovery::server::{SimServer, at};
 use crate::seeds;
 use dovetail_base::rng::Rng;
-use dovetail_config::{Config, Permission, SavePoints, SnapshotBy};
+use dovetail_config::{Config, Permission, SavePoints, SnapshotMethod};
 use dovetail_tests::generate::{Family, Plan, Step};
 use dovetail_tests::sim::SimDisk;
 use std::path::Path;
@@ -135,7 +135,7 @@ fn config() -> Config {
     let mut config = Config::default();
     config.process.dir = SimDisk::HOME.into();
     config.persistence.save = SavePoints(Vec::new());
-    config.persistence.snapshot_by = SnapshotBy::Slices;
+    config.persistence.snapshot_method = SnapshotMethod::Slices;
     config.security.enable_debug_command = Permission::Yes;
     config.memory.maxmemory.bytes = MAXMEMORY;
     config.memory.maxmemory_policy = "allkeys-random".into();

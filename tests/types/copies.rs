@@ -79,12 +79,12 @@ fn check_snapshot(setup: &Setup, server: &Server, seed: &mut u64) -> Result<()> 
     ensure_has(&start_in_dir(&launch(setup), dir)?, &expected)
 }
 
-fn check_copies(setup: &Setup, mut seed: u64, snapshot_by: &str, preamble: &str) -> Result<()> {
+fn check_copies(setup: &Setup, mut seed: u64, snapshot_method: &str, preamble: &str) -> Result<()> {
     let logging = launch(setup)
         .option("appendonly", "yes")
         .option("auto-aof-rewrite-percentage", "0")
         .option("aof-use-rdb-preamble", preamble)
-        .option("snapshot-by", snapshot_by)
+        .option("snapshot-method", snapshot_method)
         .option("rdb-key-save-delay", "1000");
     let mut primary = logging.start()?;
     for _ in 0..2 * rounds() {

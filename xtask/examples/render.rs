@@ -7,13 +7,14 @@
     reason = "a tool prints for its user"
 )]
 
+use dovetail_core::commands::SERVER_FAMILIES;
 use std::process::ExitCode;
 
 use clap::Command;
 use clap_complete::Shell;
+use dovetail_command::{CommandTable, docs};
 use dovetail_commands::FAMILIES;
 use dovetail_config as config;
-use dovetail_context::{CommandTable, docs};
 use dovetail_engine::MODULES;
 use dovetail_seam::log_event;
 use dovetail_server::{Backends, command_line};
@@ -66,7 +67,7 @@ fn main() -> ExitCode {
 
 /// The full names of all commands and subcommands, one per line.
 fn command_names() -> String {
-    let table = CommandTable::with_modules(FAMILIES, MODULES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, MODULES);
     let names = table.rows().filter(|(_, row)| !row.spec.internal);
     names
         .map(|(_, row)| format!("{}\n", row.full_name.to_uppercase()))
@@ -93,5 +94,5 @@ fn text_of(bytes: Vec<u8>) -> String {
 
 /// The command reference.
 fn commands() -> String {
-    docs::render_markdown(&CommandTable::with_modules(FAMILIES, MODULES))
+    docs::render_markdown(&CommandTable::new(SERVER_FAMILIES, FAMILIES, MODULES))
 }

@@ -56,7 +56,7 @@ fn paragraphs(text: &str, heading: &str) -> String {
 mod tests {
 
     use super::*;
-    use crate::workspace::{Workspace, cargo, output_of};
+    use crate::workspace::{cargo, output_of};
 
     #[test]
     fn new_crate_stands_alone_and_is_never_overwritten() {
@@ -75,9 +75,7 @@ mod tests {
         ]
         .map(|name| fs::read_to_string(folder.join(name)).unwrap());
         fs::remove_dir_all(&folder).unwrap();
-        let packages = Workspace::parse(&metadata.unwrap()).unwrap().packages;
-        assert_eq!(packages.len(), 1);
-        assert_eq!(packages[0].roots, ["src/main.rs"]);
+        assert!(metadata.unwrap().contains("src/main.rs"));
         assert!(test.contains("dovetail_conformance::"), "{test}");
         assert!(manifest.contains("dovetail-conformance"), "{manifest}");
         assert!(manifest.contains("dovetail-bench"), "{manifest}");

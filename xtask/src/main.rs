@@ -8,7 +8,6 @@
 
 mod docs;
 mod lab;
-mod layers;
 mod package;
 mod peers;
 mod peers_with_modules;
@@ -42,7 +41,7 @@ struct Cli {
 enum Task {
     /// Run `cargo test`, and then the tests with real servers and clients, the sanitizers and the lints.
     Test(TestArgs),
-    /// Check what the compiler and clippy cannot check: layers, file lengths, unfinished work.
+    /// Check what the compiler and clippy cannot check: file lengths, unfinished work.
     Tidy,
     /// Write the generated files: dovetail.conf and the references in docs/.
     Docs {

@@ -167,7 +167,7 @@ pub(crate) const SUITES: &[Suite] = &[
     suite("fmt", "is it formatted?", one!(Cargo, "fmt --all --check")),
     suite(
         "tidy",
-        "are the rules about layers, lengths and unsafe code kept?",
+        "are the rules about lengths, headers and unfinished work kept?",
         one!(Xtask, "tidy"),
     ),
     suite(

@@ -10,20 +10,10 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Package {
-    /// The folder of the package, relative to the root; empty for the root itself.
-    pub(crate) dir: String,
-    /// The first source file of each of its targets, relative to the root.
-    pub(crate) roots: Vec<String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Workspace {
     /// The folder with the workspace's `Cargo.toml`.
     pub(crate) root: PathBuf,
     pub(crate) target: PathBuf,
-    /// The packages, in cargo's order.
-    pub(crate) packages: Vec<Package>,
 }
 
 impl Workspace {
@@ -37,46 +27,16 @@ impl Workspace {
     pub(crate) fn parse(metadata: &str) -> Result<Self> {
         let json: Value = serde_json::from_str(metadata).context("cargo metadata is no JSON")?;
         let root = text(&json, "workspace_root")?;
-        let packages = list(&json, "packages").iter().map(|it| package(it, &root));
         Ok(Self {
             target: PathBuf::from(text(&json, "target_directory")?),
-            packages: packages.collect::<Result<_>>()?,
             root: PathBuf::from(root),
         })
     }
 }
 
-fn package(json: &Value, root: &str) -> Result<Package> {
-    let manifest = below(&text(json, "manifest_path")?, root);
-    let paths = list(json, "targets").iter().map(|it| text(it, "src_path"));
-    let roots = paths.map(|path| Ok(below(&path?, root)));
-    let (dir, _) = manifest.rsplit_once('/').unwrap_or_default();
-    Ok(Package {
-        dir: dir.to_string(),
-        roots: roots.collect::<Result<_>>()?,
-    })
-}
-
 fn text(json: &Value, field: &str) -> Result<String> {
     let text = json[field].as_str().map(str::to_string);
     text.with_context(|| format!("no `{field}` in metadata"))
-}
-
-fn list<'a>(json: &'a Value, field: &str) -> &'a [Value] {
-    json[field].as_array().map_or(&[], Vec::as_slice)
-}
-
-/// The path relative to `root`, without `..`: a target may be outside the folder of its package.
-fn below(path: &str, root: &str) -> String {
-    let mut parts = Vec::new();
-    for part in path.strip_prefix(root).unwrap_or(path).split('/') {
-        match part {
-            "" => {}
-            ".." => parts.truncate(parts.len().saturating_sub(1)),
-            _ => parts.push(part),
-        }
-    }
-    parts.join("/")
 }
 
 /// A command for the cargo that started this program, or for the first one in `PATH`.
@@ -177,15 +137,10 @@ mod tests {
     use super::Workspace;
 
     #[test]
-    fn metadata_is_read_relative_to_the_root() {
-        let workspace = Workspace::parse(
-            r#"{"workspace_root": "/r", "target_directory": "/t", "packages": [{
-                "name": "a", "manifest_path": "/r/x/a/Cargo.toml",
-                "targets": [{"src_path": "/r/x/a/src/lib.rs"}, {"src_path": "/r/x/a/../t.rs"}]}]}"#,
-        )
-        .unwrap();
-        let package = &workspace.packages[0];
-        assert_eq!(package.dir, "x/a");
-        assert_eq!(package.roots, ["x/a/src/lib.rs", "x/t.rs"]);
+    fn metadata_names_the_root_and_the_target_folder() {
+        let workspace =
+            Workspace::parse(r#"{"workspace_root": "/r", "target_directory": "/t"}"#).unwrap();
+        assert_eq!(workspace.root.to_str(), Some("/r"));
+        assert_eq!(workspace.target.to_str(), Some("/t"));
     }
 }

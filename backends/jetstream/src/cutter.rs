@@ -11,7 +11,7 @@ use bytes::Bytes;
 use dovetail_aof::{LogItem, Reader};
 use dovetail_base::DbIndex;
 use dovetail_base::number::parse_u64;
-use dovetail_replication::ReplicationId;
+use dovetail_core::psync::ReplicationId;
 use dovetail_seam::replication::Boundary;
 
 /// The target size of a message. It is well below 1 MiB, because NATS servers refuse larger messages.
@@ -64,9 +64,10 @@ impl Cutter {
     /// # Errors
     /// When the bytes are not commands.
     pub(crate) fn add(&mut self, mut received: Received, out: &mut Vec<Changes>) -> Result<()> {
-        match self.pending.is_empty() {
-            true => self.pending = received.bytes,
-            false => self.pending.append(&mut received.bytes),
+        if self.pending.is_empty() {
+            self.pending = received.bytes
+        } else {
+            self.pending.append(&mut received.bytes)
         }
         for boundary in received.boundaries {
             self.search_before(boundary.offset, out)?;
@@ -134,9 +135,10 @@ impl Cutter {
     fn cut(&mut self, out: &mut Vec<Changes>) {
         // Bytes that are still too long for a message are one long change: shorter changes were cut off earlier.
         self.cut_long_change(self.complete.offset, out);
-        let part = match self.is_inside_change {
-            true => Part::Last,
-            false => Part::Whole,
+        let part = if self.is_inside_change {
+            Part::Last
+        } else {
+            Part::Whole
         };
         let Boundary { offset, db } = self.complete;
         self.take(offset, part, db, out);
@@ -147,9 +149,10 @@ impl Cutter {
     /// `end`.
     fn cut_long_change(&mut self, end: u64, out: &mut Vec<Changes>) {
         while end - self.start >= 2 * MESSAGE_BYTES {
-            let part = match std::mem::replace(&mut self.is_inside_change, true) {
-                true => Part::Middle,
-                false => Part::First,
+            let part = if std::mem::replace(&mut self.is_inside_change, true) {
+                Part::Middle
+            } else {
+                Part::First
             };
             self.take(self.start + MESSAGE_BYTES, part, self.db, out);
         }

@@ -14,7 +14,7 @@ use async_nats::Client;
 use async_nats::connection::State;
 use dovetail_aof::{LogItem, Reader};
 use dovetail_base::number::parse_u64;
-use dovetail_replication::ReplicationId;
+use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
 use std::time::Duration;
 use tokio::io::AsyncReadExt as _;

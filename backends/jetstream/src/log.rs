@@ -14,7 +14,7 @@ use async_nats::jetstream::stream::{
 use async_nats::jetstream::{self, Context};
 use async_nats::{Client, HeaderMap};
 use bytes::Bytes;
-use dovetail_replication::ReplicationId;
+use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
 
 /// The number of copies of the log and of its snapshots, if there are enough NATS servers.
@@ -222,9 +222,10 @@ impl Log {
         if changes.start.id != position.id || changes.end().offset < position.offset {
             return Ok(None);
         }
-        let id = match changes.end() == position {
-            true => self.next_id(sequence + 1, extent.last, position).await?,
-            false => position.id,
+        let id = if changes.end() == position {
+            self.next_id(sequence + 1, extent.last, position).await?
+        } else {
+            position.id
         };
         Ok(Some(Start { sequence, id }))
     }

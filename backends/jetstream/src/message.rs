@@ -7,7 +7,7 @@ use async_nats::HeaderMap;
 use bytes::Bytes;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::number::parse_u64;
-use dovetail_replication::ReplicationId;
+use dovetail_core::psync::ReplicationId;
 use std::fmt;
 
 /// The version of the format.

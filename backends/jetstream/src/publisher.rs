@@ -12,14 +12,14 @@ use crate::log::{End, Log};
 use crate::message::{Announcement, Changes, Position};
 use crate::pipe::Received;
 use crate::requests::{Requests, other_primary};
-use crate::source::{Answer, Source, ask, objection};
+use crate::source::{Answer, Source, ask, refusal};
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::Client;
 use async_nats::jetstream::context::{PublishError, PublishErrorKind};
 use async_nats::jetstream::message::PublishMessage;
 use async_nats::jetstream::object_store::ObjectInfo;
 use dovetail_base::DbIndex;
-use dovetail_replication::{ReplicationId, SnapshotEnd};
+use dovetail_core::psync::{ReplicationId, SnapshotEnd};
 use dovetail_seam::replication::LinkStatus;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
@@ -149,7 +149,7 @@ async fn publish(control: &Arc<Control>, client: &Client, name: &str) -> Result<
     let end = log.end().await?;
     let known_here = end.position.filter(|_| control.must_compare());
     if let Some(position) = known_here
-        && let Some(why) = objection(control, &log, position).await?
+        && let Some(why) = refusal(control, &log, position).await?
     {
         control.report_problem(LinkStatus::REFUSED, why);
         // Retry slowly. Either the server adopts the log's data, which ends this task, or an operator must act.

@@ -4,7 +4,7 @@ use crate::lock;
 use crate::log::Log;
 use anyhow::Result;
 use async_nats::RequestErrorKind;
-use dovetail_replication::ReplicationId;
+use dovetail_core::psync::ReplicationId;
 use futures_util::StreamExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};

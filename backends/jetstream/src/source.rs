@@ -7,8 +7,8 @@ use crate::pipe::{Received, TaskEnd};
 use anyhow::{Context as _, Result, anyhow, bail};
 use async_nats::jetstream::object_store::ObjectInfo;
 use dovetail_aof::write::command;
-use dovetail_replication::{
-    Ancestors, Handshake, Holdings, ReceiveState, ReplicaInfo, ReplicationId, Sacrifice,
+use dovetail_core::psync::{
+    Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo, ReplicationId,
     SnapshotEnd, SnapshotReceiver, Step,
 };
 use tokio::io::AsyncWriteExt as _;
@@ -109,7 +109,7 @@ pub(crate) async fn ask(
 ///
 /// # Errors
 /// When the engine or the log do not answer now.
-pub(crate) async fn objection(
+pub(crate) async fn refusal(
     control: &Control,
     log: &Log,
     position: Position,
@@ -128,7 +128,7 @@ pub(crate) async fn objection(
     {
         ancestors.add(id, offset);
     }
-    let holdings = Holdings {
+    let dataset_summary = DatasetSummary {
         source: None,
         place: Some((position.id, position.offset)),
         ancestors,
@@ -137,12 +137,12 @@ pub(crate) async fn objection(
         keys_min_percent: 100,
         are_acknowledged: true,
     };
-    let Some(objection) = holdings.objection(&report, Sacrifice::Nothing) else {
+    let Some(refusal) = dataset_summary.refusal(&report, DataLossPolicy::Nothing) else {
         return Ok(None);
     };
     // Do not offer to replace data of unknown origin: this server may have the only copy.
     let has_origin = report.history.previous.is_some() || report.keys == 0;
-    if !objection.is_offer || !has_origin {
+    if !refusal.is_offer || !has_origin {
         return Ok(Some(OTHER.to_owned()));
     }
     handshake.send_offer(position.id, position.offset, &mut request);

@@ -45,9 +45,10 @@ struct Lmdb {
 /// removals leave their pages less than half full.
 fn space(len: u64) -> u64 {
     static PAGE_BYTES: LazyLock<u64> = LazyLock::new(|| page_bytes() as u64);
-    match len + NODE_BYTES + PAGE_HEADER_BYTES > *PAGE_BYTES / 2 {
-        true => NODE_BYTES + (len + PAGE_HEADER_BYTES).next_multiple_of(*PAGE_BYTES),
-        false => 2 * (NODE_BYTES + len),
+    if len + NODE_BYTES + PAGE_HEADER_BYTES > *PAGE_BYTES / 2 {
+        NODE_BYTES + (len + PAGE_HEADER_BYTES).next_multiple_of(*PAGE_BYTES)
+    } else {
+        2 * (NODE_BYTES + len)
     }
 }
 

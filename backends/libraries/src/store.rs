@@ -109,11 +109,12 @@ impl Store {
     fn lock_folder(&self) -> io::Result<File> {
         fs::create_dir_all(&self.settings.folder)?;
         let folder = File::open(&self.settings.folder)?;
-        match try_lock(&folder) {
-            true => Ok(folder),
-            false => Err(io::Error::other(
+        if try_lock(&folder) {
+            Ok(folder)
+        } else {
+            Err(io::Error::other(
                 "another process keeps its cold values here; give each server its own tiered-dir",
-            )),
+            ))
         }
     }
 
@@ -309,9 +310,10 @@ impl ColdStore for Store {
             due = Micros::NEVER;
         }
         // The end of a write may have ended a refusal that the engine has seen in this iteration.
-        match std::mem::take(&mut self.has_written) || !self.ready.is_empty() {
-            true => now,
-            false => due,
+        if std::mem::take(&mut self.has_written) || !self.ready.is_empty() {
+            now
+        } else {
+            due
         }
     }
 
@@ -398,9 +400,10 @@ impl ColdStore for Store {
     }
 
     fn buffer_memory(&self) -> usize {
-        match self.is_counted_by_engine {
-            true => self.account.used(),
-            false => 0,
+        if self.is_counted_by_engine {
+            self.account.used()
+        } else {
+            0
         }
     }
 }

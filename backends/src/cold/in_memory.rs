@@ -84,9 +84,10 @@ impl ColdStore for InMemory {
     }
 
     fn turn(&mut self, now: Micros) -> Micros {
-        match self.reads.is_empty() {
-            true => Micros::NEVER,
-            false => now,
+        if self.reads.is_empty() {
+            Micros::NEVER
+        } else {
+            now
         }
     }
 

@@ -7,7 +7,7 @@
 use super::queue;
 use super::sized_queue;
 use dovetail_seam::eviction::{
-    EvictionPolicy, Locator, Pick, PolicyMemory, RadixQueue, Resident, Residents, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, RadixQueue, Victim,
 };
 use std::collections::HashSet;
 use std::mem;
@@ -57,19 +57,20 @@ impl ExactLru {
 
     /// Continues a compaction: requeues each key by its current time of last use, and drops duplicates and deleted
     /// keys.
-    fn compact(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
+    fn compact(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         while *steps > 0
             && let Some(key) = self.to_compact.take_any()
         {
             *steps -= 1;
-            if let Some(resident) = keys.find(key)
+            if let Some(candidate) = keys.find(key)
                 && self.is_first(key)
             {
                 // Inserting below the queue's lowest clock is slow. So the first entry gets `floor`, which is below
                 // all other clocks.
-                let clock = match self.queue.is_empty() {
-                    true => self.floor,
-                    false => resident.clock,
+                let clock = if self.queue.is_empty() {
+                    self.floor
+                } else {
+                    candidate.clock
                 };
                 self.queue.insert(clock, key);
             }
@@ -88,17 +89,17 @@ impl ExactLru {
 }
 
 impl EvictionPolicy for ExactLru {
-    fn enter(&mut self, resident: Resident) -> u16 {
-        self.queue.insert(resident.clock, resident.key);
-        resident.mark
+    fn enter(&mut self, candidate: Candidate) -> u16 {
+        self.queue.insert(candidate.clock, candidate.key);
+        candidate.mark
     }
 
-    fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick {
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         self.compact(keys, steps);
         while let Some((clock, key)) = self.queue.next(u64::MAX, steps) {
             match keys.find(key) {
-                Some(resident) if resident.clock > clock => {
-                    self.queue.insert(resident.clock, key);
+                Some(candidate) if candidate.clock > clock => {
+                    self.queue.insert(candidate.clock, key);
                 }
                 Some(_) => {
                     return Pick::Victim(Victim { key, rank: !clock });
@@ -113,7 +114,7 @@ impl EvictionPolicy for ExactLru {
         }
     }
 
-    fn tidy(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
+    fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         let is_idle = self.to_compact.is_empty() && self.seen.is_empty();
         if is_idle && queue::needs_compaction(self.queue.len(), keys.count()) {
             self.start_compaction(keys.count());

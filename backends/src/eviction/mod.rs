@@ -22,7 +22,9 @@ pub static POLICIES: &[PolicyEntry] = &[
     row("random", Touch::Clock, |_| Box::new(sampled::Random)),
     PolicyEntry {
         volatile_only: true,
-        ..row("ttl", Touch::Clock, |_| Box::new(nearest::NearestDeadline))
+        ..row("ttl", Touch::Clock, |_| {
+            Box::new(nearest::NearestExpireTime)
+        })
     },
     row("lru", Touch::FineClock, |it| {
         sampled::open(it, sampled::idlest)

@@ -6,7 +6,7 @@
 use super::ghosts::Ghosts;
 use super::queue::{self, QueueEntry};
 use super::sized_queue::{self, Serial};
-use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Resident, Residents, Victim};
+use dovetail_seam::eviction::{Candidate, Candidates, EvictionPolicy, Pick, PolicyMemory, Victim};
 
 const HIT_BITS: u32 = 2;
 /// The highest hit count that is stored with a key.
@@ -40,42 +40,42 @@ impl S3Fifo {
     }
 
     /// Promotes or evicts the first key of the small queue.
-    fn step_small(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
-        let (entry, resident) = self.small.pop(keys)?;
-        if SizedQueue::hits(&resident) >= HITS_TO_PROMOTE {
-            SizedQueue::clear_hits(keys, &resident);
-            self.main.push(entry, resident.bytes);
+    fn step_small(&mut self, keys: &mut dyn Candidates) -> Option<Victim> {
+        let (entry, candidate) = self.small.pop(keys)?;
+        if SizedQueue::hits(&candidate) >= HITS_TO_PROMOTE {
+            SizedQueue::clear_hits(keys, &candidate);
+            self.main.push(entry, candidate.bytes);
             return None;
         }
-        self.ghosts.insert(resident.key, self.span());
-        Some(sized_queue::victim(&resident))
+        self.ghosts.insert(candidate.key, self.span());
+        Some(sized_queue::victim(&candidate))
     }
 
     /// Requeues or evicts the first key of the main queue.
-    fn step_main(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
-        let (entry, resident) = self.main.pop(keys)?;
-        if SizedQueue::hits(&resident) > 0 {
-            keys.set_mark(resident.key, resident.mark - 1);
-            self.main.push(entry, resident.bytes);
+    fn step_main(&mut self, keys: &mut dyn Candidates) -> Option<Victim> {
+        let (entry, candidate) = self.main.pop(keys)?;
+        if SizedQueue::hits(&candidate) > 0 {
+            keys.set_mark(candidate.key, candidate.mark - 1);
+            self.main.push(entry, candidate.bytes);
             return None;
         }
-        Some(sized_queue::victim(&resident))
+        Some(sized_queue::victim(&candidate))
     }
 }
 
 impl EvictionPolicy for S3Fifo {
-    fn enter(&mut self, resident: Resident) -> u16 {
+    fn enter(&mut self, candidate: Candidate) -> u16 {
         let (serial, mark) = self.serial.next();
-        let entry = QueueEntry::new(resident.key, serial);
-        if self.ghosts.take(resident.key) {
-            self.main.push(entry, resident.bytes);
+        let entry = QueueEntry::new(candidate.key, serial);
+        if self.ghosts.take(candidate.key) {
+            self.main.push(entry, candidate.bytes);
         } else {
-            self.small.push(entry, resident.bytes);
+            self.small.push(entry, candidate.bytes);
         }
         mark
     }
 
-    fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick {
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         while *steps > 0 {
             *steps -= 1;
             if self.len() == 0 {
@@ -96,7 +96,7 @@ impl EvictionPolicy for S3Fifo {
         Pick::OutOfSteps
     }
 
-    fn tidy(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
+    fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         if queue::needs_compaction(self.len(), keys.count()) {
             let parts = [&mut self.small, &mut self.main];
             sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);

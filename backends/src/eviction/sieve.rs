@@ -6,7 +6,7 @@
 
 use super::queue::{self, QueueEntry};
 use super::sized_queue::{self, Serial};
-use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyMemory, Resident, Residents};
+use dovetail_seam::eviction::{Candidate, Candidates, EvictionPolicy, Pick, PolicyMemory};
 use std::mem;
 
 const HIT_BITS: u32 = 1;
@@ -32,14 +32,14 @@ impl Sieve {
 }
 
 impl EvictionPolicy for Sieve {
-    fn enter(&mut self, resident: Resident) -> u16 {
+    fn enter(&mut self, candidate: Candidate) -> u16 {
         let (serial, mark) = self.serial.next();
         self.before
-            .push(QueueEntry::new(resident.key, serial), resident.bytes);
+            .push(QueueEntry::new(candidate.key, serial), candidate.bytes);
         mark
     }
 
-    fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick {
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         while *steps > 0 {
             *steps -= 1;
             if self.before.len() == 0 {
@@ -49,24 +49,24 @@ impl EvictionPolicy for Sieve {
                 }
                 continue;
             }
-            let Some((entry, resident)) = self.before.pop(keys) else {
+            let Some((entry, candidate)) = self.before.pop(keys) else {
                 continue;
             };
-            if resident.mark & HITS == 0 {
+            if candidate.mark & HITS == 0 {
                 // The scan has evicted the newest key, so it restarts at the oldest. Swap the queues now: otherwise
                 // a key that is created meanwhile would be checked first.
                 if self.before.len() == 0 {
                     mem::swap(&mut self.before, &mut self.passed);
                 }
-                return Pick::Victim(sized_queue::victim(&resident));
+                return Pick::Victim(sized_queue::victim(&candidate));
             }
-            keys.set_mark(resident.key, resident.mark & !HITS);
-            self.passed.push(entry, resident.bytes);
+            keys.set_mark(candidate.key, candidate.mark & !HITS);
+            self.passed.push(entry, candidate.bytes);
         }
         Pick::OutOfSteps
     }
 
-    fn tidy(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
+    fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         if queue::needs_compaction(self.len(), keys.count()) {
             let parts = [&mut self.before, &mut self.passed];
             sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);

@@ -4,9 +4,9 @@
 //! key got when it entered. The queue entry has the same number, and is valid while both agree.
 
 use super::queue::{Queue, QueueEntry};
-use dovetail_seam::eviction::{Pick, Resident, Residents, Victim};
+use dovetail_seam::eviction::{Candidate, Candidates, Pick, Victim};
 
-/// The positions in a queue of the two keys for [`Residents::prefetch_next`].
+/// The positions in a queue of the two keys for [`Candidates::prefetch_next`].
 const PREFETCHED: [usize; 2] = [2, 5];
 
 /// A queue and an estimate of the bytes of its keys.
@@ -30,15 +30,15 @@ impl<const HIT_BITS: u32> Serial<HIT_BITS> {
 
 /// Picks a random key to evict. Needed when the queues are empty but keys remain, which happens because two keys
 /// with the same locator share one queue entry.
-pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
+pub(super) fn any_key(keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
     loop {
         if keys.count() == 0 {
             return Pick::Nothing;
         }
         *steps = steps.saturating_sub(1);
         // Sampling a random key may fail although there are keys.
-        if let Some(resident) = keys.sample() {
-            return Pick::Victim(victim(&resident));
+        if let Some(candidate) = keys.sample() {
+            return Pick::Victim(victim(&candidate));
         }
         if *steps == 0 {
             return Pick::OutOfSteps;
@@ -46,30 +46,30 @@ pub(super) fn any_key(keys: &mut dyn Residents, steps: &mut u32) -> Pick {
     }
 }
 
-/// Builds the `Victim` that evicts `resident`. The lower its clock, the higher its rank.
-pub(super) fn victim(resident: &Resident) -> Victim {
+/// Builds the `Victim` that evicts `candidate`. The lower its clock, the higher its rank.
+pub(super) fn victim(candidate: &Candidate) -> Victim {
     Victim {
-        key: resident.key,
-        rank: !resident.clock,
+        key: candidate.key,
+        rank: !candidate.clock,
     }
 }
 
 impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     /// The hit count in the mark of a key.
-    pub(super) fn hits(resident: &Resident) -> u16 {
-        resident.mark & ((1 << HIT_BITS) - 1)
+    pub(super) fn hits(candidate: &Candidate) -> u16 {
+        candidate.mark & ((1 << HIT_BITS) - 1)
     }
 
     /// Sets the hit count in the mark of a key to 0.
-    pub(super) fn clear_hits(keys: &mut dyn Residents, resident: &Resident) {
-        keys.set_mark(resident.key, resident.mark & (u16::MAX << HIT_BITS));
+    pub(super) fn clear_hits(keys: &mut dyn Candidates, candidate: &Candidate) {
+        keys.set_mark(candidate.key, candidate.mark & (u16::MAX << HIT_BITS));
     }
 
     /// Looks up the key of a queue entry. `None` if the entry is stale: the key is gone, or has another serial number.
-    fn find(keys: &dyn Residents, entry: QueueEntry) -> Option<Resident> {
-        let resident = keys.find(entry.key())?;
+    fn find(keys: &dyn Candidates, entry: QueueEntry) -> Option<Candidate> {
+        let candidate = keys.find(entry.key())?;
         let serial = entry.tag() & u32::from(u16::MAX >> HIT_BITS);
-        (u32::from(resident.mark >> HIT_BITS) == serial).then_some(resident)
+        (u32::from(candidate.mark >> HIT_BITS) == serial).then_some(candidate)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -82,7 +82,7 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
     }
 
     /// Removes the first entry, and returns it if it is valid.
-    pub(super) fn pop(&mut self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
+    pub(super) fn pop(&mut self, keys: &dyn Candidates) -> Option<(QueueEntry, Candidate)> {
         let mean = self.bytes / (self.len() as u64).max(1);
         let entry = self.queue.pop()?;
         if let [Some(soon), Some(later)] = PREFETCHED.map(|index| self.queue.get(index)) {
@@ -90,20 +90,20 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
         }
         let found = Self::find(keys, entry);
         // The size of a deleted key is unknown: assume the average.
-        let bytes = found.map_or(mean, |resident| u64::from(resident.bytes));
+        let bytes = found.map_or(mean, |candidate| u64::from(candidate.bytes));
         self.bytes = self.bytes.saturating_sub(bytes);
-        found.map(|resident| (entry, resident))
+        found.map(|candidate| (entry, candidate))
     }
 
     /// Returns the first entry with its key, without removing it. `None` if the queue is empty or the entry is
     /// stale.
-    pub(super) fn front(&self, keys: &dyn Residents) -> Option<(QueueEntry, Resident)> {
+    pub(super) fn front(&self, keys: &dyn Candidates) -> Option<(QueueEntry, Candidate)> {
         let entry = self.queue.get(0)?;
         Some((entry, Self::find(keys, entry)?))
     }
 
     /// Continues removing invalid entries. Returns whether all entries were checked.
-    fn compact(&mut self, keys: &dyn Residents, steps: &mut u32) -> bool {
+    fn compact(&mut self, keys: &dyn Candidates, steps: &mut u32) -> bool {
         let before = self.len() as u64;
         let is_valid = |entry| Self::find(keys, entry).is_some();
         let is_through = self.queue.compact(steps, is_valid);
@@ -122,7 +122,7 @@ impl<const HIT_BITS: u32> SizedQueue<HIT_BITS> {
 pub(super) fn compact_in_turn<const HIT_BITS: u32, const PARTS: usize>(
     parts: [&mut SizedQueue<HIT_BITS>; PARTS],
     turn: &mut usize,
-    keys: &dyn Residents,
+    keys: &dyn Candidates,
     steps: &mut u32,
 ) {
     for _ in 0..PARTS {

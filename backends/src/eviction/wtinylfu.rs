@@ -15,7 +15,7 @@ use super::queue::{self, QueueEntry};
 use super::sized_queue::{self, Serial};
 use super::sketch::Sketch;
 use dovetail_seam::eviction::{
-    EvictionPolicy, Locator, Pick, PolicyMemory, Resident, Residents, Victim,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyMemory, Victim,
 };
 
 const HIT_BITS: u32 = 4;
@@ -113,17 +113,17 @@ impl WTinyLfu {
     /// Builds a new queue entry whose use count includes the key's recent hits. Returns it and the number of hits.
     fn collect_hits(
         &mut self,
-        keys: &mut dyn Residents,
+        keys: &mut dyn Candidates,
         entry: QueueEntry,
-        resident: &Resident,
+        candidate: &Candidate,
     ) -> (QueueEntry, u32) {
-        let hits = u32::from(SizedQueue::hits(resident));
+        let hits = u32::from(SizedQueue::hits(candidate));
         if hits > 0 {
-            SizedQueue::clear_hits(keys, resident);
+            SizedQueue::clear_hits(keys, candidate);
             self.sketch.age(hits, self.len());
         }
         let count = self.counted(entry) + hits;
-        (self.entry(resident.key, entry.tag(), count), hits)
+        (self.entry(candidate.key, entry.tag(), count), hits)
     }
 
     /// If the new key `key` was evicted recently, grows the part (window or main) that evicted it.
@@ -146,7 +146,7 @@ impl WTinyLfu {
     }
 
     /// Does one step of the search for a key to evict. Returns the key if the step found one.
-    fn step(&mut self, keys: &mut dyn Residents) -> Option<Victim> {
+    fn step(&mut self, keys: &mut dyn Candidates) -> Option<Victim> {
         let main = self.probation.bytes + self.protected.bytes;
         let is_full = self.protected.bytes > main / 5 * 4 || self.probation.len() == 0;
         if is_full && self.protected.len() > 0 {
@@ -166,28 +166,28 @@ impl WTinyLfu {
     }
 
     /// Requeues the first key of the protected queue if it was used; otherwise moves it to the probation queue.
-    fn step_protected(&mut self, keys: &mut dyn Residents) {
-        let Some((entry, resident)) = self.protected.pop(keys) else {
+    fn step_protected(&mut self, keys: &mut dyn Candidates) {
+        let Some((entry, candidate)) = self.protected.pop(keys) else {
             return;
         };
-        let (entry, hits) = self.collect_hits(keys, entry, &resident);
+        let (entry, hits) = self.collect_hits(keys, entry, &candidate);
         if hits > 0 {
-            self.protected.push(entry, resident.bytes);
+            self.protected.push(entry, candidate.bytes);
         } else {
-            self.probation.push(entry, resident.bytes);
+            self.probation.push(entry, candidate.bytes);
         }
     }
 
     /// Returns the first key on probation if it was not used. Otherwise moves it to the protected queue and returns
     /// `None`.
-    fn main_victim(&mut self, keys: &mut dyn Residents) -> Option<(QueueEntry, Resident)> {
+    fn main_victim(&mut self, keys: &mut dyn Candidates) -> Option<(QueueEntry, Candidate)> {
         let next = self.probation.front(keys);
-        if next.is_some_and(|(_, resident)| SizedQueue::hits(&resident) == 0) {
+        if next.is_some_and(|(_, candidate)| SizedQueue::hits(&candidate) == 0) {
             return next;
         }
-        if let Some((entry, resident)) = self.probation.pop(keys) {
-            let (entry, _) = self.collect_hits(keys, entry, &resident);
-            self.protected.push(entry, resident.bytes);
+        if let Some((entry, candidate)) = self.probation.pop(keys) {
+            let (entry, _) = self.collect_hits(keys, entry, &candidate);
+            self.protected.push(entry, candidate.bytes);
         }
         None
     }
@@ -196,60 +196,60 @@ impl WTinyLfu {
     /// the one with the lower count is evicted.
     fn step_window(
         &mut self,
-        keys: &mut dyn Residents,
-        main_victim: Option<(QueueEntry, Resident)>,
+        keys: &mut dyn Candidates,
+        main_victim: Option<(QueueEntry, Candidate)>,
     ) -> Option<Victim> {
-        let (entry, resident) = self.window.pop(keys)?;
-        let (entry, hits) = self.collect_hits(keys, entry, &resident);
+        let (entry, candidate) = self.window.pop(keys)?;
+        let (entry, hits) = self.collect_hits(keys, entry, &candidate);
         if hits > 0 {
-            self.window.push(entry, resident.bytes);
+            self.window.push(entry, candidate.bytes);
             return None;
         }
         let count = self.counted(entry);
         let limit =
-            self.window_limit() + self.bytes() / WINDOW_SLACK_DIVISOR + u64::from(resident.bytes);
+            self.window_limit() + self.bytes() / WINDOW_SLACK_DIVISOR + u64::from(candidate.bytes);
         let is_room = main_victim.is_none() || self.window.bytes > limit;
         if is_room && count > 1 {
-            self.probation.push(entry, resident.bytes);
+            self.probation.push(entry, candidate.bytes);
             return None;
         }
         match main_victim {
             Some(loser) if count > self.counted(loser.0) => {
                 let victim = self.evict_from_main(keys, loser);
-                self.probation.push(entry, resident.bytes);
+                self.probation.push(entry, candidate.bytes);
                 Some(victim)
             }
             _ => {
-                self.sketch.raise(resident.key, count);
-                self.window_ghosts.insert(resident.key, self.span());
-                Some(sized_queue::victim(&resident))
+                self.sketch.raise(candidate.key, count);
+                self.window_ghosts.insert(candidate.key, self.span());
+                Some(sized_queue::victim(&candidate))
             }
         }
     }
 
     /// Evicts `first`, which is the first entry of the probation queue with its key.
-    fn evict_from_main(&mut self, keys: &dyn Residents, first: (QueueEntry, Resident)) -> Victim {
-        let (entry, resident) = first;
+    fn evict_from_main(&mut self, keys: &dyn Candidates, first: (QueueEntry, Candidate)) -> Victim {
+        let (entry, candidate) = first;
         self.probation.pop(keys);
-        self.sketch.raise(resident.key, self.counted(entry));
-        self.main_ghosts.insert(resident.key, self.span());
-        sized_queue::victim(&resident)
+        self.sketch.raise(candidate.key, self.counted(entry));
+        self.main_ghosts.insert(candidate.key, self.span());
+        sized_queue::victim(&candidate)
     }
 }
 
 impl EvictionPolicy for WTinyLfu {
-    fn enter(&mut self, resident: Resident) -> u16 {
+    fn enter(&mut self, candidate: Candidate) -> u16 {
         self.sketch.age(1, self.len());
-        let count = self.sketch.count(resident.key) + 1;
-        self.sketch.raise(resident.key, count);
-        self.adapt_window(resident.key);
+        let count = self.sketch.count(candidate.key) + 1;
+        self.sketch.raise(candidate.key, count);
+        self.adapt_window(candidate.key);
         let (serial, mark) = self.serial.next();
-        let entry = self.entry(resident.key, serial, count);
-        self.window.push(entry, resident.bytes);
+        let entry = self.entry(candidate.key, serial, count);
+        self.window.push(entry, candidate.bytes);
         mark
     }
 
-    fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick {
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick {
         self.sketch.fit(self.len());
         while *steps > 0 {
             *steps -= 1;
@@ -263,7 +263,7 @@ impl EvictionPolicy for WTinyLfu {
         Pick::OutOfSteps
     }
 
-    fn tidy(&mut self, keys: &mut dyn Residents, steps: &mut u32) {
+    fn tidy(&mut self, keys: &mut dyn Candidates, steps: &mut u32) {
         if queue::needs_compaction(self.len(), keys.count()) {
             let parts = [&mut self.window, &mut self.probation, &mut self.protected];
             sized_queue::compact_in_turn(parts, &mut self.turn, keys, steps);

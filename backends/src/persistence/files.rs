@@ -168,10 +168,11 @@ impl Files {
             if self.is_being_written(&path) {
                 continue;
             }
-            match pid == own {
+            if pid == own {
                 // The name has this process's id, so remove the file at once: the name is about to be reused.
-                true => self.discard(&path),
-                false => self.start_removal(&path),
+                self.discard(&path)
+            } else {
+                self.start_removal(&path)
             }
         }
     }

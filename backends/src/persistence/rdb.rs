@@ -1,6 +1,6 @@
 //! The mode `rdb`: snapshots without an AOF. The other modes use its functions for their snapshots.
 //!
-//! It chooses the names of the files. The engine writes the snapshots (`dovetail_durability`).
+//! It chooses the names of the files. The engine writes the snapshots (`persistence::write_dataset`).
 
 use super::background_save::JobSave;
 use super::files::{self, Files};

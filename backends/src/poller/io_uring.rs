@@ -204,9 +204,10 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             Some(errno) => {
                 self.ring.recycle(over.reply);
                 let fault = SystemError { op: "send", errno };
-                return match conn.outlives(fault) {
-                    true => self.sockets.report(Event::Drained { conn: id }),
-                    false => self.fail(id, fault),
+                return if conn.outlives(fault) {
+                    self.sockets.report(Event::Drained { conn: id })
+                } else {
+                    self.fail(id, fault)
                 };
             }
         }
@@ -256,9 +257,10 @@ impl<const MINIMAL: bool> Uring<MINIMAL> {
             return Processed::Nothing;
         }
         // The ring reports every write to the eventfd, so there is no need to read the eventfd.
-        match self.sockets.waker.take() {
-            true => Processed::Woken,
-            false => Processed::Nothing,
+        if self.sockets.waker.take() {
+            Processed::Woken
+        } else {
+            Processed::Nothing
         }
     }
 

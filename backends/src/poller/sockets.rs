@@ -580,9 +580,10 @@ impl Conn {
     /// Builds the last event of an ended connection: `Connected` if it was never established, else `Closed`.
     pub(super) fn last_event(&self, was_connecting: bool) -> Event<'static> {
         let (conn, result) = (self.id, self.fault.map_or(Ok(()), Err));
-        match was_connecting {
-            true => Event::Connected { conn, result },
-            false => Event::Closed { conn, result },
+        if was_connecting {
+            Event::Connected { conn, result }
+        } else {
+            Event::Closed { conn, result }
         }
     }
 }

@@ -10,11 +10,11 @@
 
 mod balance;
 mod batches;
-mod crew;
 mod exchange;
 mod ids;
 mod io_thread;
 mod meter;
+mod pool;
 mod shutdown;
 mod worker;
 
@@ -24,8 +24,7 @@ use super::tls::{Session, TlsState};
 use crate::sys::eventfd::Waker;
 use crate::sys::{clock, process};
 use balance::{Balance, Load, Server};
-use batches::Order;
-use crew::Crew;
+use batches::IoRequest;
 use dovetail_base::{ConnId, ListenerId, Micros};
 use dovetail_memory::prefetch;
 use dovetail_resp::ReplyBuf;
@@ -36,6 +35,7 @@ use dovetail_seam::poller::{
 use exchange::Sleeper;
 use io_thread::{DIRECT_BYTES, IoThread, Noted, served};
 use meter::Meter;
+use pool::IoThreadPool;
 use std::sync::Arc;
 use worker::{HANGS, Setup};
 
@@ -75,7 +75,7 @@ pub struct Threads<P> {
     name: &'static str,
     expected: usize,
     options: SocketOptions,
-    crew: Crew,
+    pool: IoThreadPool,
     /// The event loop's sleep flag and waker, with which the I/O threads wake it.
     event_loop: Arc<(Sleeper, Arc<Waker>)>,
     /// Holds input from the event loop's own poller while I/O threads run. The last event borrows these bytes.
@@ -108,20 +108,20 @@ impl<P: SystemPoller> Threads<P> {
     /// How many connections the event loop serves itself.
     fn own_connections(&self) -> usize {
         let all = self.own.connections();
-        all.saturating_sub(self.crew.connections())
+        all.saturating_sub(self.pool.connections())
     }
 
     /// Assigns a client that `own` has just accepted to an I/O thread, or keeps it on the event loop. `session` is
     /// given if the TLS handshake of the client is still to come.
     fn place(&mut self, id: ConnId, session: Option<Box<Session>>) {
-        if self.crew.may_keep(self.own_connections()) {
+        if self.pool.may_keep(self.own_connections()) {
             if let (Some(session), Some(tls)) = (session, self.own.encryption()) {
                 tls.put(id, session);
             }
             self.own.pause(id, Reading::On);
         } else if let Some(mut conn) = self.own.sockets().table.lend(id) {
             conn.reading = Reading::On;
-            self.crew.give_away(conn, session);
+            self.pool.give_away(conn, session);
         }
     }
 
@@ -130,7 +130,7 @@ impl<P: SystemPoller> Threads<P> {
         while let Some((id, session)) = self.own.encryption().and_then(TlsState::next_for_others) {
             self.place(id, Some(session));
             if self.own.connections() > self.options.connections_max {
-                self.crew.make_room();
+                self.pool.make_room();
             }
         }
     }
@@ -150,14 +150,14 @@ impl<P: SystemPoller> Threads<P> {
             serve: worker::serve::<P>,
         };
         let tls = self.own.encryption();
-        let crew = Crew::start(count, setup, tls.as_deref(), &self.event_loop);
-        let (Ok(crew), Ok(own)) = (crew, P::open_as(self.name, self.expected)) else {
+        let pool = IoThreadPool::start(count, setup, tls.as_deref(), &self.event_loop);
+        let (Ok(pool), Ok(own)) = (pool, P::open_as(self.name, self.expected)) else {
             return Ok(false);
         };
-        self.crew = crew;
+        self.pool = pool;
         process::set_patient(true);
         let mut sockets = self.replace_own(own);
-        self.crew.take_over(&mut sockets, P::ENCRYPTS);
+        self.pool.take_over(&mut sockets, P::ENCRYPTS);
         self.own.adopt(sockets)?;
         Ok(true)
     }
@@ -182,9 +182,9 @@ impl<P: SystemPoller> Threads<P> {
     }
 
     /// Removes the I/O threads and the state of their connections from `self`, so that the caller can end them.
-    fn take_threads(&mut self) -> Crew {
-        self.past_calls = self.crew.calls_after(self.past_calls);
-        std::mem::take(&mut self.crew)
+    fn take_threads(&mut self) -> IoThreadPool {
+        self.past_calls = self.pool.calls_after(self.past_calls);
+        std::mem::take(&mut self.pool)
     }
 
     /// Starts or ends the I/O threads if the measured load calls for it.
@@ -198,18 +198,18 @@ impl<P: SystemPoller> Threads<P> {
         if self.own_meter.is_due(now) {
             self.measure_threads(now, load.busy);
         }
-        if self.crew.io_threads.iter_mut().any(IoThread::hangs) {
+        if self.pool.io_threads.iter_mut().any(IoThread::hangs) {
             return Err(HANGS);
         }
         let wants_threads =
             self.options.io_threads_always || self.balance.server() == Server::Threads;
-        let count = self.crew.io_threads.len();
+        let count = self.pool.io_threads.len();
         let is_done = if count > 0 && (!wants_threads || count != self.io_threads_max()) {
             self.disengage()?
         } else {
             true
         };
-        if wants_threads && self.crew.io_threads.is_empty() && !self.engage()? || !is_done {
+        if wants_threads && self.pool.io_threads.is_empty() && !self.engage()? || !is_done {
             // Starting or ending the I/O threads has failed, for lack of threads or descriptors: try again later.
             self.balance.postpone(now);
         }
@@ -222,12 +222,12 @@ impl<P: SystemPoller> Threads<P> {
         self.own_load.busy_percent = self.own_meter.read(now, busy);
         self.loads.clear();
         self.loads.push(self.own_load);
-        let io_threads = self.crew.io_threads.iter_mut();
+        let io_threads = self.pool.io_threads.iter_mut();
         self.loads.extend(io_threads.map(|it| it.load(now)));
     }
 
     fn step(&mut self) -> Step {
-        while let Some(noted) = self.crew.next_note() {
+        while let Some(noted) = self.pool.next_note() {
             match noted {
                 Noted::Bytes(conn, len) => return Step::Bytes(conn, len),
                 Noted::Event(event) => return Step::Event(self.own.sockets().deliver(event)),
@@ -255,7 +255,7 @@ impl<P: SystemPoller> Threads<P> {
                     self.place(id, None);
                 }
             }
-            Event::AcceptFailed { .. } => self.crew.make_room(),
+            Event::AcceptFailed { .. } => self.pool.make_room(),
             _ => {}
         }
         Step::Event(event)
@@ -282,7 +282,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             name,
             expected,
             options: SocketOptions::default(),
-            crew: Crew::default(),
+            pool: IoThreadPool::default(),
             event_loop: Arc::new((Sleeper::default(), waker)),
             received: Vec::new(),
             balance: Balance::default(),
@@ -335,24 +335,24 @@ impl<P: SystemPoller> Poller for Threads<P> {
         if self.balance.is_due(now) {
             self.rebalance(now)?;
         }
-        if self.crew.io_threads.is_empty() {
+        if self.pool.io_threads.is_empty() {
             self.own.wait(options)?;
             self.waited = self.waited.plus(clock::monotonic().minus(now));
             return Ok(());
         }
-        for io_thread in &mut self.crew.io_threads {
+        for io_thread in &mut self.pool.io_threads {
             io_thread.hand_over();
         }
-        if !self.crew.take_notes(false)? {
+        if !self.pool.take_notes(false)? {
             self.event_loop.0.begin_sleep();
-            let has_notes = self.crew.take_notes(true)?;
+            let has_notes = self.pool.take_notes(true)?;
             if !has_notes {
                 let timeout = Some(options.timeout.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
                 self.own.wait(WaitOptions::until_first_event(timeout))?;
             }
             self.event_loop.0.end_sleep();
             if !has_notes {
-                return self.crew.take_notes(false).map(drop);
+                return self.pool.take_notes(false).map(drop);
             }
         }
         if now < self.own_due {
@@ -363,7 +363,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
     }
 
     fn next(&mut self) -> Option<Event<'_>> {
-        if self.crew.io_threads.is_empty() {
+        if self.pool.io_threads.is_empty() {
             let event = self.own.next();
             if let Some(Event::Received { bytes, .. }) = &event {
                 self.received_bytes += bytes.len() as u64;
@@ -376,7 +376,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
             Step::Bytes(conn, len) => {
                 self.past_calls.threaded_events += 1;
                 self.received_bytes += len as u64;
-                let bytes = self.crew.io_threads[self.crew.at].take_bytes(len);
+                let bytes = self.pool.io_threads[self.pool.at].take_bytes(len);
                 Some(Event::Received { conn, bytes })
             }
             Step::OwnBytes(conn) => {
@@ -391,15 +391,15 @@ impl<P: SystemPoller> Poller for Threads<P> {
 
     #[inline]
     fn coming(&mut self) -> Option<ConnId> {
-        let conn = self.crew.io_threads.get_mut(self.crew.at)?.coming()?;
-        if let Some(place) = self.crew.places.get(conn.index()) {
+        let conn = self.pool.io_threads.get_mut(self.pool.at)?.coming()?;
+        if let Some(place) = self.pool.places.get(conn.index()) {
             prefetch(place);
         }
         Some(conn)
     }
 
     fn send(&mut self, id: ConnId, reply: &mut ReplyBuf) {
-        let Some(place) = served(&mut self.crew.places, id) else {
+        let Some(place) = served(&mut self.pool.places, id) else {
             self.own_load.writes += u64::from(!reply.is_empty());
             self.own_due = Micros(0);
             return self.own.send(id, reply);
@@ -412,13 +412,13 @@ impl<P: SystemPoller> Poller for Threads<P> {
         if place.unsent > 0 {
             place.unsent += reply.len();
         }
-        let io_thread = &mut self.crew.io_threads[place.io_thread];
+        let io_thread = &mut self.pool.io_threads[place.io_thread];
         io_thread.writes += 1;
         io_thread.orders.send(id, reply);
     }
 
     fn unsent(&self, id: ConnId) -> usize {
-        match self.crew.places.get(id.index()) {
+        match self.pool.places.get(id.index()) {
             Some(place) if place.served == Some(id.generation) => place.unsent,
             _ => self.own.unsent(id),
         }
@@ -427,7 +427,7 @@ impl<P: SystemPoller> Poller for Threads<P> {
     fn fill(&mut self, id: ConnId, buffer: Vec<u8>, wanted: usize) {
         // Count the bytes of the large value now: no `Received` event will report them.
         self.received_bytes += wanted.saturating_sub(buffer.len()) as u64;
-        let Some(place) = served(&mut self.crew.places, id) else {
+        let Some(place) = served(&mut self.pool.places, id) else {
             return self.own.fill(id, buffer, wanted);
         };
         if place.has_input_ended {
@@ -437,28 +437,30 @@ impl<P: SystemPoller> Poller for Threads<P> {
         let fill = Fill::new(buffer, wanted, &mut Vec::new());
         if fill.missing() > 0 {
             if fill.missing() >= DIRECT_BYTES {
-                self.crew.io_threads[place.io_thread].order(Order::Hold(id));
+                self.pool.io_threads[place.io_thread].order(IoRequest::Hold(id));
             }
             place.fill = Some(Box::new(fill));
         } else {
             let (conn, buffer) = (id, fill.buffer);
-            self.crew.pending.push_back(Event::Filled { conn, buffer });
+            self.pool.pending.push_back(Event::Filled { conn, buffer });
         }
     }
 
     fn pause(&mut self, id: ConnId, reading: Reading) {
-        match served(&mut self.crew.places, id) {
-            Some(place) => self.crew.io_threads[place.io_thread].order(Order::Pause(id, reading)),
+        match served(&mut self.pool.places, id) {
+            Some(place) => {
+                self.pool.io_threads[place.io_thread].order(IoRequest::Pause(id, reading))
+            }
             None => self.own.pause(id, reading),
         }
     }
 
     fn close(&mut self, id: ConnId, how: Close) {
-        match served(&mut self.crew.places, id) {
+        match served(&mut self.pool.places, id) {
             Some(place) => {
                 place.has_input_ended = true;
                 place.fill = None;
-                self.crew.io_threads[place.io_thread].order(Order::Close(id, how));
+                self.pool.io_threads[place.io_thread].order(IoRequest::Close(id, how));
             }
             None => self.own.close(id, how),
         }
@@ -474,8 +476,8 @@ impl<P: SystemPoller> Poller for Threads<P> {
 
     fn calls(&self) -> CallCounts {
         let own = self.own.calls().after(self.past_calls);
-        let mut calls = self.crew.calls_after(own);
-        calls.io_threads = u32::try_from(self.crew.io_threads.len()).unwrap_or(u32::MAX);
+        let mut calls = self.pool.calls_after(own);
+        calls.io_threads = u32::try_from(self.pool.io_threads.len()).unwrap_or(u32::MAX);
         calls
     }
 

@@ -132,9 +132,10 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Tls<P> {
             self.state.to_flush.push(conn);
             return Step::Again;
         }
-        match std::mem::take(&mut session.is_stalled) {
-            true => Step::Event(Event::Drained { conn }),
-            false => Step::Again,
+        if std::mem::take(&mut session.is_stalled) {
+            Step::Event(Event::Drained { conn })
+        } else {
+            Step::Again
         }
     }
 
@@ -255,9 +256,10 @@ impl<P: Poller<ListenSocket = ListenSocket, Sockets = Sockets>> Poller for Tls<P
             self.below.close(*conn, Close::Now);
         }
         let has_work = timeout == Some(Micros(0)) || !self.state.to_flush.is_empty();
-        self.below.wait(match has_work {
-            true => WaitOptions::AT_ONCE,
-            false => WaitOptions { timeout, ..options },
+        self.below.wait(if has_work {
+            WaitOptions::AT_ONCE
+        } else {
+            WaitOptions { timeout, ..options }
         })
     }
 

@@ -95,9 +95,10 @@ pub(super) fn groups(list: &str) -> Result<Vec<&'static dyn SupportedKxGroup>, S
         )),
     };
     let chosen: Vec<_> = names.map(group).collect::<Result<_, _>>()?;
-    Ok(match chosen.is_empty() {
-        true => DEFAULT_KX_GROUPS.to_vec(),
-        false => chosen,
+    Ok(if chosen.is_empty() {
+        DEFAULT_KX_GROUPS.to_vec()
+    } else {
+        chosen
     })
 }
 

@@ -67,9 +67,10 @@ impl Credentials {
         }
         let mut without_p384 = CryptoProvider::clone(&provider);
         (without_p384.kx_groups).retain(|group| group.name() != NamedGroup::secp384r1);
-        let without_p384 = match without_p384.kx_groups.is_empty() {
-            true => Arc::clone(&provider),
-            false => Arc::new(without_p384),
+        let without_p384 = if without_p384.kx_groups.is_empty() {
+            Arc::clone(&provider)
+        } else {
+            Arc::new(without_p384)
         };
         let rules = |tls: &Tls, own| {
             let config = |provider| server_config(tls, own, trust.as_ref(), provider, &versions);

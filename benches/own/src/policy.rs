@@ -1,7 +1,7 @@
 //! An eviction policy: which key is removed when the memory is full.
 
 use dovetail_bench::seam::eviction::{
-    EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Residents, Touch, Victim,
+    Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, Touch, Victim,
 };
 
 /// The name of the policy, and what the engine records for it.
@@ -20,7 +20,7 @@ struct TwoChoices;
 impl EvictionPolicy for TwoChoices {
     /// Chooses a key to evict, in about `steps` operations at most. Among the picks of all databases, the key with
     /// the highest rank is evicted.
-    fn pick(&mut self, keys: &mut dyn Residents, _steps: &mut u32) -> Pick {
+    fn pick(&mut self, keys: &mut dyn Candidates, _steps: &mut u32) -> Pick {
         let two = [keys.sample(), keys.sample()];
         let oldest = two.into_iter().flatten().min_by_key(|key| key.clock);
         oldest.map_or(Pick::Nothing, |oldest| {

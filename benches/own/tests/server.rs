@@ -151,7 +151,7 @@ impl Drop for Server {
 #[test]
 fn config_set_chooses_backends_of_another_crate_and_built_in_ones_again() {
     let folder = folder("all");
-    let mut server = Server::start(&folder, "--replication-copies 1 --replication-timeout 1");
+    let mut server = Server::start(&folder, "--replication-copies 1 --repl-ack-timeout-ms 1");
     server.set("poller spinning persistence-backend one-file maxmemory-policy allkeys-two-choices");
     server.await_info("multiplexing_api", "spinning");
     server.await_backend("one-file");
@@ -225,7 +225,7 @@ fn a_kill_during_a_switch_loses_no_write() {
     for restart_with in ["one-file", "hybrid"] {
         let folder = folder(&format!("killed-{restart_with}"));
         // The base file of the new log is never finished.
-        let options = "--persistence-backend one-file --snapshot-by slices";
+        let options = "--persistence-backend one-file --snapshot-method slices";
         let mut server = Server::start(&folder, options);
         assert_eq!(server.call("INCR n"), "1");
         server.set("rdb-key-save-delay 2000000000 persistence-backend hybrid");
@@ -241,7 +241,7 @@ fn a_kill_during_a_switch_loses_no_write() {
 #[test]
 fn a_switch_that_fails_or_is_taken_back_leaves_the_old_log_complete() {
     let folder = folder("back");
-    let mut server = Server::start(&folder, "--appendonly yes --snapshot-by slices");
+    let mut server = Server::start(&folder, "--appendonly yes --snapshot-method slices");
     assert_eq!(server.call("INCR n"), "1");
     // The example cannot save in slices.
     let error = server.call("CONFIG SET persistence-backend one-file");

@@ -23,9 +23,10 @@ fn compare(folder: &Path, words: &str, more: &[&str]) -> Result<String, String> 
         .args(more)
         .output()
         .expect("the program runs");
-    match output.status.success() {
-        true => Ok(read(folder, "record.json")),
-        false => Err(String::from_utf8_lossy(&output.stderr).into_owned()),
+    if output.status.success() {
+        Ok(read(folder, "record.json"))
+    } else {
+        Err(String::from_utf8_lossy(&output.stderr).into_owned())
     }
 }
 
@@ -105,7 +106,7 @@ fn own_persistence_and_link_get_the_writes() {
 
 #[test]
 fn own_ack_policy_releases_writes_that_replicas_have() {
-    let words = "ack=first-replica clients=2 seconds=0.1 replication-timeout=60000";
+    let words = "ack=first-replica clients=2 seconds=0.1 repl-ack-timeout-ms=60000";
     let record = compare(&folder("ack"), words, &[]).unwrap();
     assert_measured(&record, &["dovetail-60000 first-replica"]);
 }

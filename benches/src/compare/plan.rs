@@ -47,7 +47,7 @@ const SELECTED_BY: &[(&[&str], &str)] = &[
     (&["traces"], "eviction"),
     (&["cache"], "eviction"),
     (&["snapshot"], "snapshots"),
-    (&["snapshot-by"], "snapshots"),
+    (&["snapshot-method"], "snapshots"),
     (&["size"], "snapshots"),
     (&["ack"], "acknowledgement"),
     // Persistence and links affect only writes, so measure SET.
@@ -99,9 +99,10 @@ pub(crate) fn selected_by(words: &Words) -> Entry {
     // If the user compares Dovetail's own variants, leave out other servers by default: they take most of the time.
     let is_part = |word: &str| word == "ack" || variants::is_known(word);
     let compares_parts = words.iter().any(|(word, _)| is_part(word));
-    match compares_parts && !["eviction", "cache"].contains(&command) {
-        true => entry(&format!("{command} {SERVER}=dovetail")),
-        false => entry(command),
+    if compares_parts && !["eviction", "cache"].contains(&command) {
+        entry(&format!("{command} {SERVER}=dovetail"))
+    } else {
+        entry(command)
     }
 }
 

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
+use dovetail_engine::command::{Flags, Group};
 use dovetail_engine::commands::FAMILIES;
-use dovetail_engine::context::{Flags, Group};
 use dovetail_resp::words;
 
 use super::keys::key_name;
@@ -116,9 +116,9 @@ fn request(line: &[u8]) -> Option<(&[u8], Vec<Vec<u8>>)> {
 /// Whether a command can be replayed: its result must depend only on the dataset.
 fn is_usable(name: &str) -> bool {
     let mut rows = FAMILIES.iter().copied().flatten();
-    let row = rows.find(|row| row.name == name);
+    let row = rows.find(|row| row.info.name == name);
     row.is_some_and(|row| {
-        GROUPS.contains(&row.group) && !row.flags.intersects(Flags::BLOCKING) && name != "migrate"
+        GROUPS.contains(&row.info.group) && !row.info.flags.intersects(Flags::BLOCKING)
     })
 }
 

@@ -87,9 +87,12 @@ impl Group {
         let most = ends.fold(0.0, f64::max);
         let letters = self.bars.iter().map(|bar| bar.name.len());
         let names = NAMES.max(letters.max().unwrap_or(0) * LETTER);
-        let percent = |value: f64| match most > 0.0 {
-            true => LONGEST * value / most,
-            false => 0.0,
+        let percent = |value: f64| {
+            if most > 0.0 {
+                LONGEST * value / most
+            } else {
+                0.0
+            }
         };
         for (bar, index) in self.bars.iter().zip(0..) {
             let (top, (low, high)) = (TITLE + BAR * index, range_of(bar));

@@ -73,9 +73,10 @@ impl Axis {
     /// The position of a value, from 0 to 1 within the range; `None` if it cannot be drawn.
     fn place(&self, value: f64) -> Option<f64> {
         let (from, to) = self.range;
-        let place = match self.is_log {
-            false => (value - from) / (to - from),
-            true => (value / from).ln() / (to / from).ln(),
+        let place = if self.is_log {
+            (value / from).ln() / (to / from).ln()
+        } else {
+            (value - from) / (to - from)
         };
         place.is_finite().then_some(place)
     }

@@ -76,9 +76,10 @@ impl Comparison {
 
     /// How many times better the first score is than the second.
     fn times_better(&self, one: &Score, other: &Score) -> Option<f64> {
-        match self.is_more_better {
-            true => ratio(one.stats.median, other.stats.median),
-            false => ratio(other.stats.median, one.stats.median),
+        if self.is_more_better {
+            ratio(one.stats.median, other.stats.median)
+        } else {
+            ratio(other.stats.median, one.stats.median)
         }
     }
 

@@ -105,9 +105,10 @@ impl Table {
         for row in &self.rows {
             let mut line = String::new();
             for (column, (cell, &width)) in row.iter().zip(&widths).enumerate() {
-                line += &match column == 0 || cell.contains(' ') && column + 1 == row.len() {
-                    true => format!("{cell:<width$}  "),
-                    false => format!("{cell:>width$}  "),
+                line += &if column == 0 || cell.contains(' ') && column + 1 == row.len() {
+                    format!("{cell:<width$}  ")
+                } else {
+                    format!("{cell:>width$}  ")
                 };
             }
             text += &format!("\n{}", line.trim_end());

@@ -130,7 +130,7 @@ impl Value {
                     .chain(links)
                     .collect()
             }
-            "snapshot" => return Self::of_directive("snapshot-by", text),
+            "snapshot" => return Self::of_directive("snapshot-method", text),
             "cold" => return Self::of_directive("tiered-store", text),
             "threads" => return Self::of_directive("io-threads", text),
             _ => return Self::of_directive(word, text),
@@ -261,7 +261,7 @@ mod tests {
     #[test]
     fn wrong_names_and_values_are_refused_with_the_known_ones() {
         for (text, part) in [
-            ("snapshot-by=spoon", "fork"),
+            ("snapshot-method=spoon", "fork"),
             ("persistence=tape", "aof-everysec"),
             ("link=pigeon", "unknown link 'pigeon'; known are none"),
             ("xyz=1", "has no directive 'xyz'"),

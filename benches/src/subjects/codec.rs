@@ -9,7 +9,7 @@ use std::rc::Rc;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use dovetail_base::DbIndex;
 use dovetail_config::{Encodings, RdbVersionCheck};
-use dovetail_dataset::keyspace::{Deadline, Expired, Keyspace};
+use dovetail_dataset::keyspace::{ExpireTime, Expired, Keyspace};
 use dovetail_dataset::rdb::{
     Batch, ChecksumStatus, Compression, Event, ReadOptions, Reader, VerifyChecksum, WriteChecksum,
     WriteOptions, Writer, value_types,
@@ -137,7 +137,7 @@ fn filled(keys: u32, value: Value) -> Keyspace {
         let (key, value) = (key_name(n), value(n));
         let key = keyspace.key(key.as_bytes());
         let db = keyspace.db(DB);
-        db.put(&key, TAG_STRING, body_of(&value), Deadline::Clear);
+        db.put(&key, TAG_STRING, body_of(&value), ExpireTime::Clear);
     }
     keyspace
 }
@@ -161,7 +161,7 @@ fn write(keyspace: &Keyspace, compression: Compression) -> Result<Vec<u8>> {
     writer.begin()?;
     writer.aux(b"redis-ver", b"7.0.15")?;
     for (index, db) in keyspace.iter().enumerate().filter(|(_, db)| !db.is_empty()) {
-        writer.select(index as u64, db.len() as u64, db.with_deadline() as u64)?;
+        writer.select(index as u64, db.len() as u64, db.with_ttl() as u64)?;
         db.store()
             .each_in_memory_order(&mut |entry| writer.key(entry, None))?;
     }

@@ -97,9 +97,10 @@ pub(super) fn warm_generator(
     workload: &Workload,
     clients: usize,
 ) -> Result<Generator> {
-    let clients = match workload.has_subscribers {
-        true => 1 + SUBSCRIBERS,
-        false => clients,
+    let clients = if workload.has_subscribers {
+        1 + SUBSCRIBERS
+    } else {
+        clients
     };
     let mut generator = Generator::connect(addr, clients, requests_of(trial, workload)?)?;
     if workload.has_subscribers {

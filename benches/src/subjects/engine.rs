@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use anyhow::{Result, anyhow};
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
-use dovetail_engine::{Engine, parts};
+use dovetail_engine::{Engine, options};
 use dovetail_seam::machine::{Machine as _, Outbox};
 use dovetail_seam::poller::{Endpoint, Event, SocketInfo};
 
@@ -79,7 +79,7 @@ const fn conn(slot: u32) -> ConnId {
 
 impl Bench {
     fn filled(trial: Trial<'_>) -> Result<Self> {
-        let mut engine = Engine::new(parts(trial.seed)).map_err(|why| anyhow!(why))?;
+        let mut engine = Engine::new(options(trial.seed)).map_err(|why| anyhow!(why))?;
         let (mut out, connections) = (Outbox::default(), trial.load.whole_of("clients"));
         engine.start(NOW, "none", &mut out);
         for slot in 0..connections {

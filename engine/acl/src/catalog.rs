@@ -38,19 +38,17 @@ impl CommandSet {
     pub(super) fn put(&mut self, command: u16, is_in: bool) {
         let word = &mut self.0[usize::from(command / 64)];
         let bit = 1 << (command % 64);
-        match is_in {
-            true => *word |= bit,
-            false => *word &= !bit,
-        }
+        if is_in { *word |= bit } else { *word &= !bit }
     }
 
     /// Adds or removes all commands of another set.
     pub(super) fn put_all(&mut self, others: &Self, is_in: bool) {
         debug_assert_eq!(self.0.len(), others.0.len(), "sets of the same commands");
         for (word, other) in self.0.iter_mut().zip(&others.0) {
-            match is_in {
-                true => *word |= other,
-                false => *word &= !other,
+            if is_in {
+                *word |= other
+            } else {
+                *word &= !other
             }
         }
     }
@@ -146,18 +144,20 @@ impl Catalog {
         let Some((command, argument)) = self.command(name).zip(argument) else {
             let is_subcommand =
                 !name.starts_with(b"@") && argument.is_some_and(|it| !it.is_empty());
-            return match is_subcommand && (self.is_missing)(name) {
-                true => Ok(Target::Missing),
-                false => Err(rules::UNKNOWN_COMMAND),
+            return if is_subcommand && (self.is_missing)(name) {
+                Ok(Target::Missing)
+            } else {
+                Err(rules::UNKNOWN_COMMAND)
             };
         };
         let is_container = !self.subcommands(command).is_empty();
         match argument {
             _ if !allows => Err(rules::UNKNOWN_COMMAND),
             b"" => Err(rules::SYNTAX),
-            _ if is_container => Err(match argument.contains(&b'|') {
-                true => rules::ARGUMENT_OF_SUBCOMMAND,
-                false => rules::UNKNOWN_COMMAND,
+            _ if is_container => Err(if argument.contains(&b'|') {
+                rules::ARGUMENT_OF_SUBCOMMAND
+            } else {
+                rules::UNKNOWN_COMMAND
             }),
             _ if argument.contains(&b'|') => Err(rules::UNKNOWN_COMMAND),
             _ => Ok(Target::FirstArgument(command, argument)),

@@ -53,9 +53,10 @@ impl CommandRules {
     ) -> Result<(), RuleError> {
         let name = name.to_ascii_lowercase();
         if name == b"@all" {
-            *self = match allows {
-                true => Self::all(catalog),
-                false => Self::none(catalog),
+            *self = if allows {
+                Self::all(catalog)
+            } else {
+                Self::none(catalog)
             };
             return Ok(());
         }

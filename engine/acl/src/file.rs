@@ -45,9 +45,10 @@ pub(super) fn read(
             errors.push_str(&format!("{path}:{number}{why}"));
         }
     }
-    match errors.is_empty() {
-        true => Ok(users),
-        false => Err(errors + NOTHING_CHANGED),
+    if errors.is_empty() {
+        Ok(users)
+    } else {
+        Err(errors + NOTHING_CHANGED)
     }
 }
 

@@ -5,7 +5,7 @@
 //! command, keys, channels and database. A selector has one bit per command, for a fast check, and prepared key
 //! patterns.
 //!
-//! This module knows nothing about requests: `context::rights` says which permissions a request needs.
+//! This module knows nothing about requests: `command::acl` says which permissions a request needs.
 
 #![forbid(unsafe_code)]
 
@@ -228,8 +228,9 @@ fn parse_user(
 }
 
 fn new_user(name: &[u8], catalog: &Catalog, channels: PubsubDefault) -> Result<User, UserError> {
-    match name.is_empty() || name.iter().any(|byte| is_space_or_nul(*byte)) {
-        true => Err(UserError::Name),
-        false => Ok(User::new(name, catalog, channels)),
+    if name.is_empty() || name.iter().any(|byte| is_space_or_nul(*byte)) {
+        Err(UserError::Name)
+    } else {
+        Ok(User::new(name, catalog, channels))
     }
 }

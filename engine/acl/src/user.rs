@@ -223,9 +223,10 @@ impl User {
         if self.has_no_password {
             flags.push("nopass");
         }
-        flags.push(match self.checks_payloads {
-            true => "sanitize-payload",
-            false => "skip-sanitize-payload",
+        flags.push(if self.checks_payloads {
+            "sanitize-payload"
+        } else {
+            "skip-sanitize-payload"
         });
         flags
     }

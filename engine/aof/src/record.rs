@@ -553,18 +553,20 @@ impl Reader {
     /// The byte at position `at` of the buffer, if it has arrived.
     #[inline]
     fn byte(&self, at: usize) -> Result<u8, Stop> {
-        match at < self.filled {
-            true => Ok(self.buf[at]),
-            false => Err(Stop::NeedsBytes),
+        if at < self.filled {
+            Ok(self.buf[at])
+        } else {
+            Err(Stop::NeedsBytes)
         }
     }
 
     /// Checks that the byte at position `at` is `wanted`.
     #[inline]
     fn expect(&mut self, at: usize, wanted: u8, reason: FormatError) -> Result<(), Stop> {
-        match self.byte(at)? == wanted {
-            true => Ok(()),
-            false => Err(self.invalid_byte(at, reason)),
+        if self.byte(at)? == wanted {
+            Ok(())
+        } else {
+            Err(self.invalid_byte(at, reason))
         }
     }
 

@@ -22,9 +22,10 @@ pub fn format_general(value: f64, digits: u8) -> String {
 }
 
 fn without_trailing_zeros(text: &str) -> &str {
-    match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.'),
-        false => text,
+    if text.contains('.') {
+        text.trim_end_matches('0').trim_end_matches('.')
+    } else {
+        text
     }
 }
 

@@ -139,3 +139,21 @@ impl DbIndex {
         self.0 as usize
     }
 }
+
+/// The connection id under which the changes of this server's primary run.
+pub const PRIMARY: ConnId = ConnId {
+    slot: u32::MAX - 2,
+    generation: u32::MAX,
+};
+
+/// The connection id under which commands of the append-only log run.
+pub const LOADER: ConnId = ConnId {
+    slot: u32::MAX - 1,
+    generation: u32::MAX,
+};
+
+/// The connection id under which this node stores the keys that another node of the cluster moves to it.
+pub const IMPORTER: ConnId = ConnId {
+    slot: u32::MAX - 3,
+    generation: u32::MAX,
+};

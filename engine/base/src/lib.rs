@@ -16,8 +16,10 @@ pub mod long_double;
 pub mod lzf;
 pub mod map;
 pub mod nearest;
+pub mod node_id;
 pub mod number;
 pub mod rng;
+pub mod slot_set;
 pub mod time;
 
 pub use endpoint::Endpoint;

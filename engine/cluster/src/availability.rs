@@ -6,10 +6,10 @@
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, GossipEntry, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
-use crate::node_id::NodeId;
-use crate::slots::SLOTS;
-use crate::world::World;
+use crate::state::NodeState;
 use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SLOTS;
 use dovetail_seam::log_event;
 
 /// How long a primary refuses clients after it starts, because a replica may have replaced it.
@@ -35,26 +35,26 @@ impl Availability {
 
     /// Updates the cluster state (`ok` or `fail`). It checks slot coverage, that this node reaches a majority of the
     /// primaries with slots, and that its pause after a start or a partition is over.
-    pub(crate) fn judge(&mut self, world: &mut World) {
-        let now = world.time();
-        let needs_all = world.settings.requires_full_coverage;
-        let mut is_covered = !needs_all || world.table.assigned() == SLOTS;
+    pub(crate) fn judge(&mut self, state: &mut NodeState) {
+        let now = state.time();
+        let needs_all = state.settings.requires_full_coverage;
+        let mut is_covered = !needs_all || state.table.assigned() == SLOTS;
         let mut reachable = 0;
-        for (_, node) in world.table.iter().filter(|(_, node)| node.has_slots()) {
+        for (_, node) in state.table.iter().filter(|(_, node)| node.has_slots()) {
             reachable += usize::from(!node.is_down());
             is_covered &= !(needs_all && node.has_failed());
         }
-        let is_cut_off = reachable < world.table.majority();
-        if is_cut_off && world.table.voters() > 0 {
-            let pause = (world.settings.node_timeout).clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
+        let is_cut_off = reachable < state.table.majority();
+        if is_cut_off && state.table.voters() > 0 {
+            let pause = (state.settings.node_timeout).clamp(REJOIN_PAUSE[0], REJOIN_PAUSE[1]);
             self.pause_until = self.pause_until.max(now.plus(pause));
         }
-        let must_wait = now < self.pause_until || world.replication.may_lack_data;
-        let is_pausing = world.table.me().is_primary() && must_wait;
+        let must_wait = now < self.pause_until || state.replication.may_lack_data;
+        let is_pausing = state.table.me().is_primary() && must_wait;
         let is_ok = is_covered && !is_cut_off && !is_pausing;
-        if is_ok != world.is_ok {
-            world.is_ok = is_ok;
-            world.is_changed = true;
+        if is_ok != state.is_ok {
+            state.is_ok = is_ok;
+            state.is_changed = true;
             let line = match (is_ok, is_cut_off, is_covered) {
                 (true, ..) => "Cluster state changed: ok",
                 (_, true, _) => {
@@ -65,37 +65,37 @@ impl Availability {
                 }
                 _ => "Cluster state changed: fail",
             };
-            world.host.log(log_event::CLUSTER_STATE, line);
+            state.host.log(log_event::CLUSTER_STATE, line);
         }
     }
 }
 
 /// Marks the node `key` as suspected (PFAIL), because it does not answer.
-pub(crate) fn suspect(world: &mut World, key: NodeKey) {
-    let Some(node) = (world.table.get(key)).filter(|node| node.is_member() && !node.is_down())
+pub(crate) fn suspect(state: &mut NodeState, key: NodeKey) {
+    let Some(node) = (state.table.get(key)).filter(|node| node.is_member() && !node.is_down())
     else {
         return;
     };
     let id = node.id;
-    world.table.set_suspected(key, true);
-    world.is_changed = true;
-    world.log_node(log_event::CLUSTER_REACHABLE, key, "does not answer");
-    fail_if_agreed(world, key);
-    if world.table.me().has_slots() {
+    state.table.set_suspected(key, true);
+    state.is_changed = true;
+    state.log_node(log_event::CLUSTER_REACHABLE, key, "does not answer");
+    fail_if_agreed(state, key);
+    if state.table.me().has_slots() {
         // Send a heartbeat, which lists all suspected nodes, to the node's replicas: they must learn soon that a
         // majority agrees.
-        for link in world.table.links_to(&|node| node.primary == Some(id)) {
-            world.send_heartbeat(link, Heartbeat::Pong);
+        for link in state.table.links_to(&|node| node.primary == Some(id)) {
+            state.send_heartbeat(link, Heartbeat::Pong);
         }
     }
 }
 
 /// Marks a suspected node as failed and tells all nodes, if a majority of the primaries with slots agrees.
-fn fail_if_agreed(world: &mut World, key: NodeKey) {
-    let (now, majority) = (world.time(), world.table.majority());
-    let valid_for = world.settings.report_lifetime();
-    let own_vote = usize::from(world.table.me().has_slots());
-    let Some(node) = (world.table.get_mut(key)).filter(|node| node.has(NodeFlags::SUSPECTED))
+fn fail_if_agreed(state: &mut NodeState, key: NodeKey) {
+    let (now, majority) = (state.time(), state.table.majority());
+    let valid_for = state.settings.report_lifetime();
+    let own_vote = usize::from(state.table.me().has_slots());
+    let Some(node) = (state.table.get_mut(key)).filter(|node| node.has(NodeFlags::SUSPECTED))
     else {
         return;
     };
@@ -104,74 +104,74 @@ fn fail_if_agreed(world: &mut World, key: NodeKey) {
         return;
     }
     let id = node.id;
-    set_failed(world, key);
-    world.broadcast(&Body::Fail(id), MessageFlags::none());
+    set_failed(state, key);
+    state.broadcast(&Body::Fail(id), MessageFlags::none());
 }
 
-fn set_failed(world: &mut World, key: NodeKey) {
-    let now = world.time();
-    world.table.set_suspected(key, false);
-    if let Some(node) = world.table.get_mut(key) {
+fn set_failed(state: &mut NodeState, key: NodeKey) {
+    let now = state.time();
+    state.table.set_suspected(key, false);
+    if let Some(node) = state.table.get_mut(key) {
         node.set(NodeFlags::FAILED, true);
         node.failed_at = now;
-        world.note_change();
-        world.log_node(log_event::CLUSTER_NODE_FAILED, key, "has failed");
+        state.note_change();
+        state.log_node(log_event::CLUSTER_NODE_FAILED, key, "has failed");
     }
 }
 
 /// Handles a FAIL message from `sender`: marks the node `id` as failed.
-pub(crate) fn on_fail(world: &mut World, sender: NodeKey, id: NodeId) {
-    if let Some(key) = world.table.find_member(id)
+pub(crate) fn on_fail(state: &mut NodeState, sender: NodeKey, id: NodeId) {
+    if let Some(key) = state.table.find_member(id)
         && key != ME
         && key != sender
-        && !world.table.is(key, Node::has_failed)
+        && !state.table.is(key, Node::has_failed)
     {
-        set_failed(world, key);
+        set_failed(state, key);
     }
 }
 
 /// Clears the PFAIL or FAIL flag of a node that has answered. A primary with slots keeps FAIL for two node timeouts.
-pub(crate) fn on_reachable(world: &mut World, key: NodeKey) {
-    let now = world.time();
-    let patience = world.settings.node_timeouts(2);
-    let Some(node) = world.table.get_mut(key) else {
+pub(crate) fn on_reachable(state: &mut NodeState, key: NodeKey) {
+    let now = state.time();
+    let patience = state.settings.node_timeouts(2);
+    let Some(node) = state.table.get_mut(key) else {
         return;
     };
     if node.has(NodeFlags::SUSPECTED) {
-        world.table.set_suspected(key, false);
-        world.is_changed = true;
-        return world.log_node(log_event::CLUSTER_REACHABLE, key, "answers again");
+        state.table.set_suspected(key, false);
+        state.is_changed = true;
+        return state.log_node(log_event::CLUSTER_REACHABLE, key, "answers again");
     }
     // A primary with slots stays marked as failed for a while: a replica may be about to take its slots over.
     let may_return = node.slots.is_empty() || now.minus(node.failed_at) > patience;
     if node.has_failed() && may_return {
         node.set(NodeFlags::FAILED, false);
-        world.note_change();
-        world.log_node(log_event::CLUSTER_NODE_FAILED, key, "is back");
+        state.note_change();
+        state.log_node(log_event::CLUSTER_NODE_FAILED, key, "is back");
     }
 }
 
 /// Handles a gossip entry in which `sender` says whether it can reach the node `key`. Only primaries with slots
 /// count as reporters of a failure.
 pub(crate) fn on_report(
-    world: &mut World,
+    state: &mut NodeState,
     sender: NodeKey,
     is_voter: bool,
     key: NodeKey,
     entry: &GossipEntry,
 ) {
-    let (now, unix_ms) = (world.time(), world.now.unix_ms());
-    let Some(node) = world.table.get_mut(key) else {
+    let (now, unix_ms) = (state.time(), state.now.unix_ms());
+    let Some(node) = state.table.get_mut(key) else {
         return;
     };
     if entry.flags.intersects(NodeFlags::DOWN) {
         if node.has_failed() && !entry.flags.intersects(NodeFlags::FAILED) {
             // The sender has missed the FAIL message. A replica needs that message to start an election.
-            return world.send_to(sender, &Body::Fail(entry.node));
+            return state.send_to(sender, &Body::Fail(entry.node));
         }
         if is_voter && sender != key {
             node.reports.insert(sender, now);
-            fail_if_agreed(world, key);
+            fail_if_agreed(state, key);
         }
         return;
     }

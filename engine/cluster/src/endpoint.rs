@@ -18,9 +18,10 @@ impl NodeView {
     /// The node's IP address that `client` should use; empty if it is not known.
     #[must_use]
     pub fn client_ip(&self, client: ClientSide) -> String {
-        let announced = match client.uses_ipv6 {
-            true => &self.announced.client_ipv6,
-            false => &self.announced.client_ipv4,
+        let announced = if client.uses_ipv6 {
+            &self.announced.client_ipv6
+        } else {
+            &self.announced.client_ipv4
         };
         match (announced.is_empty(), self.address.ip) {
             (false, _) => announced.clone(),
@@ -32,9 +33,10 @@ impl NodeView {
     /// The node's port that `client` should use.
     #[must_use]
     pub fn client_port(&self, client: ClientSide) -> u16 {
-        let announced = match client.uses_tls {
-            true => self.announced.client_tls_port,
-            false => self.announced.client_port,
+        let announced = if client.uses_tls {
+            self.announced.client_tls_port
+        } else {
+            self.announced.client_port
         };
         match announced {
             0 => self.port(client.uses_tls),

@@ -8,9 +8,9 @@
 use crate::flags::{MessageFlags, NodeFlags};
 use crate::message::{Body, Header, Heartbeat};
 use crate::node::{ME, Node, NodeKey};
-use crate::slots::slots_in;
-use crate::world::World;
+use crate::state::NodeState;
 use dovetail_base::Micros;
+use dovetail_base::slot_set::slots_in;
 use dovetail_seam::log_event;
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ enum ManualFailover {
     Ready,
 }
 
-/// The election and the manual failover in which this node takes part. The `World` holds it, because each change of
+/// The election and the manual failover in which this node takes part. The `NodeState` holds it, because each change of
 /// this node's role ends both.
 #[derive(Debug, Default)]
 pub(crate) struct Failover {
@@ -100,58 +100,58 @@ impl Failover {
 }
 
 /// Schedules an election, asks for votes when that is due, or ends the election if this node may not be a candidate.
-pub(crate) fn advance_election(world: &mut World) {
-    let is_manual = matches!(world.failover.manual, Some((ManualFailover::Ready, _)));
-    if !may_stand(world, is_manual) {
-        world.failover.election = None;
+pub(crate) fn advance_election(state: &mut NodeState) {
+    let is_manual = matches!(state.failover.manual, Some((ManualFailover::Ready, _)));
+    if !may_stand(state, is_manual) {
+        state.failover.election = None;
         return;
     }
-    let now = world.time();
-    match (world.failover.election.as_ref()).filter(|election| now < election.ends_at) {
-        None => schedule_election(world, is_manual),
+    let now = state.time();
+    match (state.failover.election.as_ref()).filter(|election| now < election.ends_at) {
+        None => schedule_election(state, is_manual),
         Some(election) if election.epoch.is_some() => {}
-        Some(_) => update_rank(world, is_manual),
+        Some(_) => update_rank(state, is_manual),
     }
-    if world.failover.election_due() <= now {
-        request_votes(world, is_manual);
+    if state.failover.election_due() <= now {
+        request_votes(state, is_manual);
     }
 }
 
-fn schedule_election(world: &mut World, is_manual: bool) {
-    let (now, rank, unit) = (world.time(), rank(world), delay_unit(world));
+fn schedule_election(state: &mut NodeState, is_manual: bool) {
+    let (now, rank, unit) = (state.time(), rank(state), delay_unit(state));
     let mut delay = Micros(0);
     if !is_manual {
-        let random = Micros(world.rng.below(unit.0));
+        let random = Micros(state.rng.below(unit.0));
         delay = unit.plus(random).plus(Micros(unit.0 * 2 * rank));
     }
-    world.failover.election = Some(Election {
+    state.failover.election = Some(Election {
         stands_at: now.plus(delay),
         rank,
         epoch: None,
         votes: BTreeSet::new(),
-        ends_at: now.plus(delay).plus(election_duration(world)),
+        ends_at: now.plus(delay).plus(election_duration(state)),
     });
     if !is_manual {
         let line = format!(
             "The primary of this node has failed. This node asks for votes within {} ms; {rank} replicas have more data",
             delay.as_millis()
         );
-        world.host.log(log_event::CLUSTER_FAILOVER, &line);
+        state.host.log(log_event::CLUSTER_FAILOVER, &line);
         // Send this replica's replication offset to the other replicas of its primary.
-        let primary = world.table.me().primary;
-        for link in world.table.links_to(&|node| node.primary == primary) {
-            world.send_heartbeat(link, Heartbeat::Pong);
+        let primary = state.table.me().primary;
+        for link in state.table.links_to(&|node| node.primary == primary) {
+            state.send_heartbeat(link, Heartbeat::Pong);
         }
     }
 }
 
 /// Delays the election if another replica has more data. Starts it at once if all other replicas have reported,
 /// and none has more.
-fn update_rank(world: &mut World, is_manual: bool) {
-    let (now, rank, unit) = (world.time(), rank(world), delay_unit(world));
+fn update_rank(state: &mut NodeState, is_manual: bool) {
+    let (now, rank, unit) = (state.time(), rank(state), delay_unit(state));
     let has_told = |node: &Node| node.is_down() || node.has(NodeFlags::PRIMARY_FAILED);
-    let is_first = is_manual || (rank == 0 && siblings(world).all(has_told));
-    if let Some(election) = &mut world.failover.election {
+    let is_first = is_manual || (rank == 0 && siblings(state).all(has_told));
+    if let Some(election) = &mut state.failover.election {
         if is_first {
             election.stands_at = election.stands_at.min(now);
         } else if rank > election.rank {
@@ -163,230 +163,232 @@ fn update_rank(world: &mut World, is_manual: bool) {
     }
 }
 
-fn request_votes(world: &mut World, is_manual: bool) {
-    world.current_epoch += 1;
-    let epoch = world.current_epoch;
+fn request_votes(state: &mut NodeState, is_manual: bool) {
+    state.current_epoch += 1;
+    let epoch = state.current_epoch;
     // Record a vote for this node itself. Later, a config epoch equal to `last_vote_epoch` shows that this node
     // was elected.
-    world.last_vote_epoch = epoch;
+    state.last_vote_epoch = epoch;
     // After a restart this node must not ask for votes in the same epoch again, so the request waits for `nodes.conf`.
-    world.is_unsaved = true;
-    if let Some(election) = &mut world.failover.election {
+    state.is_unsaved = true;
+    if let Some(election) = &mut state.failover.election {
         election.epoch = Some(epoch);
     }
     let line = format!("This node asks for votes to replace its primary, in epoch {epoch}");
-    world.host.log(log_event::CLUSTER_FAILOVER, &line);
+    state.host.log(log_event::CLUSTER_FAILOVER, &line);
     let flags = MessageFlags::FORCED_VOTE.only_if(is_manual);
-    world.broadcast(&Body::VoteRequest, flags);
+    state.broadcast(&Body::VoteRequest, flags);
 }
 
 /// Counts the vote of a primary for this node. Returns whether this node has won the election, and must take over.
-pub(crate) fn on_vote(world: &mut World, sender: NodeKey, header: &Header<'_>) -> bool {
+pub(crate) fn on_vote(state: &mut NodeState, sender: NodeKey, header: &Header<'_>) -> bool {
     let epoch = header.current_epoch;
-    let Some(election) = (world.failover.election.as_mut()).filter(|it| it.epoch == Some(epoch))
+    let Some(election) = (state.failover.election.as_mut()).filter(|it| it.epoch == Some(epoch))
     else {
         return false;
     };
-    if world.table.is(sender, Node::has_slots) {
+    if state.table.is(sender, Node::has_slots) {
         election.votes.insert(sender);
     }
-    let has_won = election.votes.len() >= world.table.majority();
+    let has_won = election.votes.len() >= state.table.majority();
     if has_won {
         let line = format!("This node was elected to replace its primary, in epoch {epoch}");
-        world.host.log(log_event::CLUSTER_FAILOVER, &line);
-        world.table.me_mut().config_epoch = epoch;
+        state.host.log(log_event::CLUSTER_FAILOVER, &line);
+        state.table.me_mut().config_epoch = epoch;
     }
     has_won
 }
 
 /// Aborts a manual failover that takes too long, and checks whether this replica has all writes of its primary.
-pub(crate) fn advance_manual(world: &mut World) {
-    match world.failover.manual {
-        Some((_, until)) if world.time() >= until => {
-            world.failover.manual = None;
-            world.is_changed = true;
+pub(crate) fn advance_manual(state: &mut NodeState) {
+    match state.failover.manual {
+        Some((_, until)) if state.time() >= until => {
+            state.failover.manual = None;
+            state.is_changed = true;
             let line = "The manual failover has taken too long, and was given up";
-            world.host.log(log_event::CLUSTER_FAILOVER, line);
+            state.host.log(log_event::CLUSTER_FAILOVER, line);
         }
         Some((ManualFailover::Waiting(Some(offset)), until))
-            if world.replication.offset >= offset =>
+            if state.replication.offset >= offset =>
         {
-            world.failover.manual = Some((ManualFailover::Ready, until));
-            world.failover.election = None;
+            state.failover.manual = Some((ManualFailover::Ready, until));
+            state.failover.election = None;
         }
         _ => {}
     }
 }
 
 /// Begins a manual failover in `stage`, with the whole `cluster-manual-failover-timeout`.
-fn enter_manual(world: &mut World, stage: ManualFailover) {
-    let until = world.time().plus(world.settings.manual_failover_timeout);
-    world.failover.manual = Some((stage, until));
-    world.is_changed = true;
+fn enter_manual(state: &mut NodeState, stage: ManualFailover) {
+    let until = state.time().plus(state.settings.manual_failover_timeout);
+    state.failover.manual = Some((stage, until));
+    state.is_changed = true;
 }
 
 /// Begins a manual failover of this replica. If `waits` is true, it first gets all writes of its primary.
-pub(crate) fn begin_manual_failover(world: &mut World, waits: bool) {
-    world.failover.election = None;
+pub(crate) fn begin_manual_failover(state: &mut NodeState, waits: bool) {
+    state.failover.election = None;
     if !waits {
-        return enter_manual(world, ManualFailover::Ready);
+        return enter_manual(state, ManualFailover::Ready);
     }
-    enter_manual(world, ManualFailover::Waiting(None));
-    if let Some(primary) = world.table.primary_of(ME) {
-        world.send_to(primary, &Body::StartManualFailover);
+    enter_manual(state, ManualFailover::Waiting(None));
+    if let Some(primary) = state.table.primary_of(ME) {
+        state.send_to(primary, &Body::StartManualFailover);
     }
 }
 
 /// Asks the replica with the most data to take over. Returns whether there is one that can.
-pub(crate) fn ask_best_replica(world: &mut World) -> bool {
-    let me = world.table.me();
-    let is_serving = world.is_ok || world.replication.may_lack_data;
+pub(crate) fn ask_best_replica(state: &mut NodeState) -> bool {
+    let me = state.table.me();
+    let is_serving = state.is_ok || state.replication.may_lack_data;
     if !is_serving || !me.has_slots() {
         return false;
     }
-    let replicas = world.table.replicas_of(me.id);
+    let replicas = state.table.replicas_of(me.id);
     let replicas = replicas.filter(|(_, node)| !node.has(NodeFlags::NO_FAILOVER));
     // Consider every replica with an open connection in either direction: one that has just come back may still
     // be flagged as failed, and may only have connected to this node.
     let replicas = replicas.filter_map(|(key, node)| {
-        let link = node.links().find(|link| world.links.is_open(*link))?;
+        let link = node.links().find(|link| state.links.is_open(*link))?;
         Some((!node.is_down(), node.offset, key, link))
     });
     let best = replicas.max_by_key(|(is_up, offset, ..)| (*is_up, *offset));
     let Some((_, _, replica, link)) = best else {
         return false;
     };
-    world.failover.offered_until = Some(world.time().plus(OFFER_MAX));
+    state.failover.offered_until = Some(state.time().plus(OFFER_MAX));
     let line = "is asked to take over from this primary";
-    world.log_node(log_event::CLUSTER_FAILOVER, replica, line);
-    world.send_on(link, &Body::StartManualFailover, MessageFlags::none());
+    state.log_node(log_event::CLUSTER_FAILOVER, replica, line);
+    state.send_on(link, &Body::StartManualFailover, MessageFlags::none());
     true
 }
 
 /// Begins a manual failover. The sender is a replica that wants to take over from this node, or this node's
 /// primary that asks it to take over.
-pub(crate) fn on_manual_failover_request(world: &mut World, sender: NodeKey) {
-    if world.table.primary_of(ME) == Some(sender) && !world.settings.never_fails_over {
+pub(crate) fn on_manual_failover_request(state: &mut NodeState, sender: NodeKey) {
+    if state.table.primary_of(ME) == Some(sender) && !state.settings.never_fails_over {
         let line = "asks this replica to take over";
-        world.log_node(log_event::CLUSTER_FAILOVER, sender, line);
-        begin_manual_failover(world, true);
-    } else if world.table.primary_of(sender) == Some(ME) {
-        world.failover.offered_until = None;
-        enter_manual(world, ManualFailover::Serving(sender));
+        state.log_node(log_event::CLUSTER_FAILOVER, sender, line);
+        begin_manual_failover(state, true);
+    } else if state.table.primary_of(sender) == Some(ME) {
+        state.failover.offered_until = None;
+        enter_manual(state, ManualFailover::Serving(sender));
         let line = "takes over: this primary holds back writes until then";
-        world.log_node(log_event::CLUSTER_FAILOVER, sender, line);
+        state.log_node(log_event::CLUSTER_FAILOVER, sender, line);
     }
 }
 
 /// Sends the replica of a manual failover a PING with the replication offset that it must reach.
-pub(crate) fn ping_manual_candidate(world: &mut World) {
-    if let Some((ManualFailover::Serving(replica), _)) = world.failover.manual
-        && world.replication.has_paused_writes
+pub(crate) fn ping_manual_candidate(state: &mut NodeState) {
+    if let Some((ManualFailover::Serving(replica), _)) = state.failover.manual
+        && state.replication.has_paused_writes
     {
-        world.send_heartbeat_to(replica, Heartbeat::Ping);
+        state.send_heartbeat_to(replica, Heartbeat::Ping);
     }
 }
 
 /// Notes the offset that this replica must reach in a manual failover, if the header shows that its primary has
 /// paused writes.
-pub(crate) fn on_paused_primary(world: &mut World, sender: NodeKey, header: &Header<'_>) {
-    if let Some((ManualFailover::Waiting(offset), _)) = &mut world.failover.manual
+pub(crate) fn on_paused_primary(state: &mut NodeState, sender: NodeKey, header: &Header<'_>) {
+    if let Some((ManualFailover::Waiting(offset), _)) = &mut state.failover.manual
         && header.message_flags.intersects(MessageFlags::WRITES_PAUSED)
-        && world.table.primary_of(ME) == Some(sender)
+        && state.table.primary_of(ME) == Some(sender)
     {
         *offset = Some(header.offset);
-        world.is_changed = true;
+        state.is_changed = true;
     }
 }
 
-fn may_stand(world: &World, is_manual: bool) -> bool {
-    let primary = world.table.my_primary();
+fn may_stand(state: &NodeState, is_manual: bool) -> bool {
+    let primary = state.table.my_primary();
     let Some(primary) = primary.filter(|primary| primary.has_slots()) else {
         return false;
     };
     if is_manual {
         return true;
     }
-    let factor = u64::from(world.settings.validity_factor);
+    let factor = u64::from(state.settings.validity_factor);
     // Allow one extra node timeout: the time that the cluster needs to notice the failure.
-    let age_max = world.settings.node_timeouts(factor + 1);
-    let is_fresh = match world.replication.last_contact {
-        Some(at) => factor == 0 || world.time().minus(at) <= age_max,
+    let age_max = state.settings.node_timeouts(factor + 1);
+    let is_fresh = match state.replication.last_contact {
+        Some(at) => factor == 0 || state.time().minus(at) <= age_max,
         // This replica has not reached its primary since it started. It may take over only if any age of data is
         // allowed and it has keys.
-        None => factor == 0 && world.replication.has_keys,
+        None => factor == 0 && state.replication.has_keys,
     };
-    primary.has_failed() && !world.settings.never_fails_over && is_fresh
+    primary.has_failed() && !state.settings.never_fails_over && is_fresh
 }
 
 /// The other replicas of the same primary.
-fn siblings(world: &World) -> impl Iterator<Item = &Node> {
-    let primary = world.table.me().primary;
-    let siblings = world.table.others();
+fn siblings(state: &NodeState) -> impl Iterator<Item = &Node> {
+    let primary = state.table.me().primary;
+    let siblings = state.table.others();
     let siblings =
         siblings.filter(move |(_, node)| node.primary.is_some() && node.primary == primary);
     siblings.map(|(_, node)| node)
 }
 
 /// How many working replicas have more data than this one. The node name breaks ties.
-fn rank(world: &World) -> u64 {
-    let me = world.table.me();
+fn rank(state: &NodeState) -> u64 {
+    let me = state.table.me();
     let is_ahead = |node: &&Node| {
         !node.is_down()
             && !node.has(NodeFlags::NO_FAILOVER)
             && (node.offset, me.id) > (me.offset, node.id)
     };
-    siblings(world).filter(is_ahead).count() as u64
+    siblings(state).filter(is_ahead).count() as u64
 }
 
 /// The base delay before an election. It is short only if all other replicas use the short delay, too. Otherwise a
 /// replica with more data could start later than this node, and lose.
-fn delay_unit(world: &World) -> Micros {
-    let are_quick = siblings(world).all(|node| node.has(NodeFlags::LIGHT_PUBLISH));
-    match are_quick {
-        true => DELAY_MAX.min(Micros(world.settings.node_timeout.0 / 30)),
-        false => DELAY_MAX,
+fn delay_unit(state: &NodeState) -> Micros {
+    let are_quick = siblings(state).all(|node| node.has(NodeFlags::LIGHT_PUBLISH));
+    if are_quick {
+        DELAY_MAX.min(Micros(state.settings.node_timeout.0 / 30))
+    } else {
+        DELAY_MAX
     }
 }
 
 /// How long this node waits for votes before it starts a new election. A Redis primary votes only once in two node
 /// timeouts for the replicas of one primary. Other servers vote in every epoch, so a retry can come sooner.
-fn election_duration(world: &World) -> Micros {
-    let timeout = world.settings.node_timeout.0;
-    let mut voters = world.table.others().filter(|(_, node)| node.has_slots());
-    match voters.all(|(_, node)| node.is_down() || node.has(NodeFlags::LIGHT_PUBLISH)) {
-        true => Micros(timeout / 2).max(ELECTION_MIN_QUICK),
-        false => Micros(timeout.saturating_mul(4)).max(ELECTION_MIN),
+fn election_duration(state: &NodeState) -> Micros {
+    let timeout = state.settings.node_timeout.0;
+    let mut voters = state.table.others().filter(|(_, node)| node.has_slots());
+    if voters.all(|(_, node)| node.is_down() || node.has(NodeFlags::LIGHT_PUBLISH)) {
+        Micros(timeout / 2).max(ELECTION_MIN_QUICK)
+    } else {
+        Micros(timeout.saturating_mul(4)).max(ELECTION_MIN)
     }
 }
 
 /// Handles a replica's request for a vote: votes for the replica, or logs why not.
-pub(crate) fn on_vote_request(world: &mut World, sender: NodeKey, header: &Header<'_>) {
-    if world.table.me().slots.is_empty() {
+pub(crate) fn on_vote_request(state: &mut NodeState, sender: NodeKey, header: &Header<'_>) {
+    if state.table.me().slots.is_empty() {
         return;
     }
     let epoch = header.current_epoch;
-    if let Some(why) = why_no_vote(world, sender, header) {
+    if let Some(why) = why_no_vote(state, sender, header) {
         let line = format!("does not get the vote of epoch {epoch}: {why}");
-        return world.log_node(log_event::CLUSTER_VOTE, sender, &line);
+        return state.log_node(log_event::CLUSTER_VOTE, sender, &line);
     }
-    world.last_vote_epoch = epoch;
-    world.is_unsaved = true;
+    state.last_vote_epoch = epoch;
+    state.is_unsaved = true;
     let line = format!("gets the vote of epoch {epoch}");
-    world.log_node(log_event::CLUSTER_VOTE, sender, &line);
-    world.send_to(sender, &Body::Vote);
+    state.log_node(log_event::CLUSTER_VOTE, sender, &line);
+    state.send_to(sender, &Body::Vote);
 }
 
-fn why_no_vote(world: &World, sender: NodeKey, header: &Header<'_>) -> Option<&'static str> {
-    let primary = (world.table.primary_of(sender)).and_then(|key| world.table.get(key));
+fn why_no_vote(state: &NodeState, sender: NodeKey, header: &Header<'_>) -> Option<&'static str> {
+    let primary = (state.table.primary_of(sender)).and_then(|key| state.table.get(key));
     let is_forced = header.message_flags.intersects(MessageFlags::FORCED_VOTE);
     let is_outdated = |slot| {
-        let owner = world.table.owner(slot).and_then(|key| world.table.get(key));
+        let owner = state.table.owner(slot).and_then(|key| state.table.get(key));
         owner.is_some_and(|owner| owner.config_epoch > header.config_epoch)
     };
     Some(match primary {
-        _ if header.current_epoch < world.current_epoch => "this node knows a newer epoch",
-        _ if header.current_epoch <= world.last_vote_epoch => "this node has voted in it",
+        _ if header.current_epoch < state.current_epoch => "this node knows a newer epoch",
+        _ if header.current_epoch <= state.last_vote_epoch => "this node has voted in it",
         None => "it is no replica of a known primary",
         Some(primary) if !primary.has_failed() && !is_forced => "its primary works",
         Some(_) if slots_in(header.slots).any(is_outdated) => {

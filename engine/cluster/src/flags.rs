@@ -40,9 +40,10 @@ impl NodeFlags {
     /// These flags, with those of `other` added or removed.
     #[must_use]
     pub const fn with(self, other: Self, is_set: bool) -> Self {
-        match is_set {
-            true => self.union(other),
-            false => self.without(other),
+        if is_set {
+            self.union(other)
+        } else {
+            self.without(other)
         }
     }
 }

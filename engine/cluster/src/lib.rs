@@ -5,13 +5,13 @@
 //! | `bus` | the `Machine` that joins the parts; processes messages; what the subcommands of CLUSTER change and show |
 //! | `saves` | part: writes `nodes.conf`, and holds back the views that depend on it |
 //! | `ownership` | part: claims of slots, slots that move, and the role of this node |
-//! | `failover` | elections, votes and manual failovers; the `World` holds their state |
+//! | `failover` | elections, votes and manual failovers; the `NodeState` holds their state |
 //! | `replica_migration` | part: replicas move to primaries that have none |
 //! | `pings` | part: keeps the connections, and sends PING |
 //! | `members` | part: how nodes greet each other, notice new addresses, and are removed |
 //! | `availability` | part: which nodes have failed, and whether clients can be served |
 //! | `describe` | makes the view and the record of the present state |
-//! | `world` | what the parts share, and how they send messages |
+//! | `state` | what the parts share, and how they send messages |
 //! | `node_id`, `node`, `slots`, `table` | nodes, and which of them owns each slot |
 //! | `links`, `held`, `traffic` | the connections between the nodes, messages that wait for the file, and counters |
 //! | `message`, `flags` | the bytes of the messages, as Redis and Valkey send them |
@@ -19,7 +19,7 @@
 //! | `settings`, `view`, `endpoint` | the directives, what the server needs to answer commands, and the addresses for clients |
 //! | `host` | what the process provides: the log, and the file `nodes.conf` |
 //!
-//! A part keeps its state private. It calls the `World`, and only those parts that stand below it in the table.
+//! A part keeps its state private. It calls the `NodeState`, and only those parts that stand below it in the table.
 //!
 //! Like the engine and Sentinel, the bus makes no system calls, takes the time as an argument, and draws all random numbers
 //! from a seed.
@@ -39,32 +39,30 @@ mod links;
 mod members;
 pub mod message;
 mod node;
-mod node_id;
 mod nodes_conf;
 mod ownership;
 mod pings;
 mod replica_migration;
 mod saves;
 mod settings;
-mod slots;
+mod state;
 mod table;
 mod traffic;
 mod view;
-mod world;
 
 pub use bus::{
     ClusterBus, ClusterFigures, FailoverMode, LinkFigures, Parts, PublishedText, Refused, Shard,
     ShardNode,
 };
+pub use dovetail_base::node_id::{ID_DIGITS, NodeId};
+pub use dovetail_base::slot_set::{SLOTS, SlotBits, SlotSet, slots_in};
 pub use endpoint::ClientSide;
 pub use flags::{MessageFlags, NodeFlags};
 pub use host::ClusterHost;
 pub use journal::{Journal, Version, VersionId};
 pub use node::Announced;
-pub use node_id::{ID_DIGITS, NodeId};
 pub use nodes_conf::{ClusterRecord, DamagedFile, NodeAddress, NodeRecord, OpenSlot};
 pub use ownership::SlotChange;
 pub use settings::Settings;
-pub use slots::{SLOTS, SlotBits, SlotSet, slots_in};
+pub use state::ReplicationStatus;
 pub use view::{ClusterView, NodeView};
-pub use world::ReplicationStatus;

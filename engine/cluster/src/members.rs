@@ -7,10 +7,10 @@ use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::message::{GossipEntry, Header, Heartbeat};
 use crate::node::{Node, NodeKey};
-use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
-use crate::world::World;
+use crate::state::NodeState;
 use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
 use dovetail_seam::log_event;
 use std::collections::BTreeMap;
 
@@ -31,91 +31,91 @@ impl Members {
     /// and the first message is a MEET.
     pub(crate) fn start_handshake(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         address: NodeAddress,
         expected: Option<NodeId>,
     ) {
-        let greeted = || world.table.others().filter(|(_, node)| !node.is_member());
+        let greeted = || state.table.others().filter(|(_, node)| !node.is_member());
         let is_new = greeted().all(|(_, node)| !node.address.has_same_bus(&address));
         if is_new && greeted().count() < HANDSHAKES_MAX {
-            let id = NodeId::random(&mut world.rng);
+            let id = NodeId::random(&mut state.rng);
             let flags = NodeFlags::HANDSHAKE | NodeFlags::PRIMARY;
-            let mut node = Node::new(id, address, flags, world.time());
+            let mut node = Node::new(id, address, flags, state.time());
             node.needs_meet = expected.is_none();
             node.expected = expected;
-            world.table.insert(node);
+            state.table.insert(node);
         }
     }
 
     /// Removes a node whose handshake has timed out.
-    pub(crate) fn give_up_handshake(&mut self, world: &mut World, key: NodeKey) {
-        if let Some(id) = world.table.get(key).and_then(|node| node.expected) {
-            self.unreached.insert(id, world.time());
+    pub(crate) fn give_up_handshake(&mut self, state: &mut NodeState, key: NodeKey) {
+        if let Some(id) = state.table.get(key).and_then(|node| node.expected) {
+            self.unreached.insert(id, state.time());
         }
-        world.remove_node(key);
+        state.remove_node(key);
     }
 
     /// Handles a MEET, which an operator has caused: lifts a ban on the sender, and begins a handshake with it.
-    pub(crate) fn on_meet(&mut self, world: &mut World, link: LinkId, header: &Header<'_>) {
+    pub(crate) fn on_meet(&mut self, state: &mut NodeState, link: LinkId, header: &Header<'_>) {
         self.forgotten.remove(&header.sender);
-        let address = address_of(world, link, header);
-        self.start_handshake(world, address, Some(header.sender));
+        let address = address_of(state, link, header);
+        self.start_handshake(state, address, Some(header.sender));
     }
 
     /// Handles a heartbeat on a connection that this node has opened: finishes the handshake, or checks that the
     /// expected node has answered.
     pub(crate) fn on_answer(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         link: LinkId,
         header: &Header<'_>,
         kind: Heartbeat,
     ) {
-        let now = world.time();
-        let Some(key) = world.links.node_of(link) else {
+        let now = state.time();
+        let Some(key) = state.links.node_of(link) else {
             return;
         };
-        let Some(node) = world.table.get_mut(key) else {
+        let Some(node) = state.table.get_mut(key) else {
             return;
         };
         if !node.is_member() {
-            return self.finish_handshake(world, key, header);
+            return self.finish_handshake(state, key, header);
         }
         if node.id != header.sender {
             node.set(NodeFlags::NO_ADDRESS, true);
             node.address.ip = None;
-            world.note_change();
+            state.note_change();
             let other = header.sender;
             let line = format!("has another address now: node {other} answers at the former one");
-            world.log_node(log_event::CLUSTER_ADDRESS, key, &line);
-            return world.close_link(link);
+            state.log_node(log_event::CLUSTER_ADDRESS, key, &line);
+            return state.close_link(link);
         }
         if kind == Heartbeat::Pong {
             node.answered_ping = node.ping_sent_at.take().or(node.answered_ping);
             node.pong_received_at = Some(now);
             node.needs_meet = false;
-            availability::on_reachable(world, key);
+            availability::on_reachable(state, key);
         }
     }
 
     /// Ends the handshake with a node that has answered with its ID. The node becomes a member, unless the ID is
     /// unexpected or known already.
-    fn finish_handshake(&mut self, world: &mut World, key: NodeKey, header: &Header<'_>) {
-        let now = world.time();
-        let expected = world.table.get(key).and_then(|node| node.expected);
+    fn finish_handshake(&mut self, state: &mut NodeState, key: NodeKey, header: &Header<'_>) {
+        let now = state.time();
+        let expected = state.table.get(key).and_then(|node| node.expected);
         if expected.is_some_and(|expected| expected != header.sender) {
-            return world.remove_node(key);
+            return state.remove_node(key);
         }
-        if let Some(known) = world.table.find_member(header.sender) {
-            let address = world.table.get(key).map(|node| node.address);
-            world.remove_node(key);
+        if let Some(known) = state.table.find_member(header.sender) {
+            let address = state.table.get(key).map(|node| node.address);
+            state.remove_node(key);
             if let Some(address) = address {
-                move_node(world, known, address);
+                move_node(state, known, address);
             }
             return;
         }
-        world.table.rename(key, header.sender);
-        if let Some(node) = world.table.get_mut(key) {
+        state.table.rename(key, header.sender);
+        if let Some(node) = state.table.get_mut(key) {
             node.set(NodeFlags::HANDSHAKE, false);
             node.needs_meet = false;
             node.ping_sent_at = None;
@@ -123,15 +123,15 @@ impl Members {
             node.address.port = header.address.port;
             node.address.secondary_port = header.address.secondary_port;
         }
-        world.note_change();
-        world.log_node(log_event::CLUSTER_MEMBERS, key, "has joined the cluster");
+        state.note_change();
+        state.log_node(log_event::CLUSTER_MEMBERS, key, "has joined the cluster");
     }
 
     /// Handles the address in a gossip entry. For an unknown node (`key` is `None`), begins a handshake. For a known
     /// node that is unreachable, updates its address.
     pub(crate) fn on_told_address(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         key: Option<NodeKey>,
         entry: &GossipEntry,
     ) {
@@ -142,13 +142,13 @@ impl Members {
         }
         match key {
             None if !self.forgotten.contains_key(&entry.node) => {
-                self.start_handshake(world, address, Some(entry.node));
+                self.start_handshake(state, address, Some(entry.node));
             }
             Some(key) if !entry.flags.intersects(unreachable) => {
                 let is_lost =
                     |node: &Node| node.has(unreachable) && !node.address.has_same_bus(&address);
-                if world.table.is(key, is_lost) {
-                    move_node(world, key, address);
+                if state.table.is(key, is_lost) {
+                    move_node(state, key, address);
                 }
             }
             _ => {}
@@ -156,58 +156,63 @@ impl Members {
     }
 
     /// Removes and bans a node, because another node reports that an operator has removed it.
-    pub(crate) fn on_removal(&mut self, world: &mut World, id: NodeId, secs: u64) {
-        let me = world.table.me();
-        if id != me.id && Some(id) != me.primary && world.table.find_member(id).is_some() {
-            self.ban(world, id, Micros::from_secs(secs));
+    pub(crate) fn on_removal(&mut self, state: &mut NodeState, id: NodeId, secs: u64) {
+        let me = state.table.me();
+        if id != me.id && Some(id) != me.primary && state.table.find_member(id).is_some() {
+            self.ban(state, id, Micros::from_secs(secs));
         }
     }
 
     /// Keeps the node `id` out of the cluster for `span`, and removes it if it is a member.
-    pub(crate) fn ban(&mut self, world: &mut World, id: NodeId, span: Micros) {
-        self.forgotten.insert(id, world.time().plus(span));
-        if let Some(key) = world.table.find_member(id) {
+    pub(crate) fn ban(&mut self, state: &mut NodeState, id: NodeId, span: Micros) {
+        self.forgotten.insert(id, state.time().plus(span));
+        if let Some(key) = state.table.find_member(id) {
             let line = "was removed from the cluster";
-            world.log_node(log_event::CLUSTER_MEMBERS, key, line);
-            world.remove_node(key);
+            state.log_node(log_event::CLUSTER_MEMBERS, key, line);
+            state.remove_node(key);
         }
     }
 
     /// Whether this node has heard of the non-member `id`. CLUSTER FORGET then succeeds, because tools send it to
     /// each node and stop at an error. Gossip may have removed the node already, or it failed before this node
     /// joined.
-    pub(crate) fn has_heard_of(&self, world: &World, id: NodeId) -> bool {
-        let mut others = world.table.others();
+    pub(crate) fn has_heard_of(&self, state: &NodeState, id: NodeId) -> bool {
+        let mut others = state.table.others();
         self.forgotten.contains_key(&id)
             || self.unreached.contains_key(&id)
             || others.any(|(_, node)| node.expected == Some(id))
     }
 
     /// Drops the expired entries of `forgotten` and `unreached`.
-    pub(crate) fn expire_notes(&mut self, world: &World) {
-        let now = world.time();
+    pub(crate) fn expire_notes(&mut self, state: &NodeState) {
+        let now = state.time();
         self.forgotten.retain(|_, until| *until > now);
-        let span = world.settings.forgotten_for;
+        let span = state.settings.forgotten_for;
         self.unreached.retain(|_, at| now.minus(*at) < span);
     }
 }
 
 /// Updates a member's address from a heartbeat on a connection that the member has opened.
-pub(crate) fn on_address(world: &mut World, link: LinkId, sender: NodeKey, header: &Header<'_>) {
-    move_node(world, sender, address_of(world, link, header));
+pub(crate) fn on_address(
+    state: &mut NodeState,
+    link: LinkId,
+    sender: NodeKey,
+    header: &Header<'_>,
+) {
+    move_node(state, sender, address_of(state, link, header));
 }
 
 /// The address of a node that has sent this header on an accepted connection.
-fn address_of(world: &World, link: LinkId, header: &Header<'_>) -> NodeAddress {
+fn address_of(state: &NodeState, link: LinkId, header: &Header<'_>) -> NodeAddress {
     NodeAddress {
-        ip: header.address.ip.or(world.links.addresses(link).0),
+        ip: header.address.ip.or(state.links.addresses(link).0),
         ..header.address
     }
 }
 
 /// Sets the address of a node, and reconnects if the address has changed.
-fn move_node(world: &mut World, key: NodeKey, address: NodeAddress) {
-    let Some(node) = world.table.get_mut(key) else {
+fn move_node(state: &mut NodeState, key: NodeKey, address: NodeAddress) {
+    let Some(node) = state.table.get_mut(key) else {
         return;
     };
     if address.ip.is_none() || node.address == address {
@@ -216,9 +221,9 @@ fn move_node(world: &mut World, key: NodeKey, address: NodeAddress) {
     node.address = address;
     node.set(NodeFlags::NO_ADDRESS, false);
     let link = node.link;
-    world.note_change();
-    world.log_node(log_event::CLUSTER_ADDRESS, key, "has this address now");
+    state.note_change();
+    state.log_node(log_event::CLUSTER_ADDRESS, key, "has this address now");
     if let Some(link) = link {
-        world.close_link(link);
+        state.close_link(link);
     }
 }

@@ -2,9 +2,9 @@
 
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
-use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
-use crate::slots::SlotSet;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SlotSet;
 use dovetail_base::{ConnId, Micros};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

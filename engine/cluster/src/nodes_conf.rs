@@ -4,8 +4,8 @@
 //! is refused with the number of the line: a node that forgets its last vote could vote twice.
 
 use crate::flags::NodeFlags;
-use crate::node_id::NodeId;
-use crate::slots::{SLOTS, SlotSet};
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::net::IpAddr;
@@ -130,18 +130,20 @@ impl NodeRecord {
         let names = self.flags.names().collect::<Vec<_>>().join(",");
         let names = if names.is_empty() { "noflags" } else { &names };
         let primary = (self.primary).map_or_else(|| "-".to_owned(), |id| id.to_string());
-        let state = match self.is_connected {
-            true => "connected",
-            false => "disconnected",
+        let state = if self.is_connected {
+            "connected"
+        } else {
+            "disconnected"
         };
         put(format_args!(
             " {names} {primary} {} {} {} {state}",
             self.ping_sent_ms, self.pong_received_ms, self.config_epoch
         ));
         for (first, last) in self.slots.ranges() {
-            match first == last {
-                true => put(format_args!(" {first}")),
-                false => put(format_args!(" {first}-{last}")),
+            if first == last {
+                put(format_args!(" {first}"))
+            } else {
+                put(format_args!(" {first}-{last}"))
             }
         }
         for open in &self.open_slots {

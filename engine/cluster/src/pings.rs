@@ -6,7 +6,7 @@ use crate::links::LinkId;
 use crate::members::Members;
 use crate::message::Heartbeat;
 use crate::node::{Node, NodeKey};
-use crate::world::World;
+use crate::state::NodeState;
 use dovetail_base::Micros;
 use std::net::SocketAddr;
 
@@ -50,22 +50,22 @@ impl Pings {
 
     /// Does one tick of maintenance on the connections. Returns true on every tenth tick, when the less frequent
     /// work is due.
-    pub(crate) fn maintain_links(&mut self, world: &mut World, members: &mut Members) -> bool {
-        self.next_tick_at = world.time().plus(TICK);
+    pub(crate) fn maintain_links(&mut self, state: &mut NodeState, members: &mut Members) -> bool {
+        self.next_tick_at = state.time().plus(TICK);
         self.ticks += 1;
-        let (now, pause, parts) = (world.time(), ping_pause(world), tick_parts(world));
+        let (now, pause, parts) = (state.time(), ping_pause(state), tick_parts(state));
         let part = self.ticks % parts;
         let needs_care = |(key, node): &(NodeKey, &Node)| {
             u64::from(key.0) % parts == part && node.needs_care(now, pause)
         };
-        let nodes = world.table.others().filter(needs_care);
+        let nodes = state.table.others().filter(needs_care);
         for key in nodes.map(|(key, _)| key).collect::<Vec<_>>() {
-            maintain_link(world, members, key);
+            maintain_link(state, members, key);
         }
         let is_slow_tick = self.ticks.is_multiple_of(TICKS_PER_RANDOM_PING);
         if is_slow_tick {
-            ping_random_node(world);
-            close_silent_links(world);
+            ping_random_node(state);
+            close_silent_links(state);
         }
         is_slow_tick
     }
@@ -73,58 +73,59 @@ impl Pings {
 
 /// Over how many timer ticks the check of all connections is spread: one in a small cluster, and at most a thirtieth
 /// of the node timeout.
-fn tick_parts(world: &World) -> u64 {
-    let parts = 1 + world.table.len() / NODES_PER_PART;
-    let parts_max = world.settings.node_timeout.0 / 30 / TICK.0;
+fn tick_parts(state: &NodeState) -> u64 {
+    let parts = 1 + state.table.len() / NODES_PER_PART;
+    let parts_max = state.settings.node_timeout.0 / 30 / TICK.0;
     (parts as u64).min(parts_max.max(1))
 }
 
 /// The time from the last answer of a node to the next PING. Noticing a failure takes this time plus the node
 /// timeout.
-fn ping_pause(world: &World) -> Micros {
-    let nodes = world.table.len() as u64;
+fn ping_pause(state: &NodeState) -> Micros {
+    let nodes = state.table.len() as u64;
     let suitable = Micros(nodes.saturating_mul(PING_PAUSE_PER_NODE)).max(PING_PAUSE_MIN);
-    let pause = world.settings.ping_pause.unwrap_or(suitable);
-    pause.min(Micros(world.settings.node_timeout.0 / 2))
+    let pause = state.settings.ping_pause.unwrap_or(suitable);
+    pause.min(Micros(state.settings.node_timeout.0 / 2))
 }
 
 /// Opens and replaces the connection to a node, sends PING if it is due, and notices that there is no answer.
-fn maintain_link(world: &mut World, members: &mut Members, key: NodeKey) {
-    let (now, timeout) = (world.time(), world.settings.node_timeout);
+fn maintain_link(state: &mut NodeState, members: &mut Members, key: NodeKey) {
+    let (now, timeout) = (state.time(), state.settings.node_timeout);
     let half = Micros(timeout.0 / 2);
-    let Some(node) = world.table.get(key) else {
+    let Some(node) = state.table.get(key) else {
         return;
     };
     if !node.is_member() && now.minus(node.known_since) > timeout.max(HANDSHAKE_MIN) {
-        return members.give_up_handshake(world, key);
+        return members.give_up_handshake(state, key);
     }
     let Some(link) = node.link else {
-        return connect(world, key);
+        return connect(state, key);
     };
     let silence = node.silence(now);
     // Also replace a connection that is not established yet: after a partition, connecting may hang although the
     // node's messages arrive.
-    let is_useless = silence > half || !world.links.is_open(link);
+    let is_useless = silence > half || !state.links.is_open(link);
     if is_useless && now.minus(node.link_since) > half {
-        world.close_link(link);
-        connect(world, key);
-    } else if node.needs_ping(now, ping_pause(world)) {
-        world.send_heartbeat(link, Heartbeat::Ping);
+        state.close_link(link);
+        connect(state, key);
+    } else if node.needs_ping(now, ping_pause(state)) {
+        state.send_heartbeat(link, Heartbeat::Ping);
     }
     if silence > timeout {
-        availability::suspect(world, key);
+        availability::suspect(state, key);
     }
 }
 
 /// Connects to a node that has no connection, unless the last attempt is too recent.
-fn connect(world: &mut World, key: NodeKey) {
-    let now = world.time();
-    let Some(node) = world.table.get_mut(key) else {
+fn connect(state: &mut NodeState, key: NodeKey) {
+    let now = state.time();
+    let Some(node) = state.table.get_mut(key) else {
         return;
     };
-    let pause = match node.has_failed() {
-        true => FAILED_RETRY,
-        false => TICK,
+    let pause = if node.has_failed() {
+        FAILED_RETRY
+    } else {
+        TICK
     };
     // Start the node timeout now, as for an unanswered PING, in case connecting fails at once.
     node.ping_sent_at.get_or_insert(now);
@@ -133,40 +134,40 @@ fn connect(world: &mut World, key: NodeKey) {
     if let Some(ip) = ip.filter(|_| !is_too_early && !node.has(NodeFlags::NO_ADDRESS)) {
         node.link_since = now;
         let to = SocketAddr::new(ip, node.address.bus_port);
-        node.link = Some(world.links.connect(key, to));
+        node.link = Some(state.links.connect(key, to));
     }
-    if node.silence(now) > world.settings.node_timeout {
-        availability::suspect(world, key);
+    if node.silence(now) > state.settings.node_timeout {
+        availability::suspect(state, key);
     }
 }
 
 /// Sends a PING to a random node, preferably to one that has not answered for long.
-fn ping_random_node(world: &mut World) {
+fn ping_random_node(state: &mut NodeState) {
     let mut oldest: Option<(Option<Micros>, LinkId)> = None;
     for _ in 0..RANDOM_CANDIDATES {
         // A pick that is still in a handshake does not count.
-        let first = world.random_key();
-        if let Some((_, node)) = world.table.others_from(first).next()
+        let first = state.random_key();
+        if let Some((_, node)) = state.table.others_from(first).next()
             && node.is_member()
             && node.ping_sent_at.is_none()
-            && let Some(link) = node.link.filter(|link| world.links.is_open(*link))
+            && let Some(link) = node.link.filter(|link| state.links.is_open(*link))
             && oldest.is_none_or(|(oldest, _)| node.pong_received_at < oldest)
         {
             oldest = Some((node.pong_received_at, link));
         }
     }
     if let Some((_, link)) = oldest {
-        world.send_heartbeat(link, Heartbeat::Ping);
+        state.send_heartbeat(link, Heartbeat::Ping);
     }
 }
 
 /// Closes accepted connections that have been silent for too long.
-fn close_silent_links(world: &mut World) {
-    let timeout = world.settings.node_timeout.max(HANDSHAKE_MIN);
+fn close_silent_links(state: &mut NodeState) {
+    let timeout = state.settings.node_timeout.max(HANDSHAKE_MIN);
     let limit = Micros(timeout.0.saturating_mul(4));
-    let before = world.time().minus(limit);
-    for link in world.links.silent_since(before) {
-        world.close_link(link);
+    let before = state.time().minus(limit);
+    for link in state.links.silent_since(before) {
+        state.close_link(link);
     }
 }
 

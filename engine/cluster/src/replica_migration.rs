@@ -2,9 +2,9 @@
 
 use crate::flags::NodeFlags;
 use crate::node::{Node, NodeKey};
-use crate::node_id::NodeId;
-use crate::world::World;
+use crate::state::NodeState;
 use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
 use std::collections::BTreeMap;
 
 /// How long a primary must have had no working replica before another replica migrates to it.
@@ -19,19 +19,19 @@ pub(crate) struct ReplicaMigration {
 
 impl ReplicaMigration {
     /// Notes which primaries have no working replica. Returns one of them if this replica should move to it now.
-    pub(crate) fn choose_orphan(&mut self, world: &World) -> Option<NodeId> {
-        let working = world.table.iter().filter(|(_, node)| !node.is_down());
+    pub(crate) fn choose_orphan(&mut self, state: &NodeState) -> Option<NodeId> {
+        let working = state.table.iter().filter(|(_, node)| !node.is_down());
         let mut replicas: BTreeMap<NodeId, Vec<NodeId>> = BTreeMap::new();
         for (_, node) in working {
             if let Some(primary) = node.primary {
                 replicas.entry(primary).or_default().push(node.id);
             }
         }
-        self.note_orphans(world, &replicas);
-        let me = world.table.me();
+        self.note_orphans(state, &replicas);
+        let me = state.table.me();
         let own = replicas.get(&me.primary?)?;
-        let barrier = usize::try_from(world.settings.migration_barrier).unwrap_or(usize::MAX);
-        if !world.settings.allows_migration || !world.is_ok || own.len() <= barrier {
+        let barrier = usize::try_from(state.settings.migration_barrier).unwrap_or(usize::MAX);
+        if !state.settings.allows_migration || !state.is_ok || own.len() <= barrier {
             return None;
         }
         // One replica moves at a time: among the replicas of the largest shards, the one with the smallest name.
@@ -41,11 +41,11 @@ impl ReplicaMigration {
             return None;
         }
         let mut orphans = self.orphaned_since.iter();
-        let (key, _) = orphans.find(|(_, since)| world.time().minus(**since) >= ORPHANED_FOR)?;
-        Some(world.table.get(*key)?.id)
+        let (key, _) = orphans.find(|(_, since)| state.time().minus(**since) >= ORPHANED_FOR)?;
+        Some(state.table.get(*key)?.id)
     }
 
-    fn note_orphans(&mut self, world: &World, replicas: &BTreeMap<NodeId, Vec<NodeId>>) {
+    fn note_orphans(&mut self, state: &NodeState, replicas: &BTreeMap<NodeId, Vec<NodeId>>) {
         let is_orphan = |(_, node): &(NodeKey, &Node)| {
             node.has_slots()
                 && !node.is_down()
@@ -53,8 +53,8 @@ impl ReplicaMigration {
                 && !replicas.contains_key(&node.id)
         };
         let before = std::mem::take(&mut self.orphaned_since);
-        for (key, _) in world.table.others().filter(is_orphan) {
-            let since = before.get(&key).copied().unwrap_or(world.time());
+        for (key, _) in state.table.others().filter(is_orphan) {
+            let since = before.get(&key).copied().unwrap_or(state.time());
             self.orphaned_since.insert(key, since);
         }
     }

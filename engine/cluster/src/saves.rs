@@ -9,8 +9,8 @@
 use crate::describe;
 use crate::held::FileProgress;
 use crate::ownership::Ownership;
+use crate::state::NodeState;
 use crate::view::ClusterView;
-use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_seam::host::HostError;
 use dovetail_seam::log_event;
@@ -70,16 +70,17 @@ impl Saves {
         self.begun + 1
     }
 
-    pub(crate) const fn version_on_disk(&self, world: &World) -> u64 {
-        match self.has_everything(world) {
-            true => u64::MAX,
-            false => self.done,
+    pub(crate) const fn version_on_disk(&self, state: &NodeState) -> u64 {
+        if self.has_everything(state) {
+            u64::MAX
+        } else {
+            self.done
         }
     }
 
     /// Whether nothing has to wait for a save: `nodes.conf` is up to date, or saving has failed.
-    pub(crate) const fn has_everything(&self, world: &World) -> bool {
-        self.error.is_some() || (!world.is_unsaved && self.running.is_none())
+    pub(crate) const fn has_everything(&self, state: &NodeState) -> bool {
+        self.error.is_some() || (!state.is_unsaved && self.running.is_none())
     }
 
     #[cfg(test)]
@@ -103,48 +104,48 @@ impl Saves {
     }
 
     /// Schedules a save after a pause, because another node has announced new facts about itself.
-    pub(crate) fn save_soon(&mut self, world: &World) {
-        let due = world.time().plus(ANNOUNCED_SAVE_PAUSE);
+    pub(crate) fn save_soon(&mut self, state: &NodeState) {
+        let due = state.time().plus(ANNOUNCED_SAVE_PAUSE);
         self.save_announced_at.get_or_insert(due);
     }
 
     /// Writes `nodes.conf` and waits until it is on disk. Returns whether the file contains the current state.
-    pub(crate) fn save(&mut self, world: &mut World, ownership: &Ownership) -> bool {
+    pub(crate) fn save(&mut self, state: &mut NodeState, ownership: &Ownership) -> bool {
         let running = self.running.take();
         if running.is_some() {
             // The running save changes the file, so the text of the last finished save is no longer valid.
             self.lasting.clear();
         }
-        if let Some((text, mut save)) = self.take_version(world, ownership) {
+        if let Some((text, mut save)) = self.take_version(state, ownership) {
             save.view = save.view.or(running.and_then(|running| running.view));
-            let result = world.host.save(&text);
-            self.end_save(world, save, result);
+            let result = state.host.save(&text);
+            self.end_save(state, save, result);
         }
-        !world.is_unsaved
+        !state.is_unsaved
     }
 
     /// Like [`Self::save`], but writes the file even if it seems up to date.
-    pub(crate) fn save_again(&mut self, world: &mut World, ownership: &Ownership) -> bool {
+    pub(crate) fn save_again(&mut self, state: &mut NodeState, ownership: &Ownership) -> bool {
         self.lasting.clear();
-        self.save(world, ownership)
+        self.save(state, ownership)
     }
 
     /// Saves `nodes.conf` a last time before the process exits, and sends the messages that waited for the save.
-    pub(crate) fn save_last(&mut self, world: &mut World, ownership: &Ownership) {
+    pub(crate) fn save_last(&mut self, state: &mut NodeState, ownership: &Ownership) {
         if self.error.is_none() {
-            self.save_again(world, ownership);
+            self.save_again(state, ownership);
         }
-        self.release_messages(world);
+        self.release_messages(state);
     }
 
     /// Builds the next version of `nodes.conf`. `None` if nothing that a restart needs has changed.
     fn take_version(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         ownership: &Ownership,
     ) -> Option<(String, RunningSave)> {
-        (world.is_unsaved, self.save_announced_at) = (false, None);
-        let record = describe::make_record(world, ownership);
+        (state.is_unsaved, self.save_announced_at) = (false, None);
+        let record = describe::make_record(state, ownership);
         let lasting = record.lasting_text();
         if lasting == self.lasting {
             // The text is unchanged, as when other nodes only confirm a change. Skip the write, which costs two
@@ -154,51 +155,61 @@ impl Saves {
         self.begun += 1;
         let save = RunningSave {
             lasting,
-            last_vote_epoch: world.last_vote_epoch,
+            last_vote_epoch: state.last_vote_epoch,
             view: self.pending_view.take(),
         };
         Some((record.write(), save))
     }
 
     /// Processes the result of the background save, if it has finished.
-    pub(crate) fn take_finished_save(&mut self, world: &mut World) {
-        let Some(result) = world.host.finished_save() else {
+    pub(crate) fn take_finished_save(&mut self, state: &mut NodeState) {
+        let Some(result) = state.host.finished_save() else {
             return;
         };
         match (self.running.take(), result) {
-            (Some(save), result) => self.end_save(world, save, result),
-            (None, Err(why)) => self.on_save_failed(world, why),
+            (Some(save), result) => self.end_save(state, save, result),
+            (None, Err(why)) => self.on_save_failed(state, why),
             (None, Ok(())) => {}
         }
     }
 
     /// Ends the turn: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
     /// not wait for it. `has_news`: the view may have changed.
-    pub(crate) fn end_turn(&mut self, world: &mut World, ownership: &Ownership, has_news: bool) {
-        world.is_unsaved |= (self.save_announced_at).is_some_and(|due| due <= world.time());
+    pub(crate) fn end_turn(
+        &mut self,
+        state: &mut NodeState,
+        ownership: &Ownership,
+        has_news: bool,
+    ) {
+        state.is_unsaved |= (self.save_announced_at).is_some_and(|due| due <= state.time());
         if has_news {
-            self.pending_view = Some(Rc::new(describe::make_view(world, ownership)));
+            self.pending_view = Some(Rc::new(describe::make_view(state, ownership)));
         }
         // Give the server the new view of the cluster now if possible: once the next save starts, the view must wait
         // for it.
-        self.show_newest_view(world, has_news);
+        self.show_newest_view(state, has_news);
         let may_try =
-            self.error.is_none() || world.time() >= self.retry_at || world.held.has_votes();
-        if world.is_unsaved
+            self.error.is_none() || state.time() >= self.retry_at || state.held.has_votes();
+        if state.is_unsaved
             && self.running.is_none()
             && may_try
-            && let Some((text, save)) = self.take_version(world, ownership)
+            && let Some((text, save)) = self.take_version(state, ownership)
         {
-            match world.host.start_save(&text) {
-                Some(result) => self.end_save(world, save, result),
+            match state.host.start_save(&text) {
+                Some(result) => self.end_save(state, save, result),
                 None => self.running = Some(save),
             }
         }
-        self.show_newest_view(world, has_news);
-        self.release_messages(world);
+        self.show_newest_view(state, has_news);
+        self.release_messages(state);
     }
 
-    fn end_save(&mut self, world: &mut World, save: RunningSave, result: Result<(), HostError>) {
+    fn end_save(
+        &mut self,
+        state: &mut NodeState,
+        save: RunningSave,
+        result: Result<(), HostError>,
+    ) {
         match result {
             Ok(()) => {
                 self.lasting = save.lasting;
@@ -206,48 +217,49 @@ impl Saves {
                 self.done = self.begun;
                 self.error = None;
             }
-            Err(why) => self.on_save_failed(world, why),
+            Err(why) => self.on_save_failed(state, why),
         }
         if let Some(view) = save.view.filter(|_| !self.is_finished) {
             self.show_view(view);
         }
     }
 
-    fn on_save_failed(&mut self, world: &mut World, why: HostError) {
+    fn on_save_failed(&mut self, state: &mut NodeState, why: HostError) {
         self.lasting.clear();
-        world.is_unsaved = true;
-        self.retry_at = world.time().plus(RETRY_PAUSE);
-        let follows = match world.settings.ends_without_file {
-            true => "This node ends, because after a restart it could vote twice",
-            false => "It goes on, but does not vote until the file can be written",
+        state.is_unsaved = true;
+        self.retry_at = state.time().plus(RETRY_PAUSE);
+        let follows = if state.settings.ends_without_file {
+            "This node ends, because after a restart it could vote twice"
+        } else {
+            "It goes on, but does not vote until the file can be written"
         };
         if self.error.as_ref() != Some(&why) {
             let line = format!("Cannot write the cluster configuration file: {why}. {follows}");
-            world.host.log(log_event::CLUSTER_FILE_FAILED, &line);
+            state.host.log(log_event::CLUSTER_FILE_FAILED, &line);
         }
         self.error = Some(why);
-        self.is_finished |= world.settings.ends_without_file;
-        if world.held.drop_votes() {
-            world.failover.cancel_election();
+        self.is_finished |= state.settings.ends_without_file;
+        if state.held.drop_votes() {
+            state.failover.cancel_election();
         }
         // Roll back to the last saved vote. Later votes were never sent, so this node may still vote in their
         // epochs.
-        world.last_vote_epoch = self.saved_vote_epoch;
+        state.last_vote_epoch = self.saved_vote_epoch;
     }
 
-    fn release_messages(&mut self, world: &mut World) {
+    fn release_messages(&mut self, state: &mut NodeState) {
         if self.is_finished {
             return;
         }
         // Release all messages if nothing is left to save: a change that leaves the text as it was never gets a new
         // version.
-        let is_complete = !world.is_unsaved && self.running.is_none();
+        let is_complete = !state.is_unsaved && self.running.is_none();
         let file = FileProgress {
-            needed: self.begun + u64::from(world.is_unsaved),
+            needed: self.begun + u64::from(state.is_unsaved),
             done: if is_complete { u64::MAX } else { self.done },
             has_failed: self.error.is_some(),
         };
-        world.send_saved(file);
+        state.send_saved(file);
     }
 
     /// The view of the cluster with which the server currently answers commands.
@@ -271,19 +283,18 @@ impl Saves {
 
     /// Gives the pending view to the server if `nodes.conf` has all the state in it. A view in which this node only
     /// loses slots or the primary role need not wait: after a restart, the other nodes would report that loss again.
-    fn show_newest_view(&mut self, world: &mut World, is_new: bool) {
+    fn show_newest_view(&mut self, state: &mut NodeState, is_new: bool) {
         let Some(view) = self.pending_view.take() else {
             return;
         };
         let is_safe =
-            self.has_everything(world) || (is_new && view.allows_no_more_than(&self.view));
-        let shown = match is_safe {
-            true => Some(view),
-            false => {
-                let less = is_new.then(|| self.view.without_lost_slots(&view));
-                self.pending_view = Some(view);
-                less.flatten().map(Rc::new)
-            }
+            self.has_everything(state) || (is_new && view.allows_no_more_than(&self.view));
+        let shown = if is_safe {
+            Some(view)
+        } else {
+            let less = is_new.then(|| self.view.without_lost_slots(&view));
+            self.pending_view = Some(view);
+            less.flatten().map(Rc::new)
         };
         if let Some(shown) = shown {
             if let Some(running) = &mut self.running {

@@ -100,9 +100,10 @@ impl NodeAddress {
         let announced = |announced: u16, own: u16| if announced == 0 { own } else { announced };
         let plain = announced(cluster.cluster_announce_port, config.network.port);
         let tls = announced(cluster.cluster_announce_tls_port, config.tls.tls_port);
-        let (port, secondary_port) = match config.tls.tls_cluster {
-            true => (tls, plain),
-            false => (plain, tls),
+        let (port, secondary_port) = if config.tls.tls_cluster {
+            (tls, plain)
+        } else {
+            (plain, tls)
         };
         // `bus_port` cannot fail here: with an invalid bus port, the server does not start, and CONFIG SET fails.
         let bus_port = config.bus_port().unwrap_or_default();

@@ -5,9 +5,9 @@
 use crate::flags::NodeFlags;
 use crate::links::LinkId;
 use crate::node::{ME, Node, NodeKey};
-use crate::node_id::NodeId;
-use crate::slots::{SLOTS, SlotSet};
 use dovetail_base::map::{Map, map};
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The table of nodes.
@@ -157,9 +157,10 @@ impl NodeTable {
     pub(crate) fn set_suspected(&mut self, key: NodeKey, is_suspected: bool) {
         if let Some(node) = self.nodes.get_mut(&key) {
             node.set(NodeFlags::SUSPECTED, is_suspected);
-            match is_suspected {
-                true => self.suspected.insert(key),
-                false => self.suspected.remove(&key),
+            if is_suspected {
+                self.suspected.insert(key)
+            } else {
+                self.suspected.remove(&key)
             };
         }
     }

@@ -4,9 +4,9 @@
 //! until it takes the next one, so all slots, nodes and the state of a view belong together.
 
 use crate::node::Announced;
-use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
-use crate::slots::{SLOTS, SlotSet};
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 use std::collections::BTreeMap;
 
 /// The value in `owners` for a slot without an owner.
@@ -43,9 +43,10 @@ impl NodeView {
     /// The node's port for clients with or without TLS. If the node has only one port, returns it in both cases.
     #[must_use]
     pub fn port(&self, uses_tls: bool) -> u16 {
-        match uses_tls == self.has_tls_first || self.address.secondary_port == 0 {
-            true => self.address.port,
-            false => self.address.secondary_port,
+        if uses_tls == self.has_tls_first || self.address.secondary_port == 0 {
+            self.address.port
+        } else {
+            self.address.secondary_port
         }
     }
 }

@@ -1,60 +1,15 @@
 //! Code that several families of commands share: parsing arguments, propagating changes, and pops from several keys.
 
-use bytes::Bytes;
 use dovetail_base::double::DoubleText;
-use dovetail_base::number::{Digits, parse_i64};
-use dovetail_base::{DbIndex, Micros};
-use dovetail_context::collections::{key_count, wait_deadline};
-use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::{db_index, is, parse_positive};
-use dovetail_context::{CmdError, Ctx, Options, Outcome, refuse};
-use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
-use dovetail_dataset::rdb::Compression;
+use dovetail_base::number::Digits;
+use dovetail_command::collections::{key_count, wait_deadline};
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::parse_positive;
+use dovetail_command::{CmdError, Ctx, Options, Outcome};
+use dovetail_dataset::keyspace::{Entry, Key};
 use dovetail_dataset::value::Kind;
 use dovetail_resp::Args;
 use std::ops::Range;
-
-/// Parses `word` as a timeout in milliseconds.
-pub(crate) fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
-    let text = "ERR timeout is not an integer or out of range";
-    let millis = parse_i64(word).ok_or(text)?;
-    u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
-}
-
-/// Parses `word` as a timeout in milliseconds, and returns when it ends. Returns `None` for 0, which means no
-/// timeout.
-pub(crate) fn timeout_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let millis = timeout_millis(word)?;
-    if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
-        return refuse("ERR timeout is out of range");
-    }
-    Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
-}
-
-/// Whether the text has only printable ASCII characters and no spaces.
-pub(crate) fn is_plain(text: &[u8]) -> bool {
-    text.iter().all(u8::is_ascii_graphic)
-}
-
-/// Checks that `word` is a valid client name, and copies it.
-pub(crate) fn client_name(word: &[u8]) -> Result<Bytes, CmdError> {
-    if !is_plain(word) {
-        return refuse("ERR Client names cannot contain spaces, newlines or special characters.");
-    }
-    Ok(Bytes::copy_from_slice(word))
-}
-
-/// Whether serialized values are compressed, as `rdbcompression` says.
-pub(crate) fn compression(ctx: &Ctx<'_>) -> Compression {
-    match ctx.config.persistence.rdbcompression {
-        true => Compression::On,
-        false => Compression::Off,
-    }
-}
-
-pub(crate) fn db_indexes(keyspace: &Keyspace) -> impl Iterator<Item = DbIndex> + use<> {
-    (0..).map(DbIndex).take(keyspace.count())
-}
 
 /// Propagates a ZADD that gives `members` their scores in the sorted set at `key`. `condition` is NX or XX.
 pub(crate) fn propagate_zadd(
@@ -76,24 +31,6 @@ pub(crate) fn propagate_zadd(
         words.extend([score.as_bytes(), member]);
     }
     ctx.propagate_as(&words);
-}
-
-/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
-/// database 0.
-pub(crate) fn db_in_cluster(
-    ctx: &Ctx<'_>,
-    word: &[u8],
-    refusal: &'static str,
-) -> Result<DbIndex, CmdError> {
-    db_index(ctx, word).map_err(|error| match error {
-        CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),
-        error => error,
-    })
-}
-
-/// Whether `word` is SYNC or ASYNC.
-pub(crate) fn is_flush_mode(word: &[u8]) -> bool {
-    is(word, "async") || is(word, "sync")
 }
 
 /// Parses the value of the option COUNT of LMPOP and similar commands.
@@ -162,9 +99,10 @@ pub(crate) fn multi_pop<E: PopEnd>(ctx: &mut Ctx<'_>, args: &Args<'_>, blocks: b
     let keys = first..first.saturating_add(key_count(args, first - 1)?);
     let mut options = Options::from(args, keys.end);
     let end = E::named(options.value()?)?;
-    let most = match options.take("count") {
-        true => pop_count(options.value()?)?,
-        false => 1,
+    let most = if options.take("count") {
+        pop_count(options.value()?)?
+    } else {
+        1
     };
     options.end()?;
     let deadline = blocks

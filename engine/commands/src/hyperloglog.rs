@@ -1,13 +1,13 @@
 //! HyperLogLogs: PFADD, PFCOUNT, PFMERGE, and PFDEBUG and PFSELFTEST for tests.
 
-use crate::rows::{FAST_GROW, GROW, INSERT, READ};
 use bytes::Bytes;
-use dovetail_context::batch::each_key;
-use dovetail_context::collections::{notify_key_miss, notify_write};
-use dovetail_context::spec::Handler;
-use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{Deadline, Edited, EventClasses, Key, Stored};
+use dovetail_command::batch::each_key;
+use dovetail_command::collections::{notify_key_miss, notify_write};
+use dovetail_command::rows::{FAST_GROW, GROW, INSERT, READ};
+use dovetail_command::spec::Handler;
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{Edited, EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::hyperloglog::{
     Corrupted, EMPTY, Element, Form, HyperLogLog, Union, add_to_dense, self_test,
@@ -16,9 +16,7 @@ use dovetail_dataset::value::hyperloglog::{
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared, edit,
 };
-use dovetail_durability::PersistRestriction;
 use dovetail_memory::NewBody;
-use dovetail_replication::ReplicationRestriction;
 use dovetail_resp::Args;
 
 /// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.
@@ -99,7 +97,7 @@ fn pfadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             let new = read(EMPTY)?.add(elements, bytes_max).map_err(corrupted)?;
             let mut new = new.unwrap_or_else(|| EMPTY.to_vec());
             let body = body_of(&mut new);
-            db.put(&key, TAG_STRING_EDITED, body, Deadline::Clear)
+            db.put(&key, TAG_STRING_EDITED, body, ExpireTime::Clear)
         }
     };
     notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
@@ -142,7 +140,7 @@ fn pfmerge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let text = db.peek(&key).map(text_of).transpose()?;
     let old = text.as_ref().map_or(EMPTY, StringRef::as_bytes);
     let mut new = read(old)?.merge(&union, bytes_max).map_err(corrupted)?;
-    let stored = db.put(&key, TAG_STRING_EDITED, body_of(&mut new), Deadline::Keep);
+    let stored = db.put(&key, TAG_STRING_EDITED, body_of(&mut new), ExpireTime::Keep);
     notify_write(ctx, &key, stored, EventClasses::STRING, "pfadd");
     ctx.reply.ok();
     Ok(())
@@ -266,9 +264,7 @@ fn add_key(ctx: &mut Ctx<'_>, key: &Key<'_>, union: &mut Union) -> Outcome {
 /// Caches the estimate in the header of the value for the next PFCOUNT, and propagates that change. Does nothing
 /// while writes are refused: a replica updates the cache only when its primary propagates a PFCOUNT.
 fn store_estimate(ctx: &mut Ctx<'_>, key: &Key<'_>, estimate: u64) {
-    let accepts_writes = ctx.persist.restriction() == PersistRestriction::None
-        && ctx.replication.restriction() == ReplicationRestriction::None;
-    if !accepts_writes && !ctx.replays_records() {
+    if !ctx.server.accepts_writes() && !ctx.replays_records() {
         return;
     }
     let db = ctx.keyspace.db(ctx.db);

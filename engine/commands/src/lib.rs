@@ -1,69 +1,28 @@
-//! The commands, one file or folder per family.
+//! The data commands, one file or folder per family.
 //!
 //! Each file begins with its rows, `SPECS`. The handlers and their helpers follow. A handler that only chooses a
 //! variant of a shared function, such as LPUSH, may be a closure in its row.
 //!
-//! A family does not import another family: shared parts are in `common` and in `context`.
+//! A family does not import another family: shared parts are in `common` and in `dovetail_command`.
 
 #![forbid(unsafe_code)]
 
-mod acl;
 mod bitmaps;
-mod client;
-mod cluster;
 mod common;
-mod connection;
 mod geo;
 mod hashes;
 mod hyperloglog;
 mod keys;
 mod lists;
-mod pubsub;
-mod replication;
-mod scripting;
-mod server;
 mod sets;
 mod streams;
 mod strings;
-mod transactions;
 mod zsets;
 
-use dovetail_context::{Document, Spec, rows};
+use dovetail_command::Spec;
 
-/// The parts that a sentinel reuses: some families of commands, and the text of INFO.
-pub mod shared {
-    use super::{Spec, acl, client, connection, pubsub, replication, server};
-
-    pub use server::info::sections;
-
-    /// ACL.
-    pub const ACL: &[Spec] = acl::SPECS;
-    /// CLIENT.
-    pub const CLIENT: &[Spec] = client::SPECS;
-    /// COMMAND.
-    pub const COMMAND: &[Spec] = server::command::SPECS;
-    /// The connection commands, such as AUTH, HELLO and PING.
-    pub const CONNECTION: &[Spec] = connection::SPECS;
-    /// INFO.
-    pub const INFO: &[Spec] = server::info::SPECS;
-    /// Publish and subscribe.
-    pub const PUBSUB: &[Spec] = pubsub::SPECS;
-    /// The replication commands, such as ROLE.
-    pub const REPLICATION: &[Spec] = replication::SPECS;
-    /// SHUTDOWN.
-    pub const SHUTDOWN: &[Spec] = server::shutdown::SPECS;
-}
-
-/// The documents that the server offers over HTTP.
-pub static DOCUMENTS: &[Document] = server::status::DOCUMENTS;
-
-/// The commands of all families.
+/// The commands of all data types, and those on keys.
 pub static FAMILIES: &[&[Spec]] = &[
-    transactions::SPECS,
-    client::SPECS,
-    cluster::SPECS,
-    connection::SPECS,
-    pubsub::SPECS,
     strings::SPECS,
     strings::set::SPECS,
     strings::compare::SPECS,
@@ -113,26 +72,5 @@ pub static FAMILIES: &[&[Spec]] = &[
     keys::sort::SPECS,
     keys::transfer::SPECS,
     keys::dump::SPECS,
-    keys::migrate::SPECS,
     keys::object::SPECS,
-    keys::wait::SPECS,
-    replication::SPECS,
-    scripting::SPECS,
-    scripting::CONTAINER_SPECS,
-    scripting::functions::SPECS,
-    scripting::functions::CONTAINER_SPECS,
-    acl::SPECS,
-    server::command::SPECS,
-    server::config::SPECS,
-    server::debug::SPECS,
-    server::flush::SPECS,
-    server::hotkeys::SPECS,
-    server::info::SPECS,
-    server::latency::SPECS,
-    server::lolwut::SPECS,
-    server::memory::SPECS,
-    server::misc::SPECS,
-    server::saving::SPECS,
-    server::shutdown::SPECS,
-    server::slowlog::SPECS,
 ];

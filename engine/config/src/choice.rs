@@ -165,8 +165,8 @@ choices! {
         /// The type `bloomfltr` of Valkey.
         Valkey = "valkey",
     }
-    /// The value of `snapshot-by`: which process writes background snapshots.
-    SnapshotBy {
+    /// The value of `snapshot-method`: which process writes background snapshots.
+    SnapshotMethod {
         /// A child process, which gets a copy of the memory.
         Fork = "fork",
         /// The server itself, in small steps between the requests of clients.

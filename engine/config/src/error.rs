@@ -87,9 +87,10 @@ impl ConfigError {
 
     /// Refuses a value with the message `text`, unless it `is_valid`.
     pub(crate) const fn unless(is_valid: bool, text: &'static str) -> Result<(), Self> {
-        match is_valid {
-            true => Ok(()),
-            false => Err(Self::Words(text)),
+        if is_valid {
+            Ok(())
+        } else {
+            Err(Self::Words(text))
         }
     }
 
@@ -152,9 +153,10 @@ impl fmt::Display for SetError {
                     f,
                     "CONFIG SET failed (possibly related to argument '{name}') - {reason}"
                 )?;
-                match reason.is_about_syntax() {
-                    true => write!(f, " (CONFIG INFO {name} describes it)"),
-                    false => Ok(()),
+                if reason.is_about_syntax() {
+                    write!(f, " (CONFIG INFO {name} describes it)")
+                } else {
+                    Ok(())
                 }
             }
         }

@@ -125,12 +125,13 @@ impl EventClasses {
     /// The letters for this set. Parsing them gives the same set.
     #[must_use]
     pub fn letters(self) -> String {
-        let letters: String = match self.contains(Self::ALL) {
-            true => ["A"]
+        let letters: String = if self.contains(Self::ALL) {
+            ["A"]
                 .into_iter()
                 .chain(self.without(Self::ALL).names())
-                .collect(),
-            false => self.names().collect(),
+                .collect()
+        } else {
+            self.names().collect()
         };
         debug_assert_eq!(
             Self::from_letters(letters.as_bytes()).map(Self::bits),

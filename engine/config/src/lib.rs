@@ -35,7 +35,7 @@ pub use choice::{
     AppendFsync, BloomFormat, Choice, ChunkEncoding, ClusterConfigSave, DisklessLoad,
     DuplicatePolicy, EndpointType, ExpiryCycle, Locality, LogFormat, LogLevel, LogTimestamp,
     OnSearchTimeout, OomScoreAdj, Permission, PropagationError, PubsubDefault, RdbFormat,
-    RdbVersionCheck, SanitizePayload, Scorer, SnapshotBy, Supervision, SyslogFacility,
+    RdbVersionCheck, SanitizePayload, Scorer, SnapshotMethod, Supervision, SyslogFacility,
     TlsAuthClients, TlsClientUser,
 };
 pub use directive::{Directive, Effect, Mutability, Visibility};
@@ -146,11 +146,12 @@ impl Config {
             .map_or_else(Self::default, Self::in_container)
     }
 
-    /// The default of `snapshot-by`. With tiering it is `auto`, because a child process could double the memory.
-    fn default_snapshot_by(&self) -> SnapshotBy {
-        match self.tiered.store == BackendName::NONE {
-            true => SnapshotBy::Fork,
-            false => SnapshotBy::Auto,
+    /// The default of `snapshot-method`. With tiering it is `auto`, because a child process could double the memory.
+    fn default_snapshot_method(&self) -> SnapshotMethod {
+        if self.tiered.store == BackendName::NONE {
+            SnapshotMethod::Fork
+        } else {
+            SnapshotMethod::Auto
         }
     }
 
@@ -159,9 +160,10 @@ impl Config {
     #[must_use]
     pub fn default_bind(&self) -> Addresses {
         let is_open = self.security.requirepass.is_empty() && self.security.first_user().is_none();
-        match is_open && self.network.protected_mode {
-            true => Addresses::this_machine(),
-            false => Addresses::everywhere(),
+        if is_open && self.network.protected_mode {
+            Addresses::this_machine()
+        } else {
+            Addresses::everywhere()
         }
     }
 

@@ -56,13 +56,15 @@ impl Setting for SavePoints {
     }
 
     fn lines(&self, _: &Kind, default: &Self) -> Vec<Line> {
-        let needed = match self == default {
-            true => Need::IfAnyPresent,
-            false => Need::Always,
+        let needed = if self == default {
+            Need::IfAnyPresent
+        } else {
+            Need::Always
         };
-        let texts = match self.0.is_empty() {
-            true => vec![EMPTY.to_vec()],
-            false => self.texts(),
+        let texts = if self.0.is_empty() {
+            vec![EMPTY.to_vec()]
+        } else {
+            self.texts()
         };
         let line = |value| Line { value, needed };
         texts.into_iter().map(line).collect()

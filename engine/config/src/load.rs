@@ -187,8 +187,8 @@ impl Config {
         if !already_set.contains(&"bind") {
             self.network.bind = self.default_bind();
         }
-        if !already_set.contains(&"snapshot-by") {
-            self.persistence.snapshot_by = self.default_snapshot_by();
+        if !already_set.contains(&"snapshot-method") {
+            self.persistence.snapshot_method = self.default_snapshot_method();
         }
         self.included.clear();
         for row in included {
@@ -248,9 +248,10 @@ impl Loader<'_> {
         let values: Vec<&[u8]> = values.iter().map(Vec::as_slice).collect();
         let (_, row) = find(name).ok_or_else(|| refuse(ConfigError::BadDirective))?;
         self.check_declaration(row, &values).map_err(refuse)?;
-        let origin = match self.already_set.contains(&row.name) {
-            true => Source::LaterLine,
-            false => Source::FirstLine,
+        let origin = if self.already_set.contains(&row.name) {
+            Source::LaterLine
+        } else {
+            Source::FirstLine
         };
         row.set(self.config, &values, origin).map_err(refuse)?;
         self.already_set.push(row.name);
@@ -313,9 +314,10 @@ impl Loader<'_> {
     }
 
     fn include(&mut self, path: &[u8]) -> Result<(), LoadError> {
-        let files = match glob::is_pattern(path) {
-            true => self.source.expand(path),
-            false => vec![path.to_vec()],
+        let files = if glob::is_pattern(path) {
+            self.source.expand(path)
+        } else {
+            vec![path.to_vec()]
         };
         self.depth += 1;
         for path in files {

@@ -138,7 +138,7 @@ impl Config {
 
     fn new_lines(&self, users: Option<&[Vec<u8>]>, has_includes: bool) -> Vec<NewLines> {
         let mut default = self.defaults();
-        default.persistence.snapshot_by = self.default_snapshot_by();
+        default.persistence.snapshot_method = self.default_snapshot_method();
         default.network.bind = self.default_bind();
         let mut new = Vec::new();
         for row in all().filter(|row| row.visibility != Visibility::FileOnly) {

@@ -140,9 +140,10 @@ impl Line {
     /// A line for CONFIG REWRITE. If `is_default`, it is written only in place of an existing line; otherwise
     /// always.
     pub(super) const fn new(value: Vec<u8>, is_default: bool) -> Self {
-        let needed = match is_default {
-            true => Need::IfPresent,
-            false => Need::Always,
+        let needed = if is_default {
+            Need::IfPresent
+        } else {
+            Need::Always
         };
         Self { value, needed }
     }

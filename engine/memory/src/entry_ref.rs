@@ -86,8 +86,8 @@ impl<'a, T> EntryRef<'a, T> {
 
     /// The expire time in unix milliseconds, if there is one.
     #[inline]
-    pub fn deadline(&self) -> Option<u64> {
-        self.record.deadline()
+    pub fn expire_time(&self) -> Option<u64> {
+        self.record.expire_time()
     }
 
     /// The time of the store's clock, in unix milliseconds. Callers need it to tell which elements of a value have
@@ -161,7 +161,7 @@ impl<T> fmt::Debug for EntryRef<'_, T> {
         f.debug_struct("EntryRef")
             .field("key", &self.key())
             .field("tag", &self.tag())
-            .field("deadline", &self.deadline())
+            .field("deadline", &self.expire_time())
             .finish_non_exhaustive()
     }
 }

@@ -1,6 +1,6 @@
 //! The layout of one record: header, key and body in one allocation.
 //!
-//! Format: `[tag, 1 B] [kind and forms, 1 B] [key length] [body length, bytes only] [deadline, 8 B, if any]
+//! Format: `[tag, 1 B] [kind and forms, 1 B] [key length] [body length, bytes only] [expire time, 8 B, if any]
 //! [key] [body]`. A length has 1, 2, 4 or 8 bytes, as its form says. An integer has the smallest sufficient
 //! size of 1, 2, 4 and 8 bytes. An object is the pointer of its box. Nothing is aligned, and numbers are in
 //! the byte order of the host. A cold record has a [`Stub`] of 4 or 5 bytes as its body, and a record with a copy has
@@ -59,7 +59,7 @@ pub(crate) enum Kind {
 }
 
 const TAG_MASK: u8 = 0x0f;
-const HAS_DEADLINE: u8 = 1;
+const HAS_TTL: u8 = 1;
 const BODY_SHIFT: u8 = 1;
 const KEY_SHIFT: u8 = 3;
 const FORM_MASK: u8 = 3;
@@ -67,9 +67,9 @@ const KIND_SHIFT: u8 = 5;
 const HAS_COPY: u8 = 1 << 7;
 const HEAD_BYTES: usize = 2;
 const HANDLE_BYTES: usize = 4;
-const DEADLINE_BYTES: usize = 8;
-/// The bit in a record's deadline word that says which of the two expiry queues has the record; see `deadlines`.
-pub(crate) const DEADLINE_MARK: u64 = 1 << 63;
+const EXPIRE_TIME_BYTES: usize = 8;
+/// The bit in a record's expire time word that says which of the two expiry queues has the record; see `expire_times`.
+pub(crate) const EXPIRE_TIME_MARK: u64 = 1 << 63;
 
 /// The offset of the key in a record, for each value of the record's second byte, which describes its layout.
 const KEY_AT: [u8; 128] = {
@@ -87,7 +87,7 @@ const KEY_AT: [u8; 128] = {
             1 << (body & FORM_MASK)
         };
         let key_width = 1 << (forms >> KEY_SHIFT & FORM_MASK);
-        table[forms as usize] = 2 + key_width + body_width + 8 * (forms & HAS_DEADLINE);
+        table[forms as usize] = 2 + key_width + body_width + 8 * (forms & HAS_TTL);
         forms += 1;
     }
     table
@@ -134,7 +134,7 @@ pub(crate) struct Plan {
 
 impl Plan {
     #[inline]
-    pub(crate) fn new<T>(key_len: usize, has_deadline: bool, body: &NewBody<'_, T>) -> Self {
+    pub(crate) fn new<T>(key_len: usize, has_ttl: bool, body: &NewBody<'_, T>) -> Self {
         let (kind, body_form, body_len) = match body {
             NewBody::Int(value) => {
                 let form = form_of_int(*value);
@@ -148,7 +148,7 @@ impl Plan {
             NewBody::Object(_) => (Kind::Object, 0, size_of::<NonNull<T>>()),
         };
         let lengths = body_form << BODY_SHIFT | form_of_len(key_len) << KEY_SHIFT;
-        let forms = u8::from(has_deadline) | lengths | (kind as u8) << KIND_SHIFT;
+        let forms = u8::from(has_ttl) | lengths | (kind as u8) << KIND_SHIFT;
         Self {
             forms,
             key_len,
@@ -156,10 +156,10 @@ impl Plan {
         }
     }
 
-    /// Returns this layout with the expire time field added or removed, as `has_deadline` says.
-    pub(crate) fn with_deadline(self, has_deadline: bool) -> Self {
+    /// Returns this layout with the expire time field added or removed, as `has_ttl` says.
+    pub(crate) fn with_ttl(self, has_ttl: bool) -> Self {
         Self {
-            forms: self.forms & !HAS_DEADLINE | u8::from(has_deadline),
+            forms: self.forms & !HAS_TTL | u8::from(has_ttl),
             ..self
         }
     }
@@ -192,7 +192,7 @@ impl Plan {
     /// This layout, with `stub` instead of the body and without a copy.
     pub(crate) fn as_cold(self, stub: Stub) -> Self {
         let has_note = u8::from(stub.note != 0);
-        let kept = self.forms & (HAS_DEADLINE | FORM_MASK << KEY_SHIFT);
+        let kept = self.forms & (HAS_TTL | FORM_MASK << KEY_SHIFT);
         Self {
             forms: kept | has_note << BODY_SHIFT | (Kind::Cold as u8) << KIND_SHIFT,
             body_len: HANDLE_BYTES + usize::from(has_note),
@@ -214,8 +214,8 @@ impl Plan {
     }
 
     #[inline]
-    pub(crate) fn has_deadline(&self) -> bool {
-        self.forms & HAS_DEADLINE != 0
+    pub(crate) fn has_ttl(&self) -> bool {
+        self.forms & HAS_TTL != 0
     }
 
     #[inline]
@@ -369,19 +369,19 @@ impl<'a> Record<'a> {
     }
 
     #[inline]
-    pub(crate) fn deadline(self) -> Option<u64> {
-        Some(self.deadline_word()? & !DEADLINE_MARK)
+    pub(crate) fn expire_time(self) -> Option<u64> {
+        Some(self.expire_time_word()? & !EXPIRE_TIME_MARK)
     }
 
-    /// The stored deadline word, including the bit [`DEADLINE_MARK`].
+    /// The stored expire time word, including the bit [`EXPIRE_TIME_MARK`].
     #[inline]
-    pub(crate) fn deadline_word(self) -> Option<u64> {
+    pub(crate) fn expire_time_word(self) -> Option<u64> {
         let forms = self.byte(1);
-        if forms & HAS_DEADLINE == 0 {
+        if forms & HAS_TTL == 0 {
             return None;
         }
         Some(u64::from_ne_bytes(
-            self.array(key_at(forms) - DEADLINE_BYTES),
+            self.array(key_at(forms) - EXPIRE_TIME_BYTES),
         ))
     }
 
@@ -423,9 +423,10 @@ impl<'a> Record<'a> {
         let at = plan.body_at();
         Some(Stub {
             handle: u32::from_ne_bytes(self.array(at)),
-            note: match plan.body_len > HANDLE_BYTES {
-                true => self.byte(at + HANDLE_BYTES),
-                false => 0,
+            note: if plan.body_len > HANDLE_BYTES {
+                self.byte(at + HANDLE_BYTES)
+            } else {
+                0
             },
         })
     }
@@ -521,10 +522,10 @@ impl<'a> RecordMut<'a> {
 
     /// Writes everything before the key.
     #[inline]
-    pub(crate) fn write_head(&mut self, plan: &Plan, tag: u8, deadline_word: Option<u64>) {
+    pub(crate) fn write_head(&mut self, plan: &Plan, tag: u8, expire_time_word: Option<u64>) {
         debug_assert_eq!(
-            plan.has_deadline(),
-            deadline_word.is_some(),
+            plan.has_ttl(),
+            expire_time_word.is_some(),
             "the layout matches"
         );
         self.put(0, [tag & TAG_MASK, plan.forms]);
@@ -533,16 +534,16 @@ impl<'a> RecordMut<'a> {
             let at = HEAD_BYTES + width(plan.key_form());
             self.put_length(at, plan.body_form(), plan.body_len);
         }
-        if let Some(word) = deadline_word {
-            self.write_deadline(plan, word);
+        if let Some(word) = expire_time_word {
+            self.write_expire_time(plan, word);
         }
     }
 
-    /// Writes the deadline word, including the bit [`DEADLINE_MARK`]. The layout must have a TTL.
+    /// Writes the expire time word, including the bit [`EXPIRE_TIME_MARK`]. The layout must have a TTL.
     #[inline]
-    pub(crate) fn write_deadline(&mut self, plan: &Plan, word: u64) {
-        debug_assert!(plan.has_deadline(), "the layout has a deadline");
-        self.put(plan.key_at() - DEADLINE_BYTES, word.to_ne_bytes());
+    pub(crate) fn write_expire_time(&mut self, plan: &Plan, word: u64) {
+        debug_assert!(plan.has_ttl(), "the layout has a deadline");
+        self.put(plan.key_at() - EXPIRE_TIME_BYTES, word.to_ne_bytes());
     }
 
     #[inline]

@@ -415,9 +415,10 @@ impl Parser {
 
 /// The result for a `line` whose end has not arrived: wait for more input, or fail with `error` if it is too long.
 fn incomplete<T>(line: &[u8], error: ProtocolError) -> Result<Option<T>, ProtocolError> {
-    match line.len() > LINE_BYTES_MAX {
-        true => Err(error),
-        false => Ok(None),
+    if line.len() > LINE_BYTES_MAX {
+        Err(error)
+    } else {
+        Ok(None)
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! A policy identifies keys by [`Locator`]. For each key it can keep a mark: sixteen bits beside the table
 //! of keys. A read or write of a key (a hit) updates clock and mark directly, as [`Touch`] says, without a
-//! call to the policy. With `volatile-` policies, the engine shows the policy only keys with a deadline.
+//! call to the policy. With `volatile-` policies, the engine shows the policy only keys with an expire time.
 
 use dovetail_config::BackendName;
 pub use dovetail_memory::{Locator, RadixQueue};
@@ -39,7 +39,7 @@ pub enum Touch {
 
 /// The data that an eviction policy gets about one key in the database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Resident {
+pub struct Candidate {
     /// Identifies the key.
     pub key: Locator,
     /// Sixteen bits of the policy's own data for this key. Hits may update them, too.
@@ -52,33 +52,33 @@ pub struct Resident {
 }
 
 /// The keys that the policy may choose from.
-pub trait Residents {
-    /// The present time, in the units of [`Resident::clock`].
+pub trait Candidates {
+    /// The present time, in the units of [`Candidate::clock`].
     fn now(&self) -> u64;
     /// The number of keys.
     fn count(&self) -> usize;
     /// The key with this locator; `None` if it was removed or may no longer be evicted. If two keys have the same
     /// locator, this finds one of them.
-    fn find(&self, key: Locator) -> Option<Resident>;
+    fn find(&self, key: Locator) -> Option<Candidate>;
     /// A hint that [`Self::find`] will be called for `soon`, and after some other keys for `later`. The keys need not
     /// exist. A policy that gives it for each key of a sequence does not wait for the processor's cache.
     fn prefetch_next(&self, _soon: Locator, _later: Locator) {}
     /// Stores sixteen bits of the policy's own data with a key, if the key exists.
     fn set_mark(&mut self, key: Locator, mark: u16);
     /// A random key, nearly uniformly distributed.
-    fn sample(&mut self) -> Option<Resident>;
+    fn sample(&mut self) -> Option<Candidate>;
     /// Calls `visit` for about `count` keys that are neighbours in the table. Positions there are random, so
     /// these keys are as good as single samples, and cheaper.
-    fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Resident)) {
+    fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Candidate)) {
         for _ in 0..count {
-            let Some(resident) = self.sample() else {
+            let Some(candidate) = self.sample() else {
                 return;
             };
-            visit(resident);
+            visit(candidate);
         }
     }
-    /// The key that expires first; `None` if no key has a deadline, or the work budget `steps` is used up.
-    fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident>;
+    /// The key that expires first; `None` if no key has an expire time, or the work budget `steps` is used up.
+    fn nearest_expire_time(&mut self, steps: &mut u32) -> Option<Candidate>;
 }
 
 /// A key that the policy wants to evict.
@@ -123,19 +123,19 @@ impl PolicyMemory {
 
 /// Chooses the keys to evict. It is `Send` because a background thread frees large policies.
 pub trait EvictionPolicy: Send {
-    /// Tells the policy about a key that was inserted or has got its first deadline. Returns the key's initial mark.
+    /// Tells the policy about a key that was inserted or has got its first expire time. Returns the key's initial mark.
     /// The call may be delayed when many keys are new, and may come twice for a key. A new policy gets this call for
     /// all existing keys. Called only if [`PolicyEntry::enters`] is set.
-    fn enter(&mut self, _resident: Resident) -> u16 {
+    fn enter(&mut self, _resident: Candidate) -> u16 {
         0
     }
 
     /// Chooses the next key to evict, with about `steps` operations at most.
-    fn pick(&mut self, keys: &mut dyn Residents, steps: &mut u32) -> Pick;
+    fn pick(&mut self, keys: &mut dyn Candidates, steps: &mut u32) -> Pick;
 
     /// Drops some of the policy's data about removed keys, so that its memory stays proportional to the number of
     /// keys in the database. Called after new keys were added, and periodically.
-    fn tidy(&mut self, _keys: &mut dyn Residents, _steps: &mut u32) {}
+    fn tidy(&mut self, _keys: &mut dyn Candidates, _steps: &mut u32) {}
 
     /// The memory that the policy uses.
     fn memory(&self) -> PolicyMemory;
@@ -157,7 +157,7 @@ pub struct PolicySettings {
 pub enum Scope {
     /// All keys: `allkeys-`.
     AllKeys,
-    /// Keys with a deadline: `volatile-`.
+    /// Keys with an expire time: `volatile-`.
     Volatile,
 }
 
@@ -185,7 +185,7 @@ pub struct PolicyEntry {
     pub touch: Touch,
     /// Set if the engine must call [`EvictionPolicy::enter`] for each new key.
     pub enters: bool,
-    /// Set if the policy weighs keys by size, so that the engine must fill in `Resident::bytes`.
+    /// Set if the policy weighs keys by size, so that the engine must fill in `Candidate::bytes`.
     pub weighs: bool,
     /// Creates an instance of the policy.
     pub open: fn(PolicySettings) -> Box<dyn EvictionPolicy>,

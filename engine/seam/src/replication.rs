@@ -203,3 +203,26 @@ impl AckPolicy for Asynchronous {
         u64::MAX
     }
 }
+
+/// Whether the log and the replicas get the changes of a script. The script chooses with `redis.set_repl`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ChangeTargets {
+    /// The append-only file.
+    pub log: bool,
+    /// The replicas.
+    pub replicas: bool,
+}
+
+impl ChangeTargets {
+    /// Both.
+    pub const ALL: Self = Self {
+        log: true,
+        replicas: true,
+    };
+}
+
+impl Default for ChangeTargets {
+    fn default() -> Self {
+        Self::ALL
+    }
+}

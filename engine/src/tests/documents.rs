@@ -1,13 +1,14 @@
 //! Tests of the generated documentation.
 
+use dovetail_command::docs::syntax::{self, Argument};
+use dovetail_command::docs::{arguments_of, render_markdown, write_all};
+use dovetail_command::{CommandId, CommandTable};
 use dovetail_commands::FAMILIES;
-use dovetail_context::docs::syntax::{self, Argument};
-use dovetail_context::docs::{arguments_of, render_markdown, write_all};
-use dovetail_context::{CommandId, CommandTable};
+use dovetail_core::commands::SERVER_FAMILIES;
 use dovetail_resp::{Protocol, Reply, ReplyBuf};
 
 fn table() -> CommandTable {
-    CommandTable::new(FAMILIES)
+    CommandTable::new(SERVER_FAMILIES, FAMILIES, &[])
 }
 
 /// A short text for arguments: `name:type#keyspec=token+flag`, with inner arguments in parentheses.
@@ -172,7 +173,7 @@ fn skip_value(text: &[u8]) -> usize {
 
 #[test]
 fn the_command_reference_is_up_to_date() {
-    let table = CommandTable::with_modules(FAMILIES, crate::MODULES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, crate::MODULES);
     assert!(
         include_str!("../../../docs/commands.md") == render_markdown(&table),
         "docs/commands.md is out of date: run `cargo x docs`"

@@ -1,9 +1,9 @@
 //! An engine without a module, as it is built without the module's cargo feature.
 
 use crate::embed::Embedded;
-use crate::{MODULES, Parts, parts};
+use crate::{EngineOptions, MODULES, options};
 use dovetail_base::{Micros, Now};
-use dovetail_context::carried::module_name;
+use dovetail_command::opaque::module_name;
 
 const NOW: Now = Now {
     monotonic: Micros(1),
@@ -19,14 +19,14 @@ const FEATURES: [(&str, &str, &str); 5] = [
     ("search", "search", "FT.SUGADD k a 1"),
 ];
 
-fn engine(parts: Parts) -> Embedded {
-    Embedded::new(parts, NOW).expect("the default configuration is valid")
+fn engine(options: EngineOptions) -> Embedded {
+    Embedded::new(options, NOW).expect("the default configuration is valid")
 }
 
 fn without_modules() -> Embedded {
-    engine(Parts {
+    engine(EngineOptions {
         modules: &[],
-        ..parts(1)
+        ..options(1)
     })
 }
 
@@ -50,7 +50,7 @@ fn each_command_that_is_left_out_names_its_feature() {
     for module in MODULES {
         let (_, feature, _) = FEATURES.iter().find(|row| row.0 == module.name).unwrap();
         for spec in module.families.iter().copied().flatten() {
-            let reply = call(&mut engine, spec.name);
+            let reply = call(&mut engine, spec.info.name);
             assert!(reply.starts_with("-ERR unknown command"), "{reply}");
             assert!(reply.contains(&format!("feature '{feature}'")), "{reply}");
         }
@@ -64,13 +64,13 @@ fn each_command_that_is_left_out_names_its_feature() {
 fn values_of_a_module_that_is_left_out_are_kept_as_they_are() {
     for module in MODULES {
         let (_, feature, create) = FEATURES.iter().find(|row| row.0 == module.name).unwrap();
-        let mut with = engine(parts(1));
+        let mut with = engine(options(1));
         let mut without = without_modules();
         assert!(!call(&mut with, create).starts_with('-'), "{create}");
         copy(&mut with, &mut without);
         let reply = call(&mut without, "GET k");
         assert!(reply.contains(&format!("feature '{feature}'")), "{reply}");
-        let mut with_again = engine(parts(1));
+        let mut with_again = engine(options(1));
         copy(&mut without, &mut with_again);
         assert_eq!(call(&mut with_again, "TYPE k"), call(&mut with, "TYPE k"));
     }

@@ -1,14 +1,15 @@
 //! Checks that hold for every command in the table.
 
+use dovetail_command::keys::legacy_range;
+use dovetail_command::spec::{Find, Flags};
+use dovetail_command::table::Row;
+use dovetail_command::{CommandTable, is_not_yet_here};
 use dovetail_commands::FAMILIES;
-use dovetail_context::keys::legacy_range;
-use dovetail_context::spec::{Find, Flags};
-use dovetail_context::table::Row;
-use dovetail_context::{CommandTable, is_not_yet_here};
+use dovetail_core::commands::SERVER_FAMILIES;
 
 #[test]
 fn every_command_is_found_in_any_case() {
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for (id, row) in table.rows() {
         assert_eq!(table.find_full(row.full_name.as_bytes()), Some(id));
         assert_eq!(
@@ -22,7 +23,7 @@ fn every_command_is_found_in_any_case() {
 #[test]
 fn every_public_command_is_here_or_known_to_be_missing() {
     const PUBLIC: &str = include_str!("../../../xtask/data/commands.txt");
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for line in PUBLIC.lines().filter(|line| !line.starts_with('#')) {
         let end = line.find(['|', ' ']).unwrap();
         let name = &line.as_bytes()[..end];
@@ -34,7 +35,7 @@ fn every_public_command_is_here_or_known_to_be_missing() {
 #[test]
 fn commands_that_are_left_out_on_purpose_are_known() {
     const LATER: &str = include_str!("../../../xtask/data/later_commands.txt");
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for line in LATER.lines().filter(|line| !line.starts_with('#')) {
         let words: Vec<&str> = line.split(' ').collect();
         let end = words[0].find('|').unwrap_or(words[0].len());
@@ -48,7 +49,7 @@ fn commands_that_are_left_out_on_purpose_are_known() {
 
 #[test]
 fn rules_may_name_all_commands_of_redis_and_valkey() {
-    let catalog = CommandTable::new(FAMILIES).catalog();
+    let catalog = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]).catalog();
     let public = include_str!("../../../xtask/data/commands.txt").lines();
     let later = include_str!("../../../xtask/data/later_commands.txt").lines();
     let lines = public.chain(later).filter(|line| !line.starts_with('#'));
@@ -68,7 +69,7 @@ fn rules_may_name_all_commands_of_redis_and_valkey() {
 
 #[test]
 fn a_mistyped_command_has_a_nearest_one_and_a_missing_command_has_none() {
-    let mut table = CommandTable::new(FAMILIES);
+    let mut table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     assert_eq!(table.nearest(b"GTE"), Some("get"));
     assert_eq!(table.nearest(b"hgetal"), Some("hgetall"));
     assert_eq!(table.nearest(b"flush-all"), Some("flushall"));
@@ -84,14 +85,14 @@ fn a_mistyped_command_has_a_nearest_one_and_a_missing_command_has_none() {
 /// A file may forbid commands that this server does not have yet. A mistyped name forbids nothing.
 #[test]
 fn missing_commands_can_be_forbidden_and_mistyped_ones_cannot() {
-    let mut table = CommandTable::new(FAMILIES);
+    let mut table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     table.rename("BACKUP", "").unwrap();
     table.rename("FLUSHAL", "").unwrap_err();
 }
 
 #[test]
 fn every_row_is_complete() {
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for (_, row) in table.rows() {
         let (name, spec) = (&row.full_name, row.spec);
         assert_eq!(spec.name, spec.name.to_lowercase(), "{name}");
@@ -120,7 +121,7 @@ fn every_row_is_complete() {
 
 #[test]
 fn a_renamed_command_is_found_by_its_new_name_only() {
-    let mut table = CommandTable::new(FAMILIES);
+    let mut table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     let id = table.find(b"get");
     table.rename("GET", "fetch").unwrap();
     assert_eq!((table.find(b"get"), table.find(b"FETCH")), (None, id));
@@ -132,7 +133,7 @@ fn a_renamed_command_is_found_by_its_new_name_only() {
 
 #[test]
 fn counted_keys_start_after_their_count() {
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     for (_, row) in table.rows() {
         for keys in row.spec.keys {
             if let Find::KeyNum { count, first, .. } = keys.find {
@@ -184,7 +185,7 @@ fn command_properties_match_those_of_redis() {
             .join(" ");
         fields.join(";")
     };
-    let table = CommandTable::new(FAMILIES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
     let mut differences = Vec::new();
     for line in FACTS.lines().map(without) {
         let name = line.split(';').next().unwrap_or_default();

@@ -10,11 +10,11 @@
 #[cfg(test)]
 mod tests;
 
-use dovetail_engine::context::collections::{notify_write, read};
-use dovetail_engine::context::options::double;
-use dovetail_engine::context::rows::{FAST_GROW, FAST_READ, READ, UPDATE};
-use dovetail_engine::context::{CmdError, Ctx, Group, Keys, Module, Outcome, Spec, module};
-use dovetail_engine::dataset::keyspace::{Deadline, Entry, EventClasses};
+use dovetail_engine::command::collections::{notify_write, read};
+use dovetail_engine::command::options::double;
+use dovetail_engine::command::rows::{FAST_GROW, FAST_READ, READ, UPDATE};
+use dovetail_engine::command::{CmdError, Ctx, Group, Keys, Module, Outcome, Spec, module};
+use dovetail_engine::dataset::keyspace::{Entry, EventClasses, ExpireTime};
 use dovetail_engine::dataset::value::module::{boxed, boxed_mut};
 use dovetail_engine::memory::heap_bytes;
 use dovetail_engine::resp::{Args, Reply};
@@ -109,7 +109,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         module::changed(ctx, &key, "stats.add");
     } else {
         let (count, sum, max) = (1, finite(number)?, number);
-        let stored = db.put_module(&key, Box::new(Stats { count, sum, max }), Deadline::Clear);
+        let stored = db.put_module(&key, Box::new(Stats { count, sum, max }), ExpireTime::Clear);
         notify_write(ctx, &key, stored, EventClasses::MODULE, "stats.add");
     }
     ctx.reply.ok();

@@ -1,7 +1,7 @@
 //! Shows that the type of the example survives a restart and reaches replicas, with and without its module.
 
 use super::backends;
-use dovetail_engine::config::{Config, DisklessLoad, SavePoints, SnapshotBy, Text};
+use dovetail_engine::config::{Config, DisklessLoad, SavePoints, SnapshotMethod, Text};
 use dovetail_server::{Backends, Server};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -32,7 +32,7 @@ impl Folder {
         config.process.dir = path(".");
         config.persistence.save = SavePoints(Vec::new());
         // A process with several threads, such as this test, should not fork.
-        config.persistence.snapshot_by = SnapshotBy::Slices;
+        config.persistence.snapshot_method = SnapshotMethod::Slices;
         config.replication.repl_diskless_sync_delay_secs = 0;
         config.replication.repl_diskless_load = DisklessLoad::SwapDb;
         Server::start_with(config, backends).unwrap()

@@ -19,7 +19,7 @@ pub(crate) struct EngineHost(pub(crate) SharedWatcher);
 
 impl EngineHost {
     fn process(&self) -> RefMut<'_, Box<dyn SentinelHost>> {
-        RefMut::map(self.0.borrow_mut(), |watcher| &mut watcher.world.host)
+        RefMut::map(self.0.borrow_mut(), |watcher| &mut watcher.state.host)
     }
 }
 

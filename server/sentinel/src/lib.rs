@@ -13,7 +13,7 @@
 //! | `election` | what the sentinels agree on: that the primary is down, and who leads |
 //! | `group` | the primary and its replicas: which are down, and which replica is the best |
 //! | `peers`, `node` | the other sentinels; the contact with one server or sentinel |
-//! | `world` | what all parts share: time, epoch, events, and the next three rows |
+//! | `state` | what all parts share: time, epoch, events, and the next three rows |
 //! | `connections`, `scripts`, `tilt` | connections to nodes; running scripts; TILT mode, in which no failover begins |
 //! | `config` | the `sentinel` lines of the configuration file, read and written |
 //! | `host` | what the process provides: log, signals, configuration file, scripts |
@@ -40,11 +40,11 @@ mod peers;
 mod scripts;
 mod sentinel;
 mod server_info;
+mod state;
 mod tilt;
 mod timers;
 mod watch;
 mod watcher;
-mod world;
 
 pub use commands::catalog;
 pub use config::{Config, LineError};

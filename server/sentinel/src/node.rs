@@ -7,7 +7,7 @@ use crate::connections::{ConnectionKind, PendingRequest};
 use crate::hello::{Announcement, HELLO_CHANNEL, Hello};
 use crate::ids::{NodeId, ServerId};
 use crate::server_info::{Role, ServerInfo};
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::host::Lookup;
@@ -114,8 +114,8 @@ impl Node {
     }
 
     /// Whether the command connection is open.
-    pub(crate) fn is_connected(&self, world: &World) -> bool {
-        world.connections.is_open(self.command_connection)
+    pub(crate) fn is_connected(&self, state: &SentinelState) -> bool {
+        state.connections.is_open(self.command_connection)
     }
 
     /// Whether the server counts as up: this sentinel has not marked it as down.
@@ -124,88 +124,96 @@ impl Node {
     }
 
     /// The number of commands that have no reply yet.
-    pub(crate) fn pending_commands(&self, world: &World) -> usize {
-        world.connections.pending_requests(self.command_connection)
+    pub(crate) fn pending_commands(&self, state: &SentinelState) -> usize {
+        state.connections.pending_requests(self.command_connection)
     }
 
     /// For how long the node has not answered a PING.
-    pub(crate) fn unanswered_for(&self, world: &World) -> Micros {
+    pub(crate) fn unanswered_for(&self, state: &SentinelState) -> Micros {
         match self.unanswered_since {
-            Some(since) => world.since(since),
-            None if self.is_connected(world) => Micros(0),
-            None => world.since(self.last_valid_reply_at),
+            Some(since) => state.since(since),
+            None if self.is_connected(state) => Micros(0),
+            None => state.since(self.last_valid_reply_at),
         }
     }
 
     /// Whether the last INFO names `address` as the primary of this server.
-    pub(crate) fn follows(&self, address: &Address, world: &World) -> bool {
+    pub(crate) fn follows(&self, address: &Address, state: &SentinelState) -> bool {
         let followed = self.server_info.primary_address.as_ref();
-        followed.is_some_and(|followed| world.is_same(followed, address))
+        followed.is_some_and(|followed| state.is_same(followed, address))
     }
 
     /// Whether to send INFO to the node: its last reply is missing or older than `age`, and no INFO is pending.
-    pub(crate) fn needs_info(&self, age: Micros, world: &World) -> bool {
-        !self.awaits_info && self.info_received_at.is_none_or(|at| world.since(at) > age)
+    pub(crate) fn needs_info(&self, age: Micros, state: &SentinelState) -> bool {
+        !self.awaits_info && self.info_received_at.is_none_or(|at| state.since(at) > age)
     }
 
     /// Reopens connections that are silent or missing, and sends PING and INFO when due. Returns an event for each
     /// connection that was silent.
-    pub(crate) fn keep_contact(&mut self, periods: Periods, world: &mut World) -> Vec<LogEvent> {
-        let events = self.close_silent_connections(periods.down_after, world);
-        self.connect(periods.down_after.min(world.timers.ping_period), world);
-        self.send_due_requests(periods, world);
+    pub(crate) fn keep_contact(
+        &mut self,
+        periods: Periods,
+        state: &mut SentinelState,
+    ) -> Vec<LogEvent> {
+        let events = self.close_silent_connections(periods.down_after, state);
+        self.connect(periods.down_after.min(state.timers.ping_period), state);
+        self.send_due_requests(periods, state);
         events
     }
 
-    fn close_silent_connections(&self, down_after: Micros, world: &mut World) -> Vec<LogEvent> {
+    fn close_silent_connections(
+        &self,
+        down_after: Micros,
+        state: &mut SentinelState,
+    ) -> Vec<LogEvent> {
         let old = |ticket| {
-            let connection = world.connections.connection(ticket);
-            connection.filter(|it| world.since(it.started_at) > world.timers.reconnect_min_age)
+            let connection = state.connections.connection(ticket);
+            connection.filter(|it| state.since(it.started_at) > state.timers.reconnect_min_age)
         };
         // A late reply closes the connection. That also aborts a hanging connect, which the kernel would retry for
         // minutes.
-        let is_reply_late = self.unanswered_for(world).0 > down_after.0 / 2;
+        let is_reply_late = self.unanswered_for(state).0 > down_after.0 / 2;
         let is_command_silent = is_reply_late && old(self.command_connection).is_some();
         // A silent pub/sub connection is broken: at least this sentinel's own hellos must arrive on it.
-        let silence_max = world.timers.publish_period.times(3);
+        let silence_max = state.timers.publish_period.times(3);
         let is_pubsub_silent =
-            old(self.pubsub_connection).is_some_and(|it| world.since(it.received_at) > silence_max);
+            old(self.pubsub_connection).is_some_and(|it| state.since(it.received_at) > silence_max);
         let mut events = Vec::new();
         if is_command_silent {
-            world.connections.close_now(self.command_connection);
+            state.connections.close_now(self.command_connection);
             events.push(log_event::MINUS_CMD_LINK_RECONNECTION);
         }
         if is_pubsub_silent {
-            world.connections.close_now(self.pubsub_connection);
+            state.connections.close_now(self.pubsub_connection);
             events.push(log_event::MINUS_PUBSUB_LINK_RECONNECTION);
         }
         events
     }
 
     /// Opens the missing connections, at most once per `period`.
-    fn connect(&mut self, period: Micros, world: &mut World) {
-        let lacks = |ticket| world.connections.connection(ticket).is_none();
+    fn connect(&mut self, period: Micros, state: &mut SentinelState) {
+        let lacks = |ticket| state.connections.connection(ticket).is_none();
         let lacks_commands = lacks(self.command_connection);
         let lacks_pubsub = lacks(self.pubsub_connection) && !matches!(self.id, NodeId::Peer(_));
         let attempted_at = self.connect_attempted_at;
-        let is_early = attempted_at.is_some_and(|at| world.since(at) < period);
+        let is_early = attempted_at.is_some_and(|at| state.since(at) < period);
         if !(lacks_commands || lacks_pubsub) || is_early {
             return;
         }
-        let found = world.resolve_host(&self.address);
+        let found = state.resolve_host(&self.address);
         if found == Lookup::Pending {
             return;
         }
-        let now = world.time();
+        let now = state.time();
         self.connect_attempted_at = Some(now);
         // The hostname does not resolve: the node keeps counting as silent.
         let Lookup::Known(endpoint) = found else {
             return;
         };
-        let own_ip = world.host.own_address(&endpoint);
+        let own_ip = state.host.own_address(&endpoint);
         let mut open = |kind| {
             let to = (self.address.host.as_str(), endpoint.clone());
-            Some(world.connections.open((self.id, kind), to, own_ip, now))
+            Some(state.connections.open((self.id, kind), to, own_ip, now))
         };
         if lacks_commands {
             self.command_connection = open(ConnectionKind::Commands);
@@ -217,62 +225,72 @@ impl Node {
     }
 
     /// Sets up a connection that has just opened: authenticates, sets the client name, and sends the first commands.
-    pub(crate) fn greet(&mut self, kind: ConnectionKind, periods: Periods, world: &mut World) {
+    pub(crate) fn greet(
+        &mut self,
+        kind: ConnectionKind,
+        periods: Periods,
+        state: &mut SentinelState,
+    ) {
         let (ticket, kind_name) = match kind {
             ConnectionKind::Commands => (self.command_connection, "cmd"),
             ConnectionKind::PubSub => (self.pubsub_connection, "pubsub"),
         };
-        let options = &world.options;
+        let options = &state.options;
         let (user, password): (&[u8], &[u8]) = match &self.settings {
             Some(settings) => (&settings.user, &settings.password),
-            None if options.peer_password.is_empty() => (b"", &world.network.password),
+            None if options.peer_password.is_empty() => (b"", &state.network.password),
             None => (&options.peer_user, &options.peer_password),
         };
         let mut send = |request, command, rest: &[&[u8]]| {
             let name = self.name_of(command);
-            world.connections.send(ticket, request, name, rest)
+            state.connections.send(ticket, request, name, rest)
         };
         match (user, password) {
             (_, []) => false,
             ([], _) => send(PendingRequest::Auth, "AUTH", &[password]),
             _ => send(PendingRequest::Auth, "AUTH", &[user, password]),
         };
-        let id = world.id.get(..8).unwrap_or(&world.id);
+        let id = state.id.get(..8).unwrap_or(&state.id);
         let name = format!("sentinel-{id}-{kind_name}");
         let ignored = PendingRequest::ReplyIgnored;
         send(ignored, "CLIENT", &[b"SETNAME", name.as_bytes()]);
         if kind == ConnectionKind::PubSub {
             send(ignored, "SUBSCRIBE", &[HELLO_CHANNEL.as_bytes()]);
         } else {
-            self.ping(world);
-            self.send_due_requests(periods, world);
+            self.ping(state);
+            self.send_due_requests(periods, state);
         }
     }
 
     /// Changes the node's address. Closes the command connection, so that it reconnects to `address` without delay.
-    pub(crate) fn move_to(&mut self, address: Address, world: &mut World) {
+    pub(crate) fn move_to(&mut self, address: Address, state: &mut SentinelState) {
         (self.address, self.connect_attempted_at) = (address, None);
-        self.hang_up(world);
+        self.hang_up(state);
     }
 
     /// Closes the command connection, so that a new one replaces it.
-    pub(crate) fn hang_up(&self, world: &mut World) {
-        world.connections.close_now(self.command_connection);
+    pub(crate) fn hang_up(&self, state: &mut SentinelState) {
+        state.connections.close_now(self.command_connection);
     }
 
     /// Closes both connections of a node that is no longer watched.
-    pub(crate) fn disconnect(&self, world: &mut World) {
+    pub(crate) fn disconnect(&self, state: &mut SentinelState) {
         for ticket in [self.command_connection, self.pubsub_connection] {
-            world.connections.close_after_sending(ticket);
+            state.connections.close_after_sending(ticket);
         }
     }
 
     /// Sends a command, whose name is the first word; `false` if the node is not connected or too many replies are
     /// pending.
-    pub(crate) fn send(&self, request: PendingRequest, words: &[&str], world: &mut World) -> bool {
+    pub(crate) fn send(
+        &self,
+        request: PendingRequest,
+        words: &[&str],
+        state: &mut SentinelState,
+    ) -> bool {
         let (ticket, name) = (self.command_connection, self.name_of(words[0]));
         let rest: Vec<&[u8]> = words[1..].iter().map(|word| word.as_bytes()).collect();
-        world.connections.send(ticket, request, name, &rest)
+        state.connections.send(ticket, request, name, &rest)
     }
 
     /// The name under which the node knows `command`, after `sentinel rename-command`.
@@ -282,59 +300,63 @@ impl Node {
     }
 
     /// Publishes a hello about a primary; `false` if that is not possible now.
-    pub(crate) fn publish_hello(&self, about: &Announcement<'_>, world: &mut World) -> bool {
-        let connection = world.connections.connection(self.command_connection);
+    pub(crate) fn publish_hello(
+        &self,
+        about: &Announcement<'_>,
+        state: &mut SentinelState,
+    ) -> bool {
+        let connection = state.connections.connection(self.command_connection);
         let own_ip = connection.and_then(|connection| connection.own_ip);
         let own_ip = own_ip.map(|ip| ip.to_string());
-        let Some(host) = world.options.announce_ip.clone().or(own_ip) else {
+        let Some(host) = state.options.announce_ip.clone().or(own_ip) else {
             return false;
         };
-        let port = world.options.announce_port.unwrap_or(world.network.port);
+        let port = state.options.announce_port.unwrap_or(state.network.port);
         let hello = Hello {
-            run_id: &world.id,
+            run_id: &state.id,
             address: Address { host, port },
-            epoch: world.epoch(),
+            epoch: state.epoch(),
             primary: about.clone(),
         };
         let words = ["PUBLISH", HELLO_CHANNEL, &hello.to_string()];
-        self.send(PendingRequest::ReplyIgnored, &words, world)
+        self.send(PendingRequest::ReplyIgnored, &words, state)
     }
 
     /// Sends INFO and PING if they are due.
-    fn send_due_requests(&mut self, periods: Periods, world: &mut World) {
-        if periods.info.is_some_and(|age| self.needs_info(age, world)) {
-            self.send_info(world);
+    fn send_due_requests(&mut self, periods: Periods, state: &mut SentinelState) {
+        if periods.info.is_some_and(|age| self.needs_info(age, state)) {
+            self.send_info(state);
         }
-        let period = periods.down_after.min(world.timers.ping_period);
-        if world.since(self.last_reply_at) > period && world.since(self.pinged_at).0 > period.0 / 2
+        let period = periods.down_after.min(state.timers.ping_period);
+        if state.since(self.last_reply_at) > period && state.since(self.pinged_at).0 > period.0 / 2
         {
-            self.ping(world);
+            self.ping(state);
         }
     }
 
-    fn ping(&mut self, world: &mut World) {
-        if self.send(PendingRequest::Ping, &["PING"], world) {
-            self.pinged_at = world.time();
-            self.unanswered_since.get_or_insert(world.time());
+    fn ping(&mut self, state: &mut SentinelState) {
+        if self.send(PendingRequest::Ping, &["PING"], state) {
+            self.pinged_at = state.time();
+            self.unanswered_since.get_or_insert(state.time());
         }
     }
 
-    pub(crate) fn send_info(&mut self, world: &mut World) {
-        self.awaits_info |= self.send(PendingRequest::Info, &["INFO"], world);
+    pub(crate) fn send_info(&mut self, state: &mut SentinelState) {
+        self.awaits_info |= self.send(PendingRequest::Info, &["INFO"], state);
     }
 
     /// Notes the reply to PING. Returns whether it is PONG.
-    pub(crate) fn on_pong(&mut self, value: &Value, world: &mut World) -> bool {
+    pub(crate) fn on_pong(&mut self, value: &Value, state: &mut SentinelState) -> bool {
         let is_error = |code: &[u8]| matches!(value, Value::Error(why) if why.starts_with(code));
         let is_pong = matches!(value, Value::Status(word) if word == b"PONG");
-        self.last_reply_at = world.time();
+        self.last_reply_at = state.time();
         self.is_login_refused = is_error(b"NOAUTH");
         if is_pong || is_error(b"LOADING") || is_error(b"MASTERDOWN") {
-            (self.last_valid_reply_at, self.unanswered_since) = (world.time(), None);
+            (self.last_valid_reply_at, self.unanswered_since) = (state.time(), None);
         }
         if is_error(b"BUSY") && !self.is_up() && !self.is_script_kill_sent {
             self.is_script_kill_sent = true;
-            self.send(PendingRequest::ReplyIgnored, &["SCRIPT", "KILL"], world);
+            self.send(PendingRequest::ReplyIgnored, &["SCRIPT", "KILL"], state);
         }
         is_pong
     }
@@ -363,7 +385,7 @@ impl Node {
     }
 
     /// Logs a reply if it is an error, or if it is a reply to EXEC whose first element is an error.
-    pub(crate) fn log_refusal(&self, value: &Value, world: &mut World) {
+    pub(crate) fn log_refusal(&self, value: &Value, state: &mut SentinelState) {
         let first = match value {
             Value::Array(replies) => replies.first(),
             value => Some(value),
@@ -371,7 +393,7 @@ impl Node {
         if let Some(Value::Error(why)) = first {
             let (address, why) = (&self.address, String::from_utf8_lossy(why));
             let line = format!("The instance at {address} has refused a command: {why}");
-            world.host.log(log_event::INSTANCE_REFUSES, &line);
+            state.host.log(log_event::INSTANCE_REFUSES, &line);
         }
     }
 }
@@ -386,8 +408,9 @@ pub(crate) fn note_sdown(
         return None;
     }
     *since = is_down.then_some(now);
-    Some(match is_down {
-        true => log_event::PLUS_SDOWN,
-        false => log_event::MINUS_SDOWN,
+    Some(if is_down {
+        log_event::PLUS_SDOWN
+    } else {
+        log_event::MINUS_SDOWN
     })
 }

@@ -3,7 +3,7 @@
 use crate::address::Address;
 use crate::ids::{NodeId, PeerId};
 use crate::node::Node;
-use crate::world::World;
+use crate::state::SentinelState;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Another sentinel.
@@ -27,9 +27,9 @@ impl Peers {
     }
 
     /// Whether the connection to a sentinel is open.
-    pub(crate) fn can_reach(&self, id: PeerId, world: &World) -> bool {
+    pub(crate) fn can_reach(&self, id: PeerId, state: &SentinelState) -> bool {
         let peer = self.0.get(&id);
-        peer.is_some_and(|peer| peer.node.is_connected(world))
+        peer.is_some_and(|peer| peer.node.is_connected(state))
     }
 
     /// The sentinel with this run id.
@@ -39,17 +39,22 @@ impl Peers {
     }
 
     /// The sentinel at this address.
-    pub(crate) fn at_address(&self, address: &Address, world: &World) -> Option<PeerId> {
+    pub(crate) fn at_address(&self, address: &Address, state: &SentinelState) -> Option<PeerId> {
         let mut all = self.0.iter();
-        let found = all.find(|(_, peer)| world.is_same(&peer.node.address, address));
+        let found = all.find(|(_, peer)| state.is_same(&peer.node.address, address));
         found.map(|(id, _)| *id)
     }
 
     /// The sentinel with this run id; it is added if it is new.
-    pub(crate) fn find_or_add(&mut self, run_id: &str, at: &Address, world: &mut World) -> PeerId {
+    pub(crate) fn find_or_add(
+        &mut self,
+        run_id: &str,
+        at: &Address,
+        state: &mut SentinelState,
+    ) -> PeerId {
         self.with_run_id(run_id).unwrap_or_else(|| {
-            let id = PeerId(world.next_id());
-            let node = Node::new(NodeId::Peer(id), at.clone(), None, world.time());
+            let id = PeerId(state.next_id());
+            let node = Node::new(NodeId::Peer(id), at.clone(), None, state.time());
             let run_id = run_id.to_owned();
             self.0.insert(id, Peer { run_id, node });
             id
@@ -57,9 +62,9 @@ impl Peers {
     }
 
     /// Forgets the sentinels that are not in `kept`, and closes their connections.
-    pub(crate) fn keep_only(&mut self, kept: &BTreeSet<PeerId>, world: &mut World) {
+    pub(crate) fn keep_only(&mut self, kept: &BTreeSet<PeerId>, state: &mut SentinelState) {
         for (_, peer) in self.0.extract_if(.., |id, _| !kept.contains(id)) {
-            peer.node.disconnect(world);
+            peer.node.disconnect(state);
         }
     }
 }

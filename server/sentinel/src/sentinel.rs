@@ -7,13 +7,11 @@ use crate::commands::FAMILIES;
 use crate::config::Config;
 use crate::engine_host::{EngineHost, SharedWatcher};
 use crate::host::SentinelHost;
+use crate::state::{Network, SentinelState};
 use crate::watcher::Watcher;
-use crate::world::{Network, World};
 use dovetail_base::{ConnId, Now};
 use dovetail_config::Config as ServerConfig;
-use dovetail_context::ctx::Publication;
-use dovetail_executor::{Engine, Parts as EngineParts};
-use dovetail_messages::pubsub::Topic;
+use dovetail_core::{Engine, EngineOptions, Publication, Topic};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
@@ -51,13 +49,14 @@ impl Sentinel {
     /// When the ACL rules of a user are invalid, with the reason.
     pub fn new(parts: Parts, now: Now) -> Result<Self, String> {
         let network = network(&parts.server);
-        let world = World::new(parts.host, &parts.config, network, parts.seed, now);
-        let watcher = Rc::new(RefCell::new(Watcher::new(&parts.config, world)));
-        let engine = Engine::new(EngineParts {
+        let state = SentinelState::new(parts.host, &parts.config, network, parts.seed, now);
+        let watcher = Rc::new(RefCell::new(Watcher::new(&parts.config, state)));
+        let engine = Engine::new(EngineOptions {
             config: for_clients(parts.server),
             host: Box::new(EngineHost(Rc::clone(&watcher))),
             identity: parts.identity,
-            ..EngineParts::bare(FAMILIES, parts.seed)
+            server_families: FAMILIES,
+            ..EngineOptions::bare(&[], parts.seed)
         })?;
         watcher.borrow_mut().save_state();
         Ok(Self { watcher, engine })
@@ -66,8 +65,8 @@ impl Sentinel {
     /// Passes the watcher's actions to the event loop, and publishes its events to subscribers.
     fn pass_on(&mut self, out: &mut Outbox) {
         let mut watcher = self.watcher.borrow_mut();
-        watcher.world.connections.move_actions(&mut out.actions);
-        let messages = std::mem::take(&mut watcher.world.messages);
+        watcher.state.connections.move_actions(&mut out.actions);
+        let messages = std::mem::take(&mut watcher.state.messages);
         // End the borrow: the engine needs the watcher to write log lines.
         drop(watcher);
         for (channel, text) in messages {
@@ -115,7 +114,7 @@ impl Machine for Sentinel {
     }
 
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
-        self.watcher.borrow_mut().world.set_time(now);
+        self.watcher.borrow_mut().state.set_time(now);
         let of_client = self.watcher.borrow_mut().filter_event(event);
         if let Some(event) = of_client {
             self.engine.on_event(now, event, out);
@@ -124,12 +123,12 @@ impl Machine for Sentinel {
     }
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
-        let connections = &mut self.watcher.borrow_mut().world.connections;
+        let connections = &mut self.watcher.borrow_mut().state.connections;
         connections.outbound.on_connect_started(ticket, result);
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
-        self.watcher.borrow_mut().world.set_time(now);
+        self.watcher.borrow_mut().state.set_time(now);
         // The engine goes first, because it may still run commands. The watcher then saves their changes before any
         // reply is sent.
         self.engine.end_turn(now, out);
@@ -139,7 +138,7 @@ impl Machine for Sentinel {
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         let mut watcher = self.watcher.borrow_mut();
-        watcher.world.connections.outbound.send_output(send);
+        watcher.state.connections.outbound.send_output(send);
         drop(watcher);
         self.engine.drain_replies(send);
     }

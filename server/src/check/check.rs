@@ -1,13 +1,11 @@
 //! Detects whether a path on the command line is a snapshot, a log, a manifest or a folder, and checks its files.
 
-use super::folder;
-use super::log;
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
-use super::snapshot;
 use super::source::SourceFile;
+use super::{folder, log, snapshot};
 use dovetail_aof::names::BaseFormat;
 use dovetail_aof::{Manifest, Tail};
-use dovetail_context::carried::module_of_command;
+use dovetail_command::opaque::module_of_command;
 use dovetail_dataset::rdb::{RdbError, RdbErrorKind};
 use dovetail_engine::MODULES;
 use dovetail_resp::words;
@@ -101,9 +99,10 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
     let mut files = vec![report];
     let count = listed.loaded().count();
     for (index, entry) in listed.loaded().enumerate() {
-        let role = match index == 0 && listed.base.is_some() {
-            true => Role::Base,
-            false => Role::Increment,
+        let role = if index == 0 && listed.base.is_some() {
+            Role::Base
+        } else {
+            Role::Increment
         };
         let is_last = index + 1 == count;
         files.push(check_file(beside.join(&entry.name), role, is_last, args));

@@ -18,9 +18,10 @@ impl Json {
     /// Puts `items` between two brackets, one on each line.
     pub(crate) fn block(open: char, items: impl IntoIterator<Item = String>, close: char) -> Self {
         let items = Vec::from_iter(items).join(",\n").replace('\n', "\n  ");
-        Self(match items.is_empty() {
-            true => format!("{open}{close}"),
-            false => format!("{open}\n  {items}\n{close}"),
+        Self(if items.is_empty() {
+            format!("{open}{close}")
+        } else {
+            format!("{open}\n  {items}\n{close}")
         })
     }
 

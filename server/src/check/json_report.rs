@@ -140,7 +140,7 @@ fn database(name: &str, value: u64, database: &Database) -> Json {
     object! {
         name: value,
         "keys": database.keys.number,
-        "with_deadline": database.with_deadline,
+        "with_deadline": database.with_ttl,
         "past": database.past,
         "bytes": database.keys.bytes,
     }

@@ -166,9 +166,10 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
     }
     // `--truncate-to-timestamp` has failed if later commands are still in the log, even if the log is intact.
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
-    let status = match is_left {
-        true => Status::Unreadable,
-        false => entry.checked.status(),
+    let status = if is_left {
+        Status::Unreadable
+    } else {
+        entry.checked.status()
     };
     (entry, status)
 }

@@ -1,8 +1,8 @@
 //! Counts the data of modules in a snapshot, by type: values, and blocks beside the keys.
 
 use super::counts::Count;
-use dovetail_context::carried::module_name;
-use dovetail_context::module::types_of;
+use dovetail_command::module::types_of;
+use dovetail_command::opaque::module_name;
 use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
 use dovetail_dataset::value::module::{ModuleTypes, StoredType};
 use dovetail_engine::MODULES;

@@ -72,9 +72,10 @@ pub(crate) fn repair(
     }
     let failed = |error| io_error("ask about", &plan.file.path, &error);
     explain(&plan, talk).map_err(failed)?;
-    match has_agreed || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
-        true => cut(&plan).map(Outcome::Done),
-        false => Ok(Outcome::Declined),
+    if has_agreed || ask(&mut io::stdin().lock(), talk).map_err(failed)? {
+        cut(&plan).map(Outcome::Done)
+    } else {
+        Ok(Outcome::Declined)
     }
 }
 

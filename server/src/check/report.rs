@@ -3,12 +3,11 @@
 use super::log::{EnclosedCommands, Log};
 use super::snapshot::Snapshot;
 use dovetail_aof::{LogError, ManifestError, Tail};
-use dovetail_context::carried::LOG_ADVICE;
+use dovetail_command::opaque::LOG_ADVICE;
 use dovetail_dataset::rdb::RdbError;
 use std::borrow::Cow;
-use std::fmt;
-use std::io;
 use std::path::PathBuf;
+use std::{fmt, io};
 
 /// The overall status, which becomes the exit code. With several files, the highest status wins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

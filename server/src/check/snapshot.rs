@@ -8,13 +8,13 @@ use dovetail_backends::sys::clock;
 use dovetail_base::crc64::Crc64;
 use dovetail_base::map;
 use dovetail_config::{Encodings, RdbVersionCheck};
+use dovetail_core::SnapshotCheck;
 use dovetail_dataset::rdb::{
     Batch, CACHE_FIELD_PREFIX, ChecksumStatus, Event, RdbError, ReadError, ReadOptions, Reader,
     Source as _, VerifyChecksum, value_types,
 };
 use dovetail_dataset::value::module::ModuleTypes;
 use dovetail_dataset::value::restore::Limits;
-use dovetail_executor::SnapshotCheck;
 use dovetail_seam::value_type::TypeName;
 use dovetail_server::command_line::check::Arguments;
 use std::collections::BTreeMap;
@@ -69,15 +69,15 @@ impl Excerpt {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Database {
     pub(crate) keys: Count,
-    pub(crate) with_deadline: u64,
-    /// The number of keys whose deadline has passed.
+    pub(crate) with_ttl: u64,
+    /// The number of keys whose expire time has passed.
     pub(crate) past: u64,
 }
 
 impl Database {
     fn merge(&mut self, other: Self) {
         self.keys.merge(other.keys);
-        self.with_deadline += other.with_deadline;
+        self.with_ttl += other.with_ttl;
         self.past += other.past;
     }
 }
@@ -266,9 +266,9 @@ impl Counter {
             let bytes = key.file_bytes;
             self.kinds[usize::from(key.kind)].add(bytes);
             self.database.keys.add(bytes);
-            if let Some(deadline) = key.deadline {
-                self.database.with_deadline += 1;
-                self.database.past += u64::from(deadline <= self.now_ms);
+            if let Some(expire_time) = key.expire_time {
+                self.database.with_ttl += 1;
+                self.database.past += u64::from(expire_time <= self.now_ms);
             }
             let module_type = self.types.type_of(key.tag, &key.body);
             if let Some(of) = module_type {

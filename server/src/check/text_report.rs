@@ -193,7 +193,7 @@ fn modules_table(snapshot: &Snapshot) -> Table {
 fn databases_table(snapshot: &Snapshot) -> Table {
     let mut table = Table::new(&["database", ">keys", ">with deadline", ">past", ">bytes"]);
     for (db, it) in &snapshot.databases {
-        let numbers = [it.keys.number, it.with_deadline, it.past, it.keys.bytes];
+        let numbers = [it.keys.number, it.with_ttl, it.past, it.keys.bytes];
         table.row(&[&db.to_string()], &numbers);
     }
     table

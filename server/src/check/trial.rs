@@ -7,7 +7,7 @@ use super::report::{Checked, Role, Status, Unreadable, Verdict};
 use dovetail_backends::container::free_memory_bytes;
 use dovetail_backends::sys::process::resident_bytes;
 use dovetail_config::{Config, Text};
-use dovetail_executor::embed::NullHost;
+use dovetail_core::embed::NullHost;
 use dovetail_server::command_line::check::Arguments;
 use std::path::Path;
 

@@ -108,16 +108,16 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     let mut random = SmallRng::seed_from_u64(seed);
     for _ in 0..20_000 {
         let id = random.random_range(0..NAMES);
-        let deadline = random
+        let expire_time = random
             .random_bool(0.5)
             .then(|| random.random_range(1..1000));
         match random.random_range(0..10) {
             _ if !rig.cache.holds(id) => {
                 let bytes = random.random_range(1..5000);
-                rig.insert_with(id, bytes, deadline);
+                rig.insert_with(id, bytes, expire_time);
             }
             0 => rig.delete(id),
-            1 => rig.set_deadline(id, deadline),
+            1 => rig.set_expire_time(id, expire_time),
             2 => rig.enter(id),
             3 | 4 => {
                 // The rig asserts that every named victim exists and is in scope.
@@ -129,7 +129,7 @@ fn disordered(row: PolicyEntry, scope: Scope, sharers: u64, seed: u64) {
     }
     let left: HashSet<u64> = (0..NAMES)
         .filter(|&id| rig.cache.holds(id))
-        .filter(|&id| scope == Scope::AllKeys || rig.has_deadline(id))
+        .filter(|&id| scope == Scope::AllKeys || rig.has_ttl(id))
         .collect();
     let gone: HashSet<u64> = rig.drain().into_iter().collect();
     assert_eq!(gone, left);

@@ -3,7 +3,7 @@
 use dovetail_backends::eviction::POLICIES;
 use dovetail_base::{DbIndex, Micros, Now};
 use dovetail_dataset::keyspace::evict::{Evicted, Policy};
-use dovetail_dataset::keyspace::{Db, Deadline, Keyspace};
+use dovetail_dataset::keyspace::{Db, ExpireTime, Keyspace};
 use dovetail_memory::{HeapPages, NewBody};
 use dovetail_seam::eviction::{PolicyEntry, PolicySettings, Scope};
 use std::rc::Rc;
@@ -49,13 +49,13 @@ fn name(nth: u64) -> String {
 fn put(keyspace: &mut Keyspace, nth: u64) {
     let name = name(nth);
     let key = keyspace.key(name.as_bytes());
-    let deadline = if nth.is_multiple_of(3) {
-        Deadline::At(FAR_MS + nth)
+    let expire_time = if nth.is_multiple_of(3) {
+        ExpireTime::At(FAR_MS + nth)
     } else {
-        Deadline::Clear
+        ExpireTime::Clear
     };
     let db = keyspace.db(DbIndex(u32::from(nth.is_multiple_of(5))));
-    db.put(&key, 0, NewBody::Bytes(b"something"), deadline);
+    db.put(&key, 0, NewBody::Bytes(b"something"), expire_time);
 }
 
 fn hit(keyspace: &mut Keyspace, nth: u64) -> bool {
@@ -69,9 +69,9 @@ fn len(keyspace: &Keyspace) -> usize {
     keyspace.iter().map(Db::len).sum()
 }
 
-fn with_deadline(keyspace: &Keyspace) -> usize {
+fn with_ttl(keyspace: &Keyspace) -> usize {
     let dbs = keyspace.iter();
-    dbs.map(Db::with_deadline).sum()
+    dbs.map(Db::with_ttl).sum()
 }
 
 /// Evicts at most this many keys; returns how many were evicted.
@@ -101,7 +101,7 @@ fn all() -> impl Iterator<Item = Policy> {
 
 /// Checks that the policy evicts all keys in its scope and no others.
 fn assert_drains(keyspace: &mut Keyspace, policy: Policy) {
-    let (before, volatile) = (len(keyspace), with_deadline(keyspace));
+    let (before, volatile) = (len(keyspace), with_ttl(keyspace));
     let expected = match policy.scope {
         Scope::AllKeys => before,
         Scope::Volatile => volatile,
@@ -109,7 +109,7 @@ fn assert_drains(keyspace: &mut Keyspace, policy: Policy) {
     let gone = evict(keyspace, usize::MAX);
     assert_eq!(gone, expected, "{} {:?}", policy.entry.name, policy.scope);
     assert_eq!(len(keyspace), before - gone);
-    assert!(policy.scope == Scope::AllKeys || with_deadline(keyspace) == 0);
+    assert!(policy.scope == Scope::AllKeys || with_ttl(keyspace) == 0);
     assert_eq!(keyspace.evict(&mut 64), Evicted::Nothing);
 }
 
@@ -182,7 +182,7 @@ fn the_cache_works_while_the_policy_changes() {
             }
             let over = len(&keyspace).saturating_sub(capacity);
             let gone = evict(&mut keyspace, over);
-            let is_empty = policy.scope == Scope::Volatile && with_deadline(&keyspace) == 0;
+            let is_empty = policy.scope == Scope::Volatile && with_ttl(&keyspace) == 0;
             assert!(gone == over || is_empty, "{} stalls", policy.entry.name);
         }
         keyspace.swap(DbIndex(0), DbIndex(1));

@@ -2,7 +2,7 @@
 
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker};
 use dovetail_seam::eviction::{
-    EvictionPolicy, Locator, Pick, PolicyEntry, PolicySettings, Resident, Residents, Scope,
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, PolicyEntry, PolicySettings, Scope,
 };
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -20,7 +20,7 @@ struct Key {
     mark: Cell<u16>,
     clock: Cell<u16>,
     bytes: u32,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
     /// Its index among the keys in scope, if it is in scope.
     place: usize,
 }
@@ -50,7 +50,7 @@ pub(super) struct ModelCache {
     /// The keys by their locators. Several keys can have the same one.
     named: HashMap<u64, Vec<u64>>,
     in_scope: Vec<u64>,
-    deadlines: BTreeSet<(u64, u64)>,
+    expire_times: BTreeSet<(u64, u64)>,
     scope: Scope,
     /// The access clocks and marks, as the engine stores them.
     access: AccessTracker,
@@ -67,7 +67,7 @@ impl ModelCache {
     }
 
     fn is_in_scope(&self, key: &Key) -> bool {
-        self.scope == Scope::AllKeys || key.deadline.is_some()
+        self.scope == Scope::AllKeys || key.expire_time.is_some()
     }
 
     pub(super) fn holds(&self, key: u64) -> bool {
@@ -78,9 +78,9 @@ impl ModelCache {
         self.keys.len()
     }
 
-    fn shown(&self, id: u64) -> Resident {
+    fn shown(&self, id: u64) -> Candidate {
         let key = &self.keys[&id];
-        Resident {
+        Candidate {
             key: self.name(id),
             mark: key.mark(),
             clock: self.access.last_access(key),
@@ -95,13 +95,13 @@ impl ModelCache {
         sharing.find(|id| self.is_in_scope(&self.keys[id]))
     }
 
-    fn insert(&mut self, id: u64, bytes: u32, deadline: Option<u64>) {
+    fn insert(&mut self, id: u64, bytes: u32, expire_time: Option<u64>) {
         let fields = self.access.initial_bits();
         let key = Key {
             mark: Cell::new(fields.mark),
             clock: Cell::new(fields.clock),
             bytes,
-            deadline: None,
+            expire_time: None,
             place: 0,
         };
         assert!(self.keys.insert(id, key).is_none(), "{id} is there already");
@@ -110,11 +110,11 @@ impl ModelCache {
         if self.scope == Scope::AllKeys {
             self.enter_scope(id);
         }
-        self.set_deadline(id, deadline);
+        self.set_expire_time(id, expire_time);
     }
 
     fn remove(&mut self, id: u64) {
-        self.set_deadline(id, None);
+        self.set_expire_time(id, None);
         if self.scope == Scope::AllKeys {
             self.leave_scope(id);
         }
@@ -127,16 +127,19 @@ impl ModelCache {
         }
     }
 
-    fn set_deadline(&mut self, id: u64, deadline: Option<u64>) {
-        let old = std::mem::replace(&mut self.keys.get_mut(&id).unwrap().deadline, deadline);
+    fn set_expire_time(&mut self, id: u64, expire_time: Option<u64>) {
+        let old = std::mem::replace(
+            &mut self.keys.get_mut(&id).unwrap().expire_time,
+            expire_time,
+        );
         if let Some(old) = old {
-            self.deadlines.remove(&(old, id));
+            self.expire_times.remove(&(old, id));
         }
-        if let Some(new) = deadline {
-            self.deadlines.insert((new, id));
+        if let Some(new) = expire_time {
+            self.expire_times.insert((new, id));
         }
         if self.scope == Scope::Volatile {
-            match (old, deadline) {
+            match (old, expire_time) {
                 (None, Some(_)) => self.enter_scope(id),
                 (Some(_), None) => self.leave_scope(id),
                 _ => {}
@@ -171,7 +174,7 @@ impl ModelCache {
     }
 }
 
-impl Residents for ModelCache {
+impl Candidates for ModelCache {
     fn now(&self) -> u64 {
         self.access.now()
     }
@@ -180,7 +183,7 @@ impl Residents for ModelCache {
         self.in_scope.len()
     }
 
-    fn find(&self, key: Locator) -> Option<Resident> {
+    fn find(&self, key: Locator) -> Option<Candidate> {
         Some(self.shown(self.behind(key)?))
     }
 
@@ -190,7 +193,7 @@ impl Residents for ModelCache {
         }
     }
 
-    fn sample(&mut self) -> Option<Resident> {
+    fn sample(&mut self) -> Option<Candidate> {
         if self.in_scope.is_empty() {
             return None;
         }
@@ -198,9 +201,9 @@ impl Residents for ModelCache {
         Some(self.shown(self.in_scope[nth]))
     }
 
-    fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident> {
+    fn nearest_expire_time(&mut self, steps: &mut u32) -> Option<Candidate> {
         *steps = steps.checked_sub(1)?;
-        let (_, id) = self.deadlines.first()?;
+        let (_, id) = self.expire_times.first()?;
         Some(self.shown(*id))
     }
 }
@@ -242,7 +245,7 @@ impl PolicyRig {
                 keys: HashMap::new(),
                 named: HashMap::new(),
                 in_scope: Vec::new(),
-                deadlines: BTreeSet::new(),
+                expire_times: BTreeSet::new(),
                 scope,
                 access,
                 sharers: 1,
@@ -268,13 +271,13 @@ impl PolicyRig {
 
     /// Adds a key, with an expiry time if the policy needs one.
     pub(super) fn insert(&mut self, id: u64) {
-        let deadline = (self.cache.scope == Scope::Volatile).then_some(self.cache.now + id);
-        self.insert_with(id, 1, deadline);
+        let expire_time = (self.cache.scope == Scope::Volatile).then_some(self.cache.now + id);
+        self.insert_with(id, 1, expire_time);
     }
 
-    pub(super) fn insert_with(&mut self, id: u64, bytes: u32, deadline: Option<u64>) {
+    pub(super) fn insert_with(&mut self, id: u64, bytes: u32, expire_time: Option<u64>) {
         self.advance_time(1);
-        self.cache.insert(id, bytes, deadline);
+        self.cache.insert(id, bytes, expire_time);
         self.enter(id);
     }
 
@@ -306,16 +309,16 @@ impl PolicyRig {
     }
 
     /// Sets or removes the expiry time of a key.
-    pub(super) fn set_deadline(&mut self, id: u64, deadline: Option<u64>) {
-        let had = self.cache.keys[&id].deadline.is_some();
-        self.cache.set_deadline(id, deadline);
+    pub(super) fn set_expire_time(&mut self, id: u64, expire_time: Option<u64>) {
+        let had = self.cache.keys[&id].expire_time.is_some();
+        self.cache.set_expire_time(id, expire_time);
         if self.cache.scope == Scope::Volatile && !had {
             self.enter(id);
         }
     }
 
-    pub(super) fn has_deadline(&self, id: u64) -> bool {
-        self.cache.keys[&id].deadline.is_some()
+    pub(super) fn has_ttl(&self, id: u64) -> bool {
+        self.cache.keys[&id].expire_time.is_some()
     }
 
     /// The next victim of the policy, which stays in the cache; `None` if there is none.

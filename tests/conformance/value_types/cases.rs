@@ -8,7 +8,7 @@ use dovetail_dataset::rdb::Compression;
 use dovetail_dataset::rdb::dump::{PartialDump, dump, serialized_length};
 use dovetail_dataset::value::parts::PartStart;
 use dovetail_dataset::value::rebuild::{
-    AddCommand, CommandSink, DeadlineCommand, Word, commands_from,
+    AddCommand, CommandSink, ExpireTimeCommand, Word, commands_from,
 };
 use dovetail_dataset::value::{Item, Kind, kind_of, module, with_text};
 use dovetail_memory::Body;
@@ -89,7 +89,7 @@ impl CommandSink for Commands {
         self.element(words);
     }
 
-    fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>) {
+    fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>) {
         let head = words(&format!(
             "{} {KEY} {at} {} 1",
             command.name, command.keyword

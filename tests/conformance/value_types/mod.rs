@@ -10,7 +10,7 @@ mod rig;
 #[cfg(test)]
 mod built_in;
 
-use dovetail_engine::context::Module;
+use dovetail_engine::command::Module;
 use dovetail_tests::generate::{Command, words};
 
 /// A value of one type, for [`value_type!`](crate::value_type). All commands name the key `k`.

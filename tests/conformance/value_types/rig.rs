@@ -25,7 +25,7 @@ pub(super) struct Rig(Embedded);
 impl Rig {
     /// An engine without keys. Engines with different seeds have different hash tables and random numbers.
     pub(super) fn empty(sample: &Sample, seed: u64) -> Self {
-        let mut parts = dovetail_engine::parts(seed);
+        let mut parts = dovetail_engine::options(seed);
         parts.modules = sample.modules;
         parts.config.security.enable_debug_command = Permission::Yes;
         Self(Embedded::new(parts, NOW).unwrap())

@@ -2,7 +2,7 @@
 
 use super::Scale;
 use anyhow::{Result, ensure};
-use dovetail_engine::context::Group;
+use dovetail_engine::command::Group;
 use dovetail_tests::Client;
 
 /// The requests that create the data.

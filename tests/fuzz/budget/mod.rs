@@ -8,9 +8,10 @@ mod named;
 mod requests;
 
 use anyhow::{Context, Result, ensure};
+use dovetail_engine::command::table::Row;
+use dovetail_engine::command::{CommandTable, Flags, Group};
 use dovetail_engine::commands::FAMILIES;
-use dovetail_engine::context::table::Row;
-use dovetail_engine::context::{CommandTable, Flags, Group};
+use dovetail_engine::core::commands::SERVER_FAMILIES;
 use dovetail_tests::durable::seed;
 use dovetail_tests::setup::{is_long, subject};
 use dovetail_tests::value::request;
@@ -188,7 +189,7 @@ fn no_request_ends_the_server_takes_its_memory_or_holds_other_clients() -> Resul
     let mut rng = SmallRng::seed_from_u64(seed);
     let server = start(scale)?;
     let mut other = server.client()?;
-    let table = CommandTable::with_modules(FAMILIES, dovetail_engine::MODULES);
+    let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, dovetail_engine::MODULES);
     let mut costs = Vec::new();
     let mut intact = None;
     for (_, row) in table.rows().filter(|(_, row)| takes_part(row)) {

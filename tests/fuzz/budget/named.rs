@@ -2,7 +2,7 @@
 
 use super::{SMALL, Scale, data, start};
 use anyhow::{Result, ensure};
-use dovetail_engine::context::Group;
+use dovetail_engine::command::Group;
 use dovetail_tests::value::Value;
 use dovetail_tests::{Client, until};
 

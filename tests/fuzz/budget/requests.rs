@@ -3,10 +3,10 @@
 
 use super::Scale;
 use anyhow::{Result, anyhow};
-use dovetail_engine::context::Group;
-use dovetail_engine::context::docs::arguments_of;
-use dovetail_engine::context::docs::syntax::{Argument, Kind};
-use dovetail_engine::context::table::Row;
+use dovetail_engine::command::Group;
+use dovetail_engine::command::docs::arguments_of;
+use dovetail_engine::command::docs::syntax::{Argument, Kind};
+use dovetail_engine::command::table::Row;
 use rand::Rng;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;

@@ -153,9 +153,10 @@ fn object(rng: &mut SmallRng, depth: u32) -> String {
     names.shuffle(rng);
     let mut text = r#"{"id":7"#.to_owned();
     for name in &names[..rng.random_range(2..=names.len())] {
-        let value = match rng.random_bool(0.1) {
-            true => value(rng, depth.saturating_sub(1)),
-            false => value_of_kind(*name, rng, depth),
+        let value = if rng.random_bool(0.1) {
+            value(rng, depth.saturating_sub(1))
+        } else {
+            value_of_kind(*name, rng, depth)
         };
         text += &format!(r#","{}":{value}"#, char::from(*name));
     }

@@ -60,10 +60,11 @@ pub(super) const ROWS: &[Row] = &[
 pub(super) fn word(name: &str, rng: &mut SmallRng, bound: &Bound) -> Option<Vec<u8>> {
     let word = match name.split_once('.').unwrap_or((name, "")) {
         ("key", kind) => {
-            let kind = match kind == "any" || rng.random_bool(0.01) {
-                true => KINDS[rng.random_range(0..KINDS.len())],
-                false => kind,
-            };
+            let kind = if kind == "any" || rng.random_bool(0.01) {
+KINDS[rng.random_range(0..KINDS.len())]
+} else {
+kind
+};
             format!("{MODULE_TAG}{kind}{}", rng.random_range(1..=4))
         }
         ("KEY", kind) => format!("{MODULE_TAG}{kind}{}", char::from(bound.digit)),

@@ -571,9 +571,10 @@ impl Poller for SimPoller {
             && !reply.is_empty()
         {
             let had_none = conn.output.is_empty();
-            match had_none {
-                true => conn.output = reply.to_vec().into(),
-                false => conn.output.extend(reply.to_vec()),
+            if had_none {
+                conn.output = reply.to_vec().into()
+            } else {
+                conn.output.extend(reply.to_vec())
             }
             let is_first = had_none && conn.phase != Phase::Connecting;
             self.sockets.candidates.insert(id.slot);

@@ -15,7 +15,7 @@ const BUSY: &str = "-ERR Background save already in progress";
 
 fn saved_keys_are_there_after_a_restart(setup: &Setup) -> Result<()> {
     for (command, by) in [("SAVE", "fork"), ("BGSAVE", "fork"), ("BGSAVE", "slices")] {
-        let server = setup.launch().option("snapshot-by", by).start()?;
+        let server = setup.launch().option("snapshot-method", by).start()?;
         let mut client = server.client()?;
         dovetail_tests::dataset::fill(&mut client)?;
         dovetail_tests::dataset::change(&server)?;
@@ -246,7 +246,7 @@ fn flushall_aborts_a_running_snapshot(setup: &Setup) -> Result<()> {
 fn snapshots_have_the_usage_of_keys(setup: &Setup) -> Result<()> {
     for by in ["fork", "slices"] {
         let launch = (setup.launch())
-            .option("snapshot-by", by)
+            .option("snapshot-method", by)
             .option("maxmemory", "100mb")
             .option("maxmemory-policy", "allkeys-lfu");
         let server = launch.start()?;

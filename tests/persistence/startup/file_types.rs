@@ -65,9 +65,10 @@ fn folders_pipes_and_other_non_files_stop_the_start(setup: &Setup) -> Result<()>
             put(kind, &log_folder(dir.path()).join(name))?;
             // Folders do not count when the server looks for files.
             let is_unseen = kind == "folder" && name == MANIFEST;
-            let (file, reason) = match is_unseen {
-                true => (BASE, "no manifest"),
-                false => (name, reason),
+            let (file, reason) = if is_unseen {
+                (BASE, "no manifest")
+            } else {
+                (name, reason)
             };
             let verdict = refuses(&launch, dir, file, reason);
             findings.row(&format!("{kind} for {name}"), verdict);

@@ -15,7 +15,7 @@ const AGREEMENT: Micros = Micros::from_secs(60);
 /// How many times the test checks that.
 const LOOK: Micros = Micros::from_millis(500);
 /// After the last write, all keys with an expiry time are gone within this time.
-const DEADLINES: Micros = Micros::from_secs(4);
+const EXPIRE_TIMES: Micros = Micros::from_secs(4);
 
 /// Configuration lines with which replicas notice everything soon.
 pub(crate) const SOON: [&str; 3] = [
@@ -114,7 +114,7 @@ impl Group {
     /// When the servers do not become equal, or the dataset contains something that no fault can explain.
     pub(crate) fn settle(&self, cluster: &mut Cluster) -> Result<Vec<String>, String> {
         self.writers.stop();
-        cluster.run_for(DEADLINES);
+        cluster.run_for(EXPIRE_TIMES);
         let mut last = Vec::new();
         let agree = cluster.run_until(AGREEMENT, LOOK, &mut |cluster| {
             last = self

@@ -215,9 +215,10 @@ fn a_killed_primary_is_replaced_within_a_second_after_the_timeout() {
         cluster.kill(group.nodes[0], CrashKind::Power);
         let limit = SlotGroup::settings().node_timeout.plus(SECOND);
         let pace = Micros::from_millis(10);
-        match cluster.run_until(limit, pace, &mut |it| group.agreed_owner(it, 0) == Some(3)) {
-            true => Ok(()),
-            false => Err(format!("no new primary:\n{}", group.describe(cluster))),
+        if cluster.run_until(limit, pace, &mut |it| group.agreed_owner(it, 0) == Some(3)) {
+            Ok(())
+        } else {
+            Err(format!("no new primary:\n{}", group.describe(cluster)))
         }
     });
 }
@@ -238,9 +239,10 @@ fn a_manual_failover_stops_writes_for_less_than_20_ms() {
             group.agreed_owner(it, 0) == Some(3) && !primary.view().must_pause_writes
         });
         let pause = cluster.now().minus(paused_at);
-        match is_paused && is_over && pause < Micros::from_millis(20) {
-            true => Ok(()),
-            false => Err(format!("{pause:?}:\n{}", group.describe(cluster))),
+        if is_paused && is_over && pause < Micros::from_millis(20) {
+            Ok(())
+        } else {
+            Err(format!("{pause:?}:\n{}", group.describe(cluster)))
         }
     });
 }
@@ -256,9 +258,10 @@ fn a_replica_moves_to_a_primary_that_has_lost_its_own() {
             let movers = [3, 6].map(|index: usize| group.programs[index].view().me().primary);
             movers.contains(&Some(orphan))
         });
-        match has_moved {
-            true => Ok(()),
-            false => Err(group.describe(cluster)),
+        if has_moved {
+            Ok(())
+        } else {
+            Err(group.describe(cluster))
         }
     });
 }

@@ -24,11 +24,12 @@ fn await_followers(cluster: &mut Cluster, group: &Group, primary: NodeId) -> Res
         let id = &replication_state(cluster, primary).place.0;
         last.iter().all(|state| state.is_up && state.place.0 == *id)
     });
-    match all_follow {
-        true => Ok(()),
-        false => Err(format!(
+    if all_follow {
+        Ok(())
+    } else {
+        Err(format!(
             "not all servers follow the new primary:\n{last:#?}"
-        )),
+        ))
     }
 }
 
@@ -60,9 +61,10 @@ fn succeed(cluster: &mut Cluster, mode: Option<&str>) -> Result<(), String> {
         cluster.run_for(SECOND);
         let offset = |cluster: &mut Cluster, server| replication_state(cluster, server).place.1;
         let [one, other] = [others[0], others[1]];
-        let (next, last) = match offset(cluster, one) >= offset(cluster, other) {
-            true => (one, other),
-            false => (other, one),
+        let (next, last) = if offset(cluster, one) >= offset(cluster, other) {
+            (one, other)
+        } else {
+            (other, one)
         };
         Group::command(cluster, next, None);
         Group::command(cluster, last, Some(next));

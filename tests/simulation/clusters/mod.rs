@@ -71,9 +71,10 @@ impl Writers {
     ) -> NodeId {
         // In a cluster, all keys of a writer are in one hash slot of the only database.
         let is_in_slots = matches!(discovery, Discovery::Nodes(_));
-        let (name, databases) = match is_in_slots {
-            true => (format!("{{w{}}}", self.0.len()), 1),
-            false => (format!("w{}", self.0.len()), DATABASES),
+        let (name, databases) = if is_in_slots {
+            (format!("{{w{}}}", self.0.len()), 1)
+        } else {
+            (format!("w{}", self.0.len()), DATABASES)
         };
         let (seed, burst) = (cluster.rng().bits(), 1 + cluster.rng().below(6));
         let writer = Rc::new(RefCell::new(Writer::new(&name, databases, seed, burst)));

@@ -141,9 +141,10 @@ impl MonitoredGroup {
         let agree = cluster.run_until(limit, Micros::from_millis(100), &mut |it| {
             self.agreed_primary(it, &mut seen).is_some_and(is_right)
         });
-        match agree {
-            true => Ok(()),
-            false => Err(format!("no agreement on the right primary: {seen}")),
+        if agree {
+            Ok(())
+        } else {
+            Err(format!("no agreement on the right primary: {seen}"))
         }
     }
 

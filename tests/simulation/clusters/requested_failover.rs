@@ -44,11 +44,12 @@ fn fail_over(
         has_begun |= answer == Some(Value::ok());
         false
     });
-    match is_known && ends {
-        true => Ok(new),
-        false => Err(format!(
+    if is_known && ends {
+        Ok(new)
+    } else {
+        Err(format!(
             "the primary {old:?} is known: {is_known}, begins {has_begun}, ends {ends}"
-        )),
+        ))
     }
 }
 

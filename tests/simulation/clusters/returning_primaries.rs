@@ -51,9 +51,10 @@ fn crash(
 /// Fails if a write is lost that was not in `allowed`.
 fn ensure_kept(lost: &[String], allowed: &[String]) -> Result<(), String> {
     let lost: Vec<_> = lost.iter().filter(|it| !allowed.contains(it)).collect();
-    match lost.is_empty() {
-        true => Ok(()),
-        false => Err(format!("living servers had these writes: {lost:#?}")),
+    if lost.is_empty() {
+        Ok(())
+    } else {
+        Err(format!("living servers had these writes: {lost:#?}"))
     }
 }
 

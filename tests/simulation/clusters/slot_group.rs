@@ -49,9 +49,10 @@ impl SlotGroup {
                 .with(|bus| bus.set_config_epoch(epoch))
                 .expect("a new node");
             let first = index * per_node;
-            let last = match index + 1 == primaries {
-                true => usize::from(SLOTS),
-                false => first + per_node,
+            let last = if index + 1 == primaries {
+                usize::from(SLOTS)
+            } else {
+                first + per_node
             };
             if index < primaries {
                 let slots = (first..last).map(|slot| u16::try_from(slot).expect("a slot"));
@@ -163,12 +164,13 @@ impl SlotGroup {
     /// When that takes longer than `limit`.
     pub(super) fn settle(&self, cluster: &mut Cluster, limit: Micros) -> Result<(), String> {
         let pace = Micros::from_millis(250);
-        match cluster.run_until(limit, pace, &mut |it| self.is_agreed(it)) {
-            true => Ok(()),
-            false => Err(format!(
+        if cluster.run_until(limit, pace, &mut |it| self.is_agreed(it)) {
+            Ok(())
+        } else {
+            Err(format!(
                 "the nodes do not agree:\n{}",
                 self.describe(cluster)
-            )),
+            ))
         }
     }
 

@@ -238,9 +238,10 @@ fn writes_outlive_a_primary_that_restarts_without_them() {
         cluster.start(group.nodes[0]);
         cluster.run_for(Micros::from_secs(8));
         ensure_nothing_lost(&group.settle(cluster)?)?;
-        match replication_state(cluster, group.nodes[0]).is_primary {
-            true => Err("the primary without the writes was not replaced".to_owned()),
-            false => Ok(()),
+        if replication_state(cluster, group.nodes[0]).is_primary {
+            Err("the primary without the writes was not replaced".to_owned())
+        } else {
+            Ok(())
         }
     });
 }

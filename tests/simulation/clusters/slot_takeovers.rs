@@ -104,9 +104,10 @@ pub(super) fn ensure_clean(cluster: &mut Cluster, group: &SlotServers) -> Result
         last = remains(cluster, group);
         last.is_empty()
     });
-    match is_clean {
-        true => Ok(()),
-        false => Err(format!("{last:#?}")),
+    if is_clean {
+        Ok(())
+    } else {
+        Err(format!("{last:#?}"))
     }
 }
 

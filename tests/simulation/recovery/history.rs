@@ -366,14 +366,13 @@ impl StorageModel {
         if let Some(least) = expected.since {
             states.extend(self.timeline.states().skip(least));
         }
-        let presence = match is_absent {
-            true => Presence::Doubtful,
-            false => {
-                states.extend(expected.others);
-                match self.log {
-                    Log::Left(_, presence) => presence,
-                    _ => Presence::Certain,
-                }
+        let presence = if is_absent {
+            Presence::Doubtful
+        } else {
+            states.extend(expected.others);
+            match self.log {
+                Log::Left(_, presence) => presence,
+                _ => Presence::Certain,
             }
         };
         self.log = Log::Left(states, presence);

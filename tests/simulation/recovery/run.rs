@@ -8,7 +8,7 @@ use super::history::{Crash, StorageModel};
 use super::model::{Op, text_request};
 use super::server::{SimServer, at};
 use dovetail_base::rng::Rng;
-use dovetail_config::{AppendFsync, Config, SavePoint, SavePoints, SnapshotBy};
+use dovetail_config::{AppendFsync, Config, SavePoint, SavePoints, SnapshotMethod};
 use dovetail_tests::sim::{Call, ChildPace, SimDisk, TornWrite};
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -205,7 +205,7 @@ impl RecoveryRun {
         this.auto_aof_rewrite_min_size = 1000 + self.rng.below(20_000);
         this.auto_aof_rewrite_percentage = 50;
         if self.rng.below(3) == 0 {
-            this.snapshot_by = SnapshotBy::Slices;
+            this.snapshot_method = SnapshotMethod::Slices;
             let delay = i32::try_from(self.rng.below(20_000)).unwrap_or(0);
             config.test_aids.rdb_key_save_delay_us = delay;
         }
@@ -222,7 +222,10 @@ impl RecoveryRun {
             (this.no_appendfsync_on_rewrite, "no fsync on rewrite"),
             (this.aof_disable_auto_gc, "history stays"),
             (!this.save.0.is_empty(), "save points"),
-            (this.snapshot_by == SnapshotBy::Slices, "saves in slices"),
+            (
+                this.snapshot_method == SnapshotMethod::Slices,
+                "saves in slices",
+            ),
         ];
         for (_, name) in flags.iter().filter(|(is_on, _)| *is_on) {
             text += ", ";

@@ -5,7 +5,7 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_base::{ConnId, ListenerId, Micros, Now};
 use dovetail_config::Config;
-use dovetail_engine::{Engine, Parts, parts};
+use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{Action, Machine, Outbox};
@@ -51,10 +51,10 @@ impl SimServer {
         config: Config,
         pid: u32,
         now: Now,
-        adjust: impl FnOnce(&mut Parts),
+        adjust: impl FnOnce(&mut EngineOptions),
     ) -> Self {
         let process = SimProcess::new(disk.clone(), u64::from(pid));
-        let mut parts = Parts {
+        let mut options = EngineOptions {
             config,
             host: process.host(),
             identity: ProcessInfo {
@@ -64,11 +64,11 @@ impl SimServer {
             disk: Rc::new(RefCell::new(disk.clone())),
             persistence: PERSISTENCE_MODES,
             policies: POLICIES,
-            ..parts(u64::from(pid))
+            ..options(u64::from(pid))
         };
-        adjust(&mut parts);
-        let parts = dovetail_tests::tiered::apply(parts);
-        let mut engine = Engine::new(parts).expect("nothing is renamed");
+        adjust(&mut options);
+        let options = dovetail_tests::tiered::apply(options);
+        let mut engine = Engine::new(options).expect("nothing is renamed");
         let mut out = Outbox::default();
         engine.start(now, "none", &mut out);
         Self {

@@ -188,9 +188,10 @@ impl Clients {
         }
         let command = &unit[0];
         let expected = if client >= FIRST_BLOCKING {
-            match std::mem::take(&mut self.all[client].has_popped) {
-                true => self.twin.take_replies(conn).pop(),
-                false => reply.is_null().then(|| reply.clone()),
+            if std::mem::take(&mut self.all[client].has_popped) {
+                self.twin.take_replies(conn).pop()
+            } else {
+                reply.is_null().then(|| reply.clone())
             }
         } else if concerns_only_the_server(command, reply) {
             Some(reply.clone())

@@ -8,7 +8,7 @@ const WAYS: [&str; 2] = ["slices", "fork"];
 
 /// A server with save points, whose cold key `k3` is damaged.
 fn damaged(way: &str) -> Rig {
-    let rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-by {way}"));
+    let rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-method {way}"));
     rig.cold.damage(value(3).as_bytes());
     rig
 }
@@ -67,7 +67,7 @@ fn a_search_fails_while_one_of_its_documents_cannot_be_read() {
 #[test]
 fn deletions_are_refused_if_the_snapshot_has_failed_for_another_reason() {
     for way in WAYS {
-        let mut rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-by {way}"));
+        let mut rig = Rig::with_cold_keys(&format!("save 3600 1\nsnapshot-method {way}"));
         let files = &rig.node.disks.files;
         files.fail_often(Call::Write, 256, libc::EIO);
         rig.ask("BGSAVE");
@@ -81,7 +81,7 @@ fn deletions_are_refused_if_the_snapshot_has_failed_for_another_reason() {
 #[test]
 fn a_damaged_copy_of_a_hot_value_fails_no_snapshot() {
     for way in WAYS {
-        let mut rig = Rig::new(&format!("snapshot-by {way}"));
+        let mut rig = Rig::new(&format!("snapshot-method {way}"));
         rig.fill(0..100);
         rig.spill_all();
         rig.expect_values(11..12);

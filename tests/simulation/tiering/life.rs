@@ -104,9 +104,10 @@ impl Life {
 
     /// Lets the clients work while faults come and go.
     pub(super) fn work(&mut self, run: &mut Run) -> Result<(), String> {
-        let actions = match run.has_index() {
-            true => INDEXED_ACTIONS,
-            false => ACTIONS,
+        let actions = if run.has_index() {
+            INDEXED_ACTIONS
+        } else {
+            ACTIONS
         };
         for _ in 0..actions {
             self.act(run);
@@ -340,18 +341,20 @@ impl Life {
                         .iter()
                         .any(|reason| info.contains(reason)),
                 };
-                match has_reason {
-                    true => Ok(()),
-                    false => Err(format!("{info}an error without a reason: {error}")),
+                if has_reason {
+                    Ok(())
+                } else {
+                    Err(format!("{info}an error without a reason: {error}"))
                 }
             }
             Outcome::Evicted(key, had_no_deadline) => {
                 run.note(&format!("evicted: {key}"));
                 let is_allowed = self.policy.starts_with("allkeys")
                     || (self.policy.starts_with("volatile") && !had_no_deadline);
-                match is_allowed {
-                    true => Ok(()),
-                    false => Err(format!("{key} is evicted under {}", self.policy)),
+                if is_allowed {
+                    Ok(())
+                } else {
+                    Err(format!("{key} is evicted under {}", self.policy))
                 }
             }
         }
@@ -521,9 +524,10 @@ impl Life {
         // The memory of the new connection may have spilled values, which keep the store busy until they are written.
         self.come_to_rest(run)?;
         let info = self.server.ask(conn, "INFO tiered").text();
-        match info.contains("tiered_state:ok") {
-            true => Ok(()),
-            false => Err(format!("{info}the store takes no values")),
+        if info.contains("tiered_state:ok") {
+            Ok(())
+        } else {
+            Err(format!("{info}the store takes no values"))
         }
     }
 

@@ -6,7 +6,7 @@ use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_base::{ConnId, ListenerId, Micros};
-use dovetail_engine::{Engine, Parts, parts};
+use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::cold::ColdStore;
 use dovetail_seam::machine::{Action, ConnectTicket, Machine, Outbox};
@@ -110,7 +110,7 @@ impl Node {
         disks.files.set_wake(Arc::<Bell>::clone(&bell));
         let store =
             |io| Box::new(LogStore::new(Box::new(io), LogSizes::TINY)) as Box<dyn ColdStore>;
-        let parts = || Parts {
+        let options = || EngineOptions {
             config: read_config([CONFIG, lines].concat().as_bytes()),
             host: process.host(),
             disk: Rc::new(RefCell::new(disks.files.clone())),
@@ -118,10 +118,10 @@ impl Node {
             policies: POLICIES,
             ack_policies: ACK_POLICIES,
             cold: disks.cold.clone().map(store),
-            ..parts(seed)
+            ..options(seed)
         };
         // The memory of an empty server does not count, so that a small `maxmemory` leaves room for values.
-        let engine = meter.ignore(|| meter.measure(|| Engine::new(parts())));
+        let engine = meter.ignore(|| meter.measure(|| Engine::new(options())));
         let mut node = Self {
             engine: engine.expect("the server starts"),
             process,
@@ -342,9 +342,10 @@ impl Node {
         });
         self.received = received;
         self.turns += 1;
-        match self.turns.is_multiple_of(TURNS_PER_DATA_CHECK) {
-            true => self.engine.check(),
-            false => self.engine.check_without_data(),
+        if self.turns.is_multiple_of(TURNS_PER_DATA_CHECK) {
+            self.engine.check()
+        } else {
+            self.engine.check_without_data()
         }
         let sleep = self.engine.wait_options(now).timeout;
         self.due = sleep.map_or(Micros::NEVER, |sleep| self.now.plus(sleep));
@@ -386,9 +387,10 @@ impl Node {
 
     /// A number from INFO.
     pub(super) fn figure(&mut self, conn: ConnId, name: &str) -> u64 {
-        let sections = match name.starts_with("tiered") {
-            true => "INFO tiered",
-            false => "INFO memory stats persistence",
+        let sections = if name.starts_with("tiered") {
+            "INFO tiered"
+        } else {
+            "INFO memory stats persistence"
         };
         let (info, start) = (self.ask(conn, sections).text(), format!("{name}:"));
         let text = info.lines().find_map(|line| line.strip_prefix(&start));

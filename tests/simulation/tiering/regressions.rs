@@ -17,7 +17,7 @@ fn a_stream_without_idempotent_ids_comes_back() {
 
 #[test]
 fn cold_values_can_be_flushed_during_a_snapshot_while_memory_is_full() {
-    let mut rig = Rig::with_cold_keys("snapshot-by slices\nrdb-key-save-delay 100000");
+    let mut rig = Rig::with_cold_keys("snapshot-method slices\nrdb-key-save-delay 100000");
     rig.fill(10..20);
     rig.ask("XADD object 1-1 field value");
     rig.ask("BGSAVE");
@@ -66,7 +66,7 @@ fn the_buffers_of_a_save_in_slices_evict_no_key() {
     for command in ["BGSAVE", "BGREWRITEAOF"] {
         for compression in ["yes", "no"] {
             let mut rig = Rig::new(&format!(
-                "maxmemory-policy allkeys-lru\nsnapshot-by slices\nappendonly yes\nrdbcompression {compression}"
+                "maxmemory-policy allkeys-lru\nsnapshot-method slices\nappendonly yes\nrdbcompression {compression}"
             ));
             rig.fill(0..300);
             rig.node.disks.files.set_job_steps(3..=3);
@@ -98,7 +98,7 @@ fn compaction_ends_although_the_values_fit_badly_into_its_buffers() {
 #[test]
 fn the_server_resumes_after_a_shutdown_that_follows_the_removal_of_a_cold_value() {
     for before in ["PING", "BGSAVE", "BGREWRITEAOF"] {
-        let lines = "appendonly yes\nsnapshot-by slices\nrdb-key-save-delay 1000000";
+        let lines = "appendonly yes\nsnapshot-method slices\nrdb-key-save-delay 1000000";
         let mut rig = Rig::with_cold_keys(lines);
         rig.send(&[before, "DEL k0", "SET k1 new", "SHUTDOWN"]);
         let mut rig = rig.restarted(lines);

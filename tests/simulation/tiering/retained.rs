@@ -40,7 +40,7 @@ fn a_slow_snapshot_evicts_no_key_and_refuses_no_write() {
     for policy in ["allkeys-lru", "noeviction"] {
         for change in ["PING", "FLUSHDB ASYNC"] {
             let mut rig = half_full(&format!(
-                "maxmemory-policy {policy}\nsnapshot-by slices\nrdb-key-save-delay 100000"
+                "maxmemory-policy {policy}\nsnapshot-method slices\nrdb-key-save-delay 100000"
             ));
             assert!(!rig.ask("BGSAVE").is_error());
             rig.ask(change);
@@ -52,8 +52,9 @@ fn a_slow_snapshot_evicts_no_key_and_refuses_no_write() {
 
 #[test]
 fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
-    let mut rig =
-        half_full("maxmemory-policy allkeys-lru\nsnapshot-by slices\nrdb-key-save-delay 10000000");
+    let mut rig = half_full(
+        "maxmemory-policy allkeys-lru\nsnapshot-method slices\nrdb-key-save-delay 10000000",
+    );
     let slow = ask_for_full_resync(&mut rig);
     expect_no_harm(&mut rig, "a full resync");
     assert_eq!(rig.node.take_bytes(slow), None);
@@ -70,7 +71,7 @@ fn a_full_resync_that_holds_back_writes_is_given_up_and_repeated_with_a_file() {
 
 #[test]
 fn a_writer_that_waits_for_a_snapshot_goes_on_when_memory_is_below_the_limit() {
-    let mut rig = half_full("snapshot-by slices\nrdb-key-save-delay 10000000");
+    let mut rig = half_full("snapshot-method slices\nrdb-key-save-delay 10000000");
     ask_for_full_resync(&mut rig);
     let writer = rig.node.connect();
     let waits = (0..3 * KEYS).any(|number| {
@@ -85,7 +86,7 @@ fn a_writer_that_waits_for_a_snapshot_goes_on_when_memory_is_below_the_limit() {
 
 #[test]
 fn a_reload_does_not_wait_for_a_rewrite_that_keeps_the_store_full() {
-    let mut rig = half_full("appendonly yes\nsnapshot-by slices\nrdb-key-save-delay 1000000");
+    let mut rig = half_full("appendonly yes\nsnapshot-method slices\nrdb-key-save-delay 1000000");
     rig.ask("BGREWRITEAOF");
     rig.ask("CONFIG SET rdb-key-save-delay 0");
     assert_eq!(rig.ask("DEBUG RELOAD"), Value::ok());

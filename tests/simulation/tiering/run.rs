@@ -154,7 +154,7 @@ impl Run {
         let maxmemory = self.draw_maxmemory();
         let rng = &mut self.rng;
         let lines = format!(
-            "maxmemory {maxmemory}\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-by {}\nrdb-key-save-delay {}\n\
+            "maxmemory {maxmemory}\ntiered-policy {}\ntiered-min-value-size {}\nsnapshot-method {}\nrdb-key-save-delay {}\n\
              appendonly {}\nappendfsync {}\naof-use-rdb-preamble {}\nrepl-diskless-sync-delay 0\n\
              repl-backlog-size 16kb\n",
             pick(rng, &TIERED_POLICIES),

@@ -178,9 +178,10 @@ impl Asker {
                 .iter()
                 .any(|it| text.contains(it));
             // A replica has no index before its first full resync.
-            return match has_reason || keys.integer().is_none_or(|count| count == 0) {
-                true => Ok(false),
-                false => Err(format!("a search gives {text}")),
+            return if has_reason || keys.integer().is_none_or(|count| count == 0) {
+                Ok(false)
+            } else {
+                Err(format!("a search gives {text}"))
             };
         }
         if let Some(query) = self.query {

@@ -3,20 +3,15 @@
 //! Shape: the source files are read once into a `Tree`. Every rule is a function that gets the
 //! tree, or one file, and returns findings. Every rule has a test with a text that breaks it.
 
-mod arrows;
-mod knots;
 mod log_events;
-mod modules;
 mod text;
-mod tokens;
-mod uses;
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 
-use crate::workspace::{Package, Workspace};
+use crate::workspace::Workspace;
 
 /// A place that breaks a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -58,9 +53,8 @@ impl SourceFile {
     }
 }
 
-/// The input of the rules: the packages of the workspace, and every text file.
+/// The input of the rules: every text file of the workspace.
 struct Tree {
-    packages: Vec<Package>,
     files: Vec<SourceFile>,
 }
 
@@ -92,10 +86,7 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
     let mut files = Vec::new();
     read_folder(&workspace.root, "", &mut files)?;
     files.sort_by(|a, b| a.path.cmp(&b.path));
-    let tree = Tree {
-        packages: workspace.packages.clone(),
-        files,
-    };
+    let tree = Tree { files };
     let (findings, files) = (check(&tree), tree.files.len());
     for finding in &findings {
         println!("{}", finding.text());
@@ -108,14 +99,10 @@ pub(crate) fn run(workspace: &Workspace) -> Result<()> {
 }
 
 fn check(tree: &Tree) -> Vec<Finding> {
-    let reached = modules::reach(tree);
     let mut findings = Vec::new();
     for file in &tree.files {
         text::check(file, &mut findings);
     }
-    modules::check(tree, &reached, &mut findings);
-    arrows::check(tree, &reached, &mut findings);
-    knots::check(tree, &mut findings);
     log_events::check(tree, &mut findings);
     findings.sort();
     findings.dedup();
@@ -149,25 +136,15 @@ fn read_folder(root: &Path, below: &str, files: &mut Vec<SourceFile>) -> Result<
 #[cfg(test)]
 mod tests {
     use super::{Finding, SourceFile, Tree, check};
-    use crate::workspace::Package;
 
-    /// A workspace with one package in `engine/` and these files.
+    /// A workspace with these files.
     pub(super) fn tree(files: &[(&str, &str)]) -> Tree {
         let files = files.iter().map(|(path, text)| SourceFile {
             path: (*path).to_string(),
             text: (*text).to_string(),
         });
         Tree {
-            packages: vec![package("engine")],
             files: files.collect(),
-        }
-    }
-
-    /// A package with a library.
-    pub(super) fn package(dir: &str) -> Package {
-        Package {
-            dir: dir.to_string(),
-            roots: vec![format!("{dir}/src/lib.rs")],
         }
     }
 

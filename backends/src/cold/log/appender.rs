@@ -265,9 +265,10 @@ impl Appender {
             }
         }
         self.release_written(files, device);
-        match is_paused {
-            true => self.write_from,
-            false => Micros::NEVER,
+        if is_paused {
+            self.write_from
+        } else {
+            Micros::NEVER
         }
     }
 

@@ -78,9 +78,10 @@ impl Compaction {
 
     /// When the next step should run, if nothing waits for space.
     pub(super) fn next_step(&self) -> Micros {
-        match self.debt >= STEP_BYTES {
-            true => Micros(0),
-            false => self.rests_until,
+        if self.debt >= STEP_BYTES {
+            Micros(0)
+        } else {
+            self.rests_until
         }
     }
 
@@ -150,9 +151,10 @@ impl Compaction {
         if has_moved {
             self.rests_until = device.now.plus(REST);
         }
-        match is_over {
-            true => self.end(&mut contents.files, device.now),
-            false => walk.read_ahead(contents, device),
+        if is_over {
+            self.end(&mut contents.files, device.now)
+        } else {
+            walk.read_ahead(contents, device)
         }
         has_moved || is_over
     }

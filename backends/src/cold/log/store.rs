@@ -98,9 +98,10 @@ impl LogStore {
         let waiting = (self.sizes.waiting_bytes_max as u64).min(self.limit / FILES_IN_LIMIT);
         // Create the reserve at the size of two files and remove it below one, so that it does not come and go.
         let files_needed = if self.reserve.bytes() > 0 { 1 } else { 2 };
-        match self.contents.files.bytes() < files_needed * file_bytes {
-            true => 0,
-            false => file_bytes + waiting,
+        if self.contents.files.bytes() < files_needed * file_bytes {
+            0
+        } else {
+            file_bytes + waiting
         }
     }
 
@@ -346,9 +347,10 @@ impl ColdStore for LogStore {
         if appender.queued() > queued {
             due = due.min(self.start_requests());
         }
-        match has_moved || self.reads.has_work() {
-            true => now,
-            false => due,
+        if has_moved || self.reads.has_work() {
+            now
+        } else {
+            due
         }
     }
 

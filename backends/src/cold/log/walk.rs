@@ -176,9 +176,10 @@ impl Walk {
     /// Passes one record, or a few bytes that are not a record.
     pub(super) fn step(&mut self, contents: &Contents, device: &mut Device) -> Step<'_> {
         let Some(chunk) = self.chunks.front() else {
-            return match self.unread.is_empty() {
-                true => Step::End,
-                false => Step::Waiting,
+            return if self.unread.is_empty() {
+                Step::End
+            } else {
+                Step::Waiting
             };
         };
         match &chunk.bytes {
@@ -221,9 +222,10 @@ impl Walk {
             None => {}
         }
         (self.cursor.at, self.cursor.is_searching) = (0, false);
-        match chunk.is_last_of_file {
-            true => Step::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found)),
-            false => Step::Skipped,
+        if chunk.is_last_of_file {
+            Step::FileEnd(chunk.file, std::mem::take(&mut self.cursor.found))
+        } else {
+            Step::Skipped
         }
     }
 

@@ -36,9 +36,10 @@ impl Opener<'_> {
     pub(super) fn find_stored(&mut self) -> PersistResult<StoredFiles> {
         let mut notes = Vec::new();
         self.folder.load()?;
-        let adopted = match self.folder.has_log() {
-            true => self.folder.finish_adoption()?,
-            false => self.folder.adopt_single_file_log()?,
+        let adopted = if self.folder.has_log() {
+            self.folder.finish_adoption()?
+        } else {
+            self.folder.adopt_single_file_log()?
         };
         if let Some(old) = adopted {
             notes.push(format!(
@@ -208,9 +209,10 @@ fn expect_same(loaded: &[StoredFile], stored: &[StoredFile], folder: &Folder) ->
             return Err(PersistError::Changed(part.path.clone()));
         }
     }
-    match stored.len() == loaded.len() {
-        true => Ok(()),
-        false => Err(PersistError::Changed(folder.dir.clone())),
+    if stored.len() == loaded.len() {
+        Ok(())
+    } else {
+        Err(PersistError::Changed(folder.dir.clone()))
     }
 }
 

@@ -100,9 +100,10 @@ impl Drop for OpenLog {
 impl OpenLog {
     /// Starts appending to the AOF `opened`. The next change starts at `offset`.
     pub(super) fn new(opened: Opened, settings: &Settings, offset: u64) -> Self {
-        let (listing, durable_limit) = match opened.is_listed {
-            true => (Listing::Listed, None),
-            false => (Listing::NewLog, Some(offset)),
+        let (listing, durable_limit) = if opened.is_listed {
+            (Listing::Listed, None)
+        } else {
+            (Listing::NewLog, Some(offset))
         };
         Self {
             settings: settings.clone(),
@@ -466,9 +467,10 @@ impl OpenLog {
 
     /// The `appendfsync` rule that applies now: `no-appendfsync-on-rewrite` can suspend the configured one.
     fn fsync(&self) -> Fsync {
-        match self.settings.no_fsync_on_rewrite && self.is_saving() {
-            true => Fsync::No,
-            false => self.settings.fsync,
+        if self.settings.no_fsync_on_rewrite && self.is_saving() {
+            Fsync::No
+        } else {
+            self.settings.fsync
         }
     }
 

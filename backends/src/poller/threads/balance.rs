@@ -155,13 +155,15 @@ impl Balance {
             Server::EventLoop => (before, with_other),
             Server::Threads => (with_other, before),
         };
-        let better = match together * 100 >= alone * GAIN_PERCENT {
-            true => Server::Threads,
-            false => Server::EventLoop,
+        let better = if together * 100 >= alone * GAIN_PERCENT {
+            Server::Threads
+        } else {
+            Server::EventLoop
         };
-        self.pause = match better == self.best {
-            true => Micros(self.pause.0 * 2).min(LONGEST_PAUSE),
-            false => FIRST_PAUSE,
+        self.pause = if better == self.best {
+            Micros(self.pause.0 * 2).min(LONGEST_PAUSE)
+        } else {
+            FIRST_PAUSE
         };
         (self.stage, self.best, self.alone) = (Stage::Settled, better, alone);
     }

@@ -15,7 +15,7 @@ const COPIED_BYTES: usize = 2 * 1024;
 
 /// An order from the event loop to an I/O thread, about one of its connections. The ids are the engine's ids.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum IoRequest {
     /// Serve this connection from now on. An encrypted connection comes with its TLS session.
     Serve(Box<Conn>, Option<Box<Session>>),
     /// Send this many bytes, taken next from [`Orders::copied`].
@@ -23,10 +23,10 @@ pub(super) enum Order {
     /// Send the next reply of [`Orders::replies`].
     SendWhole(ConnId),
     Pause(ConnId, Reading),
-    /// Stop receiving and confirm with [`Note::Held`], because the event loop wants to pass a buffer for a large
+    /// Stop receiving and confirm with [`IoCompletion::Held`], because the event loop wants to pass a buffer for a large
     /// value.
     Hold(ConnId),
-    /// Resume receiving after [`Note::Held`]. If a large value follows, receive it into this buffer.
+    /// Resume receiving after [`IoCompletion::Held`]. If a large value follows, receive it into this buffer.
     GoOn(ConnId, Option<Box<Fill>>),
     Close(ConnId, Close),
     /// Disconnect a client that has not finished its TLS handshake, to make room for new clients.
@@ -36,7 +36,7 @@ pub(super) enum Order {
 /// All orders from one iteration of the event loop to one thread, in order.
 #[derive(Debug, Default)]
 pub(super) struct Orders {
-    pub(super) list: Vec<Order>,
+    pub(super) list: Vec<IoRequest>,
     /// All short replies, one after the other.
     pub(super) copied: Vec<u8>,
     /// All long replies.
@@ -60,12 +60,12 @@ impl Orders {
         match reply.as_contiguous() {
             Some(bytes) if bytes.len() <= COPIED_BYTES => {
                 self.copied.extend_from_slice(bytes);
-                self.list.push(Order::Send(conn, bytes.len()));
+                self.list.push(IoRequest::Send(conn, bytes.len()));
                 reply.clear(REPLY_KEPT_BYTES);
             }
             _ => {
                 self.replies.push(std::mem::take(reply));
-                self.list.push(Order::SendWhole(conn));
+                self.list.push(IoRequest::SendWhole(conn));
             }
         }
     }
@@ -99,10 +99,10 @@ impl Batch for Orders {
 /// A report of an I/O thread about one of its connections. It is small, because each cache line that another
 /// CPU has written is a cache miss for the event loop.
 #[derive(Debug)]
-pub(super) enum Note {
+pub(super) enum IoCompletion {
     /// The connection has received this many bytes. They come next in [`Notes::received`].
     Received(ConnId, u32),
-    /// The thread has stopped receiving from the connection until it gets [`Order::GoOn`].
+    /// The thread has stopped receiving from the connection until it gets [`IoRequest::GoOn`].
     Held(ConnId),
     Stalled(Box<Stalled>),
     Event(Box<Event<'static>>),
@@ -110,7 +110,10 @@ pub(super) enum Note {
     Done,
 }
 
-const _: () = assert!(size_of::<Note>() == 16, "four notes share a cache line");
+const _: () = assert!(
+    size_of::<IoCompletion>() == 16,
+    "four notes share a cache line"
+);
 
 /// Reports a full send buffer: the thread has got `taken` reply bytes so far, and `unsent` of them still wait.
 #[derive(Clone, Copy, Debug)]
@@ -124,7 +127,7 @@ pub(super) struct Stalled {
 /// that they received.
 #[derive(Debug, Default)]
 pub(super) struct Notes {
-    pub(super) list: Vec<Note>,
+    pub(super) list: Vec<IoCompletion>,
     /// All received bytes, one after the other.
     pub(super) received: Vec<u8>,
     /// The system calls of the thread so far.
@@ -137,11 +140,11 @@ impl Notes {
     pub(super) fn add_received(&mut self, conn: ConnId, bytes: &[u8]) {
         self.received.extend_from_slice(bytes);
         let len = u32::try_from(bytes.len()).expect("pollers have smaller buffers");
-        self.list.push(Note::Received(conn, len));
+        self.list.push(IoCompletion::Received(conn, len));
     }
 
     pub(super) fn add_event(&mut self, event: Event<'static>) {
-        self.list.push(Note::Event(Box::new(event)));
+        self.list.push(IoCompletion::Event(Box::new(event)));
     }
 
     /// Reports that `unsent` bytes of `conn` wait for the kernel, after the thread has got `taken` bytes in total.
@@ -151,7 +154,7 @@ impl Notes {
             unsent,
             taken,
         };
-        self.list.push(Note::Stalled(Box::new(stalled)));
+        self.list.push(IoCompletion::Stalled(Box::new(stalled)));
     }
 
     /// Empties the batch, and keeps its memory.

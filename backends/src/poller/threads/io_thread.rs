@@ -1,6 +1,6 @@
 //! The event loop's side of an I/O thread: it sends orders to the thread, and processes the thread's reports.
 
-use super::batches::{Note, Notes, Order, Orders};
+use super::batches::{IoCompletion, IoRequest, Notes, Orders};
 use super::exchange::Batch as _;
 use super::meter::Meter;
 use super::worker::{Queues, Thread, WAITING_BYTES_MAX};
@@ -92,7 +92,7 @@ impl IoThread {
     }
 
     /// Adds an order to those of this iteration.
-    pub(super) fn order(&mut self, order: Order) {
+    pub(super) fn order(&mut self, order: IoRequest) {
         self.orders.list.push(order);
     }
 
@@ -113,9 +113,10 @@ impl IoThread {
     /// Checks whether the thread hangs: it has not taken its orders during the last [`LEFT_MAX`] calls. The event
     /// loop must not wait for such a thread to end.
     pub(super) fn hangs(&mut self) -> bool {
-        self.left = match self.queues.orders.is_left() {
-            true => self.left + 1,
-            false => 0,
+        self.left = if self.queues.orders.is_left() {
+            self.left + 1
+        } else {
+            0
         };
         if self.left > LEFT_MAX {
             self.thread = None;
@@ -148,9 +149,10 @@ impl IoThread {
         }
         self.notes.clear();
         (self.at, self.ahead, self.from) = (0, 0, 0);
-        let has_some = match surely {
-            true => self.queues.notes.take_surely(&mut self.notes),
-            false => self.queues.notes.take(&mut self.notes),
+        let has_some = if surely {
+            self.queues.notes.take_surely(&mut self.notes)
+        } else {
+            self.queues.notes.take(&mut self.notes)
         };
         if has_some && !self.notes.is_last {
             self.calls = self.notes.calls;
@@ -177,7 +179,7 @@ pub(super) fn served(places: &mut [Place], id: ConnId) -> Option<&mut Place> {
     (place.served == Some(id.generation)).then_some(place)
 }
 
-/// The result of processing one report (`Note`) of an I/O thread.
+/// The result of processing one report (`IoCompletion`) of an I/O thread.
 pub(super) enum Noted {
     Event(Event<'static>),
     /// The connection has input: this many bytes, next in the I/O thread's batch.
@@ -194,7 +196,7 @@ impl IoThread {
         while self.ahead < self.at + AHEAD {
             let note = self.notes.list.get(self.ahead)?;
             self.ahead += 1;
-            if let Note::Received(conn, _) = note {
+            if let IoCompletion::Received(conn, _) = note {
                 return Some(*conn);
             }
         }
@@ -205,24 +207,24 @@ impl IoThread {
     pub(super) fn next_note(&mut self, places: &mut [Place]) -> Option<Noted> {
         while let Some(note) = self.notes.list.get_mut(self.at) {
             self.at += 1;
-            if let Note::Received(conn, len) = *note {
+            if let IoCompletion::Received(conn, len) = *note {
                 if let Some(noted) = self.on_received(conn, len as usize, places) {
                     return Some(noted);
                 }
                 continue;
             }
-            let noted = match std::mem::replace(note, Note::Done) {
-                Note::Done | Note::Received(..) => None,
-                Note::Held(conn) => {
+            let noted = match std::mem::replace(note, IoCompletion::Done) {
+                IoCompletion::Done | IoCompletion::Received(..) => None,
+                IoCompletion::Held(conn) => {
                     self.on_held(conn, places);
                     None
                 }
-                Note::Stalled(stalled) => served(places, stalled.conn).map(|place| {
+                IoCompletion::Stalled(stalled) => served(places, stalled.conn).map(|place| {
                     place.unsent = place.unsent_after(stalled.unsent, stalled.taken);
                     let (conn, unsent) = (stalled.conn, place.unsent);
                     Noted::Event(Event::Stalled { conn, unsent })
                 }),
-                Note::Event(event) => self.on_event(*event, places),
+                IoCompletion::Event(event) => self.on_event(*event, places),
             };
             if noted.is_some() {
                 return noted;
@@ -249,7 +251,7 @@ impl IoThread {
             // The large value is complete. Put the remaining bytes back as a report, to deliver them next.
             self.at -= 1;
             let rest = u32::try_from(len - took).expect("it was a part of a note");
-            self.notes.list[self.at] = Note::Received(conn, rest);
+            self.notes.list[self.at] = IoCompletion::Received(conn, rest);
         }
         let fill = place.fill.take_if(|fill| fill.missing() == 0)?;
         let buffer = fill.buffer;
@@ -262,7 +264,7 @@ impl IoThread {
         let place = served(places, conn).filter(|place| !place.has_input_ended);
         if let Some(place) = place {
             let fill = place.fill.take_if(|fill| fill.missing() >= DIRECT_BYTES);
-            self.order(Order::GoOn(conn, fill));
+            self.order(IoRequest::GoOn(conn, fill));
         }
     }
 
@@ -326,11 +328,11 @@ mod tests {
         let looks = |io_thread: &mut IoThread, count| (0..count).any(|_| io_thread.hangs());
         // It has nothing to do.
         assert!(!looks(&mut io_thread, 2 * LEFT_MAX));
-        io_thread.orders.list.push(Order::MakeRoom);
+        io_thread.orders.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
         assert!(!looks(&mut io_thread, LEFT_MAX));
         take_orders();
-        io_thread.orders.list.push(Order::MakeRoom);
+        io_thread.orders.list.push(IoRequest::MakeRoom);
         io_thread.hand_over();
         assert!(!looks(&mut io_thread, LEFT_MAX));
         assert!(looks(&mut io_thread, 2), "it has left its orders");

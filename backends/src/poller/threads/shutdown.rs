@@ -1,8 +1,8 @@
 //! Ends the I/O threads, and moves their connections and undelivered input back into one table.
 
-use super::batches::{Ending, Note, Notes};
-use super::crew::Crew;
+use super::batches::{Ending, IoCompletion, Notes};
 use super::io_thread::{IoThread, Place};
+use super::pool::IoThreadPool;
 use super::worker::{FAILED, Returned};
 use crate::poller::sockets::{Pending, Phase, Sockets, conn_of};
 use dovetail_base::ConnId;
@@ -38,7 +38,7 @@ impl Drop for IoThread {
     }
 }
 
-impl Crew {
+impl IoThreadPool {
     /// Ends all threads, and puts their connections and events into `sockets`.
     pub(super) fn put_into(mut self, sockets: &mut Sockets) -> Result<(), SystemError> {
         for io_thread in &mut self.io_threads {
@@ -82,18 +82,18 @@ fn keep_notes(notes: Notes, places: &[Place], sockets: &mut Sockets, early: &mut
     for note in notes.list {
         let event = match note {
             // `Held` needs no action: a thread resumes all paused connections before it ends.
-            Note::Done | Note::Held(_) => continue,
-            Note::Received(conn, len) => {
+            IoCompletion::Done | IoCompletion::Held(_) => continue,
+            IoCompletion::Received(conn, len) => {
                 let bytes = &notes.received[from..from + len as usize];
                 from += len as usize;
                 early[conn.index()].extend_from_slice(bytes);
                 continue;
             }
-            Note::Stalled(stalled) => Event::Stalled {
+            IoCompletion::Stalled(stalled) => Event::Stalled {
                 conn: stalled.conn,
                 unsent: places[stalled.conn.index()].unsent_after(stalled.unsent, stalled.taken),
             },
-            Note::Event(event) => *event,
+            IoCompletion::Event(event) => *event,
         };
         keep_event(event, places, sockets);
     }

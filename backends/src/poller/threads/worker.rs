@@ -8,7 +8,7 @@
 //! the kernel. The thread carries out orders even then.
 
 use super::SystemPoller;
-use super::batches::{Ending, Note, Notes, Order, Orders};
+use super::batches::{Ending, IoCompletion, IoRequest, Notes, Orders};
 use super::exchange::{Batch as _, Mailbox, Sleeper};
 use super::ids::ConnIds;
 use crate::poller::sockets::{Conn, Fill, Pending, Sockets, detach};
@@ -217,7 +217,7 @@ impl<P: SystemPoller> Worker<P> {
         let (mut copied, mut replies) = (orders.copied.as_slice(), orders.replies.iter_mut());
         for order in orders.list.drain(..) {
             match order {
-                Order::Serve(conn, session) => {
+                IoRequest::Serve(conn, session) => {
                     let (machine_id, reading) = (conn.id, conn.reading);
                     let id = poller.sockets().table.insert(*conn);
                     ids.add(machine_id, id, reading);
@@ -227,40 +227,40 @@ impl<P: SystemPoller> Worker<P> {
                     }
                     poller.resume(id);
                 }
-                Order::Send(machine_id, len) => {
+                IoRequest::Send(machine_id, len) => {
                     let (bytes, rest) = copied.split_at(len);
                     copied = rest;
                     reply.tail().extend_from_slice(bytes);
                     send(poller, ids, notes, machine_id, reply);
                 }
-                Order::SendWhole(machine_id) => {
+                IoRequest::SendWhole(machine_id) => {
                     let reply = replies.next().expect("each order has its reply");
                     send(poller, ids, notes, machine_id, reply);
                 }
-                Order::Pause(machine_id, reading) => {
+                IoRequest::Pause(machine_id, reading) => {
                     if let Some(id) = ids.poller_id(machine_id)
                         && ids.set_reading(id, reading)
                     {
                         poller.pause(id, reading);
                     }
                 }
-                Order::Hold(machine_id) => {
+                IoRequest::Hold(machine_id) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         ids.expect_large(id);
                         hold(poller, ids, notes, id);
                     }
                 }
-                Order::GoOn(machine_id, fill) => {
+                IoRequest::GoOn(machine_id, fill) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         go_on(poller, ids, id, fill);
                     }
                 }
-                Order::Close(machine_id, how) => {
+                IoRequest::Close(machine_id, how) => {
                     if let Some(id) = ids.poller_id(machine_id) {
                         poller.close(id, how);
                     }
                 }
-                Order::MakeRoom => {
+                IoRequest::MakeRoom => {
                     if let Some(tls) = poller.encryption() {
                         tls.make_room();
                     }
@@ -336,9 +336,10 @@ fn gather(mut sockets: Sockets, mut ids: ConnIds, mut notes: Notes) -> Returned 
         // `Pending::Resume` is not needed: buffered input stays with its connection.
         if let Pending::Event(event) = pending {
             let event = ids.with_machine_id(event);
-            match is_encrypted {
-                true => returned.socket_events.push(Pending::Event(event)),
-                false => notes.add_event(event),
+            if is_encrypted {
+                returned.socket_events.push(Pending::Event(event))
+            } else {
+                notes.add_event(event)
             }
         }
     }
@@ -377,7 +378,7 @@ fn send<P: SystemPoller>(
 fn hold<P: SystemPoller>(poller: &mut P, ids: &mut ConnIds, notes: &mut Notes, id: ConnId) {
     if let Some(machine_id) = ids.hold(id) {
         poller.pause(id, Reading::Off);
-        notes.list.push(Note::Held(machine_id));
+        notes.list.push(IoCompletion::Held(machine_id));
     }
 }
 

@@ -58,9 +58,10 @@ fn header_bytes(count: u16) -> usize {
 impl Pool {
     /// Maps a pool with all buffers free.
     pub(super) fn new(is_incremental: bool) -> Result<Self, SystemError> {
-        let (count, buffer_bytes) = match is_incremental {
-            true => (32, 64 * 1024),
-            false => (1024, 4 * 1024),
+        let (count, buffer_bytes) = if is_incremental {
+            (32, 64 * 1024)
+        } else {
+            (1024, 4 * 1024)
         };
         let bytes = header_bytes(count) + usize::from(count) * buffer_bytes;
         let base = memory::map(bytes).ok_or_else(|| last_error("mmap"))?;

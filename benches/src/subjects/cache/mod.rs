@@ -159,9 +159,12 @@ fn policies(given: &[String]) -> Vec<String> {
         names.extend(rows.map(|row| row.name));
     }
     let prefixes = ["allkeys-", "volatile-", "noeviction"];
-    let complete = |name: &str| match prefixes.iter().any(|prefix| name.starts_with(prefix)) {
-        true => name.to_owned(),
-        false => format!("allkeys-{name}"),
+    let complete = |name: &str| {
+        if prefixes.iter().any(|prefix| name.starts_with(prefix)) {
+            name.to_owned()
+        } else {
+            format!("allkeys-{name}")
+        }
     };
     names.into_iter().map(complete).collect()
 }

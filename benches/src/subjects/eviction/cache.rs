@@ -7,7 +7,7 @@
 use std::cell::Cell;
 
 use dovetail_dataset::keyspace::access::{AccessFields, AccessTracker, refreshed_clock};
-use dovetail_seam::eviction::{Locator, Resident, Residents, Touch};
+use dovetail_seam::eviction::{Candidate, Candidates, Locator, Touch};
 
 use super::replay::Settings;
 use crate::trace::Trace;
@@ -148,7 +148,7 @@ impl<'a> Cache<'a> {
     }
 
     /// Adds a key that is not cached, and returns it in the form that policies get.
-    pub(super) fn insert(&mut self, key: u32) -> Resident {
+    pub(super) fn insert(&mut self, key: u32) -> Candidate {
         let initial_bits = self.access.initial_bits();
         let fields = &self.key_access[key as usize];
         fields.clock.set(initial_bits.clock);
@@ -177,9 +177,9 @@ impl<'a> Cache<'a> {
         true
     }
 
-    fn shown(&self, key: u32) -> Resident {
+    fn shown(&self, key: u32) -> Candidate {
         let fields = &self.key_access[key as usize];
-        Resident {
+        Candidate {
             key: self.locators.locator_of(key),
             mark: fields.mark.get(),
             clock: self.access.last_access(fields),
@@ -194,7 +194,7 @@ impl<'a> Cache<'a> {
     }
 }
 
-impl Residents for Cache<'_> {
+impl Candidates for Cache<'_> {
     fn now(&self) -> u64 {
         self.access.now()
     }
@@ -203,7 +203,7 @@ impl Residents for Cache<'_> {
         self.residents.len()
     }
 
-    fn find(&self, locator: Locator) -> Option<Resident> {
+    fn find(&self, locator: Locator) -> Option<Candidate> {
         Some(self.shown(self.resident(locator)?))
     }
 
@@ -213,14 +213,14 @@ impl Residents for Cache<'_> {
         }
     }
 
-    fn sample(&mut self) -> Option<Resident> {
+    fn sample(&mut self) -> Option<Candidate> {
         let wide = u128::from(self.access.bits()) * self.residents.len() as u128;
         let at = usize::try_from(wide >> 64).unwrap_or(0);
         self.residents.get(at).map(|&key| self.shown(key))
     }
 
     /// Returns `None`: the keys of a trace have no TTL.
-    fn nearest_deadline(&mut self, _steps: &mut u32) -> Option<Resident> {
+    fn nearest_expire_time(&mut self, _steps: &mut u32) -> Option<Candidate> {
         None
     }
 }

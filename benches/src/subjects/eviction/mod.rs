@@ -110,9 +110,10 @@ fn policy_names() -> Vec<&'static str> {
 /// Describes a policy as a system to measure. Reference policies are not ranked, because some of them cannot be
 /// beaten.
 fn system_of(policy: &str) -> System {
-    let kind = match REFERENCES.iter().any(|row| row.0 == policy) {
-        true => Kind::Null(policy.to_owned()),
-        false => Kind::Dovetail(policy.to_owned()),
+    let kind = if REFERENCES.iter().any(|row| row.0 == policy) {
+        Kind::Null(policy.to_owned())
+    } else {
+        Kind::Dovetail(policy.to_owned())
     };
     System::new(policy, kind, [])
 }

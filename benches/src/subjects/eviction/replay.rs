@@ -3,7 +3,7 @@
 
 use anyhow::{Result, bail};
 use dovetail_backends::sys::alloc::Account;
-use dovetail_seam::eviction::{EvictionPolicy, Pick, PolicyEntry, PolicySettings, Residents as _};
+use dovetail_seam::eviction::{Candidates as _, EvictionPolicy, Pick, PolicyEntry, PolicySettings};
 use hdrhistogram::Histogram;
 
 use super::cache::Cache;

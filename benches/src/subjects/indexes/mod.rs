@@ -71,9 +71,12 @@ pub(crate) fn members(backends: &Backends) -> impl Iterator<Item = &'static Inde
 }
 
 fn round(round: &mut Round) -> Result<()> {
-    let system = |name: &String| match LIBRARIES.iter().any(|member| member.name == name) {
-        true => System::new(name, Kind::Peer, []),
-        false => System::new(name, Kind::Dovetail(name.clone()), []),
+    let system = |name: &String| {
+        if LIBRARIES.iter().any(|member| member.name == name) {
+            System::new(name, Kind::Peer, [])
+        } else {
+            System::new(name, Kind::Dovetail(name.clone()), [])
+        }
     };
     let names = values_of(&round.words, "index");
     round.systems = names.iter().map(system).collect();

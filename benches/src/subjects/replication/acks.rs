@@ -112,9 +112,10 @@ fn latency_round(round: &mut Round) -> Result<()> {
     round.measure_each(latency)?;
     // Other servers can wait for replicas only with WAIT, so compare all waiting modes with their `wait` rows.
     round.derive_detail("x p50", |row, all| {
-        let comparable = match row.system.ends_with(" async") {
-            true => " async",
-            false => " wait",
+        let comparable = if row.system.ends_with(" async") {
+            " async"
+        } else {
+            " wait"
         };
         let peers = common::values_beside(row, all, LATENCY, |peer| {
             peer.kind == Kind::Peer && peer.system.ends_with(comparable)

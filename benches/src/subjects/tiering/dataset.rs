@@ -77,9 +77,10 @@ fn has_store(system: &System) -> bool {
 pub(super) fn system(trial: Trial<'_>) -> System {
     let limit = maxmemory(trial);
     let options = ["--repl-diskless-sync-delay", "0", "--maxmemory", &limit];
-    match has_store(trial.system) {
-        true => trial.system.with_options(options),
-        false => trial.system.clone(),
+    if has_store(trial.system) {
+        trial.system.with_options(options)
+    } else {
+        trial.system.clone()
     }
 }
 

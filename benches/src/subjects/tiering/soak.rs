@@ -177,9 +177,10 @@ impl Mix {
         let reply = match self.rng.random_range(0..100) {
             0..60 => {
                 encode(&["GET", &key_name(key)], out);
-                match exists {
-                    true => value_reply(key, *version, self.bytes),
-                    false => Reply::Text(None),
+                if *exists {
+                    value_reply(key, *version, self.bytes)
+                } else {
+                    Reply::Text(None)
                 }
             }
             60..95 => {

@@ -6,10 +6,10 @@ use super::ClusterBus;
 use crate::failover::begin_manual_failover;
 use crate::members::Members;
 use crate::node::{ME, Node, NodeKey};
-use crate::node_id::NodeId;
 use crate::nodes_conf::{NodeAddress, OpenSlot};
 use crate::ownership::{Ownership, SlotChange};
-use crate::slots::{SLOTS, SlotSet};
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 use dovetail_seam::log_event;
 use std::fmt;
 
@@ -43,7 +43,7 @@ pub enum FailoverMode {
 impl ClusterBus {
     /// CLUSTER MEET: takes the node at this address into the cluster.
     pub fn meet(&mut self, address: NodeAddress) {
-        self.members.start_handshake(&mut self.world, address, None);
+        self.members.start_handshake(&mut self.state, address, None);
     }
 
     /// CLUSTER FORGET: removes a node, and bans it for a while. The other nodes remove and ban it, too.
@@ -51,26 +51,26 @@ impl ClusterBus {
     /// # Errors
     /// When `id` is unknown, or names this node or its primary.
     pub fn forget(&mut self, id: NodeId) -> Result<(), Refused> {
-        if id == self.world.table.me().id {
+        if id == self.state.table.me().id {
             return refuse("I tried hard but I can't forget myself...");
         }
         let is_greeted = |(_, node): &(NodeKey, &Node)| node.id == id && !node.is_member();
-        let greeted = self.world.table.others().find(is_greeted);
+        let greeted = self.state.table.others().find(is_greeted);
         if let Some((key, _)) = greeted {
-            self.world.remove_node(key);
+            self.state.remove_node(key);
             return Ok(());
         }
-        let is_member = self.world.table.find_member(id).is_some();
-        if !self.members.has_heard_of(&self.world, id) {
+        let is_member = self.state.table.find_member(id).is_some();
+        if !self.members.has_heard_of(&self.state, id) {
             self.known(id)?;
         }
-        if is_member && self.world.table.me().primary == Some(id) {
+        if is_member && self.state.table.me().primary == Some(id) {
             return refuse("Can't forget my master!");
         }
-        let span = self.world.settings.forgotten_for;
-        self.members.ban(&mut self.world, id, span);
+        let span = self.state.settings.forgotten_for;
+        self.members.ban(&mut self.state, id, span);
         if is_member {
-            self.world.announce_removal(id, span);
+            self.state.announce_removal(id, span);
         }
         Ok(())
     }
@@ -82,39 +82,40 @@ impl ClusterBus {
     ///
     /// When this is a primary with keys.
     pub fn reset(&mut self, is_hard: bool, has_keys: bool) -> Result<bool, Refused> {
-        if self.world.table.me().is_primary() && has_keys {
+        if self.state.table.me().is_primary() && has_keys {
             return refuse("CLUSTER RESET can't be called with master nodes containing keys");
         }
-        for key in self.world.table.keys() {
-            self.world.remove_node(key);
+        for key in self.state.table.keys() {
+            self.state.remove_node(key);
         }
         let was_replica = self.leave_primary();
-        self.world.table.take_slots(ME);
+        self.state.table.take_slots(ME);
         self.ownership = Ownership::default();
         self.members = Members::default();
-        self.world.failover.cancel();
+        self.state.failover.cancel();
         if is_hard {
-            let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.world.rng));
-            self.world.table.rename(ME, id);
-            let me = self.world.table.me_mut();
+            let [id, shard] = [(); 2].map(|()| NodeId::random(&mut self.state.rng));
+            self.state.table.rename(ME, id);
+            let me = self.state.table.me_mut();
             (me.config_epoch, me.shard) = (0, Some(shard));
-            (self.world.current_epoch, self.world.last_vote_epoch) = (0, 0);
+            (self.state.current_epoch, self.state.last_vote_epoch) = (0, 0);
         }
-        self.world.note_change();
+        self.state.note_change();
         Ok(was_replica)
     }
 
     pub(super) fn known(&self, id: NodeId) -> Result<NodeKey, Refused> {
-        let key = self.world.table.find_member(id);
+        let key = self.state.table.find_member(id);
         key.ok_or_else(|| Refused(format!("Unknown node {id}")))
     }
 
     fn known_primary(&self, id: NodeId) -> Result<NodeKey, Refused> {
-        let key = self.world.table.find_member(id);
+        let key = self.state.table.find_member(id);
         let key = key.ok_or_else(|| Refused(format!("I don't know about node {id}")))?;
-        match self.world.table.is(key, Node::is_primary) {
-            true => Ok(key),
-            false => refuse("Target node is not a master"),
+        if self.state.table.is(key, Node::is_primary) {
+            Ok(key)
+        } else {
+            refuse("Target node is not a master")
         }
     }
 
@@ -124,18 +125,18 @@ impl ClusterBus {
     /// When `id` is unknown or names this node or a replica, or when this node is a primary that is not empty.
     pub fn replicate(&mut self, id: NodeId, has_keys: bool) -> Result<(), Refused> {
         let key = self.known(id)?;
-        let me = self.world.table.me();
+        let me = self.state.table.me();
         if key == ME {
             return refuse("Can't replicate myself");
         }
-        if !self.world.table.is(key, Node::is_primary) {
+        if !self.state.table.is(key, Node::is_primary) {
             return refuse("I can only replicate a master, not a replica.");
         }
         if me.is_primary() && (me.has_slots() || has_keys) {
             return refuse("To set a master the node must be empty and without assigned slots.");
         }
         if me.primary != Some(id) {
-            self.ownership.follow(&mut self.world, id);
+            self.ownership.follow(&mut self.state, id);
         }
         Ok(())
     }
@@ -143,18 +144,18 @@ impl ClusterBus {
     /// CLUSTER REPLICATE NO ONE: a replica becomes a primary without slots, in a shard of its own. Returns whether it was
     /// a replica.
     pub fn leave_primary(&mut self) -> bool {
-        if self.world.table.me().is_primary() {
+        if self.state.table.me().is_primary() {
             return false;
         }
-        let shard = NodeId::random(&mut self.world.rng);
-        let me = self.world.table.me_mut();
+        let shard = NodeId::random(&mut self.state.rng);
+        let me = self.state.table.me_mut();
         me.set_role(None);
         me.shard = Some(shard);
-        self.world.failover.cancel();
-        self.world.note_change();
+        self.state.failover.cancel();
+        self.state.note_change();
         let line = "is a primary now, without slots";
-        self.world.log_node(log_event::CLUSTER_ROLE, ME, line);
-        self.world.announce();
+        self.state.log_node(log_event::CLUSTER_ROLE, ME, line);
+        self.state.announce();
         true
     }
 
@@ -163,10 +164,10 @@ impl ClusterBus {
     /// # Errors
     /// When this node is not a replica, or when `mode` needs the primary and the primary does not answer.
     pub fn failover(&mut self, mode: FailoverMode) -> Result<(), Refused> {
-        if self.world.table.me().is_primary() {
+        if self.state.table.me().is_primary() {
             return refuse("You should send CLUSTER FAILOVER to a replica");
         }
-        let Some(primary) = self.world.table.my_primary() else {
+        let Some(primary) = self.state.table.my_primary() else {
             return refuse("I'm a replica but my master is unknown to me");
         };
         let is_lost = primary.has_failed() || primary.link.is_none();
@@ -174,18 +175,18 @@ impl ClusterBus {
             FailoverMode::Complete if is_lost => {
                 return refuse("Master is down or failed, please use CLUSTER FAILOVER FORCE");
             }
-            FailoverMode::Complete if self.world.replication.last_contact.is_none() => {
+            FailoverMode::Complete if self.state.replication.last_contact.is_none() => {
                 // Refuse at once: otherwise the primary would pause writes for a replica that has not synchronized
                 // yet.
                 return refuse(
                     "This replica has no copy of its master's data yet. Wait until master_link_status is up",
                 );
             }
-            FailoverMode::Complete => begin_manual_failover(&mut self.world, true),
-            FailoverMode::Force => begin_manual_failover(&mut self.world, false),
+            FailoverMode::Complete => begin_manual_failover(&mut self.state, true),
+            FailoverMode::Force => begin_manual_failover(&mut self.state, false),
             FailoverMode::Takeover => {
-                self.world.take_new_epoch();
-                self.ownership.take_over(&mut self.world);
+                self.state.take_new_epoch();
+                self.ownership.take_over(&mut self.state);
             }
         }
         Ok(())
@@ -196,23 +197,23 @@ impl ClusterBus {
     /// # Errors
     /// When this node knows others already, or has an epoch.
     pub fn set_config_epoch(&mut self, epoch: u64) -> Result<(), Refused> {
-        if self.world.table.len() > 1 {
+        if self.state.table.len() > 1 {
             return refuse(
                 "The user can assign a config epoch only when the node does not know any other node.",
             );
         }
-        if self.world.table.me().config_epoch != 0 {
+        if self.state.table.me().config_epoch != 0 {
             return refuse("Node config epoch is already non-zero");
         }
-        self.world.table.me_mut().config_epoch = epoch;
-        self.world.current_epoch = self.world.current_epoch.max(epoch);
-        self.world.is_unsaved = true;
+        self.state.table.me_mut().config_epoch = epoch;
+        self.state.current_epoch = self.state.current_epoch.max(epoch);
+        self.state.is_unsaved = true;
         Ok(())
     }
 
     /// CLUSTER BUMPEPOCH: gives this node the highest config epoch. Returns it, and whether it is new.
     pub fn bump_epoch(&mut self) -> (u64, bool) {
-        self.world.take_highest_epoch()
+        self.state.take_highest_epoch()
     }
 
     /// CLUSTER ADDSLOTS: assigns unowned slots to this node.
@@ -220,7 +221,7 @@ impl ClusterBus {
     /// # Errors
     /// When one of the slots has an owner. Nothing has changed then.
     pub fn add_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        let table = &self.world.table;
+        let table = &self.state.table;
         if let Some(busy) = slots.iter().find(|slot| table.owner(*slot).is_some()) {
             return refuse(format!("Slot {busy} is already busy"));
         }
@@ -229,10 +230,10 @@ impl ClusterBus {
 
     /// Makes this node the owner of `slots`, unless it is a replica.
     pub(super) fn claim_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        if self.world.table.me().is_replica() {
+        if self.state.table.me().is_replica() {
             return refuse("A replica cannot own slots");
         }
-        self.ownership.give_slots(&mut self.world, slots, Some(ME));
+        self.ownership.give_slots(&mut self.state, slots, Some(ME));
         Ok(())
     }
 
@@ -241,18 +242,18 @@ impl ClusterBus {
     /// # Errors
     /// When one of them has no owner. Nothing has changed then.
     pub fn remove_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
-        let table = &self.world.table;
+        let table = &self.state.table;
         if let Some(free) = slots.iter().find(|slot| table.owner(*slot).is_none()) {
             return refuse(format!("Slot {free} is already unassigned"));
         }
-        self.ownership.give_slots(&mut self.world, slots, None);
+        self.ownership.give_slots(&mut self.state, slots, None);
         Ok(())
     }
 
     /// CLUSTER FLUSHSLOTS: removes all slots from this node.
     pub fn remove_own_slots(&mut self) {
-        let slots = self.world.table.take_slots(ME);
-        self.ownership.give_slots(&mut self.world, &slots, None);
+        let slots = self.state.table.take_slots(ME);
+        self.ownership.give_slots(&mut self.state, &slots, None);
     }
 
     /// CLUSTER SETSLOT. `has_keys`: this server has keys in the slot.
@@ -265,7 +266,7 @@ impl ClusterBus {
         change: SlotChange,
         has_keys: bool,
     ) -> Result<(), Refused> {
-        if self.world.table.me().is_replica() {
+        if self.state.table.me().is_replica() {
             return match change {
                 // Accept SETSLOT NODE on a replica, without effect. Cluster tools send it to each node that was a
                 // primary when they began, and stop at an error. This replica learns the change from the new owner.
@@ -297,7 +298,7 @@ impl ClusterBus {
             SlotChange::Stable => self.ownership.close_slot(slot),
             SlotChange::Owner(id) => {
                 let owner = self.known(id)?;
-                if !self.world.table.is(owner, Node::is_primary) {
+                if !self.state.table.is(owner, Node::is_primary) {
                     return refuse("Target node is not a master");
                 }
                 if is_mine && owner != ME && has_keys {
@@ -305,17 +306,17 @@ impl ClusterBus {
                         "Can't assign hashslot {slot} to a different node while I still hold keys for this hash slot."
                     ));
                 }
-                self.ownership.assign_slot(&mut self.world, slot, owner);
+                self.ownership.assign_slot(&mut self.state, slot, owner);
             }
         }
-        self.world.note_change();
+        self.state.note_change();
         Ok(())
     }
 
     /// Whether this CLUSTER SETSLOT ends a key-by-key import, by making this primary the owner of `slot`.
     #[must_use]
     pub fn completes_import(&self, slot: u16, change: SlotChange) -> bool {
-        let me = self.world.table.me();
+        let me = self.state.table.me();
         me.is_primary() && change == SlotChange::Owner(me.id) && self.ownership.is_importing(slot)
     }
 
@@ -329,18 +330,18 @@ impl ClusterBus {
                 "Hash slot {slot} does not arrive any more: another client has closed it"
             ));
         }
-        self.set_slot(slot, SlotChange::Owner(self.world.table.me().id), true)
+        self.set_slot(slot, SlotChange::Owner(self.state.table.me().id), true)
     }
 
     /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the move can go on after a
     /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
-        (self.ownership).copy_slot_change(&mut self.world, slot, change);
+        (self.ownership).copy_slot_change(&mut self.state, slot, change);
     }
 
     /// Replaces this replica's list of open (migrating or importing) slots by the list of its primary.
     pub fn follow_open_slots(&mut self, open: &[OpenSlot]) {
-        self.ownership.copy_open_slots(&mut self.world, open);
+        self.ownership.copy_open_slots(&mut self.state, open);
     }
 
     /// CLUSTER SAVECONFIG: writes `nodes.conf` now and waits for the result, so that the reply can report it.
@@ -349,9 +350,10 @@ impl ClusterBus {
     /// When the file cannot be written.
     pub fn save_now(&mut self) -> Result<(), Refused> {
         // Write even if nothing has changed: the operator may have removed the file.
-        match self.saves.save_again(&mut self.world, &self.ownership) {
-            true => Ok(()),
-            false => refuse("error saving the cluster node config: see the log of the server"),
+        if self.saves.save_again(&mut self.state, &self.ownership) {
+            Ok(())
+        } else {
+            refuse("error saving the cluster node config: see the log of the server")
         }
     }
 }

@@ -21,17 +21,17 @@ use crate::links::{FIRST_TICKET, Links};
 use crate::members::Members;
 use crate::message;
 use crate::node::{ME, Node};
-use crate::node_id::NodeId;
 use crate::nodes_conf::{ClusterRecord, NodeAddress, NodeRecord};
 use crate::ownership::Ownership;
 use crate::pings::Pings;
 use crate::replica_migration::ReplicaMigration;
 use crate::saves::Saves;
 use crate::settings::Settings;
+use crate::state::{NodeState, ReplicationStatus};
 use crate::table::NodeTable;
 use crate::traffic::Traffic;
 use crate::view::ClusterView;
-use crate::world::{ReplicationStatus, World};
+use dovetail_base::node_id::NodeId;
 use dovetail_base::rng::Rng;
 use dovetail_base::{ConnId, Micros, Now};
 use dovetail_config::Config;
@@ -73,7 +73,7 @@ pub struct PublishedText {
 /// This server's end of the cluster bus: it talks to the other nodes, and holds this node's state of the cluster.
 #[derive(Debug)]
 pub struct ClusterBus {
-    world: World,
+    state: NodeState,
     members: Members,
     pings: Pings,
     availability: Availability,
@@ -95,7 +95,7 @@ impl ClusterBus {
         let table = build_table(&parts, &mut rng, now.monotonic);
         let (record, links) = (parts.record, Links::new(parts.tls));
         let mut bus = Self {
-            world: World::new(parts.host, rng, parts.settings, table, links, now),
+            state: NodeState::new(parts.host, rng, parts.settings, table, links, now),
             members: Members::default(),
             pings: Pings::new(now.monotonic),
             availability: Availability::new(now.monotonic),
@@ -106,59 +106,59 @@ impl ClusterBus {
             received_texts: Vec::new(),
             next_bad_line_at: now.monotonic,
         };
-        bus.world.current_epoch = record.current_epoch;
-        bus.world.last_vote_epoch = record.last_vote_epoch;
+        bus.state.current_epoch = record.current_epoch;
+        bus.state.last_vote_epoch = record.last_vote_epoch;
         bus.apply_own_settings();
-        bus.saves.save(&mut bus.world, &bus.ownership);
-        let view = describe::make_view(&bus.world, &bus.ownership);
+        bus.saves.save(&mut bus.state, &bus.ownership);
+        let view = describe::make_view(&bus.state, &bus.ownership);
         bus.saves.show_view(Rc::new(view));
         bus
     }
 
     /// Applies changed directives.
     pub fn set_settings(&mut self, settings: Settings) {
-        if self.world.settings.announced_ip.is_some() && settings.announced_ip.is_none() {
+        if self.state.settings.announced_ip.is_some() && settings.announced_ip.is_none() {
             // This node learns its IP address again from the next node that connects.
-            self.world.table.me_mut().address.ip = None;
+            self.state.table.me_mut().address.ip = None;
         }
-        self.world.settings = settings;
+        self.state.settings = settings;
         self.apply_own_settings();
     }
 
     /// Applies `config` after a change: the cluster directives, and those that set the ports and TLS.
     pub fn configure(&mut self, config: &Config) {
         let address = NodeAddress::from_config(config);
-        let me = self.world.table.me_mut();
+        let me = self.state.table.me_mut();
         me.address = NodeAddress {
             ip: me.address.ip,
             ..address
         };
-        self.world.links.uses_tls = config.tls.tls_cluster;
+        self.state.links.uses_tls = config.tls.tls_cluster;
         self.set_settings(Settings::from_config(config));
     }
 
     fn apply_own_settings(&mut self) {
-        let (settings, me) = (&self.world.settings, self.world.table.me_mut());
+        let (settings, me) = (&self.state.settings, self.state.table.me_mut());
         me.address.ip = settings.announced_ip.or(me.address.ip);
         me.announced = settings.announced.clone();
         me.set(NodeFlags::NO_FAILOVER, settings.never_fails_over);
-        self.world.note_change();
+        self.state.note_change();
     }
 
     /// Tells the bus the server's replication state, such as its offset. Call it in each turn in which that state
     /// changes.
     pub fn set_replication(&mut self, status: ReplicationStatus) {
-        if self.world.replication == status {
+        if self.state.replication == status {
             return;
         }
-        let is_pause_new = status.has_paused_writes && !self.world.replication.has_paused_writes;
-        self.world.is_changed |= status.may_lack_data != self.world.replication.may_lack_data;
-        self.world.replication = status;
-        self.world.table.me_mut().offset = status.offset;
+        let is_pause_new = status.has_paused_writes && !self.state.replication.has_paused_writes;
+        self.state.is_changed |= status.may_lack_data != self.state.replication.may_lack_data;
+        self.state.replication = status;
+        self.state.table.me_mut().offset = status.offset;
         // Check a manual failover again: it may be waiting for the replication offset that was just set.
-        self.world.is_changed |= self.world.failover.is_manual();
+        self.state.is_changed |= self.state.failover.is_manual();
         if is_pause_new {
-            failover::ping_manual_candidate(&mut self.world);
+            failover::ping_manual_candidate(&mut self.state);
         }
     }
 
@@ -185,18 +185,19 @@ impl ClusterBus {
     /// Whether the poller's connection `conn` belongs to the bus.
     #[must_use]
     pub fn has_connection(&self, conn: ConnId) -> bool {
-        self.world.links.find(conn).is_some()
+        self.state.links.find(conn).is_some()
     }
 
     /// The time at which the bus needs its next turn, if no event arrives earlier.
     #[must_use]
     pub fn next_turn(&self) -> Micros {
         // Ask for a turn at once if a command has left a change to evaluate or save, or a message to send.
-        let may_save = self.world.is_unsaved && self.saves.is_idle();
-        let election_due = self.world.failover.election_due();
-        match self.world.is_changed || may_save || self.world.held.has_new_messages() {
-            true => Micros(0),
-            false => election_due.min(self.pings.tick_due()),
+        let may_save = self.state.is_unsaved && self.saves.is_idle();
+        let election_due = self.state.failover.election_due();
+        if self.state.is_changed || may_save || self.state.held.has_new_messages() {
+            Micros(0)
+        } else {
+            election_due.min(self.pings.tick_due())
         }
     }
 
@@ -217,36 +218,37 @@ impl ClusterBus {
 
     /// Sends a Pub/Sub message to all nodes, or for SPUBLISH to the nodes of this shard.
     pub fn publish(&mut self, published: &message::Published<'_>) {
-        self.world.send_published(published);
+        self.state.send_published(published);
     }
 
     /// Whether this node owns slots and knows of at least one replica of its own.
     #[must_use]
     pub fn has_replicas(&self) -> bool {
-        let me = self.world.table.me();
-        me.has_slots() && self.world.table.replicas_of(me.id).next().is_some()
+        let me = self.state.table.me();
+        me.has_slots() && self.state.table.replicas_of(me.id).next().is_some()
     }
 
     /// Asks the replica with the most data to take over, because this primary is shutting down or has lost data.
     /// Returns whether a replica can do so.
     pub fn offer_takeover(&mut self) -> bool {
-        self.is_handing_over() || failover::ask_best_replica(&mut self.world)
+        self.is_handing_over() || failover::ask_best_replica(&mut self.state)
     }
 
     /// Whether a handover from this primary to a replica is still in progress.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        match self.world.table.me().is_primary() {
-            true => self.world.failover.awaits_takeover(self.world.time()),
+        if self.state.table.me().is_primary() {
+            self.state.failover.awaits_takeover(self.state.time())
+        } else {
             // A replica has taken over, but the view of the server does not show it yet.
-            false => self.present_view().me().primary.is_none(),
+            self.present_view().me().primary.is_none()
         }
     }
 
     /// The present state, as `nodes.conf` stores it.
     #[must_use]
     pub fn record(&self) -> ClusterRecord {
-        describe::make_record(&self.world, &self.ownership)
+        describe::make_record(&self.state, &self.ownership)
     }
 
     /// The version of `nodes.conf` that will contain all changes up to the end of this turn.
@@ -258,46 +260,46 @@ impl ClusterBus {
     /// The latest version of `nodes.conf` that is on disk. `u64::MAX` if there are no unsaved changes.
     #[must_use]
     pub const fn saved_version(&self) -> u64 {
-        self.saves.version_on_disk(&self.world)
+        self.saves.version_on_disk(&self.state)
     }
 
     /// Whether no reply or message has to wait for a save: `nodes.conf` is up to date, or saving has failed and this
     /// node goes on without it.
     #[must_use]
     pub const fn is_settled(&self) -> bool {
-        self.saves.has_everything(&self.world)
+        self.saves.has_everything(&self.state)
     }
 
     /// Waits until `nodes.conf` is up to date, because the process ends after this turn. Then the last replies can
     /// be sent, and another server can start with the file.
     pub fn finish(&mut self, now: Now) {
-        self.world.now = now;
-        self.saves.save_last(&mut self.world, &self.ownership);
+        self.state.now = now;
+        self.saves.save_last(&mut self.state, &self.ownership);
     }
 
     /// Does the periodic work, ten times a second: PINGs, replica migration and failovers.
     fn tick(&mut self) {
-        let is_slow_tick = (self.pings).maintain_links(&mut self.world, &mut self.members);
+        let is_slow_tick = (self.pings).maintain_links(&mut self.state, &mut self.members);
         if is_slow_tick {
-            self.members.expire_notes(&self.world);
-            if let Some(orphan) = self.replica_migration.choose_orphan(&self.world) {
-                self.ownership.follow(&mut self.world, orphan);
+            self.members.expire_notes(&self.state);
+            if let Some(orphan) = self.replica_migration.choose_orphan(&self.state) {
+                self.ownership.follow(&mut self.state, orphan);
             }
         }
-        failover::ping_manual_candidate(&mut self.world);
-        if !self.world.is_ok {
+        failover::ping_manual_candidate(&mut self.state);
+        if !self.state.is_ok {
             // Check whether this node can serve clients again: its pause may be over. A serving node needs no
             // periodic check, because every change triggers a check.
-            self.availability.judge(&mut self.world);
+            self.availability.judge(&mut self.state);
         }
         self.maintain_failover();
     }
 
     /// Begins, continues or ends an attempt to replace the primary.
     fn maintain_failover(&mut self) {
-        failover::advance_manual(&mut self.world);
-        self.ownership.follow_chain(&mut self.world);
-        failover::advance_election(&mut self.world);
+        failover::advance_manual(&mut self.state);
+        self.ownership.follow_chain(&mut self.state);
+        failover::advance_election(&mut self.state);
     }
 }
 
@@ -317,20 +319,19 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
     }
     let mut table = NodeTable::new(me);
     for record in &parts.record.nodes {
-        let key = match record.flags.intersects(NodeFlags::MYSELF) {
-            true => ME,
-            false => {
-                let mut node = Node::new(record.id, record.address, record.flags.common(kept), now);
-                node.set_role(record.primary);
-                // Allow replica migration to every primary: its former replicas may have gone while this node was
-                // down.
-                node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
-                node.config_epoch = record.config_epoch;
-                node.shard = record.shard;
-                node.announced.hostname.clone_from(&record.hostname);
-                node.failed_at = now;
-                table.insert(node)
-            }
+        let key = if record.flags.intersects(NodeFlags::MYSELF) {
+            ME
+        } else {
+            let mut node = Node::new(record.id, record.address, record.flags.common(kept), now);
+            node.set_role(record.primary);
+            // Allow replica migration to every primary: its former replicas may have gone while this node was
+            // down.
+            node.set(NodeFlags::TAKES_REPLICAS, record.primary.is_none());
+            node.config_epoch = record.config_epoch;
+            node.shard = record.shard;
+            node.announced.hostname.clone_from(&record.hostname);
+            node.failed_at = now;
+            table.insert(node)
         };
         if record.primary.is_none() {
             for slot in record.slots.iter() {
@@ -343,73 +344,73 @@ fn build_table(parts: &Parts, rng: &mut Rng, now: Micros) -> NodeTable {
 
 impl Machine for ClusterBus {
     fn start(&mut self, now: Now, _poller: &'static str, _out: &mut Outbox) {
-        self.world.now = now;
+        self.state.now = now;
     }
 
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
-        self.world.now = now;
+        self.state.now = now;
         match event {
             Event::Accepted {
                 conn, socket_info, ..
             } => {
-                let (links, nodes) = (&mut self.world.links, self.world.table.len());
+                let (links, nodes) = (&mut self.state.links, self.state.table.len());
                 links.accept(conn, &socket_info, now.monotonic, nodes);
             }
             Event::Connected { conn, result } => match result {
-                Ok(()) => self.world.on_connection_open(conn),
-                Err(_) => self.world.on_connection_closed(conn),
+                Ok(()) => self.state.on_connection_open(conn),
+                Err(_) => self.state.on_connection_closed(conn),
             },
             Event::Received { conn, bytes } => {
-                if let Some(link) = self.world.links.find(conn) {
+                if let Some(link) = self.state.links.find(conn) {
                     self.on_bytes(link, bytes);
                 }
             }
             Event::EndOfInput { conn } => {
-                if let Some(link) = self.world.links.find(conn) {
-                    self.world.close_link(link);
+                if let Some(link) = self.state.links.find(conn) {
+                    self.state.close_link(link);
                 }
             }
-            Event::Closed { conn, .. } => self.world.on_connection_closed(conn),
-            Event::Stalled { conn, unsent } => self.world.links.on_unsent(conn, unsent),
-            Event::Drained { conn } => self.world.links.on_unsent(conn, 0),
+            Event::Closed { conn, .. } => self.state.on_connection_closed(conn),
+            Event::Stalled { conn, unsent } => self.state.links.on_unsent(conn, unsent),
+            Event::Drained { conn } => self.state.links.on_unsent(conn, 0),
             Event::AcceptFailed { error, .. } => {
                 let line = format!("Accepting a connection of another node: {error}");
-                self.world.host.log(log_event::CLUSTER_BAD_INPUT, &line);
+                self.state.host.log(log_event::CLUSTER_BAD_INPUT, &line);
             }
             Event::Filled { .. } | Event::Woken => {}
         }
-        self.world.links.move_actions(&mut out.actions);
+        self.state.links.move_actions(&mut out.actions);
     }
 
     fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
-        self.world.links.on_connect_started(ticket, result);
+        self.state.links.on_connect_started(ticket, result);
     }
 
     fn end_turn(&mut self, now: Now, out: &mut Outbox) {
-        self.world.now = now;
-        self.saves.take_finished_save(&mut self.world);
-        while let Some(key) = self.world.links.next_failed() {
-            if let Some(node) = self.world.table.get_mut(key) {
+        self.state.now = now;
+        self.saves.take_finished_save(&mut self.state);
+        while let Some(key) = self.state.links.next_failed() {
+            if let Some(node) = self.state.table.get_mut(key) {
                 node.link = None;
             }
         }
-        if self.world.time() >= self.pings.tick_due() {
+        if self.state.time() >= self.pings.tick_due() {
             self.tick();
         }
-        let is_election_due = self.world.failover.election_due() <= self.world.time();
-        let has_news = std::mem::take(&mut self.world.is_changed) || is_election_due;
+        let is_election_due = self.state.failover.election_due() <= self.state.time();
+        let has_news = std::mem::take(&mut self.state.is_changed) || is_election_due;
         if has_news {
-            self.availability.judge(&mut self.world);
+            self.availability.judge(&mut self.state);
             self.maintain_failover();
         }
-        (self.saves).end_turn(&mut self.world, &self.ownership, has_news);
-        self.world.links.move_actions(&mut out.actions);
+        (self.saves).end_turn(&mut self.state, &self.ownership, has_news);
+        self.state.links.move_actions(&mut out.actions);
     }
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         // A node that exits because it cannot write `nodes.conf` must not send messages that depend on that file.
         if !self.saves.must_end() {
-            self.world.links.send_output(send);
+            self.state.links.send_output(send);
         }
     }
 
@@ -427,8 +428,8 @@ impl Machine for ClusterBus {
 
     fn check(&self) {
         // The simulation checks the invariants that concern several nodes, such as one owner for a slot in each epoch.
-        self.world.check();
-        self.ownership.check(&self.world);
+        self.state.check();
+        self.ownership.check(&self.state);
     }
 }
 

@@ -25,15 +25,16 @@ const BAD_LINE_PAUSE: Micros = Micros::from_secs(1);
 impl ClusterBus {
     /// Splits the bytes that have arrived on `link` into bus messages, and processes each one.
     pub(super) fn on_bytes(&mut self, link: LinkId, mut bytes: &[u8]) {
-        let now = self.world.time();
-        let Some(mut reader) = self.world.links.take_reader(link, now) else {
+        let now = self.state.time();
+        let Some(mut reader) = self.state.links.take_reader(link, now) else {
             return;
         };
         loop {
-            let is_member = self.world.links.node_of(link).is_some();
-            let limit = match is_member {
-                true => MEMBER_BYTES_MAX,
-                false => self.world.stranger_bytes_max(),
+            let is_member = self.state.links.node_of(link).is_some();
+            let limit = if is_member {
+                MEMBER_BYTES_MAX
+            } else {
+                self.state.stranger_bytes_max()
             };
             match reader.next_frame(&mut bytes, limit) {
                 Ok(Some(frame)) => {
@@ -50,42 +51,42 @@ impl ClusterBus {
                             format!("it announced a message of {bytes} bytes")
                         }
                     };
-                    self.world.close_bad_link(link, &why);
+                    self.state.close_bad_link(link, &why);
                 }
             }
-            if !self.world.links.is_open(link) {
+            if !self.state.links.is_open(link) {
                 return;
             }
         }
-        self.world.links.put_reader(link, reader);
+        self.state.links.put_reader(link, reader);
     }
 
     /// Processes one message.
     fn on_frame(&mut self, link: LinkId, frame: &[u8]) {
         match message::decode(frame) {
             Ok(Message::Full(header, body)) => self.on_message(link, &header, &body),
-            Ok(Message::Light(body)) => match self.world.links.node_of(link) {
+            Ok(Message::Light(body)) => match self.state.links.node_of(link) {
                 Some(key) => self.on_light(key, &body),
                 None => {
                     let why = "it sent a light message before it told its name";
-                    self.world.close_bad_link(link, why);
+                    self.state.close_bad_link(link, why);
                 }
             },
             Err(why) => {
-                if self.world.time() >= self.next_bad_line_at {
+                if self.state.time() >= self.next_bad_line_at {
                     // Limit the rate, or anyone who reaches the bus port could flood the server's log.
-                    self.next_bad_line_at = self.world.time().plus(BAD_LINE_PAUSE);
+                    self.next_bad_line_at = self.state.time().plus(BAD_LINE_PAUSE);
                     let why = why.0;
                     let line = format!("A message on the cluster bus was ignored, because {why}");
-                    self.world.host.log(log_event::CLUSTER_BAD_INPUT, &line);
+                    self.state.host.log(log_event::CLUSTER_BAD_INPUT, &line);
                 }
             }
         }
     }
 
     fn on_light(&mut self, key: NodeKey, body: &Body<'_>) {
-        let now = self.world.time();
-        if let Some(node) = self.world.table.get_mut(key) {
+        let now = self.state.time();
+        if let Some(node) = self.state.table.get_mut(key) {
             node.heard_at = now;
         }
         if let Body::Publish(published) = body {
@@ -102,23 +103,23 @@ impl ClusterBus {
     }
 
     fn on_message(&mut self, link: LinkId, header: &Header<'_>, body: &Body<'_>) {
-        if header.sender == self.world.table.me().id {
+        if header.sender == self.state.table.me().id {
             return self.on_own_name(link);
         }
         if let Body::Heartbeat(kind, ..) = body {
             self.greet(link, header, *kind);
-            if !self.world.links.is_open(link) {
+            if !self.state.links.is_open(link) {
                 return;
             }
         }
         // Ignore messages from unknown nodes and from former members.
-        let Some(sender) = self.world.table.find_member(header.sender) else {
+        let Some(sender) = self.state.table.find_member(header.sender) else {
             return;
         };
         self.on_header(link, sender, header);
         match body {
             Body::Heartbeat(_, gossip, extensions) => {
-                if let Some(node) = self.world.table.get_mut(sender) {
+                if let Some(node) = self.state.table.get_mut(sender) {
                     // Set or clear the flag: the node may have restarted as a server without extensions. Do this only
                     // for heartbeats, because Valkey sets the flag in no other message.
                     let is_set = header.message_flags.intersects(MessageFlags::EXTENSIONS);
@@ -128,21 +129,21 @@ impl ClusterBus {
                 self.on_gossip(sender, *gossip);
             }
             Body::Module(_) => {}
-            Body::Fail(id) => availability::on_fail(&mut self.world, sender, *id),
+            Body::Fail(id) => availability::on_fail(&mut self.state, sender, *id),
             Body::Publish(published) => self.on_published(published),
-            Body::VoteRequest => failover::on_vote_request(&mut self.world, sender, header),
+            Body::VoteRequest => failover::on_vote_request(&mut self.state, sender, header),
             Body::Vote => {
-                if failover::on_vote(&mut self.world, sender, header) {
-                    self.ownership.take_over(&mut self.world);
+                if failover::on_vote(&mut self.state, sender, header) {
+                    self.ownership.take_over(&mut self.state);
                 }
             }
             Body::Update {
                 config_epoch,
                 owner,
                 slots,
-            } => (self.ownership).on_update(&mut self.world, *owner, *config_epoch, slots),
+            } => (self.ownership).on_update(&mut self.state, *owner, *config_epoch, slots),
             Body::StartManualFailover => {
-                failover::on_manual_failover_request(&mut self.world, sender)
+                failover::on_manual_failover_request(&mut self.state, sender)
             }
         }
     }
@@ -150,26 +151,26 @@ impl ClusterBus {
     /// Handles a message that carries this node's own name: another node uses the name, or this node has connected
     /// to itself.
     fn on_own_name(&mut self, link: LinkId) {
-        if let Some(key) = self.world.links.node_of(link)
-            && self.world.table.is(key, |node| !node.is_member())
+        if let Some(key) = self.state.links.node_of(link)
+            && self.state.table.is(key, |node| !node.is_member())
         {
-            return self.world.remove_node(key);
+            return self.state.remove_node(key);
         }
-        let is_greeting_itself = self.world.table.others().any(|(_, node)| !node.is_member());
+        let is_greeting_itself = self.state.table.others().any(|(_, node)| !node.is_member());
         if !is_greeting_itself {
             let line = "Another node uses the name of this one. Was its folder copied? Stop one of them, and remove \
                         its cluster configuration file before it starts again";
-            self.world.host.log(log_event::CLUSTER_IDENTITY, line);
+            self.state.host.log(log_event::CLUSTER_IDENTITY, line);
         }
-        self.world.close_link(link);
+        self.state.close_link(link);
     }
 
     /// Updates what this node knows about `sender` (flags, offset, role, slots) from the header of its message.
     fn on_header(&mut self, link: LinkId, sender: NodeKey, header: &Header<'_>) {
-        let now = self.world.time();
+        let now = self.state.time();
         self.identify(link, sender);
-        (self.world).learn_epoch(header.current_epoch.max(header.config_epoch));
-        let Some(node) = self.world.table.get_mut(sender) else {
+        (self.state).learn_epoch(header.current_epoch.max(header.config_epoch));
+        let Some(node) = self.state.table.get_mut(sender) else {
             return;
         };
         node.heard_at = now;
@@ -183,12 +184,12 @@ impl ClusterBus {
         let has_new_flags = std::mem::replace(&mut node.flags, flags) != flags;
         if !is_late {
             node.offset = header.offset;
-            self.ownership.on_role(&mut self.world, sender, header);
-            self.ownership.on_claims(&mut self.world, sender, header);
+            self.ownership.on_role(&mut self.state, sender, header);
+            self.ownership.on_claims(&mut self.state, sender, header);
         }
-        failover::on_paused_primary(&mut self.world, sender, header);
+        failover::on_paused_primary(&mut self.state, sender, header);
         // If this replica is in an election, evaluate it again: new flags of the sender may change when it starts.
-        self.world.is_changed |= has_new_flags && self.world.failover.is_electing();
+        self.state.is_changed |= has_new_flags && self.state.failover.is_electing();
     }
 
     /// Records that `sender` has opened the connection `link`, and closes the sender's previous connection.
@@ -196,16 +197,16 @@ impl ClusterBus {
         let LinkId::Inbound(conn) = link else {
             return;
         };
-        let Some(node) = self.world.table.get_mut(sender) else {
+        let Some(node) = self.state.table.get_mut(sender) else {
             return;
         };
         if node.inbound == Some(conn) {
             return;
         }
         let former = node.inbound.replace(conn);
-        self.world.links.identify(conn, sender);
+        self.state.links.identify(conn, sender);
         if let Some(former) = former {
-            self.world.links.close(LinkId::Inbound(former));
+            self.state.links.close(LinkId::Inbound(former));
         }
     }
 
@@ -219,7 +220,7 @@ impl ClusterBus {
             let is_usable = text.len() <= NAME_BYTES_MAX && !text.contains([' ', ',', '\n', '\r']);
             String::from(if is_usable { text } else { "" })
         };
-        let Some(node) = self.world.table.get(sender) else {
+        let Some(node) = self.state.table.get(sender) else {
             return;
         };
         let (mut announced, mut shard) = (Announced::default(), node.shard);
@@ -239,64 +240,64 @@ impl ClusterBus {
                 Extension::Zone(zone) => announced.zone = text(zone),
             }
         }
-        if let Some(node) = self.world.table.get_mut(sender)
+        if let Some(node) = self.state.table.get_mut(sender)
             && (node.announced != announced || node.shard != shard)
         {
-            self.world.is_changed |= node.announced != announced;
+            self.state.is_changed |= node.announced != announced;
             (node.announced, node.shard) = (announced, shard);
-            self.saves.save_soon(&self.world);
+            self.saves.save_soon(&self.state);
         }
         if let Some((id, secs)) = removed {
-            self.members.on_removal(&mut self.world, id, secs);
+            self.members.on_removal(&mut self.state, id, secs);
         }
     }
 
     /// Processes what the sender of a heartbeat tells about other nodes.
     fn on_gossip(&mut self, sender: NodeKey, gossip: Gossip<'_>) {
-        let is_voter = self.world.table.is(sender, Node::has_slots);
+        let is_voter = self.state.table.is(sender, Node::has_slots);
         for entry in gossip.entries() {
-            let key = self.world.table.find_member(entry.node);
+            let key = self.state.table.find_member(entry.node);
             if key == Some(ME) {
                 continue;
             }
             if let Some(key) = key {
-                availability::on_report(&mut self.world, sender, is_voter, key, &entry);
+                availability::on_report(&mut self.state, sender, is_voter, key, &entry);
             }
-            self.members.on_told_address(&mut self.world, key, &entry);
+            self.members.on_told_address(&mut self.state, key, &entry);
         }
     }
 
     /// Answers a PING or MEET with a PONG, and identifies the node that sent it.
     fn greet(&mut self, link: LinkId, header: &Header<'_>, kind: Heartbeat) {
-        let sender = self.world.table.find_member(header.sender);
+        let sender = self.state.table.find_member(header.sender);
         if kind == Heartbeat::Meet {
             self.learn_own_ip(link);
             if sender.is_none() {
-                self.members.on_meet(&mut self.world, link, header);
+                self.members.on_meet(&mut self.state, link, header);
             }
         }
         if kind != Heartbeat::Pong {
-            if self.world.table.me().address.ip.is_none() {
+            if self.state.table.me().address.ip.is_none() {
                 self.learn_own_ip(link);
             }
-            self.world.send_heartbeat(link, Heartbeat::Pong);
+            self.state.send_heartbeat(link, Heartbeat::Pong);
         }
         match (link, sender) {
-            (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.world, link, header, kind),
-            (LinkId::Inbound(_), Some(sender)) => on_address(&mut self.world, link, sender, header),
+            (LinkId::Outbound(_), _) => self.members.on_answer(&mut self.state, link, header, kind),
+            (LinkId::Inbound(_), Some(sender)) => on_address(&mut self.state, link, sender, header),
             (LinkId::Inbound(_), None) => {}
         }
     }
 
     /// Learns this node's IP address: the address to which another node has connected.
     fn learn_own_ip(&mut self, link: LinkId) {
-        let (_, own) = self.world.links.addresses(link);
-        let me = self.world.table.me_mut();
-        if own.is_some() && self.world.settings.announced_ip.is_none() && me.address.ip != own {
+        let (_, own) = self.state.links.addresses(link);
+        let me = self.state.table.me_mut();
+        if own.is_some() && self.state.settings.announced_ip.is_none() && me.address.ip != own {
             me.address.ip = own;
-            self.world.note_change();
+            self.state.note_change();
             let line = "has learned its IP address from another node";
-            self.world.log_node(log_event::CLUSTER_ADDRESS, ME, line);
+            self.state.log_node(log_event::CLUSTER_ADDRESS, ME, line);
         }
     }
 }

@@ -8,10 +8,10 @@ use crate::describe;
 use crate::endpoint::ClientSide;
 use crate::flags::NodeFlags;
 use crate::node::{ME, Node, NodeKey};
-use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
 use crate::traffic::TYPE_NAMES;
 use crate::view::{ClusterView, NodeView};
+use dovetail_base::node_id::NodeId;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -94,7 +94,7 @@ impl ClusterBus {
     #[must_use]
     pub fn describe_nodes(&self, client: ClientSide) -> String {
         let mut text = String::new();
-        for (key, node) in self.world.table.iter() {
+        for (key, node) in self.state.table.iter() {
             self.describe(key, node, client, &mut text);
         }
         text
@@ -110,10 +110,10 @@ impl ClusterBus {
         client: ClientSide,
     ) -> Result<Vec<String>, Refused> {
         let key = self.known(primary)?;
-        if !self.world.table.is(key, Node::is_primary) {
+        if !self.state.table.is(key, Node::is_primary) {
             return Err(Refused("The specified node is not a master".to_owned()));
         }
-        let lines = self.world.table.replicas_of(primary).map(|(key, node)| {
+        let lines = self.state.table.replicas_of(primary).map(|(key, node)| {
             let mut line = String::new();
             self.describe(key, node, client, &mut line);
             line.truncate(line.trim_end().len());
@@ -124,12 +124,12 @@ impl ClusterBus {
 
     /// Appends the CLUSTER NODES line of a node, with the address that this client should use.
     fn describe(&self, key: NodeKey, node: &Node, client: ClientSide, out: &mut String) {
-        let mut record = describe::record_of(&self.world, &self.ownership, key, node);
+        let mut record = describe::record_of(&self.state, &self.ownership, key, node);
         // Do not flag a node in a handshake as a primary: its role is still unknown, and cluster tools count
         // primaries.
         let is_primary = node.is_primary() && node.is_member();
         record.flags = record.flags.with(NodeFlags::PRIMARY, is_primary);
-        let view = describe::view_of(&self.world, node);
+        let view = describe::view_of(&self.state, node);
         record.address.ip = view.client_ip(client).parse().ok();
         record.address.port = view.client_port(client);
         record.write(out, false);
@@ -138,16 +138,16 @@ impl ClusterBus {
     /// The numbers that CLUSTER INFO shows.
     #[must_use]
     pub fn figures(&self) -> ClusterFigures {
-        let own = self.world.table.my_shard_primary();
+        let own = self.state.table.my_shard_primary();
         let mut figures = ClusterFigures {
             own_slots: own.map_or(0, |node| usize::from(node.slots.len())),
-            is_ok: self.world.is_ok,
-            slots_assigned: usize::from(self.world.table.assigned()),
-            nodes: self.world.table.members().count(),
-            voters: self.world.table.voters(),
+            is_ok: self.state.is_ok,
+            slots_assigned: usize::from(self.state.table.assigned()),
+            nodes: self.state.table.members().count(),
+            voters: self.state.table.voters(),
             ..ClusterFigures::default()
         };
-        for (_, node) in self.world.table.iter() {
+        for (_, node) in self.state.table.iter() {
             let (slots, votes) = (node.slots.len(), node.has_slots());
             if node.has_failed() {
                 figures.nodes_failed += 1;
@@ -183,9 +183,9 @@ impl ClusterBus {
         ] {
             put(name, count as u64);
         }
-        put("cluster_current_epoch", self.world.current_epoch);
-        put("cluster_my_epoch", self.world.table.shard_epoch(ME));
-        let directions = [("sent", &self.world.sent), ("received", &self.received)];
+        put("cluster_current_epoch", self.state.current_epoch);
+        put("cluster_my_epoch", self.state.table.shard_epoch(ME));
+        let directions = [("sent", &self.state.sent), ("received", &self.received)];
         for (direction, traffic) in directions {
             let mut total = 0;
             for (kind, count) in traffic.by_type().filter(|(_, count)| count.messages > 0) {
@@ -203,17 +203,17 @@ impl ClusterBus {
             }
         }
         let overfull = "total_cluster_links_buffer_limit_exceeded";
-        put(overfull, self.world.overfull_links);
+        put(overfull, self.state.overfull_links);
         fields
     }
 
     /// How many primaries, not counting this node, have reported that the node `id` does not answer.
     #[must_use]
     pub fn count_failure_reports(&self, id: NodeId) -> Option<usize> {
-        let valid_for = self.world.settings.report_lifetime();
-        let node = self.world.table.member(id)?;
+        let valid_for = self.state.settings.report_lifetime();
+        let node = self.state.table.member(id)?;
         let reports = node.reports.values();
-        let valid = reports.filter(|at| self.world.time().minus(**at) <= valid_for);
+        let valid = reports.filter(|at| self.state.time().minus(**at) <= valid_for);
         Some(valid.count())
     }
 
@@ -221,14 +221,14 @@ impl ClusterBus {
     #[must_use]
     pub fn links(&self) -> Vec<LinkFigures> {
         let mut links = Vec::new();
-        for (_, node) in self.world.table.others() {
-            for link in node.links().filter(|link| self.world.links.is_open(*link)) {
-                let accepted_at = self.world.links.accepted_at(link);
+        for (_, node) in self.state.table.others() {
+            for link in node.links().filter(|link| self.state.links.is_open(*link)) {
+                let accepted_at = self.state.links.accepted_at(link);
                 links.push(LinkFigures {
                     node: node.id,
                     is_own: accepted_at.is_none(),
-                    since_ms: self.world.unix_ms(accepted_at.unwrap_or(node.link_since)),
-                    unsent: self.world.links.unsent(link),
+                    since_ms: self.state.unix_ms(accepted_at.unwrap_or(node.link_since)),
+                    unsent: self.state.links.unsent(link),
                 });
             }
         }
@@ -238,21 +238,22 @@ impl ClusterBus {
     /// The number of connections with other nodes, including nodes that have not identified themselves yet.
     #[must_use]
     pub fn connections(&self) -> usize {
-        self.world.links.len()
+        self.state.links.len()
     }
 
     /// The memory of the connections with other nodes, in bytes.
     #[must_use]
     pub fn links_memory(&self) -> usize {
-        self.world.links.memory() + self.world.held.memory()
+        self.state.links.memory() + self.state.held.memory()
     }
 
     /// The view of the cluster with all changes so far, even those not yet saved in `nodes.conf`.
     #[must_use]
     pub fn newest_view(&self) -> Rc<ClusterView> {
-        match self.world.is_changed {
-            true => Rc::new(describe::make_view(&self.world, &self.ownership)),
-            false => Rc::clone(self.saves.latest_view()),
+        if self.state.is_changed {
+            Rc::new(describe::make_view(&self.state, &self.ownership))
+        } else {
+            Rc::clone(self.saves.latest_view())
         }
     }
 
@@ -265,19 +266,19 @@ impl ClusterBus {
     /// The node ID of this node.
     #[must_use]
     pub fn my_id(&self) -> NodeId {
-        self.world.table.me().id
+        self.state.table.me().id
     }
 
     /// The ID of this node's shard; its node ID if no shard ID is known.
     #[must_use]
     pub fn my_shard(&self) -> NodeId {
-        self.world.table.my_shard().unwrap_or(self.my_id())
+        self.state.table.my_shard().unwrap_or(self.my_id())
     }
 
     /// The replication offset that a node has last reported.
     #[must_use]
     pub fn offset_of(&self, id: NodeId) -> Option<u64> {
-        Some(self.world.table.member(id)?.offset)
+        Some(self.state.table.member(id)?.offset)
     }
 
     /// Whether the node `id` has reported a replication offset above 0. A new replica reports 0 until it is
@@ -291,18 +292,18 @@ impl ClusterBus {
     #[must_use]
     pub fn shards(&self) -> Vec<Shard> {
         let mut shards: BTreeMap<NodeKey, Shard> = BTreeMap::new();
-        let members = || self.world.table.members();
+        let members = || self.state.table.members();
         let primaries = members().filter(|(_, node)| node.is_primary());
         for (key, node) in primaries.chain(members().filter(|(_, node)| node.is_replica())) {
             // A replica whose primary is unknown here is listed as a shard of its own.
-            let shard = self.world.table.shard_primary(key).unwrap_or(key);
+            let shard = self.state.table.shard_primary(key).unwrap_or(key);
             let shard = shards.entry(shard).or_insert_with(|| Shard {
                 id: node.shard,
                 slots: node.slots.ranges(),
                 nodes: Vec::new(),
             });
             shard.nodes.push(ShardNode {
-                node: describe::view_of(&self.world, node),
+                node: describe::view_of(&self.state, node),
                 offset: node.offset,
             });
         }

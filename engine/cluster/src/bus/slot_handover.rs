@@ -4,9 +4,9 @@
 use super::{ClusterBus, Refused};
 use crate::message::Heartbeat;
 use crate::node::{ME, Node};
-use crate::node_id::NodeId;
-use crate::slots::SlotSet;
 use dovetail_base::Micros;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SlotSet;
 
 impl ClusterBus {
     /// Takes over slots whose owner has given them to this node.
@@ -16,8 +16,8 @@ impl ClusterBus {
     pub fn adopt_slots(&mut self, slots: &SlotSet) -> Result<(), Refused> {
         self.claim_slots(slots)?;
         // The other nodes accept the claim only if its epoch is newer than that of the former owner.
-        self.world.take_new_epoch();
-        self.world.announce();
+        self.state.take_new_epoch();
+        self.state.announce();
         Ok(())
     }
 
@@ -25,7 +25,7 @@ impl ClusterBus {
     /// moved here, or were moved away. They are saved, so that the server may delete these keys even after a
     /// restart.
     pub fn set_copied_slots(&mut self, slots: SlotSet) {
-        self.ownership.set_copied(&mut self.world, slots);
+        self.ownership.set_copied(&mut self.state, slots);
     }
 
     /// The slots that [`Self::set_copied_slots`] has recorded. This node may have become the owner of some since.
@@ -38,42 +38,42 @@ impl ClusterBus {
     /// them before it became unreachable, and that claim must not win later.
     pub fn confirm_slots(&mut self) {
         // Skip one epoch: the target of the move may have taken the next one for its claim.
-        self.world.current_epoch += 1;
-        self.world.take_new_epoch();
-        self.world.is_changed = true;
-        self.world.announce();
+        self.state.current_epoch += 1;
+        self.state.take_new_epoch();
+        self.state.is_changed = true;
+        self.state.announce();
     }
 
     /// Whether this node owns `slot`, even if the view does not show it yet.
     #[must_use]
     pub fn owns(&self, slot: u16) -> bool {
-        self.world.table.owner(slot) == Some(ME)
+        self.state.table.owner(slot) == Some(ME)
     }
 
     /// Whether another node owns `slot`, even if the view does not show it yet.
     #[must_use]
     pub fn has_other_owner(&self, slot: u16) -> bool {
-        self.world.table.owner(slot).is_some_and(|key| key != ME)
+        self.state.table.owner(slot).is_some_and(|key| key != ME)
     }
 
     /// Asks the node `id` at once which slots it owns. A later view shows the answer.
     pub fn ask(&mut self, id: NodeId) {
-        if let Some(key) = self.world.table.find_member(id) {
-            self.world.send_heartbeat_to(key, Heartbeat::Ping);
+        if let Some(key) = self.state.table.find_member(id) {
+            self.state.send_heartbeat_to(key, Heartbeat::Ping);
         }
     }
 
     /// Whether the node `id` has answered a PING that was sent at `since` or later.
     #[must_use]
     pub fn has_answered_since(&self, id: NodeId, since: Micros) -> bool {
-        let node = self.world.table.member(id);
+        let node = self.state.table.member(id);
         node.is_some_and(|node| node.answered_ping.is_some_and(|sent| sent >= since))
     }
 
     /// The subset of `slots` that another node has claimed in its answer to a PING sent at `since` or later.
     #[must_use]
     pub fn claimed_since(&self, slots: &SlotSet, since: Micros) -> SlotSet {
-        let others = self.world.table.others().map(|(_, node)| node);
+        let others = self.state.table.others().map(|(_, node)| node);
         let answered = others.filter(|node| node.answered_ping >= Some(since));
         let mut claimed = SlotSet::default();
         for owner in answered.filter(|node| node.has_slots()) {
@@ -85,7 +85,7 @@ impl ClusterBus {
     /// Whether the node `id` is suspected (PFAIL) or has failed (FAIL).
     #[must_use]
     pub fn is_unreachable(&self, id: NodeId) -> bool {
-        let node = self.world.table.member(id);
+        let node = self.state.table.member(id);
         node.is_none_or(Node::is_down)
     }
 }

@@ -9,7 +9,7 @@ use crate::message::{
 };
 use crate::node::NodeKey;
 use crate::saves::ANNOUNCED_SAVE_PAUSE;
-use crate::slots::{SLOTS, SlotSet};
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 use dovetail_base::{Endpoint, ListenerId};
 use dovetail_seam::log_event::LogEvent;
 use dovetail_seam::machine::Action;
@@ -80,13 +80,13 @@ impl Rig {
     /// Writes the file if it lacks something. Returns whether it has everything now.
     fn save(&mut self) -> bool {
         let bus = &mut self.bus;
-        bus.saves.save(&mut bus.world, &bus.ownership)
+        bus.saves.save(&mut bus.state, &bus.ownership)
     }
 
     fn apply_claim(&mut self, claimant: NodeKey, epoch: u64, slots: &SlotSet) {
         let bus = &mut self.bus;
         bus.ownership
-            .apply_claim(&mut bus.world, claimant, epoch, slots.bits());
+            .apply_claim(&mut bus.state, claimant, epoch, slots.bits());
     }
 
     fn new(seed: u64) -> Self {
@@ -367,11 +367,11 @@ impl ClusterHost for FullDisk {
 #[test]
 fn a_vote_that_is_not_on_disk_is_not_given() {
     let mut rig = Rig::new(1);
-    rig.bus.world.host = Box::new(FullDisk);
-    rig.bus.world.settings.ends_without_file = false;
+    rig.bus.state.host = Box::new(FullDisk);
+    rig.bus.state.settings.ends_without_file = false;
     assert!(rig.bus.save_now().is_err());
-    let former = rig.bus.world.last_vote_epoch;
-    let key = rig.bus.world.table.find(id(4)).expect("a member");
+    let former = rig.bus.state.last_vote_epoch;
+    let key = rig.bus.state.table.find(id(4)).expect("a member");
     let slots: SlotSet = (0..=5_000).collect();
     let header = Header {
         current_epoch: 5,
@@ -391,17 +391,17 @@ fn a_vote_that_is_not_on_disk_is_not_given() {
         is_cluster_ok: true,
     };
     rig.connect();
-    rig.bus.world.learn_epoch(5);
+    rig.bus.state.learn_epoch(5);
     let has_voted = |rig: &mut Rig| {
-        failover::on_vote_request(&mut rig.bus.world, key, &header);
+        failover::on_vote_request(&mut rig.bus.state, key, &header);
         rig.end_turn();
         rig.sent().iter().any(|body| body.as_str() == "Vote")
     };
     assert!(!has_voted(&mut rig));
-    assert_eq!(rig.bus.world.last_vote_epoch, former);
-    rig.bus.world.host = Box::new(MemoryHost);
+    assert_eq!(rig.bus.state.last_vote_epoch, former);
+    rig.bus.state.host = Box::new(MemoryHost);
     assert!(has_voted(&mut rig));
-    assert_eq!(rig.bus.world.last_vote_epoch, 5);
+    assert_eq!(rig.bus.state.last_vote_epoch, 5);
 }
 
 /// A host whose thread writes the file when the test says so.
@@ -448,7 +448,7 @@ fn slow_rig() -> (Rig, SlowHost) {
     let mut rig = Rig::new(1);
     rig.connect();
     let host = SlowHost::default();
-    rig.bus.world.host = Box::new(host.clone());
+    rig.bus.state.host = Box::new(host.clone());
     (rig, host)
 }
 
@@ -485,10 +485,10 @@ fn nothing_shows_a_change_before_it_is_on_disk() {
 #[test]
 fn messages_do_not_wait_for_a_change_that_was_none() {
     let (mut rig, host) = slow_rig();
-    rig.bus.world.take_new_epoch();
+    rig.bus.state.take_new_epoch();
     rig.end_turn();
-    rig.bus.world.is_unsaved = true;
-    rig.bus.world.announce();
+    rig.bus.state.is_unsaved = true;
+    rig.bus.state.announce();
     rig.end_turn();
     assert!(rig.sent().is_empty() && rig.bus.links_memory() > 0);
     host.end(Ok(()));
@@ -500,7 +500,7 @@ fn messages_do_not_wait_for_a_change_that_was_none() {
 #[test]
 fn lost_slots_are_not_served_while_the_file_is_written() {
     let (mut rig, host) = slow_rig();
-    let key = rig.bus.world.table.find(id(2)).expect("a member");
+    let key = rig.bus.state.table.find(id(2)).expect("a member");
     let lost: SlotSet = (4_000..=10_000).collect();
     rig.apply_claim(key, 50, &lost);
     rig.end_turn();
@@ -514,7 +514,7 @@ fn lost_slots_are_not_served_while_a_new_one_waits_for_the_file() {
     let new: SlotSet = std::iter::once(6_000).collect();
     rig.bus.adopt_slots(&new).expect("a primary");
     rig.end_turn();
-    let key = rig.bus.world.table.find(id(3)).expect("a member");
+    let key = rig.bus.state.table.find(id(3)).expect("a member");
     let lost: SlotSet = (4_000..=5_000).collect();
     rig.apply_claim(key, 50, &lost);
     rig.end_turn();
@@ -539,7 +539,7 @@ fn a_node_whose_file_cannot_be_written_at_the_start_knows_its_last_vote() {
     parts.host = Box::new(FullDisk);
     parts.settings.ends_without_file = false;
     let node = ClusterBus::new(parts, Now::default());
-    assert_eq!(node.world.last_vote_epoch, 3);
+    assert_eq!(node.state.last_vote_epoch, 3);
 }
 
 #[test]
@@ -548,7 +548,7 @@ fn slots_that_others_have_taken_are_not_served_while_the_file_is_written() {
     let mine: SlotSet = std::iter::once(6_000).collect();
     rig.bus.adopt_slots(&mine).expect("a primary");
     rig.end_turn();
-    let key = rig.bus.world.table.find(id(2)).expect("a member");
+    let key = rig.bus.state.table.find(id(2)).expect("a member");
     let lost: SlotSet = (4_000..=10_000).collect();
     rig.apply_claim(key, 50, &lost);
     rig.end_turn();
@@ -563,11 +563,11 @@ fn slots_that_others_have_taken_are_not_served_while_the_file_is_written() {
 fn a_node_that_cannot_write_its_file_ends_in_silence_or_goes_on_without_votes() {
     for ends in [true, false] {
         let (mut rig, host) = slow_rig();
-        rig.bus.world.settings.ends_without_file = ends;
-        rig.bus.world.take_new_epoch();
-        rig.bus.world.announce();
+        rig.bus.state.settings.ends_without_file = ends;
+        rig.bus.state.take_new_epoch();
+        rig.bus.state.announce();
         rig.bus
-            .world
+            .state
             .broadcast(&Body::VoteRequest, MessageFlags::default());
         rig.end_turn();
         assert!(rig.sent().is_empty());
@@ -597,21 +597,21 @@ impl ClusterHost for CountingHost {
 fn file_is_written_only_if_a_restart_would_lose_something() {
     let mut rig = Rig::new(1);
     let saves = Rc::new(std::cell::Cell::new(0));
-    rig.bus.world.host = Box::new(CountingHost(Rc::clone(&saves)));
+    rig.bus.state.host = Box::new(CountingHost(Rc::clone(&saves)));
     assert!(rig.save());
     assert_eq!(saves.get(), 0, "the rig has written it");
-    rig.bus.world.take_new_epoch();
+    rig.bus.state.take_new_epoch();
     assert!(rig.save() && rig.save());
     assert_eq!(saves.get(), 1);
     let node = rig
         .bus
-        .world
+        .state
         .table
         .keys()
         .into_iter()
         .max()
         .expect("a node");
-    let node = rig.bus.world.table.get_mut(node).expect("a node");
+    let node = rig.bus.state.table.get_mut(node).expect("a node");
     node.pong_received_at = Some(Micros(1));
     assert!(rig.save());
     assert_eq!(saves.get(), 1);
@@ -657,7 +657,7 @@ fn what_other_nodes_announce_is_written_once_a_second() {
     announce(&mut rig, b"first");
     assert!(rig.save());
     let saves = Rc::new(std::cell::Cell::new(0));
-    rig.bus.world.host = Box::new(CountingHost(Rc::clone(&saves)));
+    rig.bus.state.host = Box::new(CountingHost(Rc::clone(&saves)));
     for name in [b"second", b"third-"] {
         announce(&mut rig, name);
     }
@@ -691,7 +691,7 @@ fn silent_strangers_keep_no_node_out() {
     for _ in 0..500 {
         rig.accept();
     }
-    let nodes = rig.bus.world.table.len();
+    let nodes = rig.bus.state.table.len();
     assert_eq!(rig.conns.len(), 100 + nodes);
     assert!(answers(&mut rig));
 }
@@ -699,7 +699,7 @@ fn silent_strangers_keep_no_node_out() {
 #[test]
 fn a_stranger_cannot_make_a_node_keep_more_than_a_heartbeat() {
     let mut rig = Rig::new(1);
-    let most = rig.bus.world.stranger_bytes_max();
+    let most = rig.bus.state.stranger_bytes_max();
     for (announced, is_open) in [(most, true), (most + 1, false)] {
         let conn = rig.accept();
         let mut message = ping(b"");
@@ -735,17 +735,17 @@ fn a_node_that_had_failed_before_this_one_joined_can_be_forgotten() {
     };
     rig.bus
         .members
-        .on_told_address(&mut rig.bus.world, None, &entry);
+        .on_told_address(&mut rig.bus.state, None, &entry);
     // Its connection opens in this rig, but it never answers.
     for _ in 0..3 {
-        let span = rig.bus.world.settings.node_timeout;
+        let span = rig.bus.state.settings.node_timeout;
         rig.now.monotonic = rig.now.monotonic.plus(span);
         rig.end_turn();
     }
     assert_eq!(rig.bus.forget(id(7)), Ok(()));
-    let nodes = rig.bus.world.table.len();
+    let nodes = rig.bus.state.table.len();
     rig.bus
         .members
-        .on_told_address(&mut rig.bus.world, None, &entry);
-    assert_eq!(rig.bus.world.table.len(), nodes, "it must stay away");
+        .on_told_address(&mut rig.bus.state, None, &entry);
+    assert_eq!(rig.bus.state.table.len(), nodes, "it must stay away");
 }

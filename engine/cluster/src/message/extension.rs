@@ -4,7 +4,7 @@
 //! which server has sent it, so the caller interprets the value.
 
 use super::{Malformed, number_u16};
-use crate::node_id::NodeId;
+use dovetail_base::node_id::NodeId;
 
 /// The bytes before each value: length, type, and two unused bytes.
 const HEAD_BYTES: usize = 8;
@@ -105,7 +105,7 @@ impl<'a> Extension<'a> {
             0 => Some(Self::Hostname(text)),
             1 => Some(Self::HumanName(text)),
             2 => {
-                let (id, rest) = value.split_at_checked(crate::node_id::ID_DIGITS)?;
+                let (id, rest) = value.split_at_checked(dovetail_base::node_id::ID_DIGITS)?;
                 let (secs, _) = super::number_u64(rest)?;
                 Some(Self::Forgotten(NodeId::parse(id)?, secs))
             }

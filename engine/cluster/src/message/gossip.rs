@@ -2,8 +2,8 @@
 
 use super::{IP_BYTES, number_u16, read_ip};
 use crate::flags::NodeFlags;
-use crate::node_id::{ID_DIGITS, NodeId};
 use crate::nodes_conf::NodeAddress;
+use dovetail_base::node_id::{ID_DIGITS, NodeId};
 use std::io::Write as _;
 use std::net::IpAddr;
 

@@ -19,9 +19,9 @@ pub use write::write;
 pub(crate) use write::write_light_publish;
 
 use crate::flags::{MessageFlags, NodeFlags};
-use crate::node_id::NodeId;
 use crate::nodes_conf::NodeAddress;
-use crate::slots::SlotBits;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::SlotBits;
 use std::net::IpAddr;
 
 /// The first bytes of each message.
@@ -213,7 +213,7 @@ pub fn decode(frame: &[u8]) -> Result<Message<'_>, Malformed> {
 fn decode_header(bytes: &[u8; HEADER_BYTES]) -> Result<Header<'_>, Malformed> {
     let long = |at: usize| number_u64(&bytes[at..]).map_or(0, |(number, _)| number);
     let slots = bytes[at::SLOTS..].first_chunk();
-    let id = |at: usize| &bytes[at..at + crate::node_id::ID_DIGITS];
+    let id = |at: usize| &bytes[at..at + dovetail_base::node_id::ID_DIGITS];
     let primary = match id(at::PRIMARY) {
         none if none.iter().all(|byte| *byte == 0) => None,
         some => Some(NodeId::parse(some).ok_or(Malformed("the name of the primary is invalid"))?),
@@ -279,7 +279,7 @@ fn decode_published(body: &[u8], is_sharded: bool) -> Option<Body<'_>> {
 
 fn decode_update(body: &[u8]) -> Option<Body<'_>> {
     let (config_epoch, rest) = number_u64(body).filter(|(epoch, _)| *epoch <= EPOCH_MAX)?;
-    let (owner, slots) = rest.split_at_checked(crate::node_id::ID_DIGITS)?;
+    let (owner, slots) = rest.split_at_checked(dovetail_base::node_id::ID_DIGITS)?;
     Some(Body::Update {
         config_epoch,
         owner: NodeId::parse(owner)?,

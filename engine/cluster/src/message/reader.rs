@@ -67,10 +67,7 @@ impl FrameReader {
     /// The number of buffered bytes of an incomplete message.
     #[must_use]
     pub fn waiting_bytes(&self) -> usize {
-        match self.is_used {
-            true => 0,
-            false => self.partial.len(),
-        }
+        if self.is_used { 0 } else { self.partial.len() }
     }
 }
 
@@ -88,8 +85,9 @@ fn length_of(bytes: &[u8], bytes_max: usize) -> Result<Option<usize>, BadFrame> 
     if length < LIGHT_HEADER_BYTES {
         return Err(BadFrame::NotTheBus);
     }
-    match length > bytes_max {
-        true => Err(BadFrame::TooLong(field)),
-        false => Ok(Some(length)),
+    if length > bytes_max {
+        Err(BadFrame::TooLong(field))
+    } else {
+        Ok(Some(length))
     }
 }

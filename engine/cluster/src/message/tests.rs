@@ -1,9 +1,9 @@
 //! Messages keep what they say, equal those of real servers byte by byte, and damaged ones do no harm.
 
 use super::*;
-use crate::node_id::ID_DIGITS;
-use crate::slots::{SlotSet, slots_in};
+use dovetail_base::node_id::ID_DIGITS;
 use dovetail_base::rng::Rng;
+use dovetail_base::slot_set::{SlotSet, slots_in};
 use sha2::{Digest, Sha256};
 
 /// Messages that Redis 7.0.15, Redis 8.0.6 and Valkey 9.1.2 have sent to each other.

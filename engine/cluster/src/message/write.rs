@@ -5,7 +5,7 @@ use super::{
     Body, HEADER_BYTES, Header, Heartbeat, IP_BYTES, LIGHT, LIGHT_HEADER_BYTES, Published,
     SIGNATURE, VERSION, at,
 };
-use crate::node_id::ID_DIGITS;
+use dovetail_base::node_id::ID_DIGITS;
 
 /// Appends a message to `out`.
 pub fn write(out: &mut Vec<u8>, header: &Header<'_>, body: &Body<'_>) {

@@ -10,10 +10,10 @@ pub use moves::SlotChange;
 use crate::flags::NodeFlags;
 use crate::message::{Body, Header};
 use crate::node::{ME, Node, NodeKey};
-use crate::node_id::NodeId;
 use crate::nodes_conf::ClusterRecord;
-use crate::slots::{SlotBits, SlotSet, slots_in};
-use crate::world::World;
+use crate::state::NodeState;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SlotBits, SlotSet, slots_in};
 use dovetail_seam::log_event;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,9 +40,10 @@ impl Ownership {
         };
         let own = (record.nodes.iter()).filter(|node| node.flags.intersects(NodeFlags::MYSELF));
         for open in own.flat_map(|node| &node.open_slots) {
-            let list = match open.is_importing {
-                true => &mut ownership.importing,
-                false => &mut ownership.migrating,
+            let list = if open.is_importing {
+                &mut ownership.importing
+            } else {
+                &mut ownership.migrating
             };
             list.insert(open.slot, open.other);
         }
@@ -50,8 +51,8 @@ impl Ownership {
     }
 
     /// Updates the role of the sender, primary or replica, from the header of its message.
-    pub(crate) fn on_role(&mut self, world: &mut World, sender: NodeKey, header: &Header<'_>) {
-        let Some(node) = world.table.get_mut(sender) else {
+    pub(crate) fn on_role(&mut self, state: &mut NodeState, sender: NodeKey, header: &Header<'_>) {
+        let Some(node) = state.table.get_mut(sender) else {
             return;
         };
         // Do nothing if the role is unchanged, or if the sender names itself as its primary, which is invalid.
@@ -60,22 +61,22 @@ impl Ownership {
         }
         if let Some(primary) = header.primary {
             // First give the sender's new primary its slots, so that no slot is without an owner meanwhile.
-            if let Some(key) = world.table.find_member(primary) {
+            if let Some(key) = state.table.find_member(primary) {
                 let has_slots = slots_in(header.slots).next().is_some();
-                let is_newer = header.config_epoch > world.table.shard_epoch(key);
-                if let Some(node) = world.table.get_mut(key).filter(|_| has_slots && is_newer)
+                let is_newer = header.config_epoch > state.table.shard_epoch(key);
+                if let Some(node) = state.table.get_mut(key).filter(|_| has_slots && is_newer)
                     && key != ME
                 {
                     node.set_role(None);
                 }
-                self.apply_claim(world, key, header.config_epoch, header.slots);
-                if let Some(node) = world.table.get_mut(key) {
+                self.apply_claim(state, key, header.config_epoch, header.slots);
+                if let Some(node) = state.table.get_mut(key) {
                     node.set(NodeFlags::TAKES_REPLICAS, true);
                 }
             }
-            world.table.take_slots(sender);
-            let former = world.table.get(sender).map(|node| node.id);
-            let me = world.table.me();
+            state.table.take_slots(sender);
+            let former = state.table.get(sender).map(|node| node.id);
+            let me = state.table.me();
             let is_my_shard = primary == me.id || Some(primary) == me.primary;
             for open in [&mut self.migrating, &mut self.importing] {
                 // If the sender was the other end of a slot move, its new primary takes its place. If that primary
@@ -89,28 +90,33 @@ impl Ownership {
                 });
             }
         }
-        yield_epoch(world, sender, header);
-        if let Some(node) = world.table.get_mut(sender) {
+        yield_epoch(state, sender, header);
+        if let Some(node) = state.table.get_mut(sender) {
             node.set_role(header.primary);
-            world.note_change();
+            state.note_change();
             let line = match header.primary {
                 Some(id) => {
-                    let primary = world.table.member(id);
+                    let primary = state.table.member(id);
                     let primary = primary.map_or_else(|| id.to_string(), Node::name_and_address);
                     format!("is a replica of {primary} now")
                 }
                 None => "is a primary now".to_owned(),
             };
-            world.log_node(log_event::CLUSTER_ROLE, sender, &line);
+            state.log_node(log_event::CLUSTER_ROLE, sender, &line);
         }
     }
 
     /// Applies the slots that a header claims: those of the sender, or of the sender's primary.
-    pub(crate) fn on_claims(&mut self, world: &mut World, sender: NodeKey, header: &Header<'_>) {
-        let Some(claimant) = world.table.shard_primary(sender) else {
+    pub(crate) fn on_claims(
+        &mut self,
+        state: &mut NodeState,
+        sender: NodeKey,
+        header: &Header<'_>,
+    ) {
+        let Some(claimant) = state.table.shard_primary(sender) else {
             return;
         };
-        let Some(node) = world.table.get_mut(claimant) else {
+        let Some(node) = state.table.get_mut(claimant) else {
             return;
         };
         let is_known =
@@ -120,23 +126,23 @@ impl Ownership {
             self.unclaimed.remove_all(header.slots);
         }
         if !is_known && (claimant == sender || header.config_epoch > node.config_epoch) {
-            self.apply_claim(world, claimant, header.config_epoch, header.slots);
+            self.apply_claim(state, claimant, header.config_epoch, header.slots);
             if claimant == sender {
-                self.note_unclaimed(world, claimant, header.slots);
+                self.note_unclaimed(state, claimant, header.slots);
             }
         }
         if !is_known {
-            correct(world, sender, claimant, header);
+            correct(state, sender, claimant, header);
         }
         if claimant == sender {
-            resolve_collision(world, sender, header.config_epoch);
+            resolve_collision(state, sender, header.config_epoch);
         }
     }
 
     /// Notes the slots that `owner` no longer claims. They stay assigned to it until another node claims them,
     /// because the new owner's claim may reach this node late.
-    fn note_unclaimed(&mut self, world: &World, owner: NodeKey, claimed: &SlotBits) {
-        if let Some(node) = world.table.get(owner) {
+    fn note_unclaimed(&mut self, state: &NodeState, owner: NodeKey, claimed: &SlotBits) {
+        if let Some(node) = state.table.get(owner) {
             let unclaimed = node.slots.without(&SlotSet::from_bits(claimed));
             self.unclaimed.extend(unclaimed.iter());
         }
@@ -151,49 +157,49 @@ impl Ownership {
     /// `owner`.
     pub(crate) fn on_update(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         owner: NodeId,
         config_epoch: u64,
         slots: &SlotBits,
     ) {
-        let Some(key) = world.table.find_member(owner).filter(|key| *key != ME) else {
+        let Some(key) = state.table.find_member(owner).filter(|key| *key != ME) else {
             return;
         };
-        let Some(node) = (world.table.get_mut(key)).filter(|node| node.config_epoch < config_epoch)
+        let Some(node) = (state.table.get_mut(key)).filter(|node| node.config_epoch < config_epoch)
         else {
             return;
         };
         if node.is_replica() {
             node.set_role(None);
-            world.log_node(log_event::CLUSTER_ROLE, key, "is a primary now");
+            state.log_node(log_event::CLUSTER_ROLE, key, "is a primary now");
         }
-        world.learn_epoch(config_epoch);
-        self.apply_claim(world, key, config_epoch, slots);
+        state.learn_epoch(config_epoch);
+        self.apply_claim(state, key, config_epoch, slots);
     }
 
     /// Gives a primary the slots that it claims, except those that another node has claimed with a newer epoch.
     pub(crate) fn apply_claim(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         claimant: NodeKey,
         epoch: u64,
         slots: &SlotBits,
     ) {
-        let mine = world.table.shard_primary(ME);
+        let mine = state.table.shard_primary(ME);
         let Some(node) =
-            (world.table.get_mut(claimant)).filter(|node| claimant != ME && node.is_primary())
+            (state.table.get_mut(claimant)).filter(|node| claimant != ME && node.is_primary())
         else {
             return;
         };
         if epoch > node.config_epoch {
             node.config_epoch = epoch;
-            world.is_unsaved = true;
+            state.is_unsaved = true;
         }
         let (mut taken, mut taken_from_mine) = (0, 0);
         for slot in slots_in(slots) {
-            let owner = world.table.owner(slot);
+            let owner = state.table.owner(slot);
             let is_open = owner.is_none_or(|owner| {
-                let former = world.table.get(owner).map_or(0, |owner| owner.config_epoch);
+                let former = state.table.get(owner).map_or(0, |owner| owner.config_epoch);
                 owner == claimant || former < epoch || self.unclaimed.has(slot)
             });
             if !is_open {
@@ -203,7 +209,7 @@ impl Ownership {
             if owner == Some(claimant) {
                 continue;
             }
-            world.table.set_owner(slot, Some(claimant));
+            state.table.set_owner(slot, Some(claimant));
             if Some(claimant) == mine {
                 // Do not clear `migrating`: this replica may already know that its primary is moving the slot to
                 // another node.
@@ -211,8 +217,8 @@ impl Ownership {
             } else {
                 // If another shard has taken the slot, forget that this replica's primary has finished importing it.
                 let is_same_shard =
-                    owner.is_some_and(|owner| world.table.are_one_shard(owner, claimant));
-                if !is_same_shard && self.has_arrived(world, slot) {
+                    owner.is_some_and(|owner| state.table.are_one_shard(owner, claimant));
+                if !is_same_shard && self.has_arrived(state, slot) {
                     self.importing.remove(&slot);
                 }
                 self.migrating.remove(&slot);
@@ -221,134 +227,134 @@ impl Ownership {
             taken_from_mine += u16::from(owner.is_some() && owner == mine);
         }
         if taken > 0 {
-            world.note_change();
+            state.note_change();
             let line = format!("owns {taken} more slots");
-            world.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
+            state.log_node(log_event::CLUSTER_SLOTS, claimant, &line);
         }
         if taken_from_mine > 0 {
-            self.on_lost_slots(world, claimant, taken_from_mine);
+            self.on_lost_slots(state, claimant, taken_from_mine);
         }
     }
 
     /// Handles the loss of slots from this node's shard to the primary `to`. If the shard has no slots left, this
     /// node may become a replica of the new owner.
-    fn on_lost_slots(&mut self, world: &mut World, to: NodeKey, lost: u16) {
-        let mine = world.table.my_shard_primary();
+    fn on_lost_slots(&mut self, state: &mut NodeState, to: NodeKey, lost: u16) {
+        let mine = state.table.my_shard_primary();
         let has_slots = mine.is_some_and(Node::has_slots);
-        let Some(new) = world.table.get(to) else {
+        let Some(new) = state.table.get(to) else {
             return;
         };
         // Assume a failover if the new owner has exactly the slots that this shard has lost.
         let is_failover = new.slots.len() == lost;
         // Choose the primary to replicate. Prefer a primary of this shard to `to`: after a failover, the last slot
         // may have moved to another shard.
-        let (new, shard) = (new.id, world.table.my_shard());
+        let (new, shard) = (new.id, state.table.my_shard());
         let is_successor = |(_, node): &(NodeKey, &Node)| {
             node.is_primary() && node.has_slots() && shard.is_some() && node.shard == shard
         };
-        let successor = world.table.others().find(is_successor);
+        let successor = state.table.others().find(is_successor);
         let successor = successor.map(|(_, node)| node.id);
-        let may_follow = successor.is_some() || is_failover || world.settings.allows_migration;
+        let may_follow = successor.is_some() || is_failover || state.settings.allows_migration;
         if !has_slots && may_follow {
-            self.follow(world, successor.unwrap_or(new));
+            self.follow(state, successor.unwrap_or(new));
         }
     }
 
     /// Makes this node a replica.
-    pub(crate) fn follow(&mut self, world: &mut World, primary: NodeId) {
-        debug_assert_ne!(primary, world.table.me().id, "a node cannot copy itself");
-        world.table.take_slots(ME);
+    pub(crate) fn follow(&mut self, state: &mut NodeState, primary: NodeId) {
+        debug_assert_ne!(primary, state.table.me().id, "a node cannot copy itself");
+        state.table.take_slots(ME);
         self.migrating.clear();
         self.importing.clear();
-        world.failover.cancel();
-        world.table.me_mut().set_role(Some(primary));
-        world.note_change();
-        if let Some(key) = world.table.find_member(primary) {
+        state.failover.cancel();
+        state.table.me_mut().set_role(Some(primary));
+        state.note_change();
+        if let Some(key) = state.table.find_member(primary) {
             // The primary has a replica now, namely this node, so it becomes a target for replica migration.
-            if let Some(node) = world.table.get_mut(key) {
+            if let Some(node) = state.table.get_mut(key) {
                 node.set(NodeFlags::TAKES_REPLICAS, true);
             }
             let line = "is the primary of this node now";
-            world.log_node(log_event::CLUSTER_ROLE, key, line);
+            state.log_node(log_event::CLUSTER_ROLE, key, line);
         }
         // Announce the new role at once: the primary can hand over to this replica only when it knows of it.
-        world.announce();
+        state.announce();
     }
 
     /// If this node's primary has become a replica itself, follows the primary of that node.
-    pub(crate) fn follow_chain(&mut self, world: &mut World) {
-        let next = world.table.my_primary().and_then(|node| node.primary);
+    pub(crate) fn follow_chain(&mut self, state: &mut NodeState) {
+        let next = state.table.my_primary().and_then(|node| node.primary);
         // Follow only a known primary: in outdated information, two nodes can appear as replicas of each other.
-        if let Some(next) = next.filter(|next| *next != world.table.me().id)
-            && world.table.member(next).is_some_and(Node::is_primary)
+        if let Some(next) = next.filter(|next| *next != state.table.me().id)
+            && state.table.member(next).is_some_and(Node::is_primary)
         {
-            self.follow(world, next);
+            self.follow(state, next);
         }
     }
 
     /// Promotes this replica to the primary of its shard. Its config epoch comes from an election, or from CLUSTER
     /// FAILOVER TAKEOVER.
-    pub(crate) fn take_over(&mut self, world: &mut World) {
-        let former = world.table.primary_of(ME);
-        let slots = former.map(|former| world.table.take_slots(former));
+    pub(crate) fn take_over(&mut self, state: &mut NodeState) {
+        let former = state.table.primary_of(ME);
+        let slots = former.map(|former| state.table.take_slots(former));
         let mut slots = slots.unwrap_or_default();
         // Also claim the slots whose import the former primary had finished; it may have told only its replicas.
         // Skip them if the last contact was long ago, because they may have moved back since.
-        let longest = world.settings.node_timeouts(3);
-        let is_recent = |at| world.time().minus(at) <= longest;
-        if world.replication.last_contact.is_some_and(is_recent) {
+        let longest = state.settings.node_timeouts(3);
+        let is_recent = |at| state.time().minus(at) <= longest;
+        if state.replication.last_contact.is_some_and(is_recent) {
             let open = self.importing.keys();
-            slots.extend(open.copied().filter(|slot| self.has_arrived(world, *slot)));
+            slots.extend(open.copied().filter(|slot| self.has_arrived(state, *slot)));
         }
         // The shard keeps its name when its primary changes.
-        let shard = world.table.my_shard();
-        let me = world.table.me_mut();
+        let shard = state.table.my_shard();
+        let me = state.table.me_mut();
         me.shard = shard;
         me.set_role(None);
         for slot in slots.iter() {
-            world.table.set_owner(slot, Some(ME));
+            state.table.set_owner(slot, Some(ME));
             self.unclaimed.remove(slot);
             self.importing.remove(&slot);
         }
-        (self.migrating).retain(|slot, _| world.table.owner(*slot) == Some(ME));
-        world.failover.cancel();
-        world.note_change();
+        (self.migrating).retain(|slot, _| state.table.owner(*slot) == Some(ME));
+        state.failover.cancel();
+        state.note_change();
         let line = format!(
             "This node is a primary now, with {} slots and config epoch {}",
-            world.table.me().slots.len(),
-            world.table.me().config_epoch
+            state.table.me().slots.len(),
+            state.table.me().config_epoch
         );
-        world.host.log(log_event::CLUSTER_ROLE, &line);
-        world.announce();
+        state.host.log(log_event::CLUSTER_ROLE, &line);
+        state.announce();
     }
 }
 
 /// Lowers this primary's config epoch if its replica has become a primary with the same epoch. The replica won that
 /// epoch in an election, while this node took it without a vote. The replica has the latest writes, so its claim
 /// must win.
-fn yield_epoch(world: &mut World, replica: NodeKey, header: &Header<'_>) {
-    let (me, node) = (world.table.me(), world.table.get(replica));
+fn yield_epoch(state: &mut NodeState, replica: NodeKey, header: &Header<'_>) {
+    let (me, node) = (state.table.me(), state.table.get(replica));
     let is_replaced = header.primary.is_none()
         && node.is_some_and(|node| node.primary == Some(me.id))
         && slots_in(header.slots).next().is_some();
     // An elected node does not yield: the message is then a delayed one from its former primary, which is its
     // replica now.
-    let was_elected = me.config_epoch == world.last_vote_epoch;
+    let was_elected = me.config_epoch == state.last_vote_epoch;
     if is_replaced && !was_elected && me.config_epoch == header.config_epoch {
-        world.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
+        state.table.me_mut().config_epoch = header.config_epoch.saturating_sub(1);
     }
 }
 
 /// Sends UPDATE messages to `sender` if it claims slots that belong to nodes with a newer config epoch.
-fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
+fn correct(state: &mut NodeState, sender: NodeKey, claimant: NodeKey, header: &Header<'_>) {
     let mut owners = BTreeSet::new();
     for slot in slots_in(header.slots) {
-        let owner = world.table.owner(slot).filter(|owner| *owner != claimant);
-        let owner = owner.filter(|owner| world.table.shard_epoch(*owner) > header.config_epoch);
+        let owner = state.table.owner(slot).filter(|owner| *owner != claimant);
+        let owner = owner.filter(|owner| state.table.shard_epoch(*owner) > header.config_epoch);
         owners.extend(owner);
     }
     for owner in owners {
-        let Some(node) = world.table.get(owner) else {
+        let Some(node) = state.table.get(owner) else {
             continue;
         };
         let (config_epoch, id, slots) = (node.config_epoch, node.id, node.slots.clone());
@@ -357,26 +363,26 @@ fn correct(world: &mut World, sender: NodeKey, claimant: NodeKey, header: &Heade
             owner: id,
             slots: slots.bits(),
         };
-        world.send_to(sender, &body);
+        state.send_to(sender, &body);
     }
 }
 
 /// Resolves a tie between two primaries with the same config epoch: the one with the smaller name takes a new epoch.
-fn resolve_collision(world: &mut World, sender: NodeKey, epoch: u64) {
-    let (me, node) = (world.table.me(), world.table.get(sender));
+fn resolve_collision(state: &mut NodeState, sender: NodeKey, epoch: u64) {
+    let (me, node) = (state.table.me(), state.table.get(sender));
     let is_mine = me.is_primary()
         && me.config_epoch == epoch
         && node.is_some_and(|node| node.is_primary() && me.id < node.id);
     if is_mine {
-        let epoch = world.take_new_epoch();
+        let epoch = state.take_new_epoch();
         let line = format!("Another primary has the same config epoch: this node has {epoch} now");
-        world.host.log(log_event::CLUSTER_SLOTS, &line);
+        state.host.log(log_event::CLUSTER_SLOTS, &line);
     }
 }
 
 /// Whether the owner of `slot` is `node`, or is in the same shard as `node`.
-fn has_shard_of(world: &World, node: NodeId, slot: u16) -> bool {
-    let node = world.table.find_member(node);
-    let both = node.zip(world.table.owner(slot));
-    both.is_some_and(|(node, owner)| world.table.are_one_shard(node, owner))
+fn has_shard_of(state: &NodeState, node: NodeId, slot: u16) -> bool {
+    let node = state.table.find_member(node);
+    let both = node.zip(state.table.owner(slot));
+    both.is_some_and(|(node, owner)| state.table.are_one_shard(node, owner))
 }

@@ -2,11 +2,11 @@
 
 use super::{Ownership, has_shard_of};
 use crate::node::{ME, NodeKey};
-use crate::node_id::NodeId;
 use crate::nodes_conf::OpenSlot;
-use crate::slots::{SLOTS, SlotSet};
+use crate::state::NodeState;
 use crate::view::ClusterView;
-use crate::world::World;
+use dovetail_base::node_id::NodeId;
+use dovetail_base::slot_set::{SLOTS, SlotSet};
 
 /// A change that CLUSTER SETSLOT makes to a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,48 +67,53 @@ impl Ownership {
     /// this node gets them, they also stop importing.
     pub(crate) fn give_slots(
         &mut self,
-        world: &mut World,
+        state: &mut NodeState,
         slots: &SlotSet,
         owner: Option<NodeKey>,
     ) {
         for slot in slots.iter() {
-            world.table.set_owner(slot, owner);
+            state.table.set_owner(slot, owner);
             self.unclaimed.remove(slot);
             self.migrating.remove(&slot);
             if owner == Some(ME) {
                 self.importing.remove(&slot);
             }
         }
-        world.note_change();
+        state.note_change();
     }
 
     /// CLUSTER SETSLOT NODE: gives a slot to its new owner. A primary that has given away its last slot may become a
     /// replica of that owner.
-    pub(crate) fn assign_slot(&mut self, world: &mut World, slot: u16, owner: NodeKey) {
-        let was_mine = world.table.set_owner(slot, Some(owner)) == Some(ME);
+    pub(crate) fn assign_slot(&mut self, state: &mut NodeState, slot: u16, owner: NodeKey) {
+        let was_mine = state.table.set_owner(slot, Some(owner)) == Some(ME);
         self.unclaimed.remove(slot);
         let is_import = self.importing.remove(&slot).is_some();
         if owner == ME {
             if is_import {
                 // The other nodes accept the claim only if its epoch is newer than that of the former owner.
-                world.take_highest_epoch();
-                world.announce();
+                state.take_highest_epoch();
+                state.announce();
             }
             return;
         }
         self.migrating.remove(&slot);
-        let is_emptied = was_mine && world.table.me().slots.is_empty();
-        if let Some(id) = world.table.get(owner).map(|node| node.id)
+        let is_emptied = was_mine && state.table.me().slots.is_empty();
+        if let Some(id) = state.table.get(owner).map(|node| node.id)
             && is_emptied
-            && world.settings.allows_migration
+            && state.settings.allows_migration
         {
-            self.follow(world, id);
+            self.follow(state, id);
         }
     }
 
     /// Applies a CLUSTER SETSLOT that this replica got from its primary.
-    pub(crate) fn copy_slot_change(&mut self, world: &mut World, slot: u16, change: SlotChange) {
-        let primary = world.table.me().primary;
+    pub(crate) fn copy_slot_change(
+        &mut self,
+        state: &mut NodeState,
+        slot: u16,
+        change: SlotChange,
+    ) {
+        let primary = state.table.me().primary;
         if primary.is_none() || slot >= SLOTS {
             return;
         }
@@ -126,7 +131,7 @@ impl Ownership {
             // shard: then the news is outdated.
             SlotChange::Owner(owner) if Some(owner) == primary => {
                 let source = self.importing.get(&slot).copied();
-                if source.is_some_and(|id| id == owner || has_shard_of(world, id, slot)) {
+                if source.is_some_and(|id| id == owner || has_shard_of(state, id, slot)) {
                     self.importing.insert(slot, owner);
                 } else {
                     self.importing.remove(&slot);
@@ -134,29 +139,30 @@ impl Ownership {
             }
             _ => self.close_slot(slot),
         }
-        world.note_change();
+        state.note_change();
     }
 
     /// Replaces the migrating and importing slots of this replica by those of its primary.
-    pub(crate) fn copy_open_slots(&mut self, world: &mut World, open: &[OpenSlot]) {
-        if world.table.me().is_primary() || self.list_open() == open {
+    pub(crate) fn copy_open_slots(&mut self, state: &mut NodeState, open: &[OpenSlot]) {
+        if state.table.me().is_primary() || self.list_open() == open {
             return;
         }
         self.migrating.clear();
         self.importing.clear();
         for open in open.iter().filter(|open| open.slot < SLOTS) {
-            let change = match open.is_importing {
-                true => SlotChange::Importing(open.other),
-                false => SlotChange::Migrating(open.other),
+            let change = if open.is_importing {
+                SlotChange::Importing(open.other)
+            } else {
+                SlotChange::Migrating(open.other)
             };
-            self.copy_slot_change(world, open.slot, change);
+            self.copy_slot_change(state, open.slot, change);
         }
-        world.note_change();
+        state.note_change();
     }
 
     /// Whether this replica's primary has reported that it has finished importing `slot`.
-    pub(super) fn has_arrived(&self, world: &World, slot: u16) -> bool {
-        let primary = world.table.me().primary;
+    pub(super) fn has_arrived(&self, state: &NodeState, slot: u16) -> bool {
+        let primary = state.table.me().primary;
         primary.is_some() && self.importing.get(&slot).copied() == primary
     }
 
@@ -164,20 +170,20 @@ impl Ownership {
         &self.copied_slots
     }
 
-    pub(crate) fn set_copied(&mut self, world: &mut World, slots: SlotSet) {
+    pub(crate) fn set_copied(&mut self, state: &mut NodeState, slots: SlotSet) {
         if self.copied_slots != slots {
             self.copied_slots = slots;
-            world.is_unsaved = true;
+            state.is_unsaved = true;
         }
     }
 
     /// Asserts that a primary owns all its migrating slots.
-    pub(crate) fn check(&self, world: &World) {
+    pub(crate) fn check(&self, state: &NodeState) {
         // Skip replicas: their `migrating` has the slots of their primary.
-        let is_primary = world.table.me().is_primary();
+        let is_primary = state.table.me().is_primary();
         for slot in self.migrating.keys().filter(|_| is_primary) {
             assert_eq!(
-                world.table.owner(*slot),
+                state.table.owner(*slot),
                 Some(ME),
                 "the owner of slot {slot}, which leaves"
             );

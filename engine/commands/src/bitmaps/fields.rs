@@ -1,12 +1,12 @@
 //! BITFIELD and BITFIELD_RO: integers of any width at any position of a string.
 
 use super::{bit_offset, check_growth, row};
-use crate::rows::{CHANGE, FAST_READ, GROW, READ};
-use dovetail_context::collections::read;
-use dovetail_context::options::{choice, is, parse_as};
-use dovetail_context::spec::Traits;
-use dovetail_context::string_edits::{LengthLimit, afford_length, create_padded, text_of};
-use dovetail_context::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::collections::read;
+use dovetail_command::options::{choice, is, parse_as};
+use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
+use dovetail_command::spec::Traits;
+use dovetail_command::string_edits::{LengthLimit, afford_length, create_padded, text_of};
+use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::edit;
@@ -321,9 +321,10 @@ impl Field {
     fn wrapped(&self, wanted: i128) -> i64 {
         // Shift left and back right to drop the bits above the field; for a signed field this extends the sign.
         let above = 128 - self.bits;
-        let value = match self.is_signed {
-            true => wanted << above >> above,
-            false => (wanted.cast_unsigned() << above >> above).cast_signed(),
+        let value = if self.is_signed {
+            wanted << above >> above
+        } else {
+            (wanted.cast_unsigned() << above >> above).cast_signed()
         };
         i64::try_from(value).expect("the field has at most 64 bits")
     }

@@ -8,12 +8,12 @@ pub(crate) mod fields;
 pub(crate) mod operations;
 pub(crate) mod ranges;
 
-use crate::rows::{CHANGE, FAST_READ, GROW, READ};
 use dovetail_base::number::parse_i64;
-use dovetail_context::collections::{notify_write, read_number};
-use dovetail_context::spec::Handler;
-use dovetail_context::string_edits::{LengthLimit, afford_length, create_padded, text_of};
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
+use dovetail_command::collections::{notify_write, read_number};
+use dovetail_command::rows::{CHANGE, FAST_READ, GROW, READ};
+use dovetail_command::spec::Handler;
+use dovetail_command::string_edits::{LengthLimit, afford_length, create_padded, text_of};
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Stored};
 use dovetail_dataset::value::string::edit;
 use dovetail_resp::Args;

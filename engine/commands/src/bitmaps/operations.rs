@@ -5,14 +5,14 @@
 //! `Ctx::compute` spreads the work over several steps.
 
 use super::row;
-use crate::rows::{GROW, OVERWRITE, READ};
 use bytes::Bytes;
-use dovetail_connections::computation::{STEP_BYTES, Steps};
-use dovetail_context::collections::{notify_key_miss, notify_write, remove_if_exists};
-use dovetail_context::options::is;
-use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{Deadline, EventClasses};
+use dovetail_command::collections::{notify_key_miss, notify_write, remove_if_exists};
+use dovetail_command::computation::{STEP_BYTES, Steps};
+use dovetail_command::options::is;
+use dovetail_command::rows::{GROW, OVERWRITE, READ};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime};
 use dovetail_dataset::value::string::{
     INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_shared,
 };
@@ -139,12 +139,13 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let result = if long.is_empty() { result } else { &long };
         ctx.propagate_as(&[b"SET", target.bytes, result]);
     }
-    let body = match long.is_empty() {
-        true => NewBody::Bytes(result),
-        false => body_of_shared(Bytes::from(long)),
+    let body = if long.is_empty() {
+        NewBody::Bytes(result)
+    } else {
+        body_of_shared(Bytes::from(long))
     };
     let db = ctx.keyspace.db(ctx.db);
-    let stored = db.put(&target, TAG_STRING_EDITED, body, Deadline::Clear);
+    let stored = db.put(&target, TAG_STRING_EDITED, body, ExpireTime::Clear);
     notify_write(ctx, &target, stored, EventClasses::STRING, "set");
     ctx.reply.count(len);
     Ok(())

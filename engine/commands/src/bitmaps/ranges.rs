@@ -1,14 +1,13 @@
 //! BITCOUNT and BITPOS.
 
 use super::{bits, row};
-use crate::rows::READ;
 use bytes::Bytes;
-use dovetail_connections::computation::{STEP_BYTES, Steps};
-use dovetail_context::collections::read;
-use dovetail_context::computation::AT_ONCE_BYTES;
-use dovetail_context::options::{choice, integer};
-use dovetail_context::string_edits::{clip, is_reversed, text_of};
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
+use dovetail_command::collections::read;
+use dovetail_command::computation::{AT_ONCE_BYTES, STEP_BYTES, Steps};
+use dovetail_command::options::{choice, integer};
+use dovetail_command::rows::READ;
+use dovetail_command::string_edits::{clip, is_reversed, text_of};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;

@@ -7,14 +7,14 @@ mod request;
 pub(crate) mod search;
 
 use crate::common::propagate_zadd;
-use crate::rows::{GROW, READ, UPDATE};
 use dovetail_base::number::Digits;
-use dovetail_context::collections::read;
-use dovetail_context::ctx::NullReply;
-use dovetail_context::options::{choice, double, is};
-use dovetail_context::sorted_sets::{AddOptions, add_members, zset_of};
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_command::collections::read;
+use dovetail_command::ctx::NullReply;
+use dovetail_command::options::{choice, double, is};
+use dovetail_command::rows::{GROW, READ, UPDATE};
+use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_resp::{Args, Reply};
 use geometry::Point;
 
@@ -94,9 +94,10 @@ fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         let condition = add_options.only_new.then_some("NX").or(only_existing);
         propagate_zadd(ctx, key.bytes, condition, &places);
     }
-    ctx.reply.count(match counts_changed {
-        true => tally.added + tally.changed,
-        false => tally.added,
+    ctx.reply.count(if counts_changed {
+        tally.added + tally.changed
+    } else {
+        tally.added
     });
     Ok(())
 }

@@ -1,10 +1,11 @@
 //! The arguments of GEOSEARCH, GEOSEARCHSTORE and the GEORADIUS commands.
 
-use super::geometry::{Point, Shape};
+use super::geometry::Point;
+use super::geometry::Shape;
 use super::{meters_per_unit, point_at};
 use dovetail_base::double::parse_score;
-use dovetail_context::options::{is, parse_as};
-use dovetail_context::{CmdError, Options, refuse};
+use dovetail_command::options::{is, parse_as};
+use dovetail_command::{CmdError, Options, refuse};
 use dovetail_dataset::value::zset::ZsetRef;
 use dovetail_resp::Args;
 

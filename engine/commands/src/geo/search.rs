@@ -1,17 +1,18 @@
 //! GEOSEARCH, GEOSEARCHSTORE and the older GEORADIUS commands: they find the members in an area.
 
-use super::geometry::{Area, Point, Shape, bits_of};
+use super::geometry::Area;
+use super::geometry::Shape;
+use super::geometry::{Point, bits_of};
 use super::request::{AreaQuery, Details, Form, Order, Target};
 use super::{reply_distance, reply_point, row};
-use crate::rows::{GROW, OVERWRITE, READ};
 use dovetail_base::double::DoubleText;
-use dovetail_context::budget::{Budget, ELEMENT_BYTES, OverBudget};
-use dovetail_context::collections::{notify_key_miss, reply_item};
-use dovetail_context::propagation::RemovalCommand;
-use dovetail_context::sorted_sets::{store_result, zset_of};
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::{Ctx, Flags, Keys, Outcome, Propagation, Spec};
+use dovetail_command::budget::{Budget, ELEMENT_BYTES, OverBudget};
+use dovetail_command::collections::{notify_key_miss, reply_item};
+use dovetail_command::propagation::RemovalCommand;
+use dovetail_command::rows::{GROW, OVERWRITE, READ};
+use dovetail_command::sorted_sets::{store_result, zset_of};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Propagation, Spec};
 use dovetail_dataset::value::zset::{Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};
@@ -171,9 +172,10 @@ struct Hit<'z> {
 impl Hit<'_> {
     /// The score for the member in the destination key: its position, or with STOREDIST its distance.
     fn score_in(&self, target: Target<'_>, unit: f64) -> f64 {
-        match target.has_distances {
-            true => self.meters / unit,
-            false => self.score,
+        if target.has_distances {
+            self.meters / unit
+        } else {
+            self.score
         }
     }
 }

@@ -1,14 +1,14 @@
 //! Hashes: incrementing numbers in fields.
 
 use super::{hash_of, limits, row, set_fields};
-use crate::rows::{CHANGE, FAST_GROW};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_i64};
-use dovetail_context::elements::record_kept_deadlines;
-use dovetail_context::options::integer;
-use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_command::elements::record_kept_expire_times;
+use dovetail_command::options::integer;
+use dovetail_command::rows::{CHANGE, FAST_GROW};
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Key};
-use dovetail_dataset::value::expiring::{deadline_of, is_expiring_tag};
+use dovetail_dataset::value::expiring::{expire_time_of, is_expiring_tag};
 use dovetail_dataset::value::hash::{self, HashRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Args;
@@ -47,14 +47,14 @@ fn store_number(
 ) -> Result<(), CmdError> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
     let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
-    let deadline = entry.and_then(|entry| deadline_of(entry, field));
-    if deadline.flatten().is_none() {
+    let expire_time = entry.and_then(|entry| expire_time_of(entry, field));
+    if expire_time.flatten().is_none() {
         set_fields(ctx, key, [field, text].into_iter(), event)?;
     } else {
         let limits = limits(ctx);
         let db = ctx.keyspace.db(ctx.db);
         let mut entry = db.edit(key).expect("the key was just found");
-        let is_new = hash::set_keeping_deadline(&mut entry, field, text, &limits);
+        let is_new = hash::set_keeping_expire_time(&mut entry, field, text, &limits);
         debug_assert!(!is_new, "a field without a value has a deadline");
         db.changed(key.bytes);
         ctx.notify(EventClasses::HASH, event, key.bytes);
@@ -111,7 +111,7 @@ fn hincrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     );
     store_number(ctx, &key, (field, &text), "hincrbyfloat")?;
     ctx.propagate_as(&[b"HSET", key.bytes, field, &text]);
-    record_kept_deadlines(ctx, &key, [field].into_iter());
+    record_kept_expire_times(ctx, &key, [field].into_iter());
     ctx.reply.bulk(&text);
     Ok(())
 }

@@ -2,16 +2,18 @@
 
 use super::fields::reply_fields;
 use super::row;
-use crate::rows::{CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES};
-use dovetail_context::collections::reply_item;
-use dovetail_context::elements::{
-    self, ChangedElements, FIELDS, add_with_deadline, element_deadline, elements_at, finish,
-    has_collection, reply_deadlines,
+use dovetail_command::collections::reply_item;
+use dovetail_command::elements::{
+    self, ChangedElements, FIELDS, add_with_ttl, element_expire_time, elements_at, finish,
+    has_collection, reply_expire_times,
 };
-use dovetail_context::expire::Unit;
-use dovetail_context::options::is;
-use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{Ctx, Keys, Outcome, Spec};
+use dovetail_command::expire::Unit;
+use dovetail_command::options::is;
+use dovetail_command::rows::{
+    CHANGE, FAST_GROW, FAST_READ, FAST_WRITE, READ, TAKE, UPDATE, VARIES,
+};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{Ctx, Keys, Outcome, Spec};
 use dovetail_dataset::value::expiring::edit;
 use dovetail_dataset::value::with_text;
 use dovetail_resp::Args;
@@ -60,7 +62,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Sets the expire time of fields, in milliseconds since the unix epoch.",
     ),
     getter("httl", |ctx, args| {
-        reply_deadlines(ctx, args, FIELDS, Unit::EX)
+        reply_expire_times(ctx, args, FIELDS, Unit::EX)
     })
     .tips(VARIES)
     .doc(
@@ -68,7 +70,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns how many seconds are left until fields expire.",
     ),
     getter("hpttl", |ctx, args| {
-        reply_deadlines(ctx, args, FIELDS, Unit::PX)
+        reply_expire_times(ctx, args, FIELDS, Unit::PX)
     })
     .tips(VARIES)
     .doc(
@@ -76,14 +78,14 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns how many milliseconds are left until fields expire.",
     ),
     getter("hexpiretime", |ctx, args| {
-        reply_deadlines(ctx, args, FIELDS, Unit::EXAT)
+        reply_expire_times(ctx, args, FIELDS, Unit::EXAT)
     })
     .doc(
         "key FIELDS numfields field [field ...]",
         "Returns the expire time of fields, in seconds since the unix epoch.",
     ),
     getter("hpexpiretime", |ctx, args| {
-        reply_deadlines(ctx, args, FIELDS, Unit::PXAT)
+        reply_expire_times(ctx, args, FIELDS, Unit::PXAT)
     })
     .doc(
         "key FIELDS numfields field [field ...]",
@@ -108,7 +110,7 @@ pub(crate) const SPECS: &[Spec] = &[
             "Returns the values of fields, and sets or removes their expire time.",
         ),
     row("hsetex", -6, "8.0.0", FAST_GROW, |ctx, args| {
-        add_with_deadline(ctx, args, FIELDS)
+        add_with_ttl(ctx, args, FIELDS)
     })
     .cost(COST)
     .keys(&[Keys::first(UPDATE)])
@@ -140,8 +142,8 @@ fn hgetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     has_collection(ctx, &key, FIELDS)?;
     let (after, at) = if let Some(unit) = Unit::named(args.get(2)) {
-        let deadline = element_deadline(ctx, args.get(3), unit)?;
-        (AfterRead::Expire(deadline), 4)
+        let expire_time = element_expire_time(ctx, args.get(3), unit)?;
+        (AfterRead::Expire(expire_time), 4)
     } else if is(args.get(2), "persist") {
         (AfterRead::Persist, 3)
     } else {
@@ -197,13 +199,13 @@ fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead)
             match after {
                 AfterRead::Keep => {}
                 AfterRead::Persist => {
-                    if hash.deadline(field).flatten().is_some() {
-                        hash.set_deadline(field, None, &limits);
+                    if hash.expire_time(field).flatten().is_some() {
+                        hash.set_expire_time(field, None, &limits);
                         changed.persistent.push(field);
                     }
                 }
                 AfterRead::Expire(at) => {
-                    hash.set_deadline(field, Some(at), &limits);
+                    hash.set_expire_time(field, Some(at), &limits);
                     changed.expiring.push(field);
                 }
                 AfterRead::Remove => {

@@ -1,10 +1,12 @@
 //! Hashes: reading, writing and removing fields.
 
 use super::{hash_of, row, set_fields};
-use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE};
-use dovetail_context::collections::{read, read_number, remove_elements, reply_item};
-use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_command::collections::{read, read_number, remove_elements, reply_item};
+use dovetail_command::rows::{
+    DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UNORDERED, UPDATE,
+};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::{Item, hash, with_text};
 use dovetail_resp::{Args, Reply};

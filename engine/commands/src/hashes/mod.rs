@@ -1,16 +1,16 @@
 //! Hashes: code that their commands share.
 //!
 //! Not here: reading and writing fields (`fields`); numbers in fields (`counters`); HSCAN and random
-//! fields (`scan`); fields with deadlines (`expiry`).
+//! fields (`scan`); fields with expire times (`expiry`).
 
 pub(crate) mod counters;
 pub(crate) mod expiry;
 pub(crate) mod fields;
 pub(crate) mod scan;
 
-use dovetail_context::collections::notify_write;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
+use dovetail_command::collections::notify_write;
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::hash::{self, HashRef, Limits};
 use dovetail_memory::Lookup;

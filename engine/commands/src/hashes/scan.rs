@@ -1,14 +1,14 @@
 //! Hashes: HSCAN, and random fields.
 
 use super::{hash_of, row};
-use crate::rows::{READ, VARIES};
 use dovetail_base::rng::Rng;
-use dovetail_context::collections::{read, reply_item};
-use dovetail_context::sample::SampleRequest;
-use dovetail_context::scan::{
+use dovetail_command::collections::{read, reply_item};
+use dovetail_command::rows::{READ, VARIES};
+use dovetail_command::sample::SampleRequest;
+use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::{Args, Reply};

@@ -1,10 +1,11 @@
 //! Keys: DEL, UNLINK, EXISTS, TOUCH and TYPE.
 
-use super::{delete, notify_key_miss, row};
-use crate::rows::{FAST_READ, FAST_WRITE, PER_KEY};
-use dovetail_context::batch::each_key;
-use dovetail_context::spec::Traits;
-use dovetail_context::{Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use super::{delete, row};
+use dovetail_command::batch::each_key;
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::rows::{FAST_READ, FAST_WRITE, PER_KEY};
+use dovetail_command::spec::Traits;
+use dovetail_command::{Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;

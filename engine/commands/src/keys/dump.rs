@@ -1,27 +1,26 @@
 //! DUMP and RESTORE: values as bytes that other servers understand.
 
-use super::{notify_key_miss, row};
-use crate::common::compression;
-use crate::rows::{GROW, OVERWRITE, READ, VARIES};
+use super::row;
 use bytes::Bytes;
 use dovetail_base::lzf;
 use dovetail_base::number::Digits;
-use dovetail_connections::computation::{STEP_BYTES, Steps};
-use dovetail_context::budget::GROWS_TOO_MUCH;
-use dovetail_context::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
-use dovetail_context::expire::{Unit, to_unix_ms};
-use dovetail_context::options::integer;
-use dovetail_context::spec::Traits;
-use dovetail_context::{
-    Categories, CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
+use dovetail_command::budget::GROWS_TOO_MUCH;
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::computation::{STEP_BYTES, Steps};
+use dovetail_command::error::{UNREADABLE_FOOTER, UNREADABLE_VALUE};
+use dovetail_command::expire::{Unit, to_unix_ms};
+use dovetail_command::options::{compression, integer};
+use dovetail_command::rows::{GROW, OVERWRITE, READ, VARIES};
+use dovetail_command::spec::Traits;
+use dovetail_command::{
+    Categories, CmdError, CommandInfo, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse,
 };
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
-use dovetail_dataset::rdb::RdbErrorKind;
-use dovetail_dataset::rdb::Usage;
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::rdb::dump::{
     FooterCheck, PartialRestore, PayloadError, Restored, dump as payload_of, for_older_servers,
     restore as restored, restore_within,
 };
+use dovetail_dataset::rdb::{RdbErrorKind, Usage};
 use dovetail_dataset::value::restore::Limits;
 use dovetail_resp::Args;
 use std::borrow::Cow;
@@ -48,13 +47,16 @@ pub(crate) const SPECS: &[Spec] = &[
         .doc("key", "Returns the value of a key as bytes for RESTORE."),
     RESTORE,
     Spec {
-        name: "restore-asking",
-        group: Group::Server,
-        since: "3.0.0",
-        summary: "Creates a key in a slot that is being moved to this node.",
-        flags: GROW.union(Flags::ASKING),
-        categories: Categories::DANGEROUS.union(Categories::KEYSPACE),
-        internal: true,
+        info: CommandInfo {
+            name: "restore-asking",
+            group: Group::Server,
+            since: "3.0.0",
+            summary: "Creates a key in a slot that is being moved to this node.",
+            flags: GROW.union(Flags::ASKING),
+            categories: Categories::DANGEROUS.union(Categories::KEYSPACE),
+            internal: true,
+            ..RESTORE.info
+        },
         ..RESTORE
     },
 ];
@@ -171,16 +173,17 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let Some(value) = decode(ctx, args, limits)? else {
         return Ok(());
     };
-    let unit = match options.is_absolute {
-        true => Unit::PXAT,
-        false => Unit::PX,
+    let unit = if options.is_absolute {
+        Unit::PXAT
+    } else {
+        Unit::PX
     };
-    let deadline = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
-        None => Deadline::Clear,
+    let expire_time = match (ttl > 0).then(|| to_unix_ms(ctx, ttl, unit)) {
+        None => ExpireTime::Clear,
         // If the expire time overflows an `i64`, use the largest time, so that the key never expires.
-        Some(at) => Deadline::At(u64::try_from(at.unwrap_or(i64::MAX)).unwrap_or(0)),
+        Some(at) => ExpireTime::At(u64::try_from(at.unwrap_or(i64::MAX)).unwrap_or(0)),
     };
-    if matches!(deadline, Deadline::At(at) if ctx.keyspace.is_past(at)) {
+    if matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at)) {
         if is_there {
             super::delete(ctx, &key);
             let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
@@ -190,7 +193,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     }
     let db = ctx.keyspace.db(ctx.db);
-    let stored = value.put(|tag, body| db.put(&key, tag, body, deadline));
+    let stored = value.put(|tag, body| db.put(&key, tag, body, expire_time));
     debug_assert_eq!(
         stored == Stored::Replaced,
         is_there,
@@ -200,7 +203,7 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if let Some(usage) = idle.or(options.frequency.map(Usage::Frequency)) {
         ctx.keyspace.peek_db(ctx.db).set_usage(&key, usage);
     }
-    record(ctx, &key, args.get(3), deadline, options.replaces);
+    record(ctx, &key, args.get(3), expire_time, options.replaces);
     ctx.notify(EventClasses::NEW, "new", key.bytes);
     ctx.notify(EventClasses::GENERIC, "restore", key.bytes);
     ctx.reply.ok();
@@ -209,7 +212,13 @@ fn restore(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Propagates RESTORE with an absolute expire time. If older servers cannot read the payload, propagates the value
 /// instead.
-fn record(ctx: &mut Ctx<'_>, key: &Key<'_>, payload: &[u8], deadline: Deadline, replaces: bool) {
+fn record(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    payload: &[u8],
+    expire_time: ExpireTime,
+    replaces: bool,
+) {
     if !ctx.propagation.is_recording() {
         return;
     }
@@ -217,8 +226,8 @@ fn record(ctx: &mut Ctx<'_>, key: &Key<'_>, payload: &[u8], deadline: Deadline, 
         let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
         return ctx.propagation.replace_with_value(key.bytes, entry);
     };
-    let at = match deadline {
-        Deadline::At(at) => at,
+    let at = match expire_time {
+        ExpireTime::At(at) => at,
         _ if matches!(payload, Cow::Borrowed(_)) => return,
         _ => 0,
     };

@@ -1,12 +1,13 @@
 //! Keys: reading, setting and removing expire times.
 
-use super::{delete, notify_key_miss, row};
-use crate::rows::{FAST_READ, FAST_WRITE, READ, UPDATE, VARIES};
+use super::{delete, row};
 use dovetail_base::number::Digits;
-use dovetail_context::expire::{ExpireCondition, Unit, add_jitter, to_unix_ms};
-use dovetail_context::options::{integer, is};
-use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::expire::{ExpireCondition, Unit, add_jitter, to_unix_ms};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ, UPDATE, VARIES};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_resp::Args;
 
@@ -27,35 +28,35 @@ const fn getter(name: &'static str, since: &'static str, run: Handler) -> Spec {
 
 pub(crate) const SPECS: &[Spec] = &[
     setter("expire", "1.0.0", |ctx, args| {
-        set_deadline(ctx, args, Unit::EX)
+        set_expire_time(ctx, args, Unit::EX)
     })
     .doc(
         "key seconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in seconds from now.",
     ),
     setter("pexpire", "2.6.0", |ctx, args| {
-        set_deadline(ctx, args, Unit::PX)
+        set_expire_time(ctx, args, Unit::PX)
     })
     .doc(
         "key milliseconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in milliseconds from now.",
     ),
     setter("expireat", "1.2.0", |ctx, args| {
-        set_deadline(ctx, args, Unit::EXAT)
+        set_expire_time(ctx, args, Unit::EXAT)
     })
     .doc(
         "key unix-time-seconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in seconds since the unix epoch.",
     ),
     setter("pexpireat", "2.6.0", |ctx, args| {
-        set_deadline(ctx, args, Unit::PXAT)
+        set_expire_time(ctx, args, Unit::PXAT)
     })
     .doc(
         "key unix-time-milliseconds [NX | XX | GT | LT]",
         "Sets the expire time of a key, in milliseconds since the unix epoch.",
     ),
     getter("ttl", "1.0.0", |ctx, args| {
-        reply_deadline(ctx, args, Unit::EX)
+        reply_expire_time(ctx, args, Unit::EX)
     })
     .tips(VARIES)
     .doc(
@@ -64,7 +65,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .history(&[("2.8.0", "-2 for a key that does not exist.")]),
     getter("pttl", "2.6.0", |ctx, args| {
-        reply_deadline(ctx, args, Unit::PX)
+        reply_expire_time(ctx, args, Unit::PX)
     })
     .tips(VARIES)
     .doc(
@@ -73,14 +74,14 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .history(&[("2.8.0", "-2 for a key that does not exist.")]),
     getter("expiretime", "7.0.0", |ctx, args| {
-        reply_deadline(ctx, args, Unit::EXAT)
+        reply_expire_time(ctx, args, Unit::EXAT)
     })
     .doc(
         "key",
         "Returns the expire time of a key, in seconds since the unix epoch.",
     ),
     getter("pexpiretime", "7.0.0", |ctx, args| {
-        reply_deadline(ctx, args, Unit::PXAT)
+        reply_expire_time(ctx, args, Unit::PXAT)
     })
     .doc(
         "key",
@@ -96,13 +97,13 @@ pub(crate) const SPECS: &[Spec] = &[
 fn persist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-    let had_deadline = entry.is_some_and(|entry| entry.deadline().is_some());
-    if had_deadline {
-        let is_removed = ctx.keyspace.db(ctx.db).set_deadline(&key, None);
+    let had_ttl = entry.is_some_and(|entry| entry.expire_time().is_some());
+    if had_ttl {
+        let is_removed = ctx.keyspace.db(ctx.db).set_expire_time(&key, None);
         debug_assert!(is_removed, "the reply confirms a change that was not made");
         ctx.notify(EventClasses::GENERIC, "persist", key.bytes);
     }
-    ctx.reply.integer(i64::from(had_deadline));
+    ctx.reply.integer(i64::from(had_ttl));
     Ok(())
 }
 
@@ -130,21 +131,21 @@ fn conditions<'a>(
 ///
 /// Replies: 1 when the expire time was set, or was in the past and the key was removed. Effects:
 /// notifies `expire` or `del`.
-fn set_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
+fn set_expire_time(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     let mut conditions = conditions(args)?;
     let number = integer(args.get(2))?;
     let at = to_unix_ms(ctx, number, unit);
     let at = at.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))?;
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-    if !entry.is_some_and(|entry| conditions.all(|it| it.allows(entry.deadline(), at.into()))) {
+    if !entry.is_some_and(|entry| conditions.all(|it| it.allows(entry.expire_time(), at.into()))) {
         ctx.reply.integer(0);
         return Ok(());
     }
     match u64::try_from(at) {
         Ok(at) if !ctx.keyspace.is_past(at) => {
             let at = add_jitter(ctx, at, unit);
-            let is_set = ctx.keyspace.db(ctx.db).set_deadline(&key, Some(at));
+            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(at));
             debug_assert!(is_set, "the reply confirms a change that was not made");
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
             ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(at).as_bytes()]);
@@ -163,10 +164,10 @@ fn set_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
 
 /// Replies with the expire time in `unit`, rounded to the nearest; -1 when the key has no expire time, -2 when it does
 /// not exist.
-fn reply_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
+fn reply_expire_time(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).inspect(&key);
-    let answer = match entry.map(|entry| entry.deadline()) {
+    let answer = match entry.map(|entry| entry.expire_time()) {
         None => {
             notify_key_miss(ctx, &key);
             -2

@@ -3,17 +3,14 @@
 pub(crate) mod basic;
 pub(crate) mod dump;
 pub(crate) mod expiry;
-pub(crate) mod migrate;
 pub(crate) mod object;
 pub(crate) mod scan;
 pub(crate) mod sort;
 pub(crate) mod transfer;
-pub(crate) mod wait;
 
 use dovetail_base::DbIndex;
-use dovetail_context::collections::notify_key_miss;
-use dovetail_context::spec::Handler;
-use dovetail_context::{Ctx, Flags, Group, Spec};
+use dovetail_command::spec::Handler;
+use dovetail_command::{Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key, Keyspace};
 
 /// The row of a command of this family. Its cost is O(1) unless [`Spec::cost()`] sets another.

@@ -1,10 +1,10 @@
 //! OBJECT: encoding, access statistics and reference count of a value.
 
 use super::row;
-use crate::rows::{VARIES, container, help};
-use dovetail_context::cold::with_value;
-use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
+use dovetail_command::cold::with_value;
+use dovetail_command::rows::{VARIES, container, help};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{Ctx, Flags, Group, KeyFlags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::encoding_of;
 use dovetail_memory::Body;

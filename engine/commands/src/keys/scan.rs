@@ -1,13 +1,12 @@
 //! KEYS, SCAN and RANDOMKEY.
 
 use super::row;
-use crate::rows::SPECIAL;
 use dovetail_base::glob::{CaseFold, is_pattern};
-use dovetail_context::options::is;
-use dovetail_context::scan::NameFilter;
-use dovetail_context::scan::{ScanCommand, ScanOptions, parse_cursor, reply_scan};
-use dovetail_context::spec::Traits;
-use dovetail_context::{Categories, Ctx, Flags, Outcome, Spec};
+use dovetail_command::options::is;
+use dovetail_command::rows::SPECIAL;
+use dovetail_command::scan::{NameFilter, ScanCommand, ScanOptions, parse_cursor, reply_scan};
+use dovetail_command::spec::Traits;
+use dovetail_command::{Categories, Ctx, Flags, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Entry};
 use dovetail_dataset::value::type_name_of;
 use dovetail_resp::Args;

@@ -1,19 +1,19 @@
 //! SORT: sorts the elements of a list, a set or a sorted set by their own value or by the values of
 //! other keys.
 
-use super::{notify_key_miss, row};
-use crate::rows::{GROW, OVERWRITE, READ};
+use super::row;
 use dovetail_base::double::{after_space, parse_score};
 use dovetail_base::hash_slot::slot_of;
-use dovetail_context::budget::{Budget, GROWS_TOO_MUCH};
-use dovetail_context::cold::{await_values, with_value};
-use dovetail_context::collections::{
-    has_elements, notify_write, propagate_stored, remove_if_exists,
+use dovetail_command::budget::{Budget, GROWS_TOO_MUCH};
+use dovetail_command::cold::{await_values, with_value};
+use dovetail_command::collections::{
+    has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists,
 };
-use dovetail_context::options::is;
-use dovetail_context::sorted_sets::zset_of;
-use dovetail_context::spec::Traits;
-use dovetail_context::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::options::is;
+use dovetail_command::rows::{GROW, OVERWRITE, READ};
+use dovetail_command::sorted_sets::zset_of;
+use dovetail_command::spec::Traits;
+use dovetail_command::{Categories, CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Stored};
 use dovetail_dataset::value::hash::HashRef;
 use dovetail_dataset::value::list::{self, End, ListRef};
@@ -110,11 +110,12 @@ impl<'a> SortOptions<'a> {
             (false, [_, ..]) => "GET",
             (false, []) => return Ok(()),
         };
-        match ctx.may_read_all_keys(args) {
-            true => Ok(()),
-            false => Err(CmdError::text(format!(
+        if ctx.may_read_all_keys(args) {
+            Ok(())
+        } else {
+            Err(CmdError::text(format!(
                 "ERR {option} option of SORT denied due to insufficient ACL permissions."
-            ))),
+            )))
         }
     }
 
@@ -127,8 +128,8 @@ impl<'a> SortOptions<'a> {
             (_, true) => "GET",
             (_, false) => return Ok(()),
         };
-        if ctx.cluster.is_none() {
-            ctx.observed.count_incompatible();
+        if !ctx.server.is_cluster_node() {
+            ctx.server.count_incompatible();
             return Ok(());
         }
         Err(CmdError::text(format!(
@@ -188,7 +189,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
         Some(entry) => {
             // A set has no order, but the result must be the same on every server if it is stored or if a script
             // reads it.
-            let orders_sets = request.store.is_some() || ctx.scripts.is_running;
+            let orders_sets = request.store.is_some() || ctx.server.is_in_script();
             let elements = elements_of(entry, request, orders_sets)?;
             afford_lookups(&budget, &elements, request.by.as_slice())?;
             if must_wait(ctx, &elements, request.by.as_slice()) {
@@ -222,7 +223,8 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));
             let found = found_for(ctx, &budget, wanted, request)?;
             if is_result_recorded {
-                propagate_stored(ctx, "RPUSH", &ctx.key(target), found.iter());
+                let key = ctx.key(target);
+                propagate_stored(ctx, "RPUSH", &key, found.iter());
             }
             store(ctx, target, &found);
         }
@@ -306,9 +308,12 @@ fn order(
         Some(by) => look_up(ctx, budget, by, element),
         None => Ok(Some(element.clone())),
     };
-    let directed = |order: Ordering| match request.descending {
-        true => order.reverse(),
-        false => order,
+    let directed = |order: Ordering| {
+        if request.descending {
+            order.reverse()
+        } else {
+            order
+        }
     };
     if request.alpha {
         let mut weighed = Vec::with_capacity(elements.len());

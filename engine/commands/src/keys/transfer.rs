@@ -1,12 +1,13 @@
 //! COPY, MOVE, RENAME and RENAMENX.
 
-use super::{is_stored, notify_key_miss, row};
-use crate::common::db_in_cluster;
-use crate::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
+use super::{is_stored, row};
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
-use dovetail_context::spec::Databases;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::options::db_in_cluster;
+use dovetail_command::rows::{CHANGE, CREATE, FAST_WRITE, GROW, OVERWRITE, READ, TAKE};
+use dovetail_command::spec::Databases;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::{Contents, ElementUse, EventClasses, Key, Stored};
 use dovetail_dataset::value::{Kind, kind_of};
 use dovetail_resp::Args;
@@ -104,7 +105,7 @@ fn propagate_copied_value(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
 fn other_db(ctx: &mut Ctx<'_>, word: &[u8], refusal: &'static str) -> Result<DbIndex, CmdError> {
     let db = db_in_cluster(ctx, word, refusal)?;
     if db != ctx.db {
-        ctx.observed.count_incompatible();
+        ctx.server.count_incompatible();
     }
     Ok(db)
 }
@@ -127,9 +128,10 @@ fn move_key(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let refusal = "ERR MOVE is not allowed in cluster mode";
     let to_db = other_db(ctx, args.get(2), refusal)?;
     if to_db == ctx.db {
-        return Err(match ctx.has_single_database() {
-            true => CmdError::fixed(refusal),
-            false => CmdError::SameObject,
+        return Err(if ctx.has_single_database() {
+            CmdError::fixed(refusal)
+        } else {
+            CmdError::SameObject
         });
     }
     let key = ctx.key(args.get(1));

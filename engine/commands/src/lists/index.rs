@@ -1,14 +1,14 @@
 //! Lists: reading and changing elements by index or value.
 
 use super::{has_len, limits, list_of, row};
-use crate::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     finish_removal, has_elements, notify_key_miss, range_of, read, read_number, remove_key,
     reply_item,
 };
-use dovetail_context::options::{choice, integer, integer_within, is, parse_as};
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::options::{choice, integer, integer_within, is, parse_as};
+use dovetail_command::rows::{DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::EventClasses;
 use dovetail_dataset::value::item_of;
 use dovetail_dataset::value::list::{self, End, ListRef};

@@ -7,8 +7,8 @@ pub(crate) mod index;
 pub(crate) mod move_many;
 pub(crate) mod push_pop;
 
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::list::{Limits, ListRef};

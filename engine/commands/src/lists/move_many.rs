@@ -3,12 +3,12 @@
 use super::push_pop::finish_move;
 use super::{limits, list_of, row};
 use crate::common::{PopEnd as _, pop_count};
-use crate::rows::{BLOCKING_GROW, GROW, MOVED};
 use dovetail_base::number::Digits;
-use dovetail_context::collections::{has_elements, propagate_list, wait_deadline};
-use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::{choice, is};
-use dovetail_context::{CmdError, Ctx, Options, Outcome, Spec};
+use dovetail_command::collections::{has_elements, propagate_list, wait_deadline};
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::{choice, is};
+use dovetail_command::rows::{BLOCKING_GROW, GROW, MOVED};
+use dovetail_command::{CmdError, Ctx, Options, Outcome, Spec};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};
 use dovetail_resp::Args;
@@ -156,9 +156,10 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
     };
     let batch = Batch::copy_of(source, range.clone());
     let is_within = from.bytes == to.bytes;
-    let reorders = match request.from == request.to {
-        true => request.one_by_one && count > 1,
-        false => count < len,
+    let reorders = if request.from == request.to {
+        request.one_by_one && count > 1
+    } else {
+        count < len
     };
     if !is_within || reorders {
         // When elements move to the end that they came from, leave the first one in the list and push the others past
@@ -175,9 +176,10 @@ fn move_elements(ctx: &mut Ctx<'_>, args: &Args<'_>, request: BatchMove) -> Resu
         let (source, target) = ((&from, request.from), (&to, request.to));
         let elements = pushed(&batch, request).skip(kept);
         finish_move(ctx, source, target, elements, is_emptied)?;
-        match is_within && count == len {
-            true => propagate_reversal(ctx, from.bytes, &batch),
-            false => propagate(ctx, args, request, &batch),
+        if is_within && count == len {
+            propagate_reversal(ctx, from.bytes, &batch)
+        } else {
+            propagate(ctx, args, request, &batch)
         }
         let moved = if is_within { 0 } else { count };
         debug_assert!(

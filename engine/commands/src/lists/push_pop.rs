@@ -2,18 +2,18 @@
 
 use super::{has_len, limits, list_of, row};
 use crate::common::{PopEnd, multi_pop, pop_or_wait};
-use crate::rows::{
-    BLOCKING_GROW, BLOCKING_WRITE, FAST_GROW, FAST_WRITE, GROW, INSERT, MOVED, PER_KEY, TAKE,
-};
 use dovetail_base::Micros;
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     finish_removal, has_elements, non_negative, notify_write, remove_emptied, reply_item,
     wait_deadline,
 };
-use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::choice;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::choice;
+use dovetail_command::rows::{
+    BLOCKING_GROW, BLOCKING_WRITE, FAST_GROW, FAST_WRITE, GROW, INSERT, MOVED, PER_KEY, TAKE,
+};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::list::{self, End, ListRef};
 use dovetail_dataset::value::{Kind, with_text};

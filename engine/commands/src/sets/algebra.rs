@@ -1,14 +1,14 @@
 //! Sets: union, intersection and difference.
 
 use super::{limits, reply_members, row, set_of};
-use crate::rows::{GROW, OVERWRITE, READ, UNORDERED};
 use dovetail_base::DbIndex;
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     has_elements, notify_key_miss, notify_write, propagate_stored, remove_if_exists, reply_item,
 };
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Keyspace};
+use dovetail_command::rows::{GROW, OVERWRITE, READ, UNORDERED};
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Keyspace};
 use dovetail_dataset::value::set::{Limits, SetBuilder, SetRef};
 use dovetail_dataset::value::{Item, with_text};
 use dovetail_resp::Args;
@@ -125,7 +125,7 @@ fn store(ctx: &mut Ctx<'_>, args: &Args<'_>, combine: Combine, event: &'static s
     }
     if count > 0 {
         let db = ctx.keyspace.db(ctx.db);
-        let stored = result.store(|tag, body| db.put(&target, tag, body, Deadline::Clear));
+        let stored = result.store(|tag, body| db.put(&target, tag, body, ExpireTime::Clear));
         notify_write(ctx, &target, stored, EventClasses::SET, event);
     } else {
         remove_if_exists(ctx, &target);

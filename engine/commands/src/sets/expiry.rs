@@ -1,11 +1,11 @@
 //! Sets: members with expire times.
 
 use super::row;
-use crate::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
-use dovetail_context::elements::{self, MEMBERS, add_with_deadline, reply_deadlines};
-use dovetail_context::expire::Unit;
-use dovetail_context::spec::Handler;
-use dovetail_context::{Keys, Spec};
+use dovetail_command::elements::{self, MEMBERS, add_with_ttl, reply_expire_times};
+use dovetail_command::expire::Unit;
+use dovetail_command::rows::{FAST_GROW, FAST_READ, FAST_WRITE, INSERT, READ, UPDATE, VARIES};
+use dovetail_command::spec::Handler;
+use dovetail_command::{Keys, Spec};
 
 const COST: &str = "O(N) where N is the number of members named";
 
@@ -51,7 +51,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Sets the expire time of members, in milliseconds since the unix epoch.",
     ),
     getter("sttl", |ctx, args| {
-        reply_deadlines(ctx, args, MEMBERS, Unit::EX)
+        reply_expire_times(ctx, args, MEMBERS, Unit::EX)
     })
     .tips(VARIES)
     .doc(
@@ -59,7 +59,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns how many seconds are left until members expire.",
     ),
     getter("spttl", |ctx, args| {
-        reply_deadlines(ctx, args, MEMBERS, Unit::PX)
+        reply_expire_times(ctx, args, MEMBERS, Unit::PX)
     })
     .tips(VARIES)
     .doc(
@@ -67,14 +67,14 @@ pub(crate) const SPECS: &[Spec] = &[
         "Returns how many milliseconds are left until members expire.",
     ),
     getter("sexpiretime", |ctx, args| {
-        reply_deadlines(ctx, args, MEMBERS, Unit::EXAT)
+        reply_expire_times(ctx, args, MEMBERS, Unit::EXAT)
     })
     .doc(
         "key MEMBERS nummembers member [member ...]",
         "Returns the expire time of members, in seconds since the unix epoch.",
     ),
     getter("spexpiretime", |ctx, args| {
-        reply_deadlines(ctx, args, MEMBERS, Unit::PXAT)
+        reply_expire_times(ctx, args, MEMBERS, Unit::PXAT)
     })
     .doc(
         "key MEMBERS nummembers member [member ...]",
@@ -90,7 +90,7 @@ pub(crate) const SPECS: &[Spec] = &[
         "Removes the expire time of members.",
     ),
     row("saddex", -5, "8.12.0", FAST_GROW, |ctx, args| {
-        add_with_deadline(ctx, args, MEMBERS)
+        add_with_ttl(ctx, args, MEMBERS)
     })
     .cost(COST)
     .keys(&[Keys::first(INSERT)])

@@ -1,12 +1,14 @@
 //! Sets: adding, removing, moving and finding members.
 
 use super::{has_len, limits, reply_members, row, set_of};
-use crate::rows::{DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED};
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     finish_removal, has_elements, notify_write, read, read_number, remove_elements,
 };
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_command::rows::{
+    DELETE, FAST_GROW, FAST_READ, FAST_WRITE, INSERT, MOVED, READ, UNORDERED,
+};
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key, Stored};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_memory::Lookup;

@@ -1,7 +1,7 @@
 //! Sets: code that their commands share.
 //!
 //! Not here: single members (`members`); SSCAN and random members (`scan`); set operations (`algebra`), and the
-//! sizes of their results (`sizes`); members with deadlines (`expiry`).
+//! sizes of their results (`sizes`); members with expire times (`expiry`).
 
 pub(crate) mod algebra;
 pub(crate) mod expiry;
@@ -9,9 +9,9 @@ pub(crate) mod members;
 pub(crate) mod scan;
 pub(crate) mod sizes;
 
-use dovetail_context::collections::reply_item;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Spec};
+use dovetail_command::collections::reply_item;
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::set::{Limits, SetRef};

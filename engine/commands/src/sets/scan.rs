@@ -1,16 +1,16 @@
 //! Sets: SSCAN, SRANDMEMBER and SPOP.
 
 use super::{row, set_of};
-use crate::rows::{FAST_WRITE, READ, TAKE, VARIES};
 use dovetail_base::rng::Rng;
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     finish_removal, non_negative, propagate_list, read, reply_item,
 };
-use dovetail_context::sample::SampleRequest;
-use dovetail_context::scan::{
+use dovetail_command::rows::{FAST_WRITE, READ, TAKE, VARIES};
+use dovetail_command::sample::SampleRequest;
+use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::set::{self, SetRef};
 use dovetail_dataset::value::{Item, with_text};

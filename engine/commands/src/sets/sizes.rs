@@ -2,10 +2,10 @@
 
 use super::algebra::{COST, INTER_COST, intersect, notify_key_misses, sets_at, subtract, unite};
 use super::{limits, row};
-use crate::rows::READ;
-use dovetail_context::collections::{count_limit, key_count};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::collections::{count_limit, key_count};
+use dovetail_command::options::is;
+use dovetail_command::rows::READ;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::hyperloglog::{Element, Union};
 use dovetail_dataset::value::set::SetRef;
 use dovetail_dataset::value::with_text;

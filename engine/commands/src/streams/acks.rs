@@ -4,10 +4,10 @@ use super::add::{CountErrors, counted_ids, ids_at, references_and_ids};
 use super::claim::{Claim, Claimer, Deliveries};
 use super::removal::{DELETED, MISSING, NEEDED, Removed};
 use super::{edit, edit_group, find_group, row};
-use crate::rows::{DELETE, FAST_WRITE, UPDATE};
-use dovetail_context::options::is;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::options::is;
+use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::stream::DELIVERIES_MAX;
 use dovetail_resp::Args;
 

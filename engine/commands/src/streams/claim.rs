@@ -5,11 +5,11 @@ use super::{
     edit, edit_group, find_group, id, no_group, note_seen, peek, range_start, record_progress,
     reply_entry, reply_id, row,
 };
-use crate::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
 use dovetail_base::number::parse_i64;
-use dovetail_context::budget::ELEMENT_BYTES;
-use dovetail_context::options::{is, parse_positive};
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec};
+use dovetail_command::budget::ELEMENT_BYTES;
+use dovetail_command::options::{is, parse_positive};
+use dovetail_command::rows::{DELETE, FAST_WRITE, UPDATE, VARIES};
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{DELIVERIES_MAX, Delivery, Stream, StreamId, is_release};
 use dovetail_resp::Args;
@@ -305,9 +305,10 @@ impl Claimer<'_> {
                 let time_ms = u64::try_from(time_ms).unwrap_or(self.now_ms);
                 // Keep a future time in a propagated XCLAIM: the clock of the server that wrote it may be ahead of
                 // this server's.
-                self.time_ms = match keeps_time {
-                    true => time_ms,
-                    false => time_ms.min(self.now_ms),
+                self.time_ms = if keeps_time {
+                    time_ms
+                } else {
+                    time_ms.min(self.now_ms)
                 };
             } else if is(word, "retrycount") && has_value {
                 // A negative RETRYCOUNT is ignored.

@@ -1,13 +1,13 @@
 //! XGROUP: creating and removing consumer groups and their consumers.
 
 use super::{edit, edit_group, find, id, note_change, row};
-use crate::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
 use dovetail_base::number::Digits;
-use dovetail_context::collections::notify_write;
-use dovetail_context::options::is;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Key};
+use dovetail_command::collections::notify_write;
+use dovetail_command::options::is;
+use dovetail_command::rows::{DELETE, GROW, INSERT, UPDATE, container, help};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::stream::{self, Stream, StreamId};
 use dovetail_dataset::value::{TAG_STREAM, Value};
 use dovetail_memory::NewBody;
@@ -150,7 +150,7 @@ fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if added.is_none() {
         let stream = Box::new(Value::Stream(Box::default()));
         let db = ctx.keyspace.db(ctx.db);
-        let stored = db.put(&key, TAG_STREAM, NewBody::Object(stream), Deadline::Clear);
+        let stored = db.put(&key, TAG_STREAM, NewBody::Object(stream), ExpireTime::Clear);
         notify_write(ctx, &key, stored, EventClasses::STREAM, "xgroup-create");
     } else {
         note_change(ctx, &key, "xgroup-create");

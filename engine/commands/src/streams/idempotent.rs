@@ -3,12 +3,12 @@
 //! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The log and the
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
-use super::{Stream, find, id, row, stream_mut};
-use crate::rows::{FAST_GROW, FAST_WRITE, UPDATE};
+use super::{find, id, row, stream_mut};
 use dovetail_base::number::Digits;
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
-use dovetail_dataset::value::stream::{Producers, Retention, StreamId};
+use dovetail_command::options::is;
+use dovetail_command::rows::{FAST_GROW, FAST_WRITE, UPDATE};
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::value::stream::{Producers, Retention, Stream, StreamId};
 use dovetail_resp::Args;
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
@@ -55,9 +55,10 @@ impl OriginWords {
             return Ok(None);
         };
         if args.get(words.producer).is_empty() {
-            return Err(CmdError::fixed(match has_id {
-                true => "ERR syntax error, IDMP requires a non-empty producer ID",
-                false => "ERR syntax error, IDMPAUTO requires a non-empty producer ID",
+            return Err(CmdError::fixed(if has_id {
+                "ERR syntax error, IDMP requires a non-empty producer ID"
+            } else {
+                "ERR syntax error, IDMPAUTO requires a non-empty producer ID"
             }));
         }
         if last.is_empty() {

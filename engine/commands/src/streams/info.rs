@@ -3,11 +3,11 @@
 use super::groups::no_such_group;
 use super::idempotent::retention;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
-use crate::rows::{READ, VARIES, container, help};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{READ, VARIES, container, help};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_config::ClaimedVersion;
-use dovetail_context::options::{integer, is};
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Db, Key};
 use dovetail_dataset::value::stream::{self, Producers, Retention, Stream, StreamId};
 use dovetail_resp::{Args, Reply};

@@ -20,8 +20,8 @@ mod trim;
 
 use dovetail_base::DbIndex;
 use dovetail_base::number::Digits;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Spec};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Spec};
 use dovetail_dataset::keyspace::{Edited, Entry, EventClasses, Key, Keyspace};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::stream::{self, Group, Stream, StreamId};
@@ -37,7 +37,7 @@ const fn row(
     run: Handler,
 ) -> Spec {
     let spec = Spec::new(name, arity, run).flags(flags);
-    spec.of(dovetail_context::Group::Stream, since, "O(1)")
+    spec.of(dovetail_command::Group::Stream, since, "O(1)")
 }
 
 const INVALID_ID: CmdError =

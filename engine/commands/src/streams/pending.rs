@@ -1,9 +1,9 @@
 //! Streams: XPENDING, the entries of a consumer group that no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
-use crate::rows::{READ, VARIES};
 use dovetail_base::number::Digits;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::rows::{READ, VARIES};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::stream::{self, Pending, StreamId};
 use dovetail_resp::{Args, Reply};
 

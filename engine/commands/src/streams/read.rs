@@ -2,13 +2,12 @@
 
 use super::request::{ReadRequest, add_stream, begin_streams, stream_keys};
 use super::{find, id, peek, range_end, range_start, reply_entries, reply_entry, row, stream_of};
-use crate::rows::{FAST_READ, READ};
-use dovetail_context::collections::{read, read_number};
-use dovetail_context::ctx::WakeOn;
-use dovetail_context::options::is;
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::{
+use dovetail_command::collections::{read, read_number};
+use dovetail_command::ctx::WakeOn;
+use dovetail_command::options::is;
+use dovetail_command::rows::{FAST_READ, READ};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{
     CmdError, Ctx, Flags, Group, KeyFlags, Keys, Options, Outcome, Spec, refuse,
 };
 use dovetail_dataset::value::Kind;
@@ -187,7 +186,7 @@ fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[
             }
         }
         let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        ctx.effects().retry_as = Some(OwnedArgs::from_words(&words));
+        ctx.server.retry_as(OwnedArgs::from_words(&words));
     }
     request.wait(ctx, WakeOn::Value(Kind::Stream));
 }

@@ -5,12 +5,12 @@ use super::{
     find_group, id, no_group, peek, record_progress, reply_entry, reply_id, reply_id_and_fields,
     report_new_consumer, row, stream_mut,
 };
-use crate::rows::BLOCKING_WRITE;
 use dovetail_base::Micros;
 use dovetail_base::number::Digits;
-use dovetail_context::collections::propagate_list;
-use dovetail_context::ctx::WakeOn;
-use dovetail_context::{CmdError, Ctx, Outcome, Spec};
+use dovetail_command::collections::propagate_list;
+use dovetail_command::ctx::WakeOn;
+use dovetail_command::rows::BLOCKING_WRITE;
+use dovetail_command::{CmdError, Ctx, Outcome, Spec};
 use dovetail_dataset::keyspace::Key;
 use dovetail_dataset::value::stream::{self, DELIVERIES_MAX, Delivery, Stream, StreamId};
 use dovetail_resp::{Args, Reply};

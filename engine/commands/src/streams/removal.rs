@@ -2,8 +2,8 @@
 //! older servers know.
 
 use super::trim::References;
-use dovetail_context::Ctx;
-use dovetail_context::collections::propagate_list;
+use dovetail_command::Ctx;
+use dovetail_command::collections::propagate_list;
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::stream::{Stream, StreamId};
 use std::collections::BTreeMap;
@@ -71,9 +71,10 @@ impl Removed {
         if policy == References::Delete {
             self.forget(stream, id);
         }
-        match self.delete(stream, id) {
-            true => DELETED,
-            false => MISSING,
+        if self.delete(stream, id) {
+            DELETED
+        } else {
+            MISSING
         }
     }
 

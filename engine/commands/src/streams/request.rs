@@ -1,12 +1,11 @@
 //! Streams: the arguments of XREAD and XREADGROUP, and the limits of their replies.
 
-use crate::common::timeout_deadline;
-use crate::rows::READ;
 use dovetail_base::Micros;
 use dovetail_base::number::parse_i64;
-use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, refuse};
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::{is, timeout_deadline};
+use dovetail_command::rows::READ;
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, refuse};
 use dovetail_resp::{Args, Reply};
 use std::ops::Range;
 
@@ -54,9 +53,10 @@ impl<'a> ReadRequest<'a> {
         }
         let streams = options.left();
         if !streams.is_multiple_of(2) {
-            return refuse(match is_group {
-                true => UNBALANCED_GROUP,
-                false => UNBALANCED,
+            return refuse(if is_group {
+                UNBALANCED_GROUP
+            } else {
+                UNBALANCED
             });
         }
         let first = options.position();
@@ -78,11 +78,14 @@ impl<'a> ReadRequest<'a> {
         options: &mut Options<'a>,
         is_group: bool,
     ) -> Outcome {
-        let check_command = |option: &str| match is_group {
-            true => Ok(()),
-            false => Err(CmdError::text(format!(
-                "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
-            ))),
+        let check_command = |option: &str| {
+            if is_group {
+                Ok(())
+            } else {
+                Err(CmdError::text(format!(
+                    "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+                )))
+            }
         };
         let has_value = options.left() > 0;
         if is(word, "block") && has_value {
@@ -184,9 +187,10 @@ impl Room {
 
 /// Inserts at `start` the header of a reply with `count` streams.
 pub(super) fn begin_streams(reply: &mut Reply<'_>, start: usize, count: usize) {
-    match reply.is_resp3() {
-        true => reply.map_since(start, count),
-        false => reply.array_since(start, count),
+    if reply.is_resp3() {
+        reply.map_since(start, count)
+    } else {
+        reply.array_since(start, count)
     }
 }
 

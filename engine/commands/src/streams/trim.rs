@@ -4,8 +4,8 @@ use super::idempotent::OriginWords;
 use super::removal::Removed;
 use super::{id, node_limits};
 use dovetail_base::number::Digits;
-use dovetail_context::options::{choice, integer, is};
-use dovetail_context::{CmdError, Ctx, refuse};
+use dovetail_command::options::{choice, integer, is};
+use dovetail_command::{CmdError, Ctx, refuse};
 use dovetail_dataset::value::stream::{Accuracy, Stream, StreamId, Threshold};
 use dovetail_resp::Args;
 
@@ -142,11 +142,12 @@ impl TrimOptions {
             0 => 10_000,
             entries => entries.saturating_mul(100),
         };
-        let accuracy = match self.is_approximate {
-            true => Accuracy::Nodes {
+        let accuracy = if self.is_approximate {
+            Accuracy::Nodes {
                 most: self.limit.unwrap_or(default),
-            },
-            false => Accuracy::Exact,
+            }
+        } else {
+            Accuracy::Exact
         };
         Ok(Some(Trim {
             threshold,

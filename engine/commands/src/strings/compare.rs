@@ -3,11 +3,12 @@
 //! A digest is XXH3 with 64 bits and the seed 0, as 16 hexadecimal digits. With it, a client can compare a long
 //! string without sending it.
 
-use super::{delete, row, text_of};
-use crate::rows::{FAST_READ, FAST_WRITE, READ};
-use dovetail_context::collections::read;
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec};
+use super::{delete, row};
+use dovetail_command::collections::read;
+use dovetail_command::options::is;
+use dovetail_command::rows::{FAST_READ, FAST_WRITE, READ};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_resp::{Args, Reply};
 use xxhash_rust::xxh3::xxh3_64;
@@ -84,7 +85,8 @@ fn delete_if(ctx: &mut Ctx<'_>, args: &Args<'_>, comparison: Option<Comparison<'
         (found, Some(comparison)) => comparison.holds(found)?,
     };
     if is_removed {
-        delete(ctx, &key, ctx.config.memory.lazyfree_lazy_user_del);
+        let is_lazy = ctx.config.memory.lazyfree_lazy_user_del;
+        delete(ctx, &key, is_lazy);
     }
     ctx.reply.integer(i64::from(is_removed));
     Ok(())
@@ -130,9 +132,10 @@ impl<'a> Comparison<'a> {
             return Ok(!self.wants_equal);
         };
         let text = text_of(entry)?;
-        let is_equal = match self.is_digest {
-            true => xxh3_64(text.as_bytes()) == parse_digest(self.operand)?,
-            false => text.as_bytes() == self.operand,
+        let is_equal = if self.is_digest {
+            xxh3_64(text.as_bytes()) == parse_digest(self.operand)?
+        } else {
+            text.as_bytes() == self.operand
         };
         Ok(is_equal == self.wants_equal)
     }

@@ -1,12 +1,14 @@
 //! INCR, DECR, INCRBY, DECRBY and INCRBYFLOAT.
 
-use super::{notify_write, propagate_set, row, text_of};
-use crate::rows::{CHANGE, FAST_GROW};
+use super::{propagate_set, row};
 use dovetail_base::long_double::LongDouble;
-use dovetail_context::options::integer;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Stored};
+use dovetail_command::collections::notify_write;
+use dovetail_command::options::integer;
+use dovetail_command::rows::{CHANGE, FAST_GROW};
+use dovetail_command::spec::Handler;
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::Args;
@@ -64,7 +66,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         None => {
             let sum = LongDouble::ZERO.plus(by()?);
             sum.ok_or(CmdError::NanOrInfinity)?.write(&mut text);
-            let stored = db.put(&key, TAG_STRING, text_body_of(&text), Deadline::Clear);
+            let stored = db.put(&key, TAG_STRING, text_body_of(&text), ExpireTime::Clear);
             debug_assert_eq!(stored, Stored::Created, "the key was not found");
             stored
         }
@@ -74,7 +76,7 @@ fn incrbyfloat(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         LongDouble::parse(&text).is_some(),
         "the next INCRBYFLOAT could not read the sum"
     );
-    propagate_set(ctx, key.bytes, &text, Deadline::Keep);
+    propagate_set(ctx, key.bytes, &text, ExpireTime::Keep);
     ctx.reply.bulk(&text);
     Ok(())
 }
@@ -99,7 +101,7 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, by: i64) -> Outcome {
             (sum, Stored::Replaced)
         }
         None => {
-            let stored = db.put(&key, TAG_STRING, NewBody::Int(by), Deadline::Clear);
+            let stored = db.put(&key, TAG_STRING, NewBody::Int(by), ExpireTime::Clear);
             debug_assert_eq!(stored, Stored::Created, "the key was not found");
             (by, stored)
         }

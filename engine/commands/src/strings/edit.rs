@@ -1,16 +1,15 @@
 //! APPEND, SETRANGE, GETRANGE and STRLEN.
 
-use super::{body_of_word, notify_write, row, text_of};
-use crate::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
-use dovetail_context::collections::{read, read_number};
-use dovetail_context::options::integer;
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::string_edits::{
-    LengthLimit, afford_length, clip, create_padded, is_reversed,
+use super::{body_of_word, row};
+use dovetail_command::collections::{notify_write, read, read_number};
+use dovetail_command::options::integer;
+use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::string_edits::{
+    LengthLimit, afford_length, clip, create_padded, is_reversed, text_of,
 };
-use dovetail_context::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Stored};
+use dovetail_command::{CmdError, Ctx, Flags, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, append as append_to, edit};
 use dovetail_memory::EntryMut;
@@ -67,7 +66,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (len, Stored::Replaced)
         }
         None => {
-            let stored = db.put(&key, TAG_STRING, body_of_word(args, 2), Deadline::Clear);
+            let stored = db.put(&key, TAG_STRING, body_of_word(args, 2), ExpireTime::Clear);
             debug_assert_eq!(stored, Stored::Created, "the key was not found");
             (more.len(), stored)
         }
@@ -125,9 +124,10 @@ fn getrange(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let missing = |reply: &mut Reply<'_>| reply.bulk(b"");
     read(ctx, args, missing, |entry, reply| {
         let text = text_of(entry)?;
-        let part = match is_reversed(start, end) {
-            true => 0..0,
-            false => clip(start, end, text.as_bytes().len()),
+        let part = if is_reversed(start, end) {
+            0..0
+        } else {
+            clip(start, end, text.as_bytes().len())
         };
         match text {
             StringRef::Shared(bytes) => reply.bulk_shared(&bytes.slice(part)),

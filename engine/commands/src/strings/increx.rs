@@ -1,14 +1,16 @@
 //! INCREX: a counter with bounds and an expire time, so that a rate limiter needs only one command.
 
 use super::options::Timing;
-use super::{delete, notify_write, propagate_set, row, text_of};
-use crate::rows::{CHANGE, FAST_GROW};
+use super::{delete, propagate_set, row};
 use dovetail_base::long_double::LongDouble;
 use dovetail_base::number::{Digits, parse_double};
-use dovetail_context::expire::{Unit, add_jitter, deadline};
-use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
-use dovetail_dataset::keyspace::{Deadline, Entry, EventClasses, Key};
+use dovetail_command::collections::notify_write;
+use dovetail_command::expire::{Unit, add_jitter, expire_time};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{CHANGE, FAST_GROW};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_dataset::keyspace::{Entry, EventClasses, ExpireTime, Key};
 use dovetail_dataset::value::string::{TAG_STRING, text_body_of};
 use dovetail_memory::{Body, NewBody};
 use dovetail_resp::{Args, Reply};
@@ -31,14 +33,14 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let counter = request.counter()?;
     let at = match request.timing {
         Timing::Set(unit, word) => {
-            let at = deadline(ctx, word, unit)?;
+            let at = expire_time(ctx, word, unit)?;
             Some(add_jitter(ctx, at, unit))
         }
         _ => None,
     };
     let key = ctx.key(args.get(1));
     let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-    let had_deadline = entry.is_some_and(|entry| entry.deadline().is_some());
+    let had_ttl = entry.is_some_and(|entry| entry.expire_time().is_some());
     let old = counter.current(entry)?;
     let step = match request.must_exist {
         Some(must_exist) if must_exist != entry.is_some() => None,
@@ -51,18 +53,18 @@ fn increx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     if step.is_none() {
         return Ok(());
     }
-    let deadline = match (at, request.timing) {
-        (Some(_), _) if request.only_first_deadline && had_deadline => Deadline::Keep,
-        (Some(at), _) => Deadline::At(at),
-        (None, Timing::Persist) => Deadline::Clear,
-        _ => Deadline::Keep,
+    let expire_time = match (at, request.timing) {
+        (Some(_), _) if request.only_first_expire_time && had_ttl => ExpireTime::Keep,
+        (Some(at), _) => ExpireTime::At(at),
+        (None, Timing::Persist) => ExpireTime::Clear,
+        _ => ExpireTime::Keep,
     };
-    store(ctx, &key, sum, deadline, had_deadline);
+    store(ctx, &key, sum, expire_time, had_ttl);
     Ok(())
 }
 
 /// Stores the new number, adds the notifications, and propagates the result.
-fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, deadline: Deadline, had_deadline: bool) {
+fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime, had_ttl: bool) {
     let mut text = Vec::new();
     let (body, event) = match sum {
         Number::Int(sum) => {
@@ -74,17 +76,20 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, deadline: Deadline, had_
             (text_body_of(&text), "incrbyfloat")
         }
     };
-    let over = matches!(deadline, Deadline::At(at) if ctx.keyspace.is_past(at));
-    let kept = if over { Deadline::Keep } else { deadline };
+    let over = matches!(expire_time, ExpireTime::At(at) if ctx.keyspace.is_past(at));
+    let kept = if over { ExpireTime::Keep } else { expire_time };
     let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, kept);
     notify_write(ctx, key, stored, EventClasses::STRING, event);
-    match deadline {
-        _ if over => return delete(ctx, key, ctx.config.memory.lazyfree_lazy_expire),
-        Deadline::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
-        Deadline::Clear if had_deadline => ctx.notify(EventClasses::GENERIC, "persist", key.bytes),
+    match expire_time {
+        _ if over => {
+            let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
+            return delete(ctx, key, is_lazy);
+        }
+        ExpireTime::At(_) => ctx.notify(EventClasses::GENERIC, "expire", key.bytes),
+        ExpireTime::Clear if had_ttl => ctx.notify(EventClasses::GENERIC, "persist", key.bytes),
         _ => {}
     }
-    propagate_set(ctx, key.bytes, &text, deadline);
+    propagate_set(ctx, key.bytes, &text, expire_time);
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -100,7 +105,7 @@ struct IncrexOptions<'a> {
     must_exist: Option<bool>,
     timing: Timing<'a>,
     /// ENX: a key that has an expire time keeps it.
-    only_first_deadline: bool,
+    only_first_expire_time: bool,
 }
 
 impl<'a> IncrexOptions<'a> {
@@ -120,8 +125,8 @@ impl<'a> IncrexOptions<'a> {
                 request.high = Some(options.value()?);
             } else if !request.saturates && is(word, "saturate") {
                 request.saturates = true;
-            } else if !request.only_first_deadline && is(word, "enx") {
-                request.only_first_deadline = true;
+            } else if !request.only_first_expire_time && is(word, "enx") {
+                request.only_first_expire_time = true;
             } else if request.must_exist.is_none() && (is(word, "nx") || is(word, "xx")) {
                 request.must_exist = Some(is(word, "xx"));
             } else if request.timing == Timing::Plain && is(word, "persist") {
@@ -134,7 +139,7 @@ impl<'a> IncrexOptions<'a> {
                 return Err(CmdError::Syntax);
             }
         }
-        if request.only_first_deadline && !matches!(request.timing, Timing::Set(..)) {
+        if request.only_first_expire_time && !matches!(request.timing, Timing::Set(..)) {
             return Err(CmdError::Syntax);
         }
         Ok(request)
@@ -162,9 +167,10 @@ impl<'a> IncrexOptions<'a> {
                 }
             }
         };
-        match counter.has_reversed_bounds() {
-            true => refuse("ERR LBOUND can't be greater than UBOUND"),
-            false => Ok(counter),
+        if counter.has_reversed_bounds() {
+            refuse("ERR LBOUND can't be greater than UBOUND")
+        } else {
+            Ok(counter)
         }
     }
 }

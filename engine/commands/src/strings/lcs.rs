@@ -4,10 +4,11 @@
 //! bit for each pair that says which string to shorten when walking back.
 //! Cost: O(n m) time, and one bit of memory for each pair; no bits if only the length is needed.
 
-use super::{notify_key_miss, row};
-use crate::rows::READ;
+use super::row;
 use bytes::Bytes;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::rows::READ;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::Entry;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
@@ -84,9 +85,10 @@ fn compute(
             "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
         );
     }
-    let detail = match request.length {
-        true => Detail::Length,
-        false => Detail::Runs,
+    let detail = if request.length {
+        Detail::Length
+    } else {
+        Detail::Runs
     };
     // A word has 64 cells of the table. Each different byte of `a` has a row of masks.
     let words = a.len() as u64 * b.len().div_ceil(64) as u64;

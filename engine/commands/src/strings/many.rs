@@ -2,11 +2,11 @@
 
 use super::options::{Accepts, SetOptions, When};
 use super::{propagate_set, reply_missing, reply_text, row, store};
-use crate::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
-use dovetail_context::batch::each_key;
-use dovetail_context::options::parse_positive;
-use dovetail_context::{CmdError, Ctx, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::Deadline;
+use dovetail_command::batch::each_key;
+use dovetail_command::options::parse_positive;
+use dovetail_command::rows::{CREATE, FAST_READ, GROW, OVERWRITE, PER_KEY, READ};
+use dovetail_command::{CmdError, Ctx, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::ExpireTime;
 use dovetail_dataset::value::string::StringRef;
 use dovetail_resp::Args;
 use std::ops::Range;
@@ -72,7 +72,7 @@ fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words = pairs(ctx, args)?;
-    store_all(ctx, args, words, Deadline::Clear);
+    store_all(ctx, args, words, ExpireTime::Clear);
     ctx.reply.ok();
     Ok(())
 }
@@ -82,7 +82,7 @@ fn msetnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let words = pairs(ctx, args)?;
     let is_free = count_existing(ctx, args, words.clone()) == 0;
     if is_free {
-        store_all(ctx, args, words, Deadline::Clear);
+        store_all(ctx, args, words, ExpireTime::Clear);
     }
     ctx.reply.integer(i64::from(is_free));
     Ok(())
@@ -97,17 +97,17 @@ fn msetex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     let options = SetOptions::read(ctx, args, end, Accepts::Presence)?;
-    let deadline = options.deadline(ctx)?;
+    let expire_time = options.expire_time(ctx)?;
     let may_write = match options.when {
         When::Absent => count_existing(ctx, args, 2..end) == 0,
         When::Present => count_existing(ctx, args, 2..end) == count,
         When::Always | When::Compared(_) => true,
     };
     if may_write {
-        store_all(ctx, args, 2..end, deadline);
+        store_all(ctx, args, 2..end, expire_time);
         // Older servers do not know MSETEX, so propagate one SET for each key.
         for key in (2..end).step_by(2) {
-            propagate_set(ctx, args.get(key), args.get(key + 1), deadline);
+            propagate_set(ctx, args.get(key), args.get(key + 1), expire_time);
         }
     }
     ctx.reply.integer(i64::from(may_write));
@@ -133,14 +133,14 @@ fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) -> us
 }
 
 /// Stores the key-value pairs at the indexes `words` of the request.
-fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>, deadline: Deadline) {
+fn store_all(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>, expire_time: ExpireTime) {
     debug_assert!(
         !words.is_empty() && words.len().is_multiple_of(2),
         "a key has no value"
     );
     let (pairs, changes) = (words.len() / 2, ctx.keyspace.change_count());
     each_key(ctx, args, words, 2, |ctx, key, index| {
-        store(ctx, key, args, index + 1, deadline);
+        store(ctx, key, args, index + 1, expire_time);
     });
     debug_assert_eq!(
         ctx.keyspace.change_count(),

@@ -12,14 +12,14 @@ pub(crate) mod many;
 mod options;
 pub(crate) mod set;
 
-use crate::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
 use dovetail_base::number::Digits;
-use dovetail_context::collections::{notify_key_miss, notify_write, remove_key};
-use dovetail_context::expire::{add_jitter, deadline};
-use dovetail_context::spec::{Handler, Traits};
-use dovetail_context::string_edits::text_of;
-use dovetail_context::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, EventClasses, Key, Stored};
+use dovetail_command::collections::{notify_key_miss, notify_write, remove_key};
+use dovetail_command::expire::{add_jitter, expire_time};
+use dovetail_command::rows::{CHANGE, FAST_READ, FAST_WRITE, READ, TAKE};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key, Stored};
 use dovetail_dataset::value::Value;
 use dovetail_dataset::value::string::{StringRef, TAG_STRING, body_of, body_of_shared};
 use dovetail_memory::NewBody;
@@ -65,7 +65,8 @@ fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn getdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     if reply_read(ctx, &key)? {
-        delete(ctx, &key, ctx.config.memory.lazyfree_lazy_user_del);
+        let is_lazy = ctx.config.memory.lazyfree_lazy_user_del;
+        delete(ctx, &key, is_lazy);
     }
     Ok(())
 }
@@ -80,19 +81,20 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Ok(());
     };
     let text = text_of(entry)?;
-    let had_deadline = entry.deadline().is_some();
+    let had_ttl = entry.expire_time().is_some();
     let wanted = match options.timing {
-        Timing::Set(unit, word) => Some(deadline(ctx, word, unit)?),
+        Timing::Set(unit, word) => Some(expire_time(ctx, word, unit)?),
         _ => None,
     };
     reply_text(&mut ctx.reply, &text);
     match (wanted, options.timing) {
         (Some(at), _) if ctx.keyspace.is_past(at) => {
-            delete(ctx, &key, ctx.config.memory.lazyfree_lazy_expire);
+            let is_lazy = ctx.config.memory.lazyfree_lazy_expire;
+            delete(ctx, &key, is_lazy);
         }
         (Some(at), Timing::Set(unit, _)) => {
             let at = add_jitter(ctx, at, unit);
-            let is_set = ctx.keyspace.db(ctx.db).set_deadline(&key, Some(at));
+            let is_set = ctx.keyspace.db(ctx.db).set_expire_time(&key, Some(at));
             debug_assert!(
                 is_set,
                 "replicas would set an expire time that is not set here"
@@ -100,8 +102,8 @@ fn getex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
             ctx.propagate_as(&[b"PEXPIREAT", key.bytes, Digits::of_u64(at).as_bytes()]);
         }
-        (None, Timing::Persist) if had_deadline => {
-            let is_removed = ctx.keyspace.db(ctx.db).set_deadline(&key, None);
+        (None, Timing::Persist) if had_ttl => {
+            let is_removed = ctx.keyspace.db(ctx.db).set_expire_time(&key, None);
             debug_assert!(is_removed, "replicas would keep a key that expires here");
             ctx.notify(EventClasses::GENERIC, "persist", key.bytes);
             ctx.propagate_as(&[b"PERSIST", key.bytes]);
@@ -165,13 +167,16 @@ fn store(
     key: &Key<'_>,
     args: &Args<'_>,
     index: usize,
-    deadline: Deadline,
+    expire_time: ExpireTime,
 ) -> Stored {
     let body = body_of_word(args, index);
-    let stored = ctx.keyspace.db(ctx.db).put(key, TAG_STRING, body, deadline);
+    let stored = ctx
+        .keyspace
+        .db(ctx.db)
+        .put(key, TAG_STRING, body, expire_time);
     if !ctx.keyspace.notifies().is_empty() {
         notify_write(ctx, key, stored, EventClasses::STRING, "set");
-        if matches!(deadline, Deadline::At(_)) {
+        if matches!(expire_time, ExpireTime::At(_)) {
             ctx.notify(EventClasses::GENERIC, "expire", key.bytes);
         }
     }
@@ -179,14 +184,14 @@ fn store(
 }
 
 /// Propagates a plain SET with the result: replicas must not check the conditions again.
-fn propagate_set(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], deadline: Deadline) {
+fn propagate_set(ctx: &mut Ctx<'_>, key: &[u8], value: &[u8], expire_time: ExpireTime) {
     if !ctx.propagation.is_recording() {
         return;
     }
-    match deadline {
-        Deadline::Clear => ctx.propagate_as(&[b"SET", key, value]),
-        Deadline::Keep => ctx.propagate_as(&[b"SET", key, value, b"KEEPTTL"]),
-        Deadline::At(at) => {
+    match expire_time {
+        ExpireTime::Clear => ctx.propagate_as(&[b"SET", key, value]),
+        ExpireTime::Keep => ctx.propagate_as(&[b"SET", key, value, b"KEEPTTL"]),
+        ExpireTime::At(at) => {
             let at = Digits::of_u64(at);
             ctx.propagate_as(&[b"SET", key, value, b"PXAT", at.as_bytes()]);
         }

@@ -1,10 +1,10 @@
 //! The options that SET, MSETEX and GETEX share.
 
 use super::compare::Comparison;
-use dovetail_context::expire::{Unit, add_jitter, deadline};
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Options};
-use dovetail_dataset::keyspace::Deadline;
+use dovetail_command::expire::{Unit, add_jitter, expire_time};
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Ctx, Options};
+use dovetail_dataset::keyspace::ExpireTime;
 use dovetail_resp::Args;
 
 /// Tells the option parser which command it parses for: SET, MSETEX or GETEX.
@@ -134,18 +134,18 @@ impl<'a> SetOptions<'a> {
     }
 
     /// Converts the expiry option to the key's new expire time. Fails if the time is invalid.
-    pub(super) fn deadline(&self, ctx: &mut Ctx<'_>) -> Result<Deadline, CmdError> {
+    pub(super) fn expire_time(&self, ctx: &mut Ctx<'_>) -> Result<ExpireTime, CmdError> {
         debug_assert_ne!(
             self.timing,
             Timing::Persist,
             "GETEX changes the expire time without a write"
         );
         Ok(match self.timing {
-            Timing::Plain | Timing::Persist => Deadline::Clear,
-            Timing::Keep => Deadline::Keep,
+            Timing::Plain | Timing::Persist => ExpireTime::Clear,
+            Timing::Keep => ExpireTime::Keep,
             Timing::Set(unit, word) => {
-                let at = deadline(ctx, word, unit)?;
-                Deadline::At(add_jitter(ctx, at, unit))
+                let at = expire_time(ctx, word, unit)?;
+                ExpireTime::At(add_jitter(ctx, at, unit))
             }
         })
     }

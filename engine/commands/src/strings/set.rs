@@ -1,11 +1,12 @@
 //! SET and its variants, and GETSET.
 
 use super::options::{Accepts, SetOptions, When};
-use super::{propagate_set, reply_missing, reply_read, reply_text, row, store, text_of};
-use crate::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
-use dovetail_context::expire::{Unit, add_jitter, deadline};
-use dovetail_context::{Ctx, KeyFlags, Keys, Outcome, Spec};
-use dovetail_dataset::keyspace::{Deadline, Stored};
+use super::{propagate_set, reply_missing, reply_read, reply_text, row, store};
+use dovetail_command::expire::{Unit, add_jitter, expire_time};
+use dovetail_command::rows::{CHANGE, CREATE, FAST_GROW, GROW, OVERWRITE};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{Ctx, KeyFlags, Keys, Outcome, Spec};
+use dovetail_dataset::keyspace::{ExpireTime, Stored};
 use dovetail_resp::Args;
 
 pub(crate) const SPECS: &[Spec] = &[
@@ -34,7 +35,7 @@ pub(crate) const SPECS: &[Spec] = &[
         )
         .deprecated("2.6.12", "`SET` with `NX`"),
     row("setex", 4, "2.0.0", GROW, |ctx, args| {
-        set_with_deadline(ctx, args, Unit::EX)
+        set_with_ttl(ctx, args, Unit::EX)
     })
     .keys(&[Keys::first(OVERWRITE)])
     .doc(
@@ -43,7 +44,7 @@ pub(crate) const SPECS: &[Spec] = &[
     )
     .deprecated("2.6.12", "`SET` with `EX`"),
     row("psetex", 4, "2.6.0", GROW, |ctx, args| {
-        set_with_deadline(ctx, args, Unit::PX)
+        set_with_ttl(ctx, args, Unit::PX)
     })
     .keys(&[Keys::first(OVERWRITE)])
     .doc(
@@ -61,16 +62,16 @@ pub(crate) const SPECS: &[Spec] = &[
 ];
 
 /// Replies: OK; null when the condition did not hold; with GET the old value or null.
-/// Effects: notifies `set`, and `expire` if it sets a deadline.
+/// Effects: notifies `set`, and `expire` if it sets an expire time.
 fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     if args.len() == 3 {
-        store(ctx, &key, args, 2, Deadline::Clear);
+        store(ctx, &key, args, 2, ExpireTime::Clear);
         ctx.reply.ok();
         return Ok(());
     }
     let options = SetOptions::read(ctx, args, 3, Accepts::Everything)?;
-    let deadline = options.deadline(ctx)?;
+    let expire_time = options.expire_time(ctx)?;
     let db = ctx.keyspace.peek_db(ctx.db);
     let old = match (options.returns_old, options.when) {
         (true, _) => db.read(&key),
@@ -90,7 +91,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     if may_write {
-        let stored = store(ctx, &key, args, 2, deadline);
+        let stored = store(ctx, &key, args, 2, expire_time);
         debug_assert!(
             match options.when {
                 When::Always | When::Compared(_) => true,
@@ -99,7 +100,7 @@ fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             },
             "SET has written although its condition did not hold"
         );
-        propagate_set(ctx, args.get(1), args.get(2), deadline);
+        propagate_set(ctx, args.get(1), args.get(2), expire_time);
     }
     match (options.returns_old, may_write) {
         (true, _) => {}
@@ -114,19 +115,19 @@ fn setnx(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     let is_free = ctx.keyspace.peek_db(ctx.db).find(&key).is_none();
     if is_free {
-        let stored = store(ctx, &key, args, 2, Deadline::Clear);
+        let stored = store(ctx, &key, args, 2, ExpireTime::Clear);
         debug_assert_eq!(stored, Stored::Created, "SETNX overwrites no key");
     }
     ctx.reply.integer(i64::from(is_free));
     Ok(())
 }
 
-fn set_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
-    let deadline = deadline(ctx, args.get(2), unit)?;
-    let deadline = add_jitter(ctx, deadline, unit);
+fn set_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome {
+    let expire_time = expire_time(ctx, args.get(2), unit)?;
+    let expire_time = add_jitter(ctx, expire_time, unit);
     let key = ctx.key(args.get(1));
-    store(ctx, &key, args, 3, Deadline::At(deadline));
-    propagate_set(ctx, args.get(1), args.get(3), Deadline::At(deadline));
+    store(ctx, &key, args, 3, ExpireTime::At(expire_time));
+    propagate_set(ctx, args.get(1), args.get(3), ExpireTime::At(expire_time));
     ctx.reply.ok();
     Ok(())
 }
@@ -134,7 +135,7 @@ fn set_with_deadline(ctx: &mut Ctx<'_>, args: &Args<'_>, unit: Unit) -> Outcome 
 fn getset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let key = ctx.key(args.get(1));
     reply_read(ctx, &key)?;
-    store(ctx, &key, args, 2, Deadline::Clear);
-    propagate_set(ctx, args.get(1), args.get(2), Deadline::Clear);
+    store(ctx, &key, args, 2, ExpireTime::Clear);
+    propagate_set(ctx, args.get(1), args.get(2), ExpireTime::Clear);
     Ok(())
 }

@@ -1,11 +1,12 @@
 //! Sorted sets: union, intersection and difference. The inputs may also be sets.
 
-use super::{reply_ranks, row, score_at, store_result};
+use super::{reply_ranks, row, score_at};
 use crate::common::propagate_zadd;
-use crate::rows::{GROW, OVERWRITE, READ};
-use dovetail_context::collections::{count_limit, notify_key_miss};
-use dovetail_context::options::{integer, is};
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
+use dovetail_command::collections::{count_limit, notify_key_miss};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{GROW, OVERWRITE, READ};
+use dovetail_command::sorted_sets::store_result;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::scored_members::ScoredMembers;
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};

@@ -1,7 +1,7 @@
 //! Sorted sets: the bounds of ranges by score and by name, such as `(5` and `[a`.
 
 use dovetail_base::double::parse_bound;
-use dovetail_context::{CmdError, refuse};
+use dovetail_command::{CmdError, refuse};
 use dovetail_dataset::value::zset::ZsetRef;
 use std::ops::Range;
 

@@ -1,13 +1,13 @@
 //! Sorted sets: adding and removing members, and changing scores.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{row, score_at, zset_of};
-use crate::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
-use dovetail_context::collections::{finish_removal, range_of, remove_elements};
-use dovetail_context::options::{integer, is};
-use dovetail_context::sorted_sets::{AddOptions, add_members};
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
+use super::{row, score_at};
+use dovetail_command::collections::{finish_removal, range_of, remove_elements};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{CHANGE, DELETE, FAST_GROW, FAST_WRITE, UPDATE};
+use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{Entry, EventClasses};
 use dovetail_dataset::value::zset::{self, ZsetRef};
 use dovetail_resp::Args;

@@ -1,5 +1,5 @@
 //! Sorted sets: code that their commands share. Code that the geo commands need too is in
-//! `context::sorted_sets`.
+//! `command::sorted_sets`.
 //!
 //! Not here: adding and removing (`change`); scores, ranks and counts (`read`); ranges (`ranges`) and
 //! their bounds (`bounds`); set operations (`algebra`); popping, including blocking commands (`pops`); moving
@@ -15,10 +15,9 @@ pub(crate) mod scan;
 pub(crate) mod transfer;
 
 use dovetail_base::double::parse_score;
-use dovetail_context::collections::reply_item;
-use dovetail_context::sorted_sets::{store_result, zset_of};
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Flags, Group, Spec};
+use dovetail_command::collections::reply_item;
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Flags, Group, Spec};
 use dovetail_dataset::value::Item;
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_resp::Reply;

@@ -1,12 +1,13 @@
 //! Sorted sets: popping members with the lowest or highest scores, including the blocking commands.
 
-use super::{row, zset_of};
+use super::row;
 use crate::common::{PopEnd, multi_pop, pop_or_wait};
-use crate::rows::{BLOCKING_WRITE, FAST_WRITE, TAKE};
-use dovetail_context::collections::{finish_removal, non_negative, reply_item};
-use dovetail_context::options::choice;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::collections::{finish_removal, non_negative, reply_item};
+use dovetail_command::options::choice;
+use dovetail_command::rows::{BLOCKING_WRITE, FAST_WRITE, TAKE};
+use dovetail_command::sorted_sets::zset_of;
+use dovetail_command::spec::Handler;
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
 use dovetail_dataset::value::Kind;
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};

@@ -1,13 +1,13 @@
 //! Sorted sets: ranges by rank, score and name.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{reply_ranks, row, store_result, zset_of};
-use crate::rows::{GROW, OVERWRITE, READ};
-use dovetail_context::collections::{notify_key_miss, range_of, read};
-use dovetail_context::options::{integer, is};
-use dovetail_context::spec::Handler;
-use dovetail_context::spec::Traits;
-use dovetail_context::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
+use super::{reply_ranks, row};
+use dovetail_command::collections::{notify_key_miss, range_of, read};
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{GROW, OVERWRITE, READ};
+use dovetail_command::sorted_sets::{store_result, zset_of};
+use dovetail_command::spec::{Handler, Traits};
+use dovetail_command::{CmdError, Ctx, Flags, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::value::with_text;
 use dovetail_dataset::value::zset::Direction::{Ascending, Descending};
 use dovetail_dataset::value::zset::{Direction, Zset, ZsetRef};
@@ -224,9 +224,12 @@ impl<'a> RangeRequest<'a> {
 /// Replies: an array of members, with their scores if WITHSCORES is given. With XX, null when the key does not exist.
 fn reply_range(ctx: &mut Ctx<'_>, args: &Args<'_>, fixed: Option<(By, Direction)>) -> Outcome {
     let request = RangeRequest::read(args, 1, fixed)?;
-    let missing = |reply: &mut Reply<'_>| match request.tells_missing {
-        true => reply.null_array(),
-        false => reply.array(0),
+    let missing = |reply: &mut Reply<'_>| {
+        if request.tells_missing {
+            reply.null_array()
+        } else {
+            reply.array(0)
+        }
     };
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;

@@ -1,11 +1,12 @@
 //! Sorted sets: scores, ranks and counts.
 
 use super::bounds::{LexRange, ScoreRange};
-use super::{row, zset_of};
-use crate::rows::{FAST_READ, READ};
-use dovetail_context::collections::{read, read_number};
-use dovetail_context::spec::Handler;
-use dovetail_context::{Ctx, KeyFlags, Keys, Options, Outcome, Spec};
+use super::row;
+use dovetail_command::collections::{read, read_number};
+use dovetail_command::rows::{FAST_READ, READ};
+use dovetail_command::sorted_sets::zset_of;
+use dovetail_command::spec::Handler;
+use dovetail_command::{Ctx, KeyFlags, Keys, Options, Outcome, Spec};
 use dovetail_dataset::value::zset::Direction;
 use dovetail_resp::{Args, Reply};
 
@@ -115,9 +116,12 @@ fn rank(ctx: &mut Ctx<'_>, args: &Args<'_>, direction: Direction) -> Outcome {
     let mut options = Options::from(args, 3);
     let has_score = options.take("withscore");
     options.end()?;
-    let missing = |reply: &mut Reply<'_>| match has_score {
-        true => reply.null_array(),
-        false => reply.null(),
+    let missing = |reply: &mut Reply<'_>| {
+        if has_score {
+            reply.null_array()
+        } else {
+            reply.null()
+        }
     };
     read(ctx, args, missing, |entry, reply| {
         let zset = zset_of(entry)?;

@@ -1,16 +1,17 @@
 //! Sorted sets: ZSCAN, and random members.
 
-use super::{reply_member, row, zset_of};
-use crate::rows::{READ, VARIES};
+use super::{reply_member, row};
 use dovetail_base::double::DoubleText;
 use dovetail_base::map::set;
 use dovetail_base::rng::Rng;
-use dovetail_context::collections::{read, reply_item};
-use dovetail_context::sample::SampleRequest;
-use dovetail_context::scan::{
+use dovetail_command::collections::{read, reply_item};
+use dovetail_command::rows::{READ, VARIES};
+use dovetail_command::sample::SampleRequest;
+use dovetail_command::scan::{
     ScanCommand, ScanOptions, parse_cursor, reply_empty_scan, reply_scan,
 };
-use dovetail_context::{Ctx, Flags, Keys, Outcome, Spec};
+use dovetail_command::sorted_sets::zset_of;
+use dovetail_command::{Ctx, Flags, Keys, Outcome, Spec};
 use dovetail_dataset::value::sampling::{SelectionSampler, random_index};
 use dovetail_dataset::value::zset::{Direction, ZsetRef};
 use dovetail_dataset::value::{Item, with_text};

@@ -1,16 +1,16 @@
 //! Sorted sets: ZMOVE, BZMOVE and ZMOVEMEMBER, which move members from one sorted set to another.
 
 use super::bounds::ScoreRange;
-use super::{row, zset_of};
+use super::row;
 use crate::common::{PopEnd as _, propagate_zadd};
-use crate::rows::{BLOCKING_GROW, GROW, TAKE, UPDATE};
-use dovetail_context::collections::{
+use dovetail_command::collections::{
     has_elements, non_negative, propagate_list, remove_emptied, wait_deadline,
 };
-use dovetail_context::ctx::{NullReply, WakeOn};
-use dovetail_context::options::parse_positive;
-use dovetail_context::sorted_sets::{AddOptions, add_members};
-use dovetail_context::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
+use dovetail_command::ctx::{NullReply, WakeOn};
+use dovetail_command::options::parse_positive;
+use dovetail_command::rows::{BLOCKING_GROW, GROW, TAKE, UPDATE};
+use dovetail_command::sorted_sets::{AddOptions, add_members, zset_of};
+use dovetail_command::{CmdError, Ctx, Keys, Options, Outcome, Spec, refuse};
 use dovetail_dataset::keyspace::{EventClasses, Key};
 use dovetail_dataset::value::zset::{self, Direction, ZsetRef};
 use dovetail_dataset::value::{Kind, with_text};
@@ -86,9 +86,10 @@ fn bzmove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Reads `[COUNT count]`, after which nothing may follow.
 fn read_count(options: &mut Options<'_>) -> Result<Option<usize>, CmdError> {
-    let count = match options.take("count") {
-        true => Some(non_negative(options.value()?)?),
-        false => None,
+    let count = if options.take("count") {
+        Some(non_negative(options.value()?)?)
+    } else {
+        None
     };
     options.end()?;
     Ok(count)

@@ -249,9 +249,10 @@ impl Config {
     /// # Errors
     /// Why this server cannot be a node of a cluster with these ports.
     pub fn bus_port(&self) -> Result<u16, &'static str> {
-        let port = match self.tls.tls_cluster {
-            true => self.tls.tls_port,
-            false => self.network.port,
+        let port = if self.tls.tls_cluster {
+            self.tls.tls_port
+        } else {
+            self.network.port
         };
         match (port, self.cluster.cluster_port) {
             (0, _) => Err(
@@ -268,9 +269,10 @@ impl Config {
     /// The number of databases.
     #[must_use]
     pub const fn databases(&self) -> u32 {
-        match self.cluster.cluster_enabled {
-            true => self.cluster.cluster_databases,
-            false => self.limits.databases,
+        if self.cluster.cluster_enabled {
+            self.cluster.cluster_databases
+        } else {
+            self.limits.databases
         }
     }
 }

@@ -2,7 +2,9 @@
 
 use super::{COUNT, LONG, MEMORY};
 use crate::backend::{BackendName, Selector};
-use crate::choice::{AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotBy, choice};
+use crate::choice::{
+    AppendFsync, RdbFormat, RdbVersionCheck, SanitizePayload, SnapshotMethod, choice,
+};
 use crate::directive::group;
 use crate::error::ConfigError;
 use crate::lists::SavePoints;
@@ -51,8 +53,8 @@ group! {
         /// large value is written. `auto` uses a child process unless memory or processor cores are scarce. The same
         /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
         /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
-        snapshot_by: SnapshotBy = SnapshotBy::Fork,
-        "snapshot-by", choice::<SnapshotBy>(), Mutable, Live;
+        snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
+        "snapshot-method" | "snapshot-by", choice::<SnapshotMethod>(), Mutable, Live;
 
         /// File name of the snapshot, in the directory `dir`.
         dbfilename: Text = Text::from("dump.rdb"),

@@ -153,8 +153,8 @@ group! {
         "replication-copies", int(1, 1000), Mutable, Live;
 
         /// The client gets an error if a write has not reached enough copies after this many milliseconds.
-        replication_timeout_ms: u32 = 1000,
-        "replication-timeout", int(1, i32::MAX as i64), Mutable, Live;
+        repl_ack_timeout_ms: u32 = 1000,
+        "repl-ack-timeout-ms" | "replication-timeout", int(1, i32::MAX as i64), Mutable, Live;
 
         /// If the process of a primary with replicas was suspended for more than this many milliseconds,
         /// another server may have been promoted. The primary then refuses writes until it hears from a

@@ -39,9 +39,10 @@ impl ConfigSource for TestSource {
     }
 
     fn check_user(&self, words: &[&[u8]]) -> Result<(), String> {
-        match words.contains(&b"wrong".as_slice()) {
-            true => Err("there is no rule 'wrong'".to_owned()),
-            false => Ok(()),
+        if words.contains(&b"wrong".as_slice()) {
+            Err("there is no rule 'wrong'".to_owned())
+        } else {
+            Ok(())
         }
     }
 }

@@ -321,7 +321,7 @@ impl Observers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::{Deadline, Keyspace};
+    use crate::keyspace::{ExpireTime, Keyspace};
     use crate::value::string::{TAG_STRING, body_of};
     use dovetail_base::Now;
     use dovetail_memory::HeapPages;
@@ -341,11 +341,11 @@ mod tests {
         keyspace
     }
 
-    fn set(keyspace: &mut Keyspace, db: DbIndex, word: &[u8], deadline: Deadline) {
+    fn set(keyspace: &mut Keyspace, db: DbIndex, word: &[u8], expire_time: ExpireTime) {
         let key = keyspace.key(word);
         keyspace
             .db(db)
-            .put(&key, TAG_STRING, body_of(b"1"), deadline);
+            .put(&key, TAG_STRING, body_of(b"1"), expire_time);
     }
 
     #[test]
@@ -353,10 +353,10 @@ mod tests {
         let mut keyspace = keyspace();
         let key = keyspace.key(b"watched");
         keyspace.db(DB).watch(&key, CLIENT);
-        set(&mut keyspace, DB, b"other", Deadline::Clear);
-        set(&mut keyspace, DbIndex(1), b"watched", Deadline::Clear);
+        set(&mut keyspace, DB, b"other", ExpireTime::Clear);
+        set(&mut keyspace, DbIndex(1), b"watched", ExpireTime::Clear);
         assert!(!keyspace.has_changes());
-        set(&mut keyspace, DB, b"watched", Deadline::Clear);
+        set(&mut keyspace, DB, b"watched", ExpireTime::Clear);
         assert!(keyspace.has_changes());
         assert_eq!(keyspace.take_changes(), [Change::Watched(CLIENT)]);
         assert!(!keyspace.has_changes());
@@ -366,10 +366,10 @@ mod tests {
     fn only_the_keys_of_database_0_are_followed() {
         let mut keyspace = keyspace();
         keyspace.set_followed(true);
-        set(&mut keyspace, DbIndex(1), b"other", Deadline::Clear);
-        set(&mut keyspace, DB, b"first", Deadline::Clear);
+        set(&mut keyspace, DbIndex(1), b"other", ExpireTime::Clear);
+        set(&mut keyspace, DB, b"first", ExpireTime::Clear);
         keyspace.set_followed(false);
-        set(&mut keyspace, DB, b"second", Deadline::Clear);
+        set(&mut keyspace, DB, b"second", ExpireTime::Clear);
         let first = Change::Followed(b"first"[..].into());
         assert_eq!(keyspace.take_changes(), [first]);
     }
@@ -381,7 +381,7 @@ mod tests {
             keyspace.db(DB).wait_for(word, ticket, CLIENT, false);
         }
         for word in [b"b", b"a", b"b"] {
-            set(&mut keyspace, DB, word, Deadline::Clear);
+            set(&mut keyspace, DB, word, ExpireTime::Clear);
         }
         assert_eq!(keyspace.take_changes(), []);
         assert!(keyspace.has_changes());
@@ -394,7 +394,7 @@ mod tests {
     fn expired_key_that_is_found_twice_is_removed_once() {
         let mut keyspace = keyspace();
         keyspace.records_removed = true;
-        set(&mut keyspace, DB, b"old", Deadline::At(1));
+        set(&mut keyspace, DB, b"old", ExpireTime::At(1));
         let key = keyspace.key(b"old");
         for _ in 0..2 {
             assert!(keyspace.peek_db(DB).read(&key).is_none());

@@ -50,7 +50,7 @@ impl Keyspace {
         self.common.changes.check();
         self.dbs.iter().for_each(Db::check_state);
         self.eviction.check(&self.dbs);
-        if let Some(noted) = &*self.common.own_deadlines.borrow() {
+        if let Some(noted) = &*self.common.own_expire_times.borrow() {
             noted.check();
         }
         self.flushed.check();

@@ -5,7 +5,7 @@ use super::changes::{Change, Changes, EventClasses, KeyEvent};
 use super::cold::Tier;
 use super::labels::LabelIndex;
 use super::modules::Modules;
-use super::own_deadlines::OwnDeadlines;
+use super::own_expire_times::OwnExpireTimes;
 use crate::value::Value;
 use dovetail_base::{DbIndex, Now};
 use std::cell::{Cell, RefCell};
@@ -50,7 +50,7 @@ pub(super) struct Common {
     pub(super) stopwatch: Cell<Option<fn() -> u64>>,
     pub(super) slowest_removals: Cell<SlowestRemovals>,
     /// On a writable replica, the expire times that its own clients have set; `None` on other servers.
-    pub(super) own_deadlines: RefCell<Option<OwnDeadlines>>,
+    pub(super) own_expire_times: RefCell<Option<OwnExpireTimes>>,
     /// The types of modules, and their data beside the keys.
     pub(super) modules: RefCell<Modules>,
     /// The store for cold values, with which a database prepares its next table after a flush.
@@ -103,8 +103,8 @@ impl Common {
 
     /// On a writable replica, records that a command has given `key` an expire time. Does nothing on other servers.
     #[inline]
-    pub(super) fn note_deadline(&self, db: DbIndex, key: &[u8], at: u64) {
-        if let Some(noted) = &mut *self.own_deadlines.borrow_mut()
+    pub(super) fn note_expire_time(&self, db: DbIndex, key: &[u8], at: u64) {
+        if let Some(noted) = &mut *self.own_expire_times.borrow_mut()
             && self.now_ms.get() > 0
         {
             noted.note(db, key, at);

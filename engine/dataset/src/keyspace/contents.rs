@@ -1,6 +1,6 @@
 //! The value and expire time of a key, detached from its name, for RENAME, MOVE and COPY.
 
-use super::{Db, Deadline, Entry, Key, Stored};
+use super::{Db, Entry, ExpireTime, Key, Stored};
 use crate::value::Value;
 use dovetail_memory::{Body, Lookup, NewBody, Store};
 
@@ -9,7 +9,7 @@ use dovetail_memory::{Body, Lookup, NewBody, Store};
 pub struct Contents {
     tag: u8,
     body: OwnedBody,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ impl Contents {
         Self {
             tag: entry.tag(),
             body: OwnedBody::of(entry.body()),
-            deadline: entry.deadline(),
+            expire_time: entry.expire_time(),
         }
     }
 
@@ -71,7 +71,7 @@ impl Db {
     /// later, when [`Self::place`] stores them under the new key.
     pub fn take(&mut self, key: &Key<'_>) -> Option<Contents> {
         let entry = self.edit(key)?;
-        let (tag, deadline) = (entry.tag(), entry.deadline());
+        let (tag, expire_time) = (entry.tag(), entry.expire_time());
         // `remove` returns a large value itself. A small one must be copied out of the record first.
         let is_small = !matches!(entry.body(), Body::Object(_));
         let small = is_small.then(|| OwnedBody::of(entry.body()));
@@ -81,7 +81,7 @@ impl Db {
         Some(Contents {
             tag,
             body: body?,
-            deadline,
+            expire_time,
         })
     }
 
@@ -103,15 +103,17 @@ impl Db {
     /// Stores a value and an expire time at a key, replacing what was there.
     pub fn place(&mut self, key: &Key<'_>, contents: Contents) -> Stored {
         debug_assert!(
-            contents.deadline.is_none_or(|at| at > self.now_ms()),
+            contents.expire_time.is_none_or(|at| at > self.now_ms()),
             "an expired key was copied or moved"
         );
-        let deadline = contents.deadline.map_or(Deadline::Clear, Deadline::At);
+        let expire_time = contents
+            .expire_time
+            .map_or(ExpireTime::Clear, ExpireTime::At);
         let body = match contents.body {
             OwnedBody::Int(number) => NewBody::Int(number),
             OwnedBody::Bytes(ref bytes) => NewBody::Bytes(bytes),
             OwnedBody::Object(value) => NewBody::Object(value),
         };
-        self.put(key, contents.tag, body, deadline)
+        self.put(key, contents.tag, body, expire_time)
     }
 }

@@ -36,7 +36,7 @@ pub type Edited<'a> = EntryMut<'a, Value>;
 
 /// How a write changes the key's expire time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deadline {
+pub enum ExpireTime {
     /// Removes the TTL, as SET does.
     Clear,
     /// Keeps the current expire time, as SET with KEEPTTL does.
@@ -71,7 +71,9 @@ fn new_store(pages: Rc<dyn PageSource>, hasher: &KeyHasher, common: &Common) -> 
 /// Whether the expire time of the key of `entry` has passed.
 #[inline]
 fn has_expired(entry: Entry<'_>, now_ms: u64) -> bool {
-    entry.deadline().is_some_and(|deadline| deadline <= now_ms)
+    entry
+        .expire_time()
+        .is_some_and(|expire_time| expire_time <= now_ms)
 }
 
 /// Whether the key of `entry` exists for clients: neither the key nor all its elements have expired.
@@ -140,8 +142,8 @@ impl Db {
 
     /// The number of keys with a TTL.
     #[must_use]
-    pub fn with_deadline(&self) -> usize {
-        self.store.with_deadline()
+    pub fn with_ttl(&self) -> usize {
+        self.store.with_ttl()
     }
 
     /// Average time to live of keys with a TTL, in milliseconds, as sampled by the expiry cycle.
@@ -316,7 +318,7 @@ impl Db {
     /// Removes `key` if it has expired, so that a write treats it as a new key.
     #[inline]
     pub(super) fn clear_expired(&mut self, key: &Key<'_>) {
-        if self.store.with_deadline() == 0 {
+        if self.store.with_ttl() == 0 {
             return;
         }
         let found = self.store.find(key.hash, key.bytes);
@@ -414,7 +416,7 @@ impl Db {
         key: &Key<'_>,
         tag: u8,
         body: NewBody<'_, Value>,
-        deadline: Deadline,
+        expire_time: ExpireTime,
     ) -> Stored {
         debug_assert!(
             value::tag_fits(tag, &body),
@@ -425,7 +427,7 @@ impl Db {
         let may_have_labels = tag == TAG_MODULE && self.note_module_value(&body);
         match self.store.entry(key.hash, key.bytes) {
             Lookup::Occupied(mut entry) => {
-                let old = entry.deadline();
+                let old = entry.expire_time();
                 // An expired key counts as absent: this write creates the key, and `take_changes`
                 // reports the old one as expired.
                 if old.is_some_and(|old| old <= now_ms) {
@@ -435,11 +437,11 @@ impl Db {
                     self.observers.overwritten(entry.as_ref(), tag, &body);
                 }
                 self.common.discard(entry.replace(tag, body));
-                match deadline {
-                    Deadline::At(at) => entry.set_deadline(Some(at)),
-                    Deadline::Keep if stored == Stored::Replaced => {}
+                match expire_time {
+                    ExpireTime::At(at) => entry.set_expire_time(Some(at)),
+                    ExpireTime::Keep if stored == Stored::Replaced => {}
                     _ if old.is_none() => {}
-                    _ => entry.set_deadline(None),
+                    _ => entry.set_expire_time(None),
                 }
                 if self.common.touching.get() || stored == Stored::Created {
                     self.common.access.touch_written(&entry.as_ref());
@@ -450,9 +452,9 @@ impl Db {
             }
             Lookup::Vacant(place) => {
                 debug_assert_eq!(key.hash, self.hasher.hash(key.bytes), "{LOST}");
-                let at = match deadline {
-                    Deadline::At(at) => Some(at),
-                    Deadline::Clear | Deadline::Keep => None,
+                let at = match expire_time {
+                    ExpireTime::At(at) => Some(at),
+                    ExpireTime::Clear | ExpireTime::Keep => None,
                 };
                 let access_bits = self.common.access.initial_bits();
                 place.with_access(access_bits).insert(tag, body, at);
@@ -464,8 +466,8 @@ impl Db {
         } else if may_have_labels {
             self.index_labels(key);
         }
-        if let Deadline::At(at) = deadline {
-            self.common.note_deadline(self.index, key.bytes, at);
+        if let ExpireTime::At(at) = expire_time {
+            self.common.note_expire_time(self.index, key.bytes, at);
         }
         self.changed(key.bytes);
         stored
@@ -476,10 +478,10 @@ impl Db {
         &mut self,
         key: &Key<'_>,
         value: Box<dyn ModuleValue>,
-        deadline: Deadline,
+        expire_time: ExpireTime,
     ) -> Stored {
         let types = self.common.modules.borrow().types.clone();
-        types.with_body(value, |body| self.put(key, TAG_MODULE, body, deadline))
+        types.with_body(value, |body| self.put(key, TAG_MODULE, body, expire_time))
     }
 
     /// Like [`Self::put_module`], for a value of the type `of` that the caller has packed as `bytes`.
@@ -488,11 +490,11 @@ impl Db {
         key: &Key<'_>,
         of: &ModuleType,
         bytes: &[u8],
-        deadline: Deadline,
+        expire_time: ExpireTime,
     ) -> Stored {
         let number = self.common.modules.borrow().types.number(of.name, bytes);
         let parts = [&[number], bytes];
-        self.put(key, TAG_MODULE, NewBody::Parts(&parts), deadline)
+        self.put(key, TAG_MODULE, NewBody::Parts(&parts), expire_time)
     }
 
     /// Frees `part`, which a command has cut out of a module value. A large part is freed over several event loop
@@ -543,13 +545,13 @@ impl Db {
     }
 
     /// Sets or removes the TTL of a key. Returns false if the key does not exist.
-    pub fn set_deadline(&mut self, key: &Key<'_>, deadline: Option<u64>) -> bool {
+    pub fn set_expire_time(&mut self, key: &Key<'_>, expire_time: Option<u64>) -> bool {
         let Some(mut entry) = self.edit(key) else {
             return false;
         };
-        entry.set_deadline(deadline);
-        if let Some(at) = deadline {
-            self.common.note_deadline(self.index, key.bytes, at);
+        entry.set_expire_time(expire_time);
+        if let Some(at) = expire_time {
+            self.common.note_expire_time(self.index, key.bytes, at);
         }
         self.changed(key.bytes);
         true
@@ -673,7 +675,7 @@ impl Db {
             self.ttl_mean_ms
         );
         assert!(
-            self.with_deadline() <= self.len(),
+            self.with_ttl() <= self.len(),
             "more keys have a deadline than there are keys"
         );
     }

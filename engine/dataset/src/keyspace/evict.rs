@@ -4,7 +4,7 @@
 
 use super::access::refreshed_clock;
 use super::common::Common;
-use super::evictor::NEWCOMERS_AT_ONCE;
+use super::evictor::NEW_KEYS_AT_ONCE;
 use super::{Db, Entry};
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 /// In each event loop iteration, at least 1/128 of the queued new keys are registered with the eviction policy, so that
 /// the queue cannot grow without end.
-const NEWCOMERS_SHARE: usize = 128;
+const NEW_KEYS_SHARE: usize = 128;
 /// The fewest and the most random keys of a database among which [`Eviction::evict_idle`] chooses. It keeps no pool of
 /// candidates, so it needs more samples than a policy.
 const IDLE_SAMPLES_MIN: u32 = 16;
@@ -44,9 +44,10 @@ pub struct Policy {
 impl Policy {
     /// The keys from which the policy chooses.
     pub(super) fn among(&self) -> Among {
-        match self.spills {
-            true => Among::Movable,
-            false => among(self.scope),
+        if self.spills {
+            Among::Movable
+        } else {
+            among(self.scope)
         }
     }
 
@@ -121,7 +122,7 @@ impl Ranking {
 fn among(scope: Scope) -> Among {
     match scope {
         Scope::AllKeys => Among::All,
-        Scope::Volatile => Among::WithDeadline,
+        Scope::Volatile => Among::WithTtl,
     }
 }
 
@@ -255,8 +256,8 @@ impl Eviction {
         if self.has_unregistered_keys || enters {
             self.has_unregistered_keys = false;
             for db in dbs {
-                let waiting = db.store().newcomers();
-                let most = NEWCOMERS_AT_ONCE.max(waiting / NEWCOMERS_SHARE);
+                let waiting = db.store().new_keys();
+                let most = NEW_KEYS_AT_ONCE.max(waiting / NEW_KEYS_SHARE);
                 self.has_unregistered_keys |= db.register_keys(self.policy, &mut steps, most);
             }
         }
@@ -343,21 +344,21 @@ impl Eviction {
         let (access, mut best, mut has_keys) = (&self.common.access, None, false);
         let rank_of = |entry: &Entry<'_>| match ranking {
             Ranking::Random => access.bits(),
-            Ranking::Ttl => !entry.deadline().unwrap_or(u64::MAX),
+            Ranking::Ttl => !entry.expire_time().unwrap_or(u64::MAX),
             Ranking::Recency => access.rank_by_recency(entry),
             Ranking::Frequency => access.rank_by_frequency(entry),
         };
         for (index, db) in (0..).map(DbIndex).zip(dbs.iter_mut()) {
             let store = &mut db.store;
-            if store.is_empty() || (scope == Scope::Volatile && store.with_deadline() == 0) {
+            if store.is_empty() || (scope == Scope::Volatile && store.with_ttl() == 0) {
                 continue;
             }
             has_keys = true;
             for _ in 0..samples {
                 let entry = match (scope, ranking) {
-                    (_, Ranking::Ttl) => store.nearest_deadline(steps),
+                    (_, Ranking::Ttl) => store.nearest_expire_time(steps),
                     (Scope::AllKeys, _) => store.sample(access.bits()),
-                    (Scope::Volatile, _) => store.sample_with_deadline(access.bits()),
+                    (Scope::Volatile, _) => store.sample_with_ttl(access.bits()),
                 };
                 let Some(entry) = entry else { continue };
                 // Of two equal keys the cold one goes, because the policy has preferred the other one before.
@@ -370,9 +371,10 @@ impl Eviction {
         }
         let Some((_, index, hash)) = best else {
             *steps = 0;
-            return match has_keys {
-                true => Evicted::OutOfSteps,
-                false => Evicted::Nothing,
+            return if has_keys {
+                Evicted::OutOfSteps
+            } else {
+                Evicted::Nothing
             };
         };
         let locator = Store::<Value>::locator(hash);

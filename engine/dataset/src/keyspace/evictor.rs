@@ -6,15 +6,17 @@ use super::cold::may_spill;
 use super::evict::Policy;
 use crate::value::Value;
 use ahash::RandomState;
-use dovetail_memory::{Among, EntryRef, Newcomers, Store};
-use dovetail_seam::eviction::{EvictionPolicy, Locator, Pick, Resident, Residents, Scope, Victim};
+use dovetail_memory::{Among, EntryRef, NewKeys, Store};
+use dovetail_seam::eviction::{
+    Candidate, Candidates, EvictionPolicy, Locator, Pick, Scope, Victim,
+};
 use std::cell::Cell;
 
 /// For each new key, the eviction policy may spend this many steps on dropping its entries for deleted keys.
 const TIDY_STEPS: u32 = 8;
 
 /// The number of new keys that are registered with the eviction policy in one batch.
-pub(super) const NEWCOMERS_AT_ONCE: usize = 256;
+pub(super) const NEW_KEYS_AT_ONCE: usize = 256;
 
 /// The maximum number of keys with a TTL that are sampled for one eviction, whatever `maxmemory-samples` says.
 const SAMPLES_MAX: u32 = 1024;
@@ -23,7 +25,7 @@ const SAMPLES_MAX: u32 = 1024;
 pub(super) struct Evictor {
     pub(super) policy: Box<dyn EvictionPolicy>,
     /// The next key to evict, and its eviction data when it was chosen. A key that was used since is not evicted.
-    candidate: Option<(Victim, Resident)>,
+    candidate: Option<(Victim, Candidate)>,
     /// Random positions of the next two samples. Their records are already being prefetched.
     next_samples: [Cell<u64>; 2],
     /// Set after a change of eviction policy, until all existing keys are registered with the new policy.
@@ -51,9 +53,9 @@ struct EvictableKeys<'a> {
 }
 
 impl EvictableKeys<'_> {
-    fn resident(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Resident> {
-        let is_evictable = self.among != Among::WithDeadline || entry.deadline().is_some();
-        is_evictable.then(|| resident(self.access, entry, key, self.weighs))
+    fn candidate(&self, entry: EntryRef<'_, Value>, key: Locator) -> Option<Candidate> {
+        let is_evictable = self.among != Among::WithTtl || entry.expire_time().is_some();
+        is_evictable.then(|| candidate(self.access, entry, key, self.weighs))
     }
 }
 
@@ -61,17 +63,18 @@ fn locator(hasher: &RandomState, entry: EntryRef<'_, Value>) -> Locator {
     Store::<Value>::locator(hasher.hash_one(entry.key()))
 }
 
-fn resident(
+fn candidate(
     access: &AccessTracker,
     entry: EntryRef<'_, Value>,
     key: Locator,
     weighs: bool,
-) -> Resident {
-    let bytes = match weighs {
-        true => u32::try_from(entry.record_bytes()).unwrap_or(u32::MAX),
-        false => 0,
+) -> Candidate {
+    let bytes = if weighs {
+        u32::try_from(entry.record_bytes()).unwrap_or(u32::MAX)
+    } else {
+        0
     };
-    Resident {
+    Candidate {
         key,
         mark: entry.mark(),
         clock: access.last_access(&entry),
@@ -79,7 +82,7 @@ fn resident(
     }
 }
 
-impl Residents for EvictableKeys<'_> {
+impl Candidates for EvictableKeys<'_> {
     fn now(&self) -> u64 {
         self.access.now()
     }
@@ -87,13 +90,13 @@ impl Residents for EvictableKeys<'_> {
     fn count(&self) -> usize {
         match self.among {
             Among::All => self.store.len(),
-            Among::WithDeadline => self.store.with_deadline(),
+            Among::WithTtl => self.store.with_ttl(),
             Among::Movable => self.store.cold_counts().movable,
         }
     }
 
-    fn find(&self, key: Locator) -> Option<Resident> {
-        self.resident(self.store.find_at(key, self.among)?, key)
+    fn find(&self, key: Locator) -> Option<Candidate> {
+        self.candidate(self.store.find_at(key, self.among)?, key)
     }
 
     fn prefetch_next(&self, soon: Locator, later: Locator) {
@@ -106,22 +109,22 @@ impl Residents for EvictableKeys<'_> {
         }
     }
 
-    fn sample(&mut self) -> Option<Resident> {
+    fn sample(&mut self) -> Option<Candidate> {
         let random = self.access.bits();
         let entry = match self.among {
             Among::All => self.store.sample(random),
-            Among::WithDeadline => self.store.sample_with_deadline(random),
+            Among::WithTtl => self.store.sample_with_ttl(random),
             Among::Movable => {
                 let mut found = None;
-                self.sample_run(1, &mut |resident| found = Some(resident));
+                self.sample_run(1, &mut |candidate| found = Some(candidate));
                 return found;
             }
         }?;
-        self.resident(entry, locator(self.hasher, entry))
+        self.candidate(entry, locator(self.hasher, entry))
     }
 
-    fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Resident)) {
-        if self.among == Among::WithDeadline {
+    fn sample_run(&mut self, count: u32, visit: &mut dyn FnMut(Candidate)) {
+        if self.among == Among::WithTtl {
             let count = count.min(SAMPLES_MAX);
             return (0..count).map_while(|_| self.sample()).for_each(visit);
         }
@@ -130,7 +133,7 @@ impl Residents for EvictableKeys<'_> {
             let mut left = count;
             return store.sample_movable(access.bits(), &mut |key, entry| {
                 if may_spill(entry) {
-                    visit(resident(access, entry, key, weighs));
+                    visit(candidate(access, entry, key, weighs));
                     left -= 1;
                 }
                 left > 0
@@ -139,17 +142,17 @@ impl Residents for EvictableKeys<'_> {
         let [soon, later] = self.next_samples;
         let random = soon.replace(later.replace(access.bits()));
         store.sample_run(random, count as usize, &mut |key, entry| {
-            visit(resident(access, entry, key, weighs));
+            visit(candidate(access, entry, key, weighs));
         });
         self.store.prefetch_run_marks(soon.get());
         self.store.prefetch_run(later.get());
     }
 
-    fn nearest_deadline(&mut self, steps: &mut u32) -> Option<Resident> {
-        let entry = self.store.nearest_deadline(steps)?;
-        debug_assert!(entry.deadline().is_some(), "the key never expires");
+    fn nearest_expire_time(&mut self, steps: &mut u32) -> Option<Candidate> {
+        let entry = self.store.nearest_expire_time(steps)?;
+        debug_assert!(entry.expire_time().is_some(), "the key never expires");
         let key = locator(self.hasher, entry);
-        Some(resident(self.access, entry, key, self.weighs))
+        Some(candidate(self.access, entry, key, self.weighs))
     }
 }
 
@@ -167,15 +170,15 @@ impl Db {
             "the policy looks only at keys with a deadline"
         );
         let marks = policy.is_some_and(|policy| policy.entry.marks());
-        let newcomers = match policy {
+        let new_keys = match policy {
             Some(policy) if policy.entry.enters => match policy.among() {
-                Among::All => Newcomers::Inserted,
-                Among::WithDeadline => Newcomers::WithDeadline,
-                Among::Movable => Newcomers::Movable,
+                Among::All => NewKeys::Inserted,
+                Among::WithTtl => NewKeys::WithTtl,
+                Among::Movable => NewKeys::Movable,
             },
-            _ => Newcomers::Unnamed,
+            _ => NewKeys::Unnamed,
         };
-        self.store_mut().set_marks(marks, newcomers);
+        self.store_mut().set_marks(marks, new_keys);
         // An empty store has no keys to register: its records get their eviction data when they are created.
         let has_unregistered_keys = self.store().segments() > 0;
         let evictor = policy.map(|policy| Evictor {
@@ -199,13 +202,13 @@ impl Db {
         }
     }
 
-    /// Tells the eviction policy about up to `newcomers` new keys and, after a change of policy, about existing
+    /// Tells the eviction policy about up to `new_keys` new keys and, after a change of policy, about existing
     /// keys. Returns whether keys are left to register.
     pub(super) fn register_keys(
         &mut self,
         policy: Option<Policy>,
         steps: &mut u32,
-        newcomers: usize,
+        new_keys: usize,
     ) -> bool {
         let (store, common) = (&mut self.store, &*self.common);
         let Some(evictor) = &mut self.evictor else {
@@ -215,7 +218,7 @@ impl Db {
         let among = policy.map_or(Among::All, |policy| policy.among());
         let in_scope = |entry: &EntryRef<'_, Value>| match among {
             Among::All => true,
-            Among::WithDeadline => entry.deadline().is_some(),
+            Among::WithTtl => entry.expire_time().is_some(),
             Among::Movable => !entry.is_cold(),
         };
         if evictor.has_unregistered_keys {
@@ -224,19 +227,19 @@ impl Db {
             let is_done = store.update_marks(steps, &mut |key, entry| {
                 entry.set_mark(common.access.initial_bits().mark);
                 if *enters && in_scope(&entry) {
-                    entry.set_mark(policy.enter(resident(&common.access, entry, key, weighs)));
+                    entry.set_mark(policy.enter(candidate(&common.access, entry, key, weighs)));
                 }
             });
             evictor.has_unregistered_keys = !is_done;
         }
-        if store.newcomers() > 0 {
+        if store.new_keys() > 0 {
             let mut steps = 0;
-            for _ in 0..newcomers {
+            for _ in 0..new_keys {
                 let Some(key) = store.take_newcomer() else {
                     break;
                 };
                 if let Some(entry) = store.find_at(key, among) {
-                    let shown = resident(&common.access, entry, key, evictor.weighs);
+                    let shown = candidate(&common.access, entry, key, evictor.weighs);
                     // Keep the hits that the key got since it was created. The hit that has fetched a value is its first
                     // use in memory, and does not count: otherwise one pass over all keys would look like reuse.
                     let hits = match entry.copy() {
@@ -249,7 +252,7 @@ impl Db {
             }
             self.tidy(among, &mut steps);
         }
-        self.has_unregistered_keys() || self.store.newcomers() > 0
+        self.has_unregistered_keys() || self.store.new_keys() > 0
     }
 
     /// Makes the eviction policy drop its entries for deleted keys.
@@ -270,7 +273,7 @@ impl Db {
 
     /// Chooses the next key to evict from this database.
     pub(super) fn candidate(&mut self, policy: Policy, steps: &mut u32) -> Pick {
-        self.register_keys(Some(policy), steps, NEWCOMERS_AT_ONCE);
+        self.register_keys(Some(policy), steps, NEW_KEYS_AT_ONCE);
         let Some(evictor) = &mut self.evictor else {
             return Pick::Nothing;
         };
@@ -287,10 +290,10 @@ impl Db {
         };
         if let Some((victim, named)) = evictor.candidate {
             match keys.find(victim.key) {
-                Some(resident) if resident == named => return Pick::Victim(victim),
+                Some(candidate) if candidate == named => return Pick::Victim(victim),
                 // The key was used since it was chosen: register it again instead of evicting it.
-                Some(resident) if evictor.enters => {
-                    keys.set_mark(victim.key, evictor.policy.enter(resident));
+                Some(candidate) if evictor.enters => {
+                    keys.set_mark(victim.key, evictor.policy.enter(candidate));
                 }
                 _ => {}
             }
@@ -299,23 +302,23 @@ impl Db {
         if evictor.has_unregistered_keys {
             // The new policy does not know all keys yet. Until it does, evict random keys.
             return match keys.sample() {
-                Some(resident) => Pick::Victim(Victim {
-                    key: resident.key,
-                    rank: !resident.clock,
+                Some(candidate) => Pick::Victim(Victim {
+                    key: candidate.key,
+                    rank: !candidate.clock,
                 }),
                 None if keys.count() > 0 => Pick::OutOfSteps,
                 None => Pick::Nothing,
             };
         }
         let pick = evictor.policy.pick(&mut keys, steps);
-        if pick == Pick::Nothing && keys.store.newcomers() > 0 {
+        if pick == Pick::Nothing && keys.store.new_keys() > 0 {
             return Pick::OutOfSteps;
         }
         if let Pick::Victim(victim) = pick
             && let Some(entry) = keys.store.find_at(victim.key, policy.among())
         {
             entry.prefetch();
-            let named = resident(keys.access, entry, victim.key, keys.weighs);
+            let named = candidate(keys.access, entry, victim.key, keys.weighs);
             evictor.candidate = Some((victim, named));
             if policy.spills && !may_spill(entry) {
                 // This value must stay in memory. If it stayed the candidate, it could win against the candidates of
@@ -337,13 +340,13 @@ impl Db {
     /// Gives the key that [`Self::candidate`] has chosen back to the policy, because its value must stay in memory.
     pub(super) fn pass_over_candidate(&mut self) {
         if let Some(evictor) = &mut self.evictor
-            && let Some((victim, resident)) = evictor.candidate.take()
+            && let Some((victim, candidate)) = evictor.candidate.take()
             && let Some(entry) = self.store.find_at(victim.key, Among::Movable)
             && evictor.enters
         {
             // With its old time, `exact-lru` would offer the same key again and again.
             let clock = self.common.access.now();
-            entry.set_mark(evictor.policy.enter(Resident { clock, ..resident }));
+            entry.set_mark(evictor.policy.enter(Candidate { clock, ..candidate }));
         }
     }
 
@@ -351,7 +354,7 @@ impl Db {
     pub(super) fn evict_at(&mut self, locator: Locator, among: Among, key: &mut Vec<u8>) -> bool {
         let gone = self.store.evict_at(locator, among, &mut |entry| {
             debug_assert!(
-                among == Among::All || entry.deadline().is_some(),
+                among == Among::All || entry.expire_time().is_some(),
                 "a volatile policy evicts a key without a deadline"
             );
             key.clear();

@@ -1,7 +1,7 @@
 //! Active expiry: removing expired keys that no command looks up, in the order of their expire times or by
 //! random samples.
 
-use super::own_deadlines::OwnDeadlines;
+use super::own_expire_times::OwnExpireTimes;
 use super::{Db, Entry, Keyspace};
 use crate::value::Value;
 use dovetail_base::DbIndex;
@@ -96,10 +96,10 @@ impl Keyspace {
 
     /// Sets whether expire times that clients set are recorded, so that a writable replica can expire those keys
     /// itself. Expire times from the primary are never recorded, because its commands run while expiry is suspended.
-    pub fn note_own_deadlines(&mut self, is_on: bool) {
-        let noted = &mut *self.common.own_deadlines.borrow_mut();
+    pub fn note_own_expire_times(&mut self, is_on: bool) {
+        let noted = &mut *self.common.own_expire_times.borrow_mut();
         if is_on != noted.is_some() {
-            *noted = is_on.then(OwnDeadlines::default);
+            *noted = is_on.then(OwnExpireTimes::default);
         }
     }
 
@@ -107,16 +107,16 @@ impl Keyspace {
     pub fn expire_own_keys(&mut self) {
         let now_ms = self.now().unix_ms();
         loop {
-            let mut noted = self.common.own_deadlines.borrow_mut();
+            let mut noted = self.common.own_expire_times.borrow_mut();
             let due = noted.as_mut().and_then(|noted| noted.take_due(now_ms));
             drop(noted);
             let Some((at, index, key)) = due else {
                 return self.forget_stale_notes();
             };
-            if self.has_deadline(index, &key, at) {
+            if self.has_ttl(index, &key, at) {
                 self.dbs[index.index()].remove_expired(&key);
                 debug_assert!(
-                    !self.has_deadline(index, &key, at),
+                    !self.has_ttl(index, &key, at),
                     "an expired key is announced as removed, but it is still stored"
                 );
                 self.note_expired(index, &key);
@@ -124,15 +124,15 @@ impl Keyspace {
         }
     }
 
-    fn has_deadline(&self, index: DbIndex, bytes: &[u8], at: u64) -> bool {
+    fn has_ttl(&self, index: DbIndex, bytes: &[u8], at: u64) -> bool {
         let found = self.peek_db(index).stored(bytes);
-        found.is_some_and(|entry| entry.deadline() == Some(at))
+        found.is_some_and(|entry| entry.expire_time() == Some(at))
     }
 
     fn forget_stale_notes(&self) {
-        if let Some(noted) = &mut *self.common.own_deadlines.borrow_mut() {
-            let keys = self.dbs.iter().map(Db::with_deadline).sum();
-            noted.forget_stale(keys, |index, key, at| self.has_deadline(index, key, at));
+        if let Some(noted) = &mut *self.common.own_expire_times.borrow_mut() {
+            let keys = self.dbs.iter().map(Db::with_ttl).sum();
+            noted.forget_stale(keys, |index, key, at| self.has_ttl(index, key, at));
         }
     }
 
@@ -142,8 +142,8 @@ impl Keyspace {
     #[inline]
     pub fn may_be_due(&self, index: DbIndex) -> bool {
         let db = &self.dbs[index.index()];
-        let keys = db.store().deadlines_from();
-        let elements = db.store().inner_deadlines_from();
+        let keys = db.store().expire_times_from();
+        let elements = db.store().inner_expire_times_from();
         let mut earliest = keys.into_iter().chain(elements);
         earliest.any(|earliest| earliest <= db.now_ms())
     }
@@ -154,10 +154,10 @@ impl Keyspace {
         let mut overdue = Overdue::default();
         for db in &self.dbs {
             let now_ms = db.now_ms();
-            let keys = db.store().due_len(now_ms).min(db.with_deadline());
+            let keys = db.store().due_len(now_ms).min(db.with_ttl());
             if keys > 0 {
                 overdue.keys += keys;
-                let earliest = db.store().earliest_deadline().unwrap_or(now_ms);
+                let earliest = db.store().earliest_expire_time().unwrap_or(now_ms);
                 let overdue_ms = now_ms.saturating_sub(earliest);
                 overdue.overdue_ms = overdue.overdue_ms.max(overdue_ms);
             }
@@ -168,13 +168,13 @@ impl Keyspace {
     /// Samples the time to live of one random key for the average that INFO shows.
     pub fn sample_ttl(&mut self, index: DbIndex, random: u64) {
         let db = &mut self.dbs[index.index()];
-        let drawn = db.store().sample_with_deadline(random);
-        let Some(deadline) = drawn.and_then(|entry| entry.deadline()) else {
+        let drawn = db.store().sample_with_ttl(random);
+        let Some(expire_time) = drawn.and_then(|entry| entry.expire_time()) else {
             db.ttl_mean_ms = 0.0;
             return;
         };
         #[expect(clippy::cast_precision_loss, reason = "an estimate")]
-        let ttl = deadline.saturating_sub(db.now_ms()) as f64;
+        let ttl = expire_time.saturating_sub(db.now_ms()) as f64;
         let known = db.ttl_mean_ms;
         db.ttl_mean_ms = if known == 0.0 {
             ttl
@@ -187,7 +187,7 @@ impl Keyspace {
 /// Copies the name of an expired key before the key is removed. Returns `None` if `is_needed` is false.
 fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box<[u8]>> {
     debug_assert!(
-        entry.deadline().is_some_and(|at| at <= now_ms),
+        entry.expire_time().is_some_and(|at| at <= now_ms),
         "a key is removed before it expires"
     );
     is_needed.then(|| entry.key().into())
@@ -196,7 +196,7 @@ fn name_of_expired(entry: Entry<'_>, now_ms: u64, is_needed: bool) -> Option<Box
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::Deadline;
+    use crate::keyspace::ExpireTime;
     use crate::value::string::{TAG_STRING, body_of};
     use dovetail_base::Now;
     use dovetail_memory::HeapPages;
@@ -210,7 +210,7 @@ mod tests {
         for number in 0..100_u64 {
             let word = number.to_string();
             let key = keyspace.key(word.as_bytes());
-            let at = Deadline::At(EXPIRED_AT + number);
+            let at = ExpireTime::At(EXPIRED_AT + number);
             keyspace.db(DB).put(&key, TAG_STRING, body_of(b"1"), at);
         }
         keyspace.set_now(Now {

@@ -67,19 +67,20 @@ impl Keyspace {
     /// the oldest Redis format that can.
     #[must_use]
     pub fn snapshot_format(&self, preferred: Format) -> Format {
-        let has = |deadlines: fn(Entry<'_>) -> Option<u64>| {
+        let has = |expire_times: fn(Entry<'_>) -> Option<u64>| {
             let mut stores = self.dbs.iter().map(Db::store);
-            stores.any(|store| store.has_deadlines_inside(deadlines))
+            stores.any(|store| store.has_ttls_inside(expire_times))
         };
         if !has(earliest) {
             return preferred;
         }
         let (of_fields, of_members) = (has(earliest_of_hash), has(earliest_of_set));
-        let is_complete = (!of_fields || preferred.has_deadlines(Kind::Hash))
-            && (!of_members || preferred.has_deadlines(Kind::Set));
-        match is_complete {
-            true => preferred,
-            false => Format::oldest_for(of_fields, of_members),
+        let is_complete = (!of_fields || preferred.has_ttls(Kind::Hash))
+            && (!of_members || preferred.has_ttls(Kind::Set));
+        if is_complete {
+            preferred
+        } else {
+            Format::oldest_for(of_fields, of_members)
         }
     }
 
@@ -94,7 +95,7 @@ impl Keyspace {
     pub(super) fn update_expired_elements(&self) {
         let now_ms = self.common.now_ms.get();
         let is_due = |db: &Db| {
-            let from = db.store().inner_deadlines_from();
+            let from = db.store().inner_expire_times_from();
             from.is_some_and(|from| from <= now_ms)
         };
         let has_expired = self.dbs.iter().any(is_due);

@@ -27,9 +27,10 @@ impl KeyHasher {
     #[must_use]
     pub fn hash(&self, key: &[u8]) -> u64 {
         let hash = self.state.hash_one(key);
-        match self.knows_slots {
-            true => hash_with_group(hash, slot_of(key)),
-            false => hash,
+        if self.knows_slots {
+            hash_with_group(hash, slot_of(key))
+        } else {
+            hash
         }
     }
 

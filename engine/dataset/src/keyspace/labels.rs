@@ -119,7 +119,7 @@ impl LabelIndex {
 
 #[cfg(test)]
 mod tests {
-    use crate::keyspace::{Deadline, Keyspace};
+    use crate::keyspace::{ExpireTime, Keyspace};
     use dovetail_base::DbIndex;
     use dovetail_memory::HeapPages;
     use dovetail_seam::value_type::{ItemWriter, ModuleId, ModuleValue, Position, ValueType};
@@ -164,7 +164,7 @@ mod tests {
         let (new, old) = (keyspace.key(&new), keyspace.key(&old));
         keyspace
             .db(DB)
-            .put_module(&new, Box::new(Red), Deadline::Clear);
+            .put_module(&new, Box::new(Red), ExpireTime::Clear);
         keyspace.db(DB).remove(&old);
     }
 

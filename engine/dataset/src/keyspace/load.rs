@@ -46,11 +46,11 @@ impl LoadCounts {
     pub(super) fn skips(
         &mut self,
         key: &[u8],
-        deadline: Option<u64>,
+        expire_time: Option<u64>,
         now_ms: u64,
         expired: Expired,
     ) -> bool {
-        let is_skipped = deadline.is_some_and(|at| at <= now_ms) && expired != Expired::Kept;
+        let is_skipped = expire_time.is_some_and(|at| at <= now_ms) && expired != Expired::Kept;
         self.expired += u64::from(is_skipped);
         if is_skipped && expired == Expired::Announced {
             self.announced.push(key.into());
@@ -145,9 +145,9 @@ impl Keyspace {
             })
             .collect();
         let mut counts = LoadCounts::default();
-        let mut has_deadlines_inside = false;
+        let mut has_ttls_inside = false;
         for (index, hash) in hashes.into_iter().enumerate() {
-            if counts.skips(batch.key(index), batch.deadline(index), now_ms, expired) {
+            if counts.skips(batch.key(index), batch.expire_time(index), now_ms, expired) {
                 continue;
             }
             let loaded = batch.take(index);
@@ -173,14 +173,14 @@ impl Keyspace {
                 return Err(Duplicate { key: bytes.into() });
             };
             let place = place.with_access(access_bits);
-            note_stored(&mut place.insert(tag, loaded.body, loaded.deadline));
-            has_deadlines_inside |= is_expiring_tag(tag);
+            note_stored(&mut place.insert(tag, loaded.body, loaded.expire_time));
+            has_ttls_inside |= is_expiring_tag(tag);
             counts.loaded += 1;
             if tag == TAG_MODULE {
                 db.index_labels(&Key { bytes, hash });
             }
         }
-        if has_deadlines_inside && self.common.now_ms.get() > 0 {
+        if has_ttls_inside && self.common.now_ms.get() > 0 {
             // Some fields or members may have expired since the snapshot was written. (While expiry is suspended,
             // none counts as expired.)
             self.common.has_expired_elements.set(true);
@@ -256,13 +256,13 @@ impl Keyspace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::keyspace::Deadline;
+    use crate::keyspace::ExpireTime;
     use crate::keyspace::evict::Policy;
     use crate::rdb::Usage;
     use crate::value::string::{TAG_STRING, body_of};
     use dovetail_memory::{HeapPages, Lookup};
     use dovetail_seam::eviction::{
-        EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Residents, Scope, Touch,
+        Candidates, EvictionPolicy, Pick, PolicyEntry, PolicyMemory, PolicySettings, Scope, Touch,
     };
     use std::collections::BTreeSet;
 
@@ -272,7 +272,7 @@ mod tests {
     struct Counting;
 
     impl EvictionPolicy for Counting {
-        fn pick(&mut self, _keys: &mut dyn Residents, _steps: &mut u32) -> Pick {
+        fn pick(&mut self, _keys: &mut dyn Candidates, _steps: &mut u32) -> Pick {
             Pick::Nothing
         }
 
@@ -314,7 +314,7 @@ mod tests {
         keyspace.begin_async_load();
         let key = keyspace.key(b"loaded");
         let target = keyspace.load_target(DB);
-        target.put(&key, TAG_STRING, body_of(b"1"), Deadline::Clear);
+        target.put(&key, TAG_STRING, body_of(b"1"), ExpireTime::Clear);
         keyspace.finish_async_load();
         keyspace.check(&[], &BTreeSet::new());
         assert!(!keyspace.register_keys(100));

@@ -3,7 +3,7 @@
 use super::access::{RECENT_SECS, idle_secs};
 use super::cold::Tier;
 use super::evict::{Evicted, Policy};
-use super::evictor::NEWCOMERS_AT_ONCE;
+use super::evictor::NEW_KEYS_AT_ONCE;
 use super::{Keyspace, SlowestRemovals};
 use crate::rdb::Usage;
 use crate::value::Value;
@@ -98,8 +98,8 @@ impl Keyspace {
     #[inline]
     pub fn register_new_keys(&mut self, index: DbIndex) {
         let db = &mut self.dbs[index.index()];
-        if db.store().newcomers() > NEWCOMERS_AT_ONCE {
-            db.register_keys(self.eviction.policy, &mut 0, NEWCOMERS_AT_ONCE);
+        if db.store().new_keys() > NEW_KEYS_AT_ONCE {
+            db.register_keys(self.eviction.policy, &mut 0, NEW_KEYS_AT_ONCE);
         }
     }
 
@@ -273,10 +273,10 @@ impl Keyspace {
     /// When `index` is not below [`Self::count`].
     pub fn compact(&mut self, index: DbIndex, steps: &mut u32) -> (usize, bool) {
         let store = self.dbs[index.index()].store_mut();
-        let keys = (store.len(), store.with_deadline());
+        let keys = (store.len(), store.with_ttl());
         let moved = store.compact(steps);
         debug_assert_eq!(
-            (store.len(), store.with_deadline()),
+            (store.len(), store.with_ttl()),
             keys,
             "moving records must not lose keys or deadlines"
         );

@@ -21,7 +21,7 @@ mod labels;
 mod load;
 mod memory;
 mod modules;
-mod own_deadlines;
+mod own_expire_times;
 mod past;
 mod slots;
 mod waiters;
@@ -35,7 +35,7 @@ use cold::Tier;
 use common::Common;
 pub use common::SlowestRemovals;
 pub use contents::Contents;
-pub use db::{Db, Deadline, Edited, Entry, Stored};
+pub use db::{Db, Edited, Entry, ExpireTime, Stored};
 pub use evict::Evicted;
 use evict::Eviction;
 pub use expire_elements::{ElementUse, ExpiredElements};
@@ -295,8 +295,8 @@ impl Keyspace {
     /// Whether an expire time, in unix milliseconds, has passed.
     #[inline]
     #[must_use]
-    pub fn is_past(&self, deadline: u64) -> bool {
-        deadline <= self.common.now_ms.get()
+    pub fn is_past(&self, expire_time: u64) -> bool {
+        expire_time <= self.common.now_ms.get()
     }
 
     /// The current time, as last set.

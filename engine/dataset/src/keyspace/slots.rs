@@ -50,7 +50,7 @@ impl Db {
 
 #[cfg(test)]
 mod tests {
-    use crate::keyspace::{Change, Deadline, Keyspace};
+    use crate::keyspace::{Change, ExpireTime, Keyspace};
     use crate::value::string::{TAG_STRING, body_of};
     use dovetail_base::hash_slot::slot_of;
     use dovetail_base::{DbIndex, Now};
@@ -60,23 +60,23 @@ mod tests {
 
     const DB: DbIndex = DbIndex(0);
 
-    fn put(keyspace: &mut Keyspace, name: &str, deadline: Deadline) {
+    fn put(keyspace: &mut Keyspace, name: &str, expire_time: ExpireTime) {
         let key = keyspace.key(name.as_bytes());
         assert_eq!(key.slot(), slot_of(name.as_bytes()));
         let db = keyspace.db(DB);
-        db.put(&key, TAG_STRING, body_of(b"1"), deadline);
+        db.put(&key, TAG_STRING, body_of(b"1"), expire_time);
     }
 
     /// A keyspace with 500 keys in one slot, a third of which expire at 1000, and 500 keys in others.
     fn keyspace() -> (Keyspace, u16) {
         let mut keyspace = Keyspace::with_slots(1, 1, Rc::new(HeapPages));
         for number in 0..500 {
-            let deadline = match number % 3 {
-                0 => Deadline::At(1000),
-                _ => Deadline::Clear,
+            let expire_time = match number % 3 {
+                0 => ExpireTime::At(1000),
+                _ => ExpireTime::Clear,
             };
-            put(&mut keyspace, &format!("{{tag}}{number}"), deadline);
-            put(&mut keyspace, &number.to_string(), Deadline::Clear);
+            put(&mut keyspace, &format!("{{tag}}{number}"), expire_time);
+            put(&mut keyspace, &number.to_string(), ExpireTime::Clear);
         }
         (keyspace, slot_of(b"tag"))
     }
@@ -121,7 +121,7 @@ mod tests {
         let (mut keyspace, slot) = keyspace();
         keyspace.flush(DB);
         assert_eq!(keyspace.peek_db(DB).count_in_slot(slot), 0);
-        put(&mut keyspace, "{tag}", Deadline::Clear);
+        put(&mut keyspace, "{tag}", ExpireTime::Clear);
         assert_eq!(keyspace.peek_db(DB).keys_in_slot(slot, 9), [b"{tag}"]);
         while keyspace.free_some(100) {}
     }

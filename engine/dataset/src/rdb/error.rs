@@ -147,7 +147,7 @@ const fn invalid_value_text(invalid: InvalidValue) -> &'static str {
         InvalidValue::StreamGroup => "the pending entries of a consumer group are damaged",
         InvalidValue::Template => "the names of the fields of a hash are missing",
         InvalidValue::StreamProducer => "the idempotent ids of a stream are damaged",
-        InvalidValue::Deadline => "the expiry time of a field or member is out of range",
+        InvalidValue::ExpireTime => "the expiry time of a field or member is out of range",
     }
 }
 

@@ -51,10 +51,10 @@ impl Format {
         if producers_to_save(entry).is_some() {
             return Self::Redis86;
         }
-        let has_deadlines =
+        let has_ttls =
             is_expiring_tag(entry.tag()) && len_and_earliest(entry, entry.now_ms()).1.is_some();
         let is_hash = kind_of(entry) == Kind::Hash;
-        Self::oldest_for(has_deadlines && is_hash, has_deadlines && !is_hash)
+        Self::oldest_for(has_ttls && is_hash, has_ttls && !is_hash)
     }
 
     /// The RDB version of this format, as written in the header of a file and at the end of a DUMP payload.
@@ -81,7 +81,7 @@ impl Format {
 
     /// Whether this format can store TTLs for the fields or members of a value of type `kind`.
     #[must_use]
-    pub(crate) const fn has_deadlines(self, kind: Kind) -> bool {
+    pub(crate) const fn has_ttls(self, kind: Kind) -> bool {
         match self {
             Self::Redis6 | Self::Redis7 => false,
             Self::Redis8 | Self::Redis86 | Self::Valkey9 => matches!(kind, Kind::Hash),
@@ -131,7 +131,7 @@ impl Format {
             return is_left_out.then_some((Omission::ConsumerActivity, changed));
         }
         let kind = kind_of(entry);
-        if !is_expiring_tag(entry.tag()) || self.has_deadlines(kind) {
+        if !is_expiring_tag(entry.tag()) || self.has_ttls(kind) {
             return None;
         }
         let mut elements = 0;
@@ -139,8 +139,8 @@ impl Format {
             elements += u64::from(at > 0);
         });
         let what = match kind {
-            Kind::Hash => Omission::FieldDeadlines,
-            _ => Omission::MemberDeadlines,
+            Kind::Hash => Omission::FieldExpireTimes,
+            _ => Omission::MemberExpireTimes,
         };
         (elements > 0).then_some((what, elements))
     }
@@ -150,9 +150,9 @@ impl Format {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Omission {
     /// The expire times of hash fields. Without them, the fields never expire.
-    FieldDeadlines,
+    FieldExpireTimes,
     /// The expire times of set members. Without them, the members never expire.
-    MemberDeadlines,
+    MemberExpireTimes,
     /// Function libraries.
     Functions,
     /// The ids with which a stream detects repeated XADDs. Only Dovetail reads them from a snapshot.

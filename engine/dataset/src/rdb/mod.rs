@@ -6,9 +6,9 @@
 //! Invariant: the reader does not trust its input. It checks every length, count, order and number, and
 //! allocates memory for bytes that have arrived, not for a length that the input announces.
 
-mod deadlines;
 pub mod dump;
 mod error;
+mod expire_times;
 mod foreign;
 mod format;
 mod input;
@@ -57,7 +57,7 @@ const _: () = assert!(
     "this server must read what it writes"
 );
 const _: () = assert!(
-    value_types::SET_DEADLINES < opcodes::KEPT_KEY,
+    value_types::SET_EXPIRE_TIMES < opcodes::KEPT_KEY,
     "the first byte tells whether a key or something else follows"
 );
 
@@ -120,15 +120,15 @@ pub mod value_types {
     /// A hash in a file: the id of a template (a shared list of field names), then the values.
     pub const HASH_BY_TEMPLATE: u8 = 32;
     /// A hash whose fields have TTLs, as Valkey writes it.
-    pub const HASH_DEADLINES_VALKEY: u8 = 22;
+    pub const HASH_EXPIRE_TIMES_VALKEY: u8 = 22;
     /// A hash whose fields have TTLs, as Redis writes it.
-    pub const HASH_DEADLINES: u8 = 24;
+    pub const HASH_EXPIRE_TIMES: u8 = 24;
     /// A hash whose fields have TTLs, in a listpack, as Redis writes it.
-    pub const HASH_DEADLINES_LISTPACK: u8 = 25;
+    pub const HASH_EXPIRE_TIMES_LISTPACK: u8 = 25;
     /// A set whose members have TTLs, in a listpack, as Redis writes it.
-    pub const SET_DEADLINES_LISTPACK: u8 = 34;
+    pub const SET_EXPIRE_TIMES_LISTPACK: u8 = 34;
     /// A set whose members have TTLs, as Redis writes it.
-    pub const SET_DEADLINES: u8 = 35;
+    pub const SET_EXPIRE_TIMES: u8 = 35;
 
     /// The name of the type and encoding, for messages.
     #[must_use]
@@ -152,10 +152,10 @@ pub mod value_types {
             ZSET_LISTPACK => "sorted set in a listpack",
             LIST_LISTPACKS => "list of listpacks",
             SET_LISTPACK => "set in a listpack",
-            HASH_DEADLINES_VALKEY | HASH_DEADLINES | HASH_DEADLINES_LISTPACK => {
+            HASH_EXPIRE_TIMES_VALKEY | HASH_EXPIRE_TIMES | HASH_EXPIRE_TIMES_LISTPACK => {
                 "hash whose fields have deadlines"
             }
-            SET_DEADLINES_LISTPACK | SET_DEADLINES => "set whose members have deadlines",
+            SET_EXPIRE_TIMES_LISTPACK | SET_EXPIRE_TIMES => "set whose members have deadlines",
             23 => "path hash",
             28 => "array",
             HASH_WITH_NAMES_LISTPACK..=HASH_BY_TEMPLATE => "hash with a field template",
@@ -171,7 +171,7 @@ pub mod value_types {
         match value_type {
             STRING => Some(Kind::String),
             LIST | LIST_ZIPLIST | LIST_ZIPLISTS | LIST_LISTPACKS => Some(Kind::List),
-            SET | SET_INTSET | SET_LISTPACK | SET_DEADLINES_LISTPACK | SET_DEADLINES => {
+            SET | SET_INTSET | SET_LISTPACK | SET_EXPIRE_TIMES_LISTPACK | SET_EXPIRE_TIMES => {
                 Some(Kind::Set)
             }
             ZSET | ZSET_TEXT | ZSET_ZIPLIST | ZSET_LISTPACK => Some(Kind::SortedSet),
@@ -179,9 +179,9 @@ pub mod value_types {
             | HASH_ZIPMAP
             | HASH_ZIPLIST
             | HASH_LISTPACK
-            | HASH_DEADLINES_VALKEY
-            | HASH_DEADLINES
-            | HASH_DEADLINES_LISTPACK
+            | HASH_EXPIRE_TIMES_VALKEY
+            | HASH_EXPIRE_TIMES
+            | HASH_EXPIRE_TIMES_LISTPACK
             | HASH_WITH_NAMES_LISTPACK..=HASH_BY_TEMPLATE => Some(Kind::Hash),
             STREAM | STREAM_2 | STREAM_3 | STREAM_4 | STREAM_5 => Some(Kind::Stream),
             MODULE => Some(Kind::Module),
@@ -219,9 +219,9 @@ pub mod opcodes {
     /// The number of keys of the database, for sizing its hash table.
     pub const RESIZE: u8 = 251;
     /// The expire time of the next key in unix milliseconds.
-    pub const DEADLINE_MS: u8 = 252;
+    pub const EXPIRE_TIME_MS: u8 = 252;
     /// The expire time of the next key in unix seconds.
-    pub const DEADLINE: u8 = 253;
+    pub const EXPIRE_TIME: u8 = 253;
     /// The number of the database that the next keys belong to.
     pub const SELECT: u8 = 254;
     /// The end of the snapshot.

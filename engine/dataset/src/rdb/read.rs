@@ -87,7 +87,7 @@ pub enum Event<'r> {
         /// The number of all keys.
         keys: u64,
         /// The number of keys with a TTL.
-        with_deadline: u64,
+        with_ttl: u64,
     },
     /// A batch of keys. They belong to the database of the last [`Event::Select`], or to database 0 without one.
     Keys(&'r mut Batch),
@@ -107,7 +107,7 @@ pub struct LoadedKey<'r> {
     /// The value, in the form in which the key's record stores it.
     pub body: NewBody<'r, Value>,
     /// The expire time in unix milliseconds.
-    pub deadline: Option<u64>,
+    pub expire_time: Option<u64>,
     /// How recently or how often the key was used, if the file records it.
     pub usage: Option<Usage>,
     /// The type of the value in the file; see [`value_types`](super::value_types).
@@ -140,7 +140,7 @@ struct BatchKey {
     key: Range<usize>,
     tag: u8,
     body: BatchBody,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
     usage: Option<Usage>,
     kind: u8,
     file_bytes: u64,
@@ -186,8 +186,8 @@ impl Batch {
     /// The expire time of key number `index`.
     #[must_use]
     #[inline]
-    pub fn deadline(&self, index: usize) -> Option<u64> {
-        self.keys[index].deadline
+    pub fn expire_time(&self, index: usize) -> Option<u64> {
+        self.keys[index].expire_time
     }
 
     /// Takes key number `index` out of the batch. A large value is moved, so take each key only once.
@@ -207,7 +207,7 @@ impl Batch {
             key: &self.bytes[entry.key.clone()],
             tag: entry.tag,
             body,
-            deadline: entry.deadline,
+            expire_time: entry.expire_time,
             usage: entry.usage,
             kind: entry.kind,
             file_bytes: entry.file_bytes,

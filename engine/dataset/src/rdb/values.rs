@@ -5,8 +5,8 @@
 
 pub(super) mod stream;
 
-use super::deadlines::{self, ElementReader};
 use super::error::{RdbErrorKind, StepResult};
+use super::expire_times::{self, ElementReader};
 use super::foreign::unreadable;
 use super::input::Input;
 use super::module::read_items;
@@ -42,9 +42,10 @@ impl Dialect {
     /// Tells from the RDB `version` whether Redis or Valkey wrote the data. `None` if the version is newer than this
     /// server supports and `versions` is strict.
     pub(super) fn of(version: u16, versions: RdbVersionCheck) -> Option<Self> {
-        let (dialect, newest) = match version < VALKEY_VERSION {
-            true => (Self::Redis, VERSION_MAX),
-            false => (Self::Valkey, *VALKEY_VERSIONS.end()),
+        let (dialect, newest) = if version < VALKEY_VERSION {
+            (Self::Redis, VERSION_MAX)
+        } else {
+            (Self::Valkey, *VALKEY_VERSIONS.end())
         };
         (version <= newest || versions == RdbVersionCheck::Relaxed).then_some(dialect)
     }
@@ -114,7 +115,7 @@ impl Parts {
             None | Some(Kind::String | Kind::Module) => {
                 return Err(RdbErrorKind::UnknownOpcode(kind));
             }
-            Some(collection) if deadlines::may_have_deadlines(kind) => {
+            Some(collection) if expire_times::may_have_expire_times(kind) => {
                 Self::Expiring(ElementReader::new(collection, left, earliest, limits))
             }
             Some(Kind::List) => Self::List(ListLoader::default()),
@@ -159,7 +160,7 @@ pub(super) fn begin_value(
         ));
     }
     let is_foreign =
-        kind == value_types::HASH_DEADLINES_VALKEY && context.dialect == Dialect::Redis;
+        kind == value_types::HASH_EXPIRE_TIMES_VALKEY && context.dialect == Dialect::Redis;
     if is_foreign || value_types::kind(kind).is_none() {
         return Err(unreadable(kind, context.dialect));
     }
@@ -180,8 +181,8 @@ fn is_blob(kind: u8) -> bool {
                 | value_types::HASH_LISTPACK
                 | value_types::ZSET_LISTPACK
                 | value_types::SET_LISTPACK
-                | value_types::HASH_DEADLINES_LISTPACK
-                | value_types::SET_DEADLINES_LISTPACK
+                | value_types::HASH_EXPIRE_TIMES_LISTPACK
+                | value_types::SET_EXPIRE_TIMES_LISTPACK
     )
 }
 
@@ -202,8 +203,8 @@ fn read_blob(
         value_types::HASH_LISTPACK => hash_from_listpack(pack()?, &limits.hash, seen, out),
         value_types::SET_LISTPACK => set_from_listpack(pack()?, &limits.set, seen, out),
         value_types::ZSET_LISTPACK => zset_from_listpack(pack()?, &limits.zset, seen, out),
-        value_types::HASH_DEADLINES_LISTPACK | value_types::SET_DEADLINES_LISTPACK => {
-            return deadlines::from_listpack(kind, pack()?, limits, out);
+        value_types::HASH_EXPIRE_TIMES_LISTPACK | value_types::SET_EXPIRE_TIMES_LISTPACK => {
+            return expire_times::from_listpack(kind, pack()?, limits, out);
         }
         value_types::LIST_ZIPLIST => {
             let mut list = ListLoader::default();

@@ -4,8 +4,8 @@
 //! work. It calls the sink through `dyn` once for each chunk, so it is compiled only once.
 //! Cost: strings are copied once; values in a compact encoding are copied without decoding them.
 
-mod deadlines;
 mod encoder;
+mod expire_times;
 mod module;
 mod packer;
 mod parts;
@@ -322,17 +322,17 @@ impl<S: Sink> Writer<S> {
     ///
     /// # Errors
     /// See [`Self::begin`].
-    pub fn select(&mut self, db: u64, keys: u64, with_deadline: u64) -> WriteResult<S> {
+    pub fn select(&mut self, db: u64, keys: u64, with_ttl: u64) -> WriteResult<S> {
         debug_assert!(
-            with_deadline <= keys,
-            "{with_deadline} of {keys} keys have a deadline"
+            with_ttl <= keys,
+            "{with_ttl} of {keys} keys have a deadline"
         );
         self.write(|out| {
             out.buffer.push(opcodes::SELECT);
             out.length(db);
             out.buffer.push(opcodes::RESIZE);
             out.length(keys);
-            out.length(with_deadline);
+            out.length(with_ttl);
             out.flush_if_full();
         })
     }

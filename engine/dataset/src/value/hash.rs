@@ -2,7 +2,7 @@
 //!
 //! Not here: the expire times of fields (`expiring`).
 
-use super::expiring::{self, KeptDeadline, LiveView, is_expiring_tag};
+use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
 use super::{Kind, PACK_BYTES_MAX, TAG_HASH, Value, item_of, pairs_in};
@@ -229,7 +229,7 @@ pub fn set<'w>(
     debug_assert!(is_hash(entry), "the caller has checked the type");
     if is_expiring_tag(entry.tag()) {
         return expiring::edit(entry, |hash| {
-            let kept = KeptDeadline::No;
+            let kept = KeptExpireTime::No;
             each_pair(words, |field, value| hash.set(field, value, kept, limits))
         });
     }
@@ -248,7 +248,7 @@ pub fn set<'w>(
 }
 
 /// Sets a field of the hash in `entry` and keeps its TTL. Returns whether the field is new.
-pub fn set_keeping_deadline(
+pub fn set_keeping_expire_time(
     entry: &mut EntryMut<'_, Value>,
     field: &[u8],
     value: &[u8],
@@ -256,7 +256,7 @@ pub fn set_keeping_deadline(
 ) -> bool {
     if is_expiring_tag(entry.tag()) {
         return expiring::edit(entry, |hash| {
-            hash.set(field, value, KeptDeadline::Yes, limits)
+            hash.set(field, value, KeptExpireTime::Yes, limits)
         });
     }
     set(entry, [field, value].into_iter(), limits) > 0

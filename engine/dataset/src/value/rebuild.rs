@@ -44,14 +44,14 @@ pub struct AddCommand {
 /// A command that gives elements of a key their expire time. Its arguments are the key, the expire time in unix
 /// milliseconds, the keyword, the number of elements, and the elements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DeadlineCommand {
+pub struct ExpireTimeCommand {
     /// The name of the command, such as `HPEXPIREAT`.
     pub name: &'static str,
     /// The keyword before the number of elements: `FIELDS` or `MEMBERS`.
     pub keyword: &'static str,
 }
 
-impl DeadlineCommand {
+impl ExpireTimeCommand {
     /// HPEXPIREAT, which sets the expire time of hash fields.
     pub const FIELDS: Self = Self {
         name: "HPEXPIREAT",
@@ -110,7 +110,7 @@ pub trait CommandSink {
     }
 
     /// Sets the expire time `at`, in unix milliseconds, for an element that was added earlier.
-    fn deadline(&mut self, command: DeadlineCommand, at: u64, element: Item<'_>);
+    fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>);
 
     /// Adds a RESTORE of the whole value of `entry`, for a type that has no commands which build a value.
     fn restore(&mut self, entry: EntryRef<'_, Value>);
@@ -160,7 +160,7 @@ pub fn commands_of(entry: EntryRef<'_, Value>, out: &mut dyn CommandSink) {
     }
     expiring::each(entry, Expired::Skipped, |element, _, at| {
         if at > 0 {
-            out.deadline(DeadlineCommand::of(kind_of(entry)), at, element);
+            out.expire_time(ExpireTimeCommand::of(kind_of(entry)), at, element);
         }
     });
 }
@@ -233,8 +233,8 @@ fn add_buckets(
     out: &mut dyn CommandSink,
 ) {
     let elements = table.part(buckets);
-    let elements = elements.map(|(element, value)| (element, value, table.deadline(element)));
-    let is_live = |deadline: Option<u64>| deadline.is_none_or(|at| at > entry.now_ms());
+    let elements = elements.map(|(element, value)| (element, value, table.expire_time(element)));
+    let is_live = |expire_time: Option<u64>| expire_time.is_none_or(|at| at > entry.now_ms());
     let elements: Vec<_> = elements.filter(|(.., at)| is_live(*at)).collect();
     if elements.is_empty() {
         return;
@@ -246,9 +246,9 @@ fn add_buckets(
         let both = [element, value].map(|word| Word::Item(Item::Bytes(word)));
         out.element(&both[..words]);
     }
-    for (element, _, deadline) in elements {
-        if let Some(at) = deadline {
-            out.deadline(DeadlineCommand::of(kind), at, Item::Bytes(element));
+    for (element, _, expire_time) in elements {
+        if let Some(at) = expire_time {
+            out.expire_time(ExpireTimeCommand::of(kind), at, Item::Bytes(element));
         }
     }
 }

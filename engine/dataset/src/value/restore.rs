@@ -106,7 +106,7 @@ pub enum InvalidValue {
     /// An idempotent producer of a stream has an empty name, or an empty or duplicate id.
     StreamProducer,
     /// The expire time of a field or member exceeds the maximum.
-    Deadline,
+    ExpireTime,
 }
 
 impl From<Unreadable> for InvalidValue {
@@ -443,14 +443,13 @@ pub(crate) enum HashLoader {
 impl HashLoader {
     /// An empty hash, in the encoding that fits `expected` fields.
     pub(crate) fn new(expected: u64, limits: &hash::Limits) -> Self {
-        match expected <= limits.entries as u64 {
-            true => {
-                // Room for some short fields saves a reallocation for each.
-                let mut pack = Vec::with_capacity(256);
-                pack.extend_from_slice(&EMPTY);
-                Self::Small(pack, 0)
-            }
-            false => Self::Large(Table::new(Kind::Hash, &limits.hasher)),
+        if expected <= limits.entries as u64 {
+            // Room for some short fields saves a reallocation for each.
+            let mut pack = Vec::with_capacity(256);
+            pack.extend_from_slice(&EMPTY);
+            Self::Small(pack, 0)
+        } else {
+            Self::Large(Table::new(Kind::Hash, &limits.hasher))
         }
     }
 
@@ -508,9 +507,10 @@ pub(crate) enum ZsetLoader {
 impl ZsetLoader {
     /// An empty sorted set, in the encoding that fits `expected` members.
     pub(crate) fn new(expected: u64, limits: &zset::Limits) -> Self {
-        match expected <= limits.entries as u64 {
-            true => Self::Small(Vec::new(), Vec::new()),
-            false => Self::Large(Box::new(Zset::new(limits.hasher.clone()))),
+        if expected <= limits.entries as u64 {
+            Self::Small(Vec::new(), Vec::new())
+        } else {
+            Self::Large(Box::new(Zset::new(limits.hasher.clone())))
         }
     }
 

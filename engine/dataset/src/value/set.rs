@@ -6,7 +6,7 @@ mod restore;
 
 pub use restore::{SetLoader, set_from_intset};
 
-use super::expiring::{self, KeptDeadline, LiveView, is_expiring_tag};
+use super::expiring::{self, KeptExpireTime, LiveView, is_expiring_tag};
 use super::hash::{self, HashRef};
 use super::sampling::{self, Random, SelectionSampler};
 use super::table::Table;
@@ -60,7 +60,7 @@ impl<'a> SetRef<'a> {
     #[inline]
     pub fn of(entry: EntryRef<'a, Value>) -> Option<Self> {
         if is_expiring_tag(entry.tag()) {
-            return Self::with_deadlines(entry);
+            return Self::with_ttls(entry);
         }
         match entry.body() {
             Body::Bytes(bytes) if entry.tag() == TAG_SET_INTSET => {
@@ -73,7 +73,7 @@ impl<'a> SetRef<'a> {
     }
 
     #[cold]
-    fn with_deadlines(entry: EntryRef<'a, Value>) -> Option<Self> {
+    fn with_ttls(entry: EntryRef<'a, Value>) -> Option<Self> {
         Some(match expiring::shown(entry, Kind::Set)? {
             HashRef::Small(pack) => Self::Small(pack),
             HashRef::Large(table) => Self::Large(table),
@@ -403,7 +403,7 @@ pub fn add<'w>(
     limits: &Limits,
 ) -> usize {
     if is_expiring_tag(entry.tag()) {
-        return add_keeping_deadlines(entry, members, limits);
+        return add_keeping_expire_times(entry, members, limits);
     }
     let too_many = match SetRef::of(entry.as_ref()) {
         Some(SetRef::Ints(_)) => members.len() > limits.ints,
@@ -420,20 +420,20 @@ pub fn add<'w>(
 
 /// Adds members to a set whose members have TTLs. Existing members keep their expire times.
 #[cold]
-fn add_keeping_deadlines<'w>(
+fn add_keeping_expire_times<'w>(
     entry: &mut EntryMut<'_, Value>,
     members: impl Iterator<Item = &'w [u8]>,
     limits: &Limits,
 ) -> usize {
     let limits = limits.of_listpack();
     expiring::edit(entry, |set| {
-        let is_new = |member| set.set(member, &[], KeptDeadline::Yes, &limits);
+        let is_new = |member| set.set(member, &[], KeptExpireTime::Yes, &limits);
         members.map(is_new).filter(|is_new| *is_new).count()
     })
 }
 
 /// Converts an intset to an encoding whose members can have TTLs.
-pub fn prepare_for_deadlines(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
+pub fn prepare_for_expire_times(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
     if let Some(SetRef::Ints(ints)) = SetRef::of(entry.as_ref()) {
         Form::for_text(ints, &[], limits).replace(entry);
     }
@@ -443,7 +443,7 @@ pub fn prepare_for_deadlines(entry: &mut EntryMut<'_, Value>, limits: &Limits) {
 #[inline]
 pub fn add_one(entry: &mut EntryMut<'_, Value>, member: &[u8], limits: &Limits) -> bool {
     if is_expiring_tag(entry.tag()) {
-        return add_keeping_deadlines(entry, std::iter::once(member), limits) > 0;
+        return add_keeping_expire_times(entry, std::iter::once(member), limits) > 0;
     }
     match SetRef::of(entry.as_ref()) {
         Some(SetRef::Small(_)) => match add_to_pack(entry, item_of(member), limits) {

@@ -1,8 +1,8 @@
 //! The hash table of large hashes and sets.
 //!
-//! Not here: the expire times of its elements (`deadlines`).
+//! Not here: the expire times of its elements (`expire_times`).
 
-mod deadlines;
+mod expire_times;
 
 use super::sampling::{Random, SelectionSampler};
 use super::{Item, Kind, with_text};
@@ -28,7 +28,7 @@ pub struct Table {
     fields: PackedTable,
     hasher: RandomState,
     /// The elements with a TTL, ordered by expire time. `None` if there are none.
-    deadlines: Option<Box<RankTree>>,
+    expire_times: Option<Box<RankTree>>,
 }
 
 impl Table {
@@ -40,7 +40,7 @@ impl Table {
                 _ => Shape::Members,
             }),
             hasher: hasher.clone(),
-            deadlines: None,
+            expire_times: None,
         })
     }
 
@@ -119,8 +119,8 @@ impl Table {
     /// Removes `field` and its expire time. Returns whether it existed.
     #[inline]
     pub(super) fn remove(&mut self, field: &[u8]) -> bool {
-        if self.deadlines.is_some() {
-            self.forget_deadline(field);
+        if self.expire_times.is_some() {
+            self.forget_expire_time(field);
         }
         self.fields.remove(self.hasher.hash_one(field), field)
     }
@@ -189,25 +189,25 @@ impl Table {
 
 impl ValueType for Table {
     fn memory(&self) -> usize {
-        let tree = self.deadlines.as_ref();
-        let deadlines = tree.map_or(0, |tree| tree.memory() + heap_bytes(size_of::<RankTree>()));
-        heap_bytes(size_of::<Self>()) + self.fields.memory() + deadlines
+        let tree = self.expire_times.as_ref();
+        let expire_times = tree.map_or(0, |tree| tree.memory() + heap_bytes(size_of::<RankTree>()));
+        heap_bytes(size_of::<Self>()) + self.fields.memory() + expire_times
     }
 
     fn drain(&mut self, budget: &mut u32) {
-        if let Some(deadlines) = &mut self.deadlines {
-            deadlines.drain(budget);
-            if !deadlines.is_empty() {
+        if let Some(expire_times) = &mut self.expire_times {
+            expire_times.drain(budget);
+            if !expire_times.is_empty() {
                 return;
             }
-            self.deadlines = None;
+            self.expire_times = None;
         }
         self.fields.drain(budget);
     }
 
     fn check(&self) {
         self.fields.check(&|field| self.hash(field));
-        self.check_deadlines();
+        self.check_expire_times();
     }
 
     fn free_effort(&self) -> usize {

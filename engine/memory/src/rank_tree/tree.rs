@@ -292,9 +292,10 @@ impl Tree {
         }
         let moved = Some(Moved::new(spot.leaf, id, range));
         let at = spot.at.saturating_sub(len / 2);
-        match is_right {
-            true => (Spot { leaf: id, at }, moved),
-            false => (spot, moved),
+        if is_right {
+            (Spot { leaf: id, at }, moved)
+        } else {
+            (spot, moved)
         }
     }
 

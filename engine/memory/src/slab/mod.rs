@@ -340,9 +340,10 @@ impl Slab {
     /// The head of the list to which `page` belongs.
     fn first_of(&mut self, page: Page) -> &mut u32 {
         let class = &mut self.classes[usize::from(page.class)];
-        match page.is_leaving {
-            true => &mut class.leaving,
-            false => &mut class.head,
+        if page.is_leaving {
+            &mut class.leaving
+        } else {
+            &mut class.head
         }
     }
 

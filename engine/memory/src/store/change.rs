@@ -5,11 +5,11 @@ use std::ptr::NonNull;
 
 use super::{EntryMut, Store};
 use crate::hash::Probe;
-use crate::inner_deadlines::Earliest;
+use crate::inner_expire_times::Earliest;
 use crate::record::{Kind, NewBody, Plan, RecordMut, Stub};
 use crate::segment::{Place, Segment};
 use crate::slab::{EntryId, Room};
-use crate::table::{AccessBits, Newcomers};
+use crate::table::{AccessBits, NewKeys};
 
 /// The result of looking up a key for writing.
 #[derive(Debug)]
@@ -48,8 +48,15 @@ impl<'a, T> VacantEntry<'a, T> {
 
     /// Inserts the key. Only the low four bits of `tag` are stored.
     #[inline]
-    pub fn insert(self, tag: u8, body: NewBody<'_, T>, deadline: Option<u64>) -> EntryMut<'a, T> {
-        let (segment, place) = self.store.insert(self.probe, self.key, tag, body, deadline);
+    pub fn insert(
+        self,
+        tag: u8,
+        body: NewBody<'_, T>,
+        expire_time: Option<u64>,
+    ) -> EntryMut<'a, T> {
+        let (segment, place) = self
+            .store
+            .insert(self.probe, self.key, tag, body, expire_time);
         // SAFETY: the store just placed the item there.
         let entry = unsafe { EntryMut::new(self.store, segment, place) };
         entry.touch(self.access.clock);
@@ -60,9 +67,9 @@ impl<'a, T> VacantEntry<'a, T> {
     }
 
     /// Inserts the key as a cold record.
-    pub fn insert_cold(self, tag: u8, stub: Stub, deadline: Option<u64>) {
+    pub fn insert_cold(self, tag: u8, stub: Stub, expire_time: Option<u64>) {
         // This integer is as long as a handle, so the record usually stays where it is.
-        let mut entry = self.insert(tag, NewBody::Int(i32::MAX.into()), deadline);
+        let mut entry = self.insert(tag, NewBody::Int(i32::MAX.into()), expire_time);
         let old = entry.record().plan();
         let new = old.as_cold(stub);
         entry.rewrite(&old, &new, tag, |record| record.write_stub(&new, stub));
@@ -104,7 +111,7 @@ impl<'a, T> EntryMut<'a, T> {
     #[inline]
     fn count_tag(&mut self, tag: u8) {
         let old = self.tag();
-        self.store.inner_deadlines.count(old, tag);
+        self.store.inner_expire_times.count(old, tag);
     }
 
     #[inline]
@@ -131,7 +138,7 @@ impl<'a, T> EntryMut<'a, T> {
     pub fn replace(&mut self, tag: u8, body: NewBody<'_, T>) -> Option<Box<T>> {
         self.count_tag(tag);
         let old = self.record().plan();
-        let new = Plan::new(old.key_len, old.has_deadline(), &body);
+        let new = Plan::new(old.key_len, old.has_ttl(), &body);
         if old == new && old.kind() != Kind::Object {
             let mut record = self.record_mut();
             record.set_tag(tag);
@@ -154,27 +161,27 @@ impl<'a, T> EntryMut<'a, T> {
         tag: u8,
         write: impl FnOnce(&mut RecordMut<'_>),
     ) -> Option<Box<T>> {
-        let deadline = self.record().deadline_word();
+        let expire_time = self.record().expire_time_word();
         let object = self.take_object();
         let slab = &self.store.table.slab;
         if slab.stays(self.id, old.bytes(), new.bytes()) {
             let mut record = self.record_mut();
             record.slide_key(old, new);
-            record.write_head(new, tag, deadline);
+            record.write_head(new, tag, expire_time);
             write(&mut record);
         } else {
             let (id, at) = self.store.table.slab.allocate(new.bytes(), Room::Exact);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
-            record.write_head(new, tag, deadline);
+            record.write_head(new, tag, expire_time);
             record.write_key(new, self.record().key());
             write(&mut record);
             self.move_to(id, at);
         }
         self.count_reshaped(old, new);
         debug_assert_eq!(
-            self.record().deadline_word(),
-            deadline,
+            self.record().expire_time_word(),
+            expire_time,
             "the deadline stays"
         );
         object
@@ -184,8 +191,8 @@ impl<'a, T> EntryMut<'a, T> {
     #[cold]
     fn drop_copy(&mut self) {
         self.store.table.drop_handle(self.record());
-        let (old, deadline) = (self.record().plan(), self.record().deadline_word());
-        self.reshape(&old, &old.with_copy(false), deadline, Room::Exact);
+        let (old, expire_time) = (self.record().plan(), self.record().expire_time_word());
+        self.reshape(&old, &old.with_copy(false), expire_time, Room::Exact);
     }
 
     /// Updates the counters and the queue of new entries after the record has changed its layout.
@@ -193,45 +200,51 @@ impl<'a, T> EntryMut<'a, T> {
     fn count_reshaped(&mut self, old: &Plan, new: &Plan) {
         if self.store.table.count_reshaped(old, new) {
             let locator = self.segment().locator(self.place);
-            self.store.table.note_newcomer(Newcomers::Movable, locator);
+            self.store.table.note_newcomer(NewKeys::Movable, locator);
         }
     }
 
     /// Sets or clears the TTL, in unix milliseconds, below 2^63.
-    pub fn set_deadline(&mut self, deadline: Option<u64>) {
+    pub fn set_expire_time(&mut self, expire_time: Option<u64>) {
         let locator = self.segment().locator(self.place);
         let old = self.record().plan();
-        let old_word = self.record().deadline_word();
+        let old_word = self.record().expire_time_word();
         let Store {
-            table, deadlines, ..
+            table,
+            expire_times,
+            ..
         } = self.store;
-        let word = deadlines.note_change(table, locator, old_word, deadline);
+        let word = expire_times.note_change(table, locator, old_word, expire_time);
         match word {
-            Some(word) if old_word.is_some() => self.record_mut().write_deadline(&old, word),
+            Some(word) if old_word.is_some() => self.record_mut().write_expire_time(&old, word),
             None if old_word.is_none() => {}
             _ => {
-                let new = old.with_deadline(word.is_some());
+                let new = old.with_ttl(word.is_some());
                 self.reshape(&old, &new, word, Room::Exact);
             }
         }
-        debug_assert_eq!(self.deadline(), deadline, "the record has the deadline");
+        debug_assert_eq!(
+            self.expire_time(),
+            expire_time,
+            "the record has the deadline"
+        );
     }
 
     /// Notes that the earliest expire time inside the value is `at`, so that [`Store::due_inside`] finds the entry.
     /// Call it when the entry gets a tag of [`INNER_TAGS`](crate::INNER_TAGS) or higher, and when its earliest
     /// expire time moves earlier.
-    pub fn note_inner_deadline(&mut self, at: u64, earliest: Earliest<T>) {
+    pub fn note_inner_expire_time(&mut self, at: u64, earliest: Earliest<T>) {
         debug_assert_eq!(
             earliest(self.as_ref()),
             Some(at),
             "the entry would be found too late"
         );
         let locator = self.segment().locator(self.place);
-        let tag = self.store.inner_deadlines.marked_tag(self.tag());
+        let tag = self.store.inner_expire_times.marked_tag(self.tag());
         self.set_tag(tag);
         let store = &mut *self.store;
         store
-            .inner_deadlines
+            .inner_expire_times
             .note_earliest(&mut store.table, locator, at, earliest);
     }
 
@@ -255,8 +268,8 @@ impl<'a, T> EntryMut<'a, T> {
         } else {
             Room::Exact
         };
-        let deadline = self.record().deadline_word();
-        self.reshape(&old, &new, deadline, room);
+        let expire_time = self.record().expire_time_word();
+        self.reshape(&old, &new, expire_time, room);
         let mut record = self.record_mut();
         record.zero_body(&new, old.body_len.min(len));
         Some(record.into_bytes(&new))
@@ -270,18 +283,18 @@ impl<'a, T> EntryMut<'a, T> {
     }
 
     /// Changes the layout of the record. Key and body stay.
-    fn reshape(&mut self, old: &Plan, new: &Plan, deadline_word: Option<u64>, room: Room) {
+    fn reshape(&mut self, old: &Plan, new: &Plan, expire_time_word: Option<u64>, room: Room) {
         let tag = self.record().tag();
         let slab = &self.store.table.slab;
         if slab.stays(self.id, old.bytes(), new.bytes()) {
             let mut record = self.record_mut();
             record.slide_all(old, new);
-            record.write_head(new, tag, deadline_word);
+            record.write_head(new, tag, expire_time_word);
         } else {
             let (id, at) = self.store.table.slab.allocate(new.bytes(), room);
             // SAFETY: the cell is fresh, ours alone, and has room for the plan.
             let mut record = unsafe { RecordMut::new(at) };
-            record.write_head(new, tag, deadline_word);
+            record.write_head(new, tag, expire_time_word);
             record.copy_all(new, self.record(), old);
             self.move_to(id, at);
         }

@@ -81,7 +81,7 @@ impl<T> Store<T> {
             return false;
         }
         let old = entry.record().plan();
-        let new = Plan::new(old.key_len, old.has_deadline(), &body).with_copy(true);
+        let new = Plan::new(old.key_len, old.has_ttl(), &body).with_copy(true);
         entry.rewrite(&old, &new, tag, |record| {
             record.write_body(&new, body);
             record.write_copy(&new, handle);

@@ -82,8 +82,8 @@ impl<'a, T> EntryMut<'a, T> {
 
     /// The expire time in unix milliseconds, if there is one.
     #[inline]
-    pub fn deadline(&self) -> Option<u64> {
-        self.record().deadline()
+    pub fn expire_time(&self) -> Option<u64> {
+        self.record().expire_time()
     }
 
     /// The access clock: 0 for a new entry, then the value of the last `touch`.

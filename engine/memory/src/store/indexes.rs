@@ -1,11 +1,11 @@
 //! Finds entries by expire time, by the earliest expiry of their elements, or by a group such as a hash slot.
 
 use super::{EntryMut, Store};
-use crate::deadline_queues::Search;
-use crate::deadlines::Drawn;
 use crate::entry_ref::EntryRef;
+use crate::expire_time_queues::Search;
+use crate::expire_times::Drawn;
 use crate::groups::Groups;
-use crate::inner_deadlines::Earliest;
+use crate::inner_expire_times::Earliest;
 
 /// The result of [`Store::remove_due`].
 #[derive(Debug)]
@@ -43,13 +43,13 @@ pub enum DueInside<'a, T> {
 impl<T> Store<T> {
     /// Number of records with a TTL.
     #[inline]
-    pub fn with_deadline(&self) -> usize {
-        self.deadlines.count()
+    pub fn with_ttl(&self) -> usize {
+        self.expire_times.count()
     }
 
     /// Bytes of the expiry indexes.
-    pub fn deadlines_memory(&self) -> usize {
-        self.deadlines.queues.memory() + self.inner_deadlines.queues.memory()
+    pub fn expire_times_memory(&self) -> usize {
+        self.expire_times.queues.memory() + self.inner_expire_times.queues.memory()
     }
 
     /// Removes one entry whose expire time is `now_ms` or earlier, after calling `seen` with it. Entries are removed
@@ -62,7 +62,7 @@ impl<T> Store<T> {
         steps: &mut u32,
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Due<T> {
-        match self.deadlines.next_due(&mut self.table, now_ms, steps) {
+        match self.expire_times.next_due(&mut self.table, now_ms, steps) {
             Search::Found(position) => Due::Removed(self.show_and_remove(position, seen)),
             Search::Nothing => Due::Nothing,
             Search::OutOfSteps => Due::OutOfSteps,
@@ -77,7 +77,7 @@ impl<T> Store<T> {
         now_ms: u64,
         seen: &mut dyn FnMut(EntryRef<'_, T>),
     ) -> Draw<T> {
-        match self.deadlines.draw(&mut self.table, random, now_ms) {
+        match self.expire_times.draw(&mut self.table, random, now_ms) {
             Drawn::Expired(position) => Draw::Removed(self.show_and_remove(position, seen)),
             Drawn::Alive => Draw::Alive,
             Drawn::Nothing => Draw::Nothing,
@@ -85,36 +85,36 @@ impl<T> Store<T> {
     }
 
     /// The entry with the nearest expire time; `None` if no entry has one, or `steps` is used up.
-    pub fn nearest_deadline(&mut self, steps: &mut u32) -> Option<EntryRef<'_, T>> {
-        self.deadlines.nearest_entry(&mut self.table, steps)
+    pub fn nearest_expire_time(&mut self, steps: &mut u32) -> Option<EntryRef<'_, T>> {
+        self.expire_times.nearest_entry(&mut self.table, steps)
     }
 
     /// An estimate of how many entries have expired at `now_ms`. It may include outdated items of the queue.
     pub fn due_len(&self, now_ms: u64) -> usize {
-        self.deadlines.due_len(now_ms)
+        self.expire_times.due_len(now_ms)
     }
 
     /// A lower bound of all expire times; `None` if the queue is empty.
-    pub fn deadlines_from(&self) -> Option<u64> {
-        self.deadlines.lower_bound()
+    pub fn expire_times_from(&self) -> Option<u64> {
+        self.expire_times.lower_bound()
     }
 
-    /// The approximate earliest expire time, for statistics. Unlike [`Self::deadlines_from`], it reads the real
+    /// The approximate earliest expire time, for statistics. Unlike [`Self::expire_times_from`], it reads the real
     /// expire times of the entries that are about to be removed.
-    pub fn earliest_deadline(&self) -> Option<u64> {
-        self.deadlines.estimate_earliest(&self.table)
+    pub fn earliest_expire_time(&self) -> Option<u64> {
+        self.expire_times.estimate_earliest(&self.table)
     }
 
     /// A random entry with a TTL, nearly uniformly distributed. `None` if there is none, and in rare cases when
     /// every attempt hits an outdated item of the queue.
-    pub fn sample_with_deadline(&self, random: u64) -> Option<EntryRef<'_, T>> {
-        self.deadlines.sample(&self.table, random)
+    pub fn sample_with_ttl(&self, random: u64) -> Option<EntryRef<'_, T>> {
+        self.expire_times.sample(&self.table, random)
     }
 
     /// The number of entries whose tag says that elements of their value have TTLs.
     #[must_use]
-    pub const fn with_deadlines_inside(&self) -> usize {
-        self.inner_deadlines.entries()
+    pub const fn with_ttls_inside(&self) -> usize {
+        self.inner_expire_times.entries()
     }
 
     /// The next entry with an element that has expired at `now_ms`, roughly in the order of the expire times.
@@ -126,7 +126,7 @@ impl<T> Store<T> {
         steps: &mut u32,
         earliest: Earliest<T>,
     ) -> DueInside<'_, T> {
-        let index = &mut self.inner_deadlines;
+        let index = &mut self.inner_expire_times;
         match index.next_due(&mut self.table, now_ms, steps, earliest) {
             Search::Found((segment, place)) => {
                 // SAFETY: the directory named this segment, and nothing has changed since.
@@ -141,15 +141,15 @@ impl<T> Store<T> {
 
     /// A lower bound of all expire times inside entries; `None` if no entry has one.
     #[must_use]
-    pub fn inner_deadlines_from(&self) -> Option<u64> {
-        self.inner_deadlines.queues.lower_bound()
+    pub fn inner_expire_times_from(&self) -> Option<u64> {
+        self.inner_expire_times.queues.lower_bound()
     }
 
     /// Whether any entry has a TTL inside its value. Cost: scans the queue up to the first item that is not
     /// outdated, so the whole queue if the answer is false.
     #[must_use]
-    pub fn has_deadlines_inside(&self, earliest: Earliest<T>) -> bool {
-        self.inner_deadlines.has_any(&self.table, earliest)
+    pub fn has_ttls_inside(&self, earliest: Earliest<T>) -> bool {
+        self.inner_expire_times.has_any(&self.table, earliest)
     }
 
     /// Asserts that each entry with a TTL inside its value is queued for that time or earlier. Cost: a pass
@@ -158,7 +158,7 @@ impl<T> Store<T> {
     /// # Panics
     /// When the invariant is broken.
     pub fn check_inside(&self, earliest: Earliest<T>) {
-        self.inner_deadlines.check(&self.table, earliest);
+        self.inner_expire_times.check(&self.table, earliest);
     }
 
     /// Enables the index of entries by group. The store must be empty.

@@ -1,6 +1,6 @@
 //! The records of one database: a hash table, and the parts that must learn of its changes.
 //!
-//! The store joins the [`Table`] with the indexes (`deadlines`, `inner_deadlines`, `groups`) and with `capture`. Each of
+//! The store joins the [`Table`] with the indexes (`expire_times`, `inner_expire_times`, `groups`) and with `capture`. Each of
 //! these parts has its own state and sees only the table. The store tells them of each insertion, change and removal.
 //! Units: bytes; expire times in unix milliseconds.
 
@@ -18,16 +18,16 @@ use std::ptr::NonNull;
 use std::rc::Rc;
 
 use crate::capture::{Capture, Captures, ChangeHook};
-use crate::deadlines::Deadlines;
 use crate::entry_ref::EntryRef;
+use crate::expire_times::ExpireTimes;
 use crate::groups::Groups;
 use crate::hash::Probe;
-use crate::inner_deadlines::InnerDeadlines;
+use crate::inner_expire_times::InnerExpireTimes;
 use crate::pages::PageSource;
 use crate::radix_queue::Locator;
 use crate::record::NewBody;
 use crate::segment::{Place, Segment};
-use crate::table::{Among, Newcomers, Position, Table};
+use crate::table::{Among, NewKeys, Position, Table};
 pub use change::{Lookup, VacantEntry};
 pub use entry::EntryMut;
 pub use indexes::{Draw, Due, DueInside};
@@ -35,8 +35,8 @@ pub use indexes::{Draw, Due, DueInside};
 /// The records of one database. The methods that only read, such as [`Table::find`], are those of its [`Table`].
 pub struct Store<T> {
     table: Table<T>,
-    deadlines: Deadlines,
-    inner_deadlines: InnerDeadlines,
+    expire_times: ExpireTimes,
+    inner_expire_times: InnerExpireTimes,
     /// The index of keys by group, such as their hash slot in a cluster; `None` unless it was enabled.
     groups: Option<Groups>,
     captures: Captures<T>,
@@ -56,8 +56,8 @@ impl<T> Store<T> {
     pub fn new(pages: Rc<dyn PageSource>) -> Self {
         Self {
             table: Table::new(pages),
-            deadlines: Deadlines::default(),
-            inner_deadlines: InnerDeadlines::default(),
+            expire_times: ExpireTimes::default(),
+            inner_expire_times: InnerExpireTimes::default(),
             groups: None,
             captures: Captures::new(),
         }
@@ -76,13 +76,13 @@ impl<T> Store<T> {
     /// Bytes in use: slab pages, segments and the indexes. Without the blocks of large records,
     /// which come from the global allocator.
     pub fn memory(&self) -> usize {
-        let indexes = self.deadlines_memory() + self.groups_memory();
+        let indexes = self.expire_times_memory() + self.groups_memory();
         self.table.slab.page_bytes() + self.table_memory() + indexes
     }
 
     /// All memory that the store has allocated, used or not, in bytes. Boxed objects do not count. Cost: O(1).
     pub fn total_memory(&self) -> usize {
-        let indexes = self.deadlines_memory() + self.groups_memory();
+        let indexes = self.expire_times_memory() + self.groups_memory();
         self.table.chunk_bytes() + self.table.slab.large().1 + indexes
     }
 
@@ -120,10 +120,10 @@ impl<T> Store<T> {
         key: &[u8],
         tag: u8,
         body: NewBody<'_, T>,
-        deadline: Option<u64>,
+        expire_time: Option<u64>,
     ) {
         debug_assert!(self.find(hash, key).is_none(), "the key must not exist");
-        self.insert(Probe::new(hash), key, tag, body, deadline);
+        self.insert(Probe::new(hash), key, tag, body, expire_time);
     }
 
     /// Inserts a key that does not exist yet.
@@ -134,18 +134,18 @@ impl<T> Store<T> {
         key: &[u8],
         tag: u8,
         body: NewBody<'_, T>,
-        deadline: Option<u64>,
+        expire_time: Option<u64>,
     ) -> Position {
         self.captures.before_change(&self.table, probe);
-        let word = deadline.map(|deadline| self.deadlines.word(deadline));
+        let word = expire_time.map(|expire_time| self.expire_times.word(expire_time));
         let position = self.table.insert(probe, key, tag, body, word);
-        self.inner_deadlines.count(0, tag);
+        self.inner_expire_times.count(0, tag);
         if let Some(groups) = &mut self.groups {
             groups.insert(probe, key);
         }
-        if deadline.is_some() {
-            self.deadlines
-                .note_change(&mut self.table, probe.locator(), None, deadline);
+        if expire_time.is_some() {
+            self.expire_times
+                .note_change(&mut self.table, probe.locator(), None, expire_time);
         }
         position
     }
@@ -188,13 +188,13 @@ impl<T> Store<T> {
             groups.remove(&self.table, found, place);
         }
         let freed = self.table.free_record(found.slot(place).id());
-        self.deadlines.forget(freed.had_deadline);
-        self.inner_deadlines.count(freed.tag, 0);
+        self.expire_times.forget(freed.had_ttl);
+        self.inner_expire_times.count(freed.tag, 0);
         let before_merge =
             |table: &Table<T>, merged: &Segment| self.captures.before_merge(table, merged);
         // SAFETY: by the caller's promise; the record was just freed.
         unsafe { self.table.remove_slot(segment, place, before_merge) }
-        self.deadlines.limit_outdated(&mut self.table);
+        self.expire_times.limit_outdated(&mut self.table);
         freed.object
     }
 
@@ -229,10 +229,10 @@ impl<T> Store<T> {
         Some(self.show_and_remove((NonNull::from(segment), place), seen))
     }
 
-    /// Configures the store for an eviction policy: `wanted` enables the 16-bit mark of each entry, and `newcomers`
+    /// Configures the store for an eviction policy: `wanted` enables the 16-bit mark of each entry, and `new_keys`
     /// says which new entries are queued. [`Self::update_marks`] then adds or removes the marks step by step.
-    pub fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
-        self.table.set_marks(wanted, newcomers);
+    pub fn set_marks(&mut self, wanted: bool, new_keys: NewKeys) {
+        self.table.set_marks(wanted, new_keys);
     }
 
     /// Continues to add or remove eviction marks, segment by segment, for about `steps` entries, and calls `visit`
@@ -321,20 +321,21 @@ impl<T> Store<T> {
     /// This frees a large store in slices: call it until the store is empty.
     pub fn drain(&mut self, budget: &mut u32, discard: &mut dyn FnMut(Box<T>)) {
         debug_assert!(!self.is_capturing(), "a capture would miss these records");
-        if !self.deadlines.queues.drain(budget) || !self.inner_deadlines.queues.drain(budget) {
+        if !self.expire_times.queues.drain(budget) || !self.inner_expire_times.queues.drain(budget)
+        {
             return;
         }
         if self.groups.as_mut().is_some_and(|it| !it.drain(budget)) {
             return;
         }
         let is_empty = self.table.drain(budget, |freed| {
-            self.deadlines.forget(freed.had_deadline);
-            self.inner_deadlines.count(freed.tag, 0);
+            self.expire_times.forget(freed.had_ttl);
+            self.inner_expire_times.count(freed.tag, 0);
             freed.object.map(&mut *discard);
         });
         if is_empty {
-            self.deadlines = Deadlines::default();
-            self.inner_deadlines = InnerDeadlines::default();
+            self.expire_times = ExpireTimes::default();
+            self.inner_expire_times = InnerExpireTimes::default();
         }
     }
 
@@ -344,7 +345,7 @@ impl<T> Store<T> {
     /// When an invariant is broken.
     pub fn check(&self) {
         self.table.check();
-        self.deadlines.check(&self.table);
+        self.expire_times.check(&self.table);
         if let Some(groups) = &self.groups {
             groups.check(&self.table);
         }
@@ -365,7 +366,7 @@ impl<T> fmt::Debug for Store<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Store")
             .field("table", &self.table)
-            .field("deadlines", &self.deadlines)
+            .field("deadlines", &self.expire_times)
             .finish_non_exhaustive()
     }
 }

@@ -21,7 +21,7 @@ pub enum Among {
     /// All entries.
     All,
     /// Entries with a TTL.
-    WithDeadline,
+    WithTtl,
     /// Entries whose body could be replaced by a stub: an object, or enough bytes.
     Movable,
 }
@@ -37,7 +37,7 @@ impl<T> Table<T> {
         let (segment, _) = self.directory.at(locator.prefix())?;
         let place = segment.find(Probe::of_locator(locator), |id| match among {
             Among::All => true,
-            Among::WithDeadline => self.record(id).deadline().is_some(),
+            Among::WithTtl => self.record(id).expire_time().is_some(),
             Among::Movable => self.is_movable(id),
         })?;
         Some((segment, place))

@@ -33,8 +33,8 @@ pub(super) struct Marking {
     is_on: bool,
     /// The hash prefix up to which the segments have got or lost their marks since `is_on` last changed.
     done: u32,
-    tells: Newcomers,
-    newcomers: VecDeque<Locator>,
+    tells: NewKeys,
+    new_keys: VecDeque<Locator>,
 }
 
 impl Marking {
@@ -43,8 +43,8 @@ impl Marking {
             cells: CellPool::new(pages, ChunkKind::Table, size_of::<Marks>()),
             is_on: false,
             done: PREFIX_END,
-            tells: Newcomers::Unnamed,
-            newcomers: VecDeque::new(),
+            tells: NewKeys::Unnamed,
+            new_keys: VecDeque::new(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Marking {
     pub(super) unsafe fn clear(&mut self) {
         // SAFETY: by the caller's promise.
         unsafe { self.cells.clear() }
-        self.newcomers = VecDeque::new();
+        self.new_keys = VecDeque::new();
     }
 
     /// Asserts that the segment at `prefix` has marks exactly if they are enabled, unless it still awaits its
@@ -102,7 +102,7 @@ impl Marking {
             "each segment has its own marks"
         );
         assert!(
-            self.tells != Newcomers::Unnamed || self.newcomers.is_empty(),
+            self.tells != NewKeys::Unnamed || self.new_keys.is_empty(),
             "newcomers are queued only for a policy that takes them"
         );
     }
@@ -110,13 +110,13 @@ impl Marking {
 
 /// Selects the entries that the store queues so that the eviction policy can register them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Newcomers {
+pub enum NewKeys {
     /// The store queues no entries.
     Unnamed,
     /// All inserted entries.
     Inserted,
     /// Entries that get their first expire time.
-    WithDeadline,
+    WithTtl,
     /// Entries that become movable: they are inserted, grow, or get their body back.
     Movable,
 }
@@ -130,16 +130,16 @@ impl<T> Table<T> {
 
     /// Adds an entry to the queue of new entries, if the policy needs entries of this kind.
     #[inline]
-    pub(crate) fn note_newcomer(&mut self, kind: Newcomers, locator: Locator) {
+    pub(crate) fn note_newcomer(&mut self, kind: NewKeys, locator: Locator) {
         if self.marking.tells == kind {
-            self.marking.newcomers.push_back(locator);
+            self.marking.new_keys.push_back(locator);
         }
     }
 
     /// See [`Store::set_marks`](crate::Store::set_marks).
-    pub(crate) fn set_marks(&mut self, wanted: bool, newcomers: Newcomers) {
-        self.marking.tells = newcomers;
-        self.marking.newcomers = VecDeque::new();
+    pub(crate) fn set_marks(&mut self, wanted: bool, new_keys: NewKeys) {
+        self.marking.tells = new_keys;
+        self.marking.new_keys = VecDeque::new();
         self.marking.is_on = wanted;
         self.marking.done = 0;
     }
@@ -215,17 +215,17 @@ impl<T> Table<T> {
 
     /// See [`Store::take_newcomer`](crate::Store::take_newcomer).
     pub(crate) fn take_newcomer(&mut self) -> Option<Locator> {
-        let newcomers = &mut self.marking.newcomers;
-        let first = newcomers.pop_front();
-        if newcomers.is_empty() && newcomers.capacity() > NEWCOMERS_KEPT {
-            *newcomers = VecDeque::new();
+        let new_keys = &mut self.marking.new_keys;
+        let first = new_keys.pop_front();
+        if new_keys.is_empty() && new_keys.capacity() > NEWCOMERS_KEPT {
+            *new_keys = VecDeque::new();
         }
         first
     }
 
     /// The length of the queue of new entries.
     #[inline]
-    pub fn newcomers(&self) -> usize {
-        self.marking.newcomers.len()
+    pub fn new_keys(&self) -> usize {
+        self.marking.new_keys.len()
     }
 }

@@ -30,7 +30,7 @@ use crate::slab::{EntryId, Room, Slab};
 use compact::Stage;
 pub use locate::Among;
 use marking::Marking;
-pub use marking::{AccessBits, Newcomers};
+pub use marking::{AccessBits, NewKeys};
 
 /// Two neighbouring segments merge when together they have at most this many items: a quarter of a segment.
 const MERGE_COUNT: usize = SLOTS / 4;
@@ -71,7 +71,7 @@ pub struct Table<T> {
 pub(crate) struct Freed<T> {
     pub(crate) object: Option<Box<T>>,
     pub(crate) tag: u8,
-    pub(crate) had_deadline: bool,
+    pub(crate) had_ttl: bool,
 }
 
 /// Statistics of a store, for reports and tests.
@@ -257,7 +257,7 @@ impl<T> Table<T> {
         unsafe { RecordMut::new(at) }
     }
 
-    /// Inserts a key that does not exist yet. `deadline_word`: its expire time, as the record stores it.
+    /// Inserts a key that does not exist yet. `expire_time_word`: its expire time, as the record stores it.
     #[inline]
     pub(crate) fn insert(
         &mut self,
@@ -265,13 +265,13 @@ impl<T> Table<T> {
         key: &[u8],
         tag: u8,
         body: NewBody<'_, T>,
-        deadline_word: Option<u64>,
+        expire_time_word: Option<u64>,
     ) -> Position {
-        let plan = Plan::new(key.len(), deadline_word.is_some(), &body);
+        let plan = Plan::new(key.len(), expire_time_word.is_some(), &body);
         let (id, at) = self.slab.allocate(plan.bytes(), Room::Exact);
         // SAFETY: the cell is fresh, ours alone, and has room for the plan.
         let mut record = unsafe { RecordMut::new(at) };
-        record.write_head(&plan, tag, deadline_word);
+        record.write_head(&plan, tag, expire_time_word);
         record.write_key(&plan, key);
         record.write_body(&plan, body);
         self.len += 1;
@@ -279,11 +279,11 @@ impl<T> Table<T> {
         self.objects += usize::from(plan.kind() == Kind::Object);
         let position = self.place(probe, id);
         debug_assert_eq!(self.len, self.slab.live(), "each record has a slot");
-        self.note_newcomer(Newcomers::Inserted, probe.locator());
+        self.note_newcomer(NewKeys::Inserted, probe.locator());
         if let Some(cold) = &mut self.cold {
             cold.count_record(&plan);
             if cold.is_movable(&plan) {
-                self.note_newcomer(Newcomers::Movable, probe.locator());
+                self.note_newcomer(NewKeys::Movable, probe.locator());
                 self.note_unchecked(|| probe.locator());
             }
         }
@@ -465,7 +465,7 @@ impl<T> Table<T> {
         Freed {
             object,
             tag,
-            had_deadline: plan.has_deadline(),
+            had_ttl: plan.has_ttl(),
         }
     }
 

@@ -59,7 +59,7 @@ fn item(entry: EntryRef<'_, ()>) -> Item {
     let Body::Int(number) = entry.body() else {
         panic!("all values are numbers");
     };
-    (entry.key().to_vec(), (number, entry.deadline()))
+    (entry.key().to_vec(), (number, entry.expire_time()))
 }
 
 fn items(store: &Store<()>) -> Items {
@@ -85,7 +85,7 @@ fn change(store: &mut Store<()>, keys: usize, random: u64) {
         },
         2 => {
             if let Some(mut entry) = store.find_mut(hash, &name) {
-                entry.set_deadline(Some(random >> 40));
+                entry.set_expire_time(Some(random >> 40));
             }
         }
         3..6 => drop(store.find_mut(hash, &name).map(crate::EntryMut::remove)),
@@ -107,8 +107,8 @@ fn change(store: &mut Store<()>, keys: usize, random: u64) {
 fn check(keys: usize, range: usize, step: u64, seed: u64) {
     let mut store = new_store();
     for number in 0..keys {
-        let deadline = number.is_multiple_of(3).then_some(number as u64 * 1000);
-        put(&mut store, number, deadline);
+        let expire_time = number.is_multiple_of(3).then_some(number as u64 * 1000);
+        put(&mut store, number, expire_time);
     }
     for round in 0..3 {
         let expected = items(&store);

@@ -6,8 +6,7 @@ use std::rc::Rc;
 
 use super::{Counted, hash, key, mixed, new_store};
 use crate::{
-    Among, Body, Capture, ColdCounts, Dropped, Due, EntryRef, Lookup, NewBody, Newcomers, Store,
-    Stub,
+    Among, Body, Capture, ColdCounts, Dropped, Due, EntryRef, Lookup, NewBody, NewKeys, Store, Stub,
 };
 
 /// Bodies of at least this many bytes are movable.
@@ -28,7 +27,7 @@ struct Item {
     tag: u8,
     value: Value,
     copy: Option<u32>,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
 }
 
 impl Item {
@@ -43,7 +42,7 @@ impl Item {
             tag: entry.tag(),
             value: entry.stub().map_or_else(body, Value::Cold),
             copy: entry.copy(),
-            deadline: entry.deadline(),
+            expire_time: entry.expire_time(),
         }
     }
 
@@ -142,7 +141,7 @@ impl Rig {
         }
     }
 
-    fn any_deadline(&mut self) -> Option<u64> {
+    fn any_expire_time(&mut self) -> Option<u64> {
         (self.below(2) == 0).then(|| 1 + self.below(1_000) as u64)
     }
 
@@ -162,12 +161,12 @@ impl Rig {
 
     fn put(&mut self, name: &[u8]) {
         let (value, tag) = (self.any_value(), u8::try_from(self.below(4)).unwrap());
-        let (mut deadline, body) = (self.any_deadline(), self.body(&value));
+        let (mut expire_time, body) = (self.any_expire_time(), self.body(&value));
         match self.store.entry(hash(name), name) {
-            Lookup::Vacant(place) => drop(place.insert(tag, body, deadline)),
+            Lookup::Vacant(place) => drop(place.insert(tag, body, expire_time)),
             Lookup::Occupied(mut entry) => {
                 entry.set(tag, body);
-                deadline = entry.deadline();
+                expire_time = entry.expire_time();
             }
         }
         self.forget(name);
@@ -175,7 +174,7 @@ impl Rig {
             tag,
             value,
             copy: None,
-            deadline,
+            expire_time,
         };
         self.model.insert(name.to_vec(), item);
     }
@@ -213,14 +212,14 @@ impl Rig {
 
     /// Changes the expire time or the length. The record loses its copy, but a cold one stays cold.
     fn edit(&mut self, name: &[u8]) {
-        let (deadline, len) = (self.any_deadline(), self.below(600));
+        let (expire_time, len) = (self.any_expire_time(), self.below(600));
         let Some(mut entry) = self.store.find_mut(hash(name), name) else {
             return;
         };
         let item = self.model.get_mut(name).unwrap();
         self.lost.extend(item.copy.take());
-        entry.set_deadline(deadline);
-        item.deadline = deadline;
+        entry.set_expire_time(expire_time);
+        item.expire_time = expire_time;
         if let Value::Bytes(bytes) = &mut item.value {
             entry.resize_bytes(len).unwrap();
             bytes.resize(len, 0);
@@ -313,7 +312,7 @@ fn a_capture_shows_each_record_once_while_records_become_cold_and_hot() {
         let shown = shown.0.take();
         assert!(shown.keys().eq(expected.keys()), "seed {seed}");
         for ((name, found), expected) in shown.iter().zip(expected.values()) {
-            assert_eq!(found.deadline, expected.deadline);
+            assert_eq!(found.expire_time, expected.expire_time);
             // A record may be shown after it has become cold or hot, which is no change.
             assert!(found == expected || rig.moved.contains(name), "seed {seed}");
         }
@@ -342,7 +341,7 @@ fn draining_or_dropping_a_store_drops_each_handle_once() {
 #[test]
 fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
     let mut store = Rig::new(0).store;
-    store.set_marks(true, Newcomers::Movable);
+    store.set_marks(true, NewKeys::Movable);
     let (name, stub) = (key(1), Stub { handle: 7, note: 0 });
     let (hash, long) = (hash(&name), [1; MIN_BYTES]);
     let locator = Store::<Counted>::locator(hash);
@@ -354,7 +353,10 @@ fn a_record_is_a_newcomer_each_time_that_it_becomes_movable() {
     assert_eq!(store.take_newcomer(), None);
     assert!(store.make_hot((hash, &name), stub.handle, 0, NewBody::Bytes(&long)));
     assert_eq!(store.take_newcomer(), Some(locator));
-    store.find_mut(hash, &name).unwrap().set_deadline(Some(5));
+    store
+        .find_mut(hash, &name)
+        .unwrap()
+        .set_expire_time(Some(5));
     assert_eq!(store.take_newcomer(), None);
 }
 

@@ -66,10 +66,10 @@ impl Pair {
             Act::Grow(group, count) => {
                 for number in self.next..self.next + count {
                     let name = format!("{group}:{number:09}").into_bytes();
-                    let deadline = (number % 3 == 0).then_some(number as u64);
+                    let expire_time = (number % 3 == 0).then_some(number as u64);
                     let hash = (self.hash)(&name);
                     self.store
-                        .insert_new(hash, &name, 0, NewBody::Int(1), deadline);
+                        .insert_new(hash, &name, 0, NewBody::Int(1), expire_time);
                     self.model.entry(group).or_default().insert(name);
                 }
                 self.next += count;

@@ -20,7 +20,7 @@ fn seen(entry: EntryRef<'_, Counted>) -> Seen {
         Body::Object(object) => object.number.to_le_bytes().to_vec(),
     };
     let (id, tag) = (entry.id().get(), entry.tag());
-    (entry.key().to_vec(), id, tag, entry.deadline(), body)
+    (entry.key().to_vec(), id, tag, entry.expire_time(), body)
 }
 
 fn by_table(store: &Store<Counted>) -> Vec<Seen> {
@@ -68,8 +68,14 @@ fn filled(
             None => NewBody::Object(Counted::new(n, alive)),
             Some(_) => NewBody::Bytes(&fill),
         };
-        let deadline = n.is_multiple_of(3).then_some(u64::from(n));
-        store.insert_new(hash(&name), &name, n.to_le_bytes()[0] & 15, body, deadline);
+        let expire_time = n.is_multiple_of(3).then_some(u64::from(n));
+        store.insert_new(
+            hash(&name),
+            &name,
+            n.to_le_bytes()[0] & 15,
+            body,
+            expire_time,
+        );
     }
     store
 }

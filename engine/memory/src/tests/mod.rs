@@ -3,9 +3,9 @@
 mod capture;
 mod cold;
 mod compact;
-mod deadlines;
+mod expire_times;
 mod groups;
-mod inner_deadlines;
+mod inner_expire_times;
 mod memory_order;
 mod model;
 mod scan;
@@ -103,14 +103,14 @@ pub(crate) fn key(number: usize) -> Vec<u8> {
 }
 
 /// Inserts key `number` with its number as body.
-pub(crate) fn put<T>(store: &mut Store<T>, number: usize, deadline: Option<u64>) {
+pub(crate) fn put<T>(store: &mut Store<T>, number: usize, expire_time: Option<u64>) {
     let key = key(number);
     store.insert_new(
         hash(&key),
         &key,
         0,
         NewBody::Int(i64::try_from(number).unwrap()),
-        deadline,
+        expire_time,
     );
 }
 

@@ -20,14 +20,14 @@ enum Value {
 struct Item {
     tag: u8,
     value: Value,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
 enum Op {
     Put(usize, Item),
     SetTag(usize, u8),
-    SetDeadline(usize, Option<u64>),
+    SetExpireTime(usize, Option<u64>),
     Resize(usize, usize),
     Edit(usize),
     Remove(usize),
@@ -51,11 +51,11 @@ fn value() -> impl Strategy<Value = Value> {
 }
 
 fn item() -> impl Strategy<Value = Item> {
-    let deadline = prop::option::of(prop_oneof![0_u64..1000, 0_u64..1 << 63]);
-    (0_u8..16, value(), deadline).prop_map(|(tag, value, deadline)| Item {
+    let expire_time = prop::option::of(prop_oneof![0_u64..1000, 0_u64..1 << 63]);
+    (0_u8..16, value(), expire_time).prop_map(|(tag, value, expire_time)| Item {
         tag,
         value,
-        deadline,
+        expire_time,
     })
 }
 
@@ -63,7 +63,7 @@ fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
         8 => (0..KEYS, item()).prop_map(|(key, item)| Op::Put(key, item)),
         1 => (0..KEYS, 0_u8..16).prop_map(|(key, tag)| Op::SetTag(key, tag)),
-        2 => (0..KEYS, prop::option::of(0_u64..1000)).prop_map(|(k, d)| Op::SetDeadline(k, d)),
+        2 => (0..KEYS, prop::option::of(0_u64..1000)).prop_map(|(k, d)| Op::SetExpireTime(k, d)),
         3 => (0..KEYS, prop_oneof![0_usize..300, 0_usize..70_000])
             .prop_map(|(key, len)| Op::Resize(key, len)),
         2 => (0..KEYS).prop_map(Op::Edit),
@@ -112,14 +112,14 @@ impl Pair {
                 let old = old.expect("the model has the key too");
                 let object = self.with_new(&item.value, |body| entry.replace(item.tag, body));
                 assert_eq!(object.is_some(), matches!(old.value, Value::Object(_)));
-                assert_eq!(entry.deadline(), old.deadline);
-                entry.set_deadline(item.deadline);
+                assert_eq!(entry.expire_time(), old.expire_time);
+                entry.set_expire_time(item.expire_time);
                 assert_eq!(entry.key(), name);
             }
             Lookup::Vacant(entry) => {
                 assert!(old.is_none(), "the model does not have the key either");
                 let entry = self.with_new(&item.value, |body| {
-                    entry.insert(item.tag, body, item.deadline)
+                    entry.insert(item.tag, body, item.expire_time)
                 });
                 assert_eq!(entry.key(), name);
                 assert_eq!(entry.access_clock(), 0);
@@ -149,14 +149,14 @@ impl Pair {
             Op::Remove(number) => self.remove(&Self::name(number)),
             Op::Grow(count) => {
                 for number in self.grown.end..self.grown.end + count {
-                    let deadline = (number % 3 == 0).then_some(number as u64);
+                    let expire_time = (number % 3 == 0).then_some(number as u64);
                     let value = Value::Int(i64::try_from(number).unwrap());
                     self.put(
                         &Self::name(number),
                         Item {
                             tag: 3,
                             value,
-                            deadline,
+                            expire_time,
                         },
                     );
                 }
@@ -172,7 +172,7 @@ impl Pair {
                 self.store.compact(&mut steps);
             }
             Op::SetTag(number, _)
-            | Op::SetDeadline(number, _)
+            | Op::SetExpireTime(number, _)
             | Op::Resize(number, _)
             | Op::Edit(number) => self.change(&Self::name(number), op),
         }
@@ -189,9 +189,9 @@ impl Pair {
                 entry.set_tag(tag);
                 item.tag = tag;
             }
-            Op::SetDeadline(_, deadline) => {
-                entry.set_deadline(deadline);
-                item.deadline = deadline;
+            Op::SetExpireTime(_, expire_time) => {
+                entry.set_expire_time(expire_time);
+                item.expire_time = expire_time;
             }
             Op::Resize(_, len) => {
                 let resized = entry.resize_bytes(len).map(|bytes| bytes.to_vec());
@@ -221,12 +221,12 @@ impl Pair {
     fn compare(&self) {
         self.store.check();
         assert_eq!(self.store.len(), self.model.len());
-        let deadlines = self
+        let expire_times = self
             .model
             .values()
-            .filter(|item| item.deadline.is_some())
+            .filter(|item| item.expire_time.is_some())
             .count();
-        assert_eq!(self.store.with_deadline(), deadlines);
+        assert_eq!(self.store.with_ttl(), expire_times);
         let mut objects = 0;
         for (name, item) in &self.model {
             let hash = (self.hash)(name);
@@ -242,7 +242,7 @@ impl Pair {
             let found = Item {
                 tag: entry.tag(),
                 value,
-                deadline: entry.deadline(),
+                expire_time: entry.expire_time(),
             };
             assert_eq!((entry.key(), &found), (&name[..], item));
             assert!(entry.record_bytes() > name.len());

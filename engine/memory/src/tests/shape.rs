@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use super::{CountedPages, hash, key, new_store, put, remove};
-use crate::{Body, Due, Lookup, NewBody, Newcomers, Store};
+use crate::{Body, Due, Lookup, NewBody, NewKeys, Store};
 
 #[test]
 fn empty_store_uses_no_memory() {
@@ -16,7 +16,7 @@ fn empty_store_uses_no_memory() {
         store.remove_due(9, &mut 9, &mut |_| {}),
         Due::Nothing
     ));
-    assert!(store.nearest_deadline(&mut 9).is_none());
+    assert!(store.nearest_expire_time(&mut 9).is_none());
     store.prefetch_bucket(1);
     store.prefetch_record(1);
     store.drain(&mut 1, &mut drop);
@@ -26,9 +26,9 @@ fn empty_store_uses_no_memory() {
 
 #[test]
 fn memory_per_key_is_within_limits() {
-    let bytes = |body: NewBody<'_, ()>, deadline| {
+    let bytes = |body: NewBody<'_, ()>, expire_time| {
         let mut store = new_store();
-        store.insert_new(7, b"0123456789abcdef", 1, body, deadline);
+        store.insert_new(7, b"0123456789abcdef", 1, body, expire_time);
         store.stats().record_bytes
     };
     assert_eq!(bytes(NewBody::Bytes(b"0123456789abcdef"), None), 36);
@@ -101,12 +101,12 @@ fn record_keeps_its_id_within_a_size_class() {
     let id = entry.id();
     entry.set(2, NewBody::Bytes(&[2; 43]));
     assert_eq!(
-        (entry.id(), entry.tag(), entry.deadline()),
+        (entry.id(), entry.tag(), entry.expire_time()),
         (id, 2, Some(3))
     );
-    entry.set_deadline(None);
+    entry.set_expire_time(None);
     assert_ne!(entry.id(), id);
-    assert_eq!((entry.deadline(), entry.tag()), (None, 2));
+    assert_eq!((entry.expire_time(), entry.tag()), (None, 2));
     assert!(matches!(entry.as_ref().body(), Body::Bytes(bytes) if bytes == [2; 43]));
     entry.touch(77);
     assert_eq!(
@@ -176,7 +176,7 @@ fn large_body_rarely_moves_when_it_grows() {
 fn idle_memory_is_what_is_acquired_and_not_in_use() {
     let pages = Rc::new(CountedPages::default());
     let mut store: Store<()> = Store::new(pages.clone());
-    store.set_marks(true, Newcomers::Unnamed);
+    store.set_marks(true, NewKeys::Unnamed);
     let used = |store: &Store<()>| {
         let stats = store.stats();
         stats.record_bytes - stats.large_bytes + store.table_memory()
@@ -185,7 +185,7 @@ fn idle_memory_is_what_is_acquired_and_not_in_use() {
     assert_eq!(store.idle_memory(), pages.out() - used(&store));
     (100..50_000).for_each(|n| remove(&mut store, n));
     assert_eq!(store.idle_memory(), pages.out() - used(&store));
-    store.set_marks(false, Newcomers::Unnamed);
+    store.set_marks(false, NewKeys::Unnamed);
     assert!(store.update_marks(&mut 1_000_000, &mut |_, _| {}));
     assert_eq!(store.idle_memory(), pages.out() - used(&store));
 }
@@ -193,10 +193,10 @@ fn idle_memory_is_what_is_acquired_and_not_in_use() {
 #[test]
 fn newcomers_are_taken_in_the_order_of_insertion() {
     let mut store = new_store::<()>();
-    store.set_marks(true, Newcomers::Inserted);
+    store.set_marks(true, NewKeys::Inserted);
     (0..5000).for_each(|n| put(&mut store, n, None));
     for n in 0..5000 {
-        assert_eq!(store.newcomers(), 5000 - n);
+        assert_eq!(store.new_keys(), 5000 - n);
         let locator = Store::<()>::locator(hash(&key(n)));
         assert_eq!(store.take_newcomer(), Some(locator));
     }

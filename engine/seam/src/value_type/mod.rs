@@ -11,7 +11,7 @@
 //! 4. A value uses no clock and no randomness of its own, and shares no changeable state with another value.
 //! 5. Dropping a value needs a bounded stack, and [`ValueType::drain`] brings its effort down to 0.
 //!
-//! Not here: the commands of a type. They are rows of a `Module` in `dovetail_context::module`.
+//! Not here: the commands of a type. They are rows of a `Module` in `dovetail_command::module`.
 
 mod id;
 mod items;

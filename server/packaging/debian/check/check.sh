@@ -10,7 +10,7 @@ ask SET greeting hello
 ask EVAL 'return redis.call("GET", "greeting")' 0
 for poller in select poll epoll auto; do ask CONFIG SET poller "$poller"; done
 for way in fork slices; do
-	ask CONFIG SET snapshot-by "$way"
+	ask CONFIG SET snapshot-method "$way"
 	ask BGSAVE
 	until ask INFO persistence | grep rdb_bgsave_in_progress:0; do sleep 0.1; done
 	ask INFO persistence | grep rdb_last_bgsave_status:ok

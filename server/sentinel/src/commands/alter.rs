@@ -8,8 +8,8 @@ use crate::config::{
 use crate::failover::Cause;
 use crate::watcher::Watcher;
 use dovetail_base::glob::{self, CaseFold};
+use dovetail_command::{CmdError, Outcome};
 use dovetail_config::Choice;
-use dovetail_context::{CmdError, Outcome};
 use dovetail_seam::log_event::{self, LogLevel};
 
 const CONFIG_USAGE: &str =
@@ -34,9 +34,9 @@ pub(super) fn confirm_saved(watcher: &mut Watcher, call: &mut Call<'_>) -> Outco
 pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let word = |at| call.args.get(at);
     number::<i64>(word(5)).ok_or_else(|| error("Invalid quorum"))?;
-    let settings = Settings::with_quorum(word(5), &watcher.world.timers).map_err(error)?;
+    let settings = Settings::with_quorum(word(5), &watcher.state.timers).map_err(error)?;
     let address = Address::read(word(3), word(4)).map_err(error)?;
-    if !watcher.world.may_watch(&address) {
+    if !watcher.state.may_watch(&address) {
         return Err(error(BAD_HOST));
     }
     let name = read_name(word(2)).map_err(error)?;
@@ -46,7 +46,7 @@ pub(super) fn monitor(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let primary = PrimaryConfig {
         // Assume a vote in the current epoch: SENTINEL REMOVE may have erased one for this primary, and a sentinel
         // must not vote twice in one epoch.
-        leader_epoch: watcher.world.epoch(),
+        leader_epoch: watcher.state.epoch(),
         ..PrimaryConfig::new(name, address, settings)
     };
     watcher.add_watch(&primary);
@@ -81,7 +81,7 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     if watch.attempt.is_some() {
         return Err(CmdError::fixed("INPROG Failover already in progress"));
     }
-    let takes_part = group.can_hand_over(&watcher.world) || group.uses_fencing();
+    let takes_part = group.can_hand_over(&watcher.state) || group.uses_fencing();
     if cause == Cause::CoordinatedRequest && !takes_part {
         return Err(error(
             "The master does not answer, so it cannot hand over. Without COORDINATED, a replica is promoted \
@@ -89,14 +89,14 @@ pub(super) fn failover(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         ));
     }
     // The last INFO may be old. The failover requests a new INFO, and then selects only among connected replicas.
-    if group.best_replica(false, &watcher.world).is_none() {
+    if group.best_replica(false, &watcher.state).is_none() {
         return Err(CmdError::fixed(
             "NOGOODSLAVE No suitable replica to promote",
         ));
     }
     let line = format!("Executing user requested FAILOVER of '{}'", group.name);
     let event = log_event::FAILOVER_REQUESTED.at(LogLevel::Warning);
-    watcher.world.host.log(event, &line);
+    watcher.state.host.log(event, &line);
     if !watcher.request_failover(id, cause) {
         return Err(error(
             "the new epoch cannot be written to the configuration file",
@@ -121,12 +121,12 @@ pub(super) fn set(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
                 "Unknown option or number of arguments for SENTINEL SET '{option}'"
             )));
         };
-        if names_script(&name) && !watcher.world.options.allow_scripts_reconfig {
+        if names_script(&name) && !watcher.state.options.allow_scripts_reconfig {
             return Err(error(SCRIPTS_DENIED));
         }
         let word = text(words[0]);
         let is_bad =
-            names_script(&name) && !word.is_empty() && !watcher.world.host.is_script(&word);
+            names_script(&name) && !word.is_empty() && !watcher.state.host.is_script(&word);
         if is_bad || settings.set(&name, words).is_err() {
             let line = format!("Invalid argument '{word}' for SENTINEL SET '{option}'");
             return Err(error(line));
@@ -160,8 +160,8 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
     call.reply.map(names.len());
     for name in names {
         let value = match name {
-            LOGLEVEL => watcher.world.host.log_level().word().into(),
-            _ => watcher.world.options.value_of(name),
+            LOGLEVEL => watcher.state.host.log_level().word().into(),
+            _ => watcher.state.options.value_of(name),
         };
         call.reply.field(name).bulk(&value);
     }
@@ -169,8 +169,8 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let mut options = watcher.world.options.clone();
-    let mut log_level = watcher.world.host.log_level();
+    let mut options = watcher.state.options.clone();
+    let mut log_level = watcher.state.host.log_level();
     let words: Vec<&[u8]> = call.args.iter_from(3).collect();
     let refuse = |what: &str, word: &[u8]| {
         let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(word));
@@ -198,7 +198,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
             )));
         }
     }
-    watcher.world.host.set_log_level(log_level);
+    watcher.state.host.set_log_level(log_level);
     watcher.change_options(options);
     confirm_saved(watcher, call)
 }
@@ -206,7 +206,7 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let words: Vec<&[u8]> = call.args.iter_from(2).collect();
     if words.is_empty() {
-        let rows = watcher.world.timers.rows();
+        let rows = watcher.state.timers.rows();
         call.reply.map(rows.len());
         for (name, span) in rows {
             call.reply
@@ -215,7 +215,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         }
         return Ok(());
     }
-    let mut timers = watcher.world.timers;
+    let mut timers = watcher.state.timers;
     for pair in words.chunks(2) {
         let name = text(pair[0]);
         let mut rows = timers.rows().into_iter();
@@ -232,13 +232,13 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         };
         *timer = span;
     }
-    watcher.world.timers = timers;
+    watcher.state.timers = timers;
     call.reply.ok();
     Ok(())
 }
 
 pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let mut simulated = watcher.world.simulated;
+    let mut simulated = watcher.state.simulated;
     for word in call.args.iter_from(2) {
         match word.to_ascii_lowercase().as_slice() {
             b"crash-after-election" => simulated.crash_after_election = true,
@@ -251,7 +251,7 @@ pub(super) fn simulate_failure(watcher: &mut Watcher, call: &mut Call<'_>) -> Ou
             _ => return Err(error("Unknown failure simulation specified")),
         }
     }
-    watcher.world.simulated = simulated;
+    watcher.state.simulated = simulated;
     call.reply.ok();
     Ok(())
 }

@@ -7,8 +7,8 @@ use crate::ids::{ReplicaId, ServerId};
 use crate::node::Node;
 use crate::peers::Peer;
 use crate::server_info::Role;
+use crate::state::SentinelState;
 use crate::watch::Watch;
-use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_resp::Reply;
 use std::fmt::Display;
@@ -17,7 +17,7 @@ use std::fmt::Display;
 #[derive(Debug)]
 pub(super) struct Fields<'w> {
     list: Vec<(&'static str, String)>,
-    world: &'w World,
+    state: &'w SentinelState,
 }
 
 impl<'w> Fields<'w> {
@@ -28,16 +28,16 @@ impl<'w> Fields<'w> {
         run_id: &str,
         flags: &str,
         refcount: usize,
-        world: &'w World,
+        state: &'w SentinelState,
     ) -> Self {
         let list = Vec::new();
-        let mut fields = Self { list, world };
+        let mut fields = Self { list, state };
         fields.add("name", name);
-        fields.add("ip", world.announced(&node.address).host);
+        fields.add("ip", state.announced(&node.address).host);
         fields.add("port", node.address.port);
         fields.add("runid", run_id);
         fields.add("flags", flags);
-        fields.add("link-pending-commands", node.pending_commands(world));
+        fields.add("link-pending-commands", node.pending_commands(state));
         fields.add("link-refcount", refcount);
         fields
     }
@@ -48,7 +48,7 @@ impl<'w> Fields<'w> {
 
     /// Adds the milliseconds that have passed since `at`; 0 if there is no such time.
     fn add_age(&mut self, name: &'static str, at: Option<Micros>) {
-        let age = at.map_or(0, |at| self.world.since(at).as_millis());
+        let age = at.map_or(0, |at| self.state.since(at).as_millis());
         self.add(name, age);
     }
 
@@ -96,7 +96,7 @@ fn flags(words: &[(bool, &str)]) -> String {
 
 /// The fields of SENTINEL MASTER. Once a failover has promoted a replica, they describe that replica, because some
 /// client libraries read the address and the down flags from this reply.
-pub(super) fn primary<'w>(watch: &Watch, world: &'w World) -> Fields<'w> {
+pub(super) fn primary<'w>(watch: &Watch, state: &'w SentinelState) -> Fields<'w> {
     let (group, server) = (&watch.group, watch.current_primary());
     let (node, settings) = (group.node(server), group.settings());
     let odown_since = watch.election.odown_since;
@@ -106,7 +106,7 @@ pub(super) fn primary<'w>(watch: &Watch, world: &'w World) -> Fields<'w> {
         (node.sdown_since.is_some(), "s_down"),
         (odown_since.is_some(), "o_down"),
         (true, "master"),
-        (is_disconnected(node, world), "disconnected"),
+        (is_disconnected(node, state), "disconnected"),
         (watch.attempt.is_some(), "failover_in_progress"),
         (has_cause(Cause::Request), "force_failover"),
         (has_cause(Cause::CoordinatedRequest), "coordinated_failover"),
@@ -114,7 +114,7 @@ pub(super) fn primary<'w>(watch: &Watch, world: &'w World) -> Fields<'w> {
         (group.rebooted_at.is_some(), "master_reboot"),
     ]);
     let run_id = &node.server_info.run_id;
-    let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, world);
+    let mut fields = Fields::new(&group.name, node, run_id, &flags, 1, state);
     if let Some(attempt) = &watch.attempt {
         fields.add("failover-state", attempt.stage_name());
     }
@@ -135,7 +135,7 @@ pub(super) fn primary<'w>(watch: &Watch, world: &'w World) -> Fields<'w> {
     fields
 }
 
-pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, world: &'w World) -> Fields<'w> {
+pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, state: &'w SentinelState) -> Fields<'w> {
     let node = watch.group.node(ServerId::Replica(id));
     let (info, failover) = (&node.server_info, watch.attempt.as_ref());
     let is_chosen = failover.and_then(Attempt::chosen) == Some(id);
@@ -143,15 +143,15 @@ pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, world: &'w World) -> Fie
     let flags = flags(&[
         (node.sdown_since.is_some(), "s_down"),
         (true, "slave"),
-        (is_disconnected(node, world), "disconnected"),
+        (is_disconnected(node, state), "disconnected"),
         (is_chosen, "promoted"),
         (matches!(reconf, Some(Reconf::Sent(_))), "reconf_sent"),
         (reconf == Some(Reconf::InProgress), "reconf_inprog"),
         (reconf == Some(Reconf::Done), "reconf_done"),
         (node.is_script_kill_sent, "script_kill_sent"),
     ]);
-    let name = world.host_and_port(&node.address);
-    let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, world);
+    let name = state.host_and_port(&node.address);
+    let mut fields = Fields::new(&name, node, &info.run_id, &flags, 1, state);
     fields.add_health(node, node.sdown_since, None, watch);
     fields.add_role(node);
     let down_for = info.primary_link_down_for.unwrap_or_default();
@@ -168,8 +168,8 @@ pub(super) fn replica<'w>(watch: &Watch, id: ReplicaId, world: &'w World) -> Fie
 }
 
 /// Whether a node gets the flag `disconnected`: it has no command connection, or it refuses this sentinel's login.
-fn is_disconnected(node: &Node, world: &World) -> bool {
-    node.is_login_refused || !node.is_connected(world)
+fn is_disconnected(node: &Node, state: &SentinelState) -> bool {
+    node.is_login_refused || !node.is_connected(state)
 }
 
 /// Describes another sentinel. `shared` is the number of primaries that both sentinels watch.
@@ -178,16 +178,16 @@ pub(super) fn peer<'w>(
     peer: &Peer,
     view: &PeerView,
     shared: usize,
-    world: &'w World,
+    state: &'w SentinelState,
 ) -> Fields<'w> {
     let node = &peer.node;
     let flags = flags(&[
         (view.sdown_since.is_some(), "s_down"),
         (true, "sentinel"),
-        (is_disconnected(node, world), "disconnected"),
+        (is_disconnected(node, state), "disconnected"),
         (view.agreed_at.is_some(), "master_down"),
     ]);
-    let mut fields = Fields::new(&peer.run_id, node, &peer.run_id, &flags, shared, world);
+    let mut fields = Fields::new(&peer.run_id, node, &peer.run_id, &flags, shared, state);
     fields.add_health(node, view.sdown_since, None, watch);
     let vote = view.vote.clone().unwrap_or_default();
     fields.add_age("last-hello-message", Some(view.hello_received_at));

@@ -12,7 +12,8 @@ pub use table::catalog;
 use crate::engine_host::SharedWatcher;
 use crate::watch::Watch;
 use crate::watcher::Watcher;
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_command::{CmdError, Outcome};
+use dovetail_core::ServerCtx;
 use dovetail_resp::{Args, Reply};
 use dovetail_seam::host::Host;
 use std::cell::RefMut;
@@ -36,7 +37,7 @@ fn watcher_of(host: &dyn Host) -> RefMut<'_, Watcher> {
 
 /// Runs a handler that needs nothing but the watcher.
 fn serve(
-    ctx: &mut Ctx<'_>,
+    ctx: &mut ServerCtx<'_>,
     args: &Args<'_>,
     run: fn(&mut Watcher, &mut Call<'_>) -> Outcome,
 ) -> Outcome {

@@ -10,7 +10,7 @@ use crate::election::Vote;
 use crate::hello::read_epoch;
 use crate::watch::Watch;
 use crate::watcher::Watcher;
-use dovetail_context::{CmdError, Outcome};
+use dovetail_command::{CmdError, Outcome};
 use dovetail_resp::Reply;
 
 /// Replies with an array of descriptions.
@@ -22,12 +22,12 @@ fn write_all<'w>(reply: &mut Reply<'_>, all: impl Iterator<Item = Fields<'w>>) -
 }
 
 pub(super) fn masters(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let describe = |watch| describe::primary(watch, &watcher.world);
+    let describe = |watch| describe::primary(watch, &watcher.state);
     write_all(&mut call.reply, watcher.watches().map(describe))
 }
 
 pub(super) fn master(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    describe::primary(named(watcher, call)?, &watcher.world).write(&mut call.reply);
+    describe::primary(named(watcher, call)?, &watcher.state).write(&mut call.reply);
     Ok(())
 }
 
@@ -36,7 +36,7 @@ pub(super) fn replicas(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let watch = named(watcher, call)?;
     let replicas = watch.group.replicas.iter();
     let announced = replicas.filter(|(_, replica)| replica.node.server_info.is_announced);
-    let all = announced.map(|(id, _)| describe::replica(watch, *id, &watcher.world));
+    let all = announced.map(|(id, _)| describe::replica(watch, *id, &watcher.state));
     write_all(&mut call.reply, all)
 }
 
@@ -45,7 +45,7 @@ pub(super) fn sentinels(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let all = watch.election.views.iter().map(|(id, view)| {
         let peer = &watcher.peers.by_id()[id];
         let shared = watcher.shared_with(*id).count();
-        describe::peer(watch, peer, view, shared, &watcher.world)
+        describe::peer(watch, peer, view, shared, &watcher.state)
     });
     write_all(&mut call.reply, all)
 }
@@ -55,7 +55,7 @@ pub(super) fn get_address(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome
         call.reply.null_array();
         return Ok(());
     };
-    let Address { host, port } = watcher.world.announced(watch.current_address());
+    let Address { host, port } = watcher.state.announced(watch.current_address());
     call.reply.bulks([host, port.to_string()]);
     Ok(())
 }
@@ -70,7 +70,7 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     // This finds nothing while a new hostname is still being resolved. The other sentinel will ask again.
     let found = address.and_then(|address| watcher.by_address(&address));
     let found = found.map(|watch| (watch.group.id, watch.group.primary.is_up()));
-    let is_down = matches!(found, Some((_, false))) && !watcher.world.tilt.is_on();
+    let is_down = matches!(found, Some((_, false))) && !watcher.state.tilt.is_on();
     let candidate = call.args.get(5);
     let vote = match found {
         Some((id, _)) if is_id(candidate) => watcher.vote(id, &text(candidate), epoch),
@@ -85,9 +85,9 @@ pub(super) fn is_down(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let (watch, peers, world) = (named(watcher, call)?, &watcher.peers, &watcher.world);
+    let (watch, peers, state) = (named(watcher, call)?, &watcher.peers, &watcher.state);
     let election = &watch.election;
-    let absent = election.absent_voters(peers, world);
+    let absent = election.absent_voters(peers, state);
     let usable = election.voters() - absent.len();
     let quorum = watch.group.settings().quorum as usize;
     let (majority, needed) = (election.majority(), election.votes_needed(&watch.group));
@@ -104,7 +104,7 @@ pub(super) fn ckquorum(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         line += " Not enough available Sentinels to reach the majority and authorize a failover.";
     }
     line += &format!(" Needed: {needed} of {}.", election.voters());
-    let address = |id| world.host_and_port(&peers.by_id()[id].node.address);
+    let address = |id| state.host_and_port(&peers.by_id()[id].node.address);
     let gone: Vec<String> = absent.iter().map(address).collect();
     if !gone.is_empty() {
         line += &format!(" Not answering: {}.", gone.join(", "));
@@ -119,7 +119,7 @@ pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome 
     for Watch { group, .. } in found {
         reply.field(&group.name).array(group.nodes().count());
         for node in group.nodes() {
-            let age = node.info_received_at.map(|at| watcher.world.since(at));
+            let age = node.info_received_at.map(|at| watcher.state.since(at));
             reply.array(2);
             reply.unsigned(age.unwrap_or_default().as_millis());
             reply.bulk_or_null(Some(&node.info_text).filter(|text| !text.is_empty()));
@@ -129,14 +129,14 @@ pub(super) fn info_cache(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome 
 }
 
 pub(super) fn my_id(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    call.reply.bulk(watcher.world.id.as_bytes());
+    call.reply.bulk(watcher.state.id.as_bytes());
     Ok(())
 }
 
 pub(super) fn pending_scripts(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let now = watcher.world.time();
+    let now = watcher.state.time();
     let reply = &mut call.reply;
-    let jobs = &watcher.world.scripts.jobs;
+    let jobs = &watcher.state.scripts.jobs;
     reply.array(jobs.len());
     for job in jobs {
         reply.map(5);

@@ -3,13 +3,14 @@
 use super::{Call, error, watcher_of};
 use crate::hello::HELLO_CHANNEL;
 use crate::watcher::Watcher;
-use dovetail_commands::shared::sections;
-use dovetail_context::options::is;
-use dovetail_context::{CmdError, Ctx, Outcome};
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Outcome};
+use dovetail_core::ServerCtx;
+use dovetail_core::commands::sections;
 use dovetail_resp::Args;
 use dovetail_seam::log_event::{self, LogLevel};
 
-pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+pub(super) fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let is_offered = |title: &str| ["Server", "Clients", "Stats", "CPU"].contains(&title);
     let mut text = sections(ctx, args, is_offered);
     let names = ["sentinel", "all", "default", "everything"];
@@ -27,18 +28,18 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn sentinel_section(watcher: &Watcher) -> Vec<String> {
-    let world = &watcher.world;
-    let tilt = world.tilt.duration(world.time());
+    let state = &watcher.state;
+    let tilt = state.tilt.duration(state.time());
     let tilt_secs = tilt.map_or("-1".to_owned(), |span| span.as_secs().to_string());
-    let flags = u8::from(world.simulated.crash_after_election)
-        | u8::from(world.simulated.crash_after_promotion) << 1;
+    let flags = u8::from(state.simulated.crash_after_election)
+        | u8::from(state.simulated.crash_after_promotion) << 1;
     let mut lines = vec![
         "# Sentinel".to_owned(),
         format!("sentinel_masters:{}", watcher.watches().len()),
         format!("sentinel_tilt:{}", u8::from(tilt.is_some())),
         format!("sentinel_tilt_since_seconds:{tilt_secs}"),
-        format!("sentinel_running_scripts:{}", world.scripts.running()),
-        format!("sentinel_scripts_queue_length:{}", world.scripts.jobs.len()),
+        format!("sentinel_running_scripts:{}", state.scripts.running()),
+        format!("sentinel_scripts_queue_length:{}", state.scripts.jobs.len()),
         format!("sentinel_simulate_failure_flags:{flags}"),
     ];
     for (number, watch) in watcher.watches().enumerate() {
@@ -51,7 +52,7 @@ fn sentinel_section(watcher: &Watcher) -> Vec<String> {
         lines.push(format!(
             "master{number}:name={},status={status},address={},slaves={},sentinels={}",
             group.name,
-            world.host_and_port(&group.primary.address),
+            state.host_and_port(&group.primary.address),
             group.replicas.len(),
             election.voters(),
         ));
@@ -86,17 +87,17 @@ pub(super) fn shutdown(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Err(CmdError::Syntax);
     }
     let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
-    watcher.world.host.log(event, "A client has sent SHUTDOWN");
+    watcher.state.host.log(event, "A client has sent SHUTDOWN");
     watcher.shut_down();
     Ok(())
 }
 
 /// Saves the users in the configuration file after a client has changed them, unless there is an ACL file. A
 /// sentinel has no CONFIG REWRITE that would do this.
-pub(super) fn save_users(ctx: &Ctx<'_>) {
+pub(super) fn save_users(ctx: &ServerCtx<'_>) {
     let security = &ctx.config.security;
     if security.aclfile.is_empty() {
         let lines = ctx.acl.config_lines(security);
-        watcher_of(ctx.host).world.file.note_users(lines);
+        watcher_of(ctx.host).state.file.note_users(lines);
     }
 }

@@ -2,9 +2,8 @@
 
 use super::{alter, query, serve, server};
 use dovetail_acl::Catalog;
-use dovetail_commands::shared;
-use dovetail_context::spec::Handler;
-use dovetail_context::{CmdError, CommandTable, Ctx, Flags, Group, Outcome, Spec, docs};
+use dovetail_command::{CmdError, CommandTable, Flags, Group, Outcome, docs};
+use dovetail_core::{ServerCtx, ServerHandler, ServerSpec, commands, server_spec};
 use dovetail_resp::Args;
 
 /// Makes a command handler from a function that needs only the watcher.
@@ -15,22 +14,22 @@ macro_rules! own {
 }
 
 /// All commands of a sentinel: the same that redis-sentinel has.
-pub(crate) const FAMILIES: &[&[Spec]] = &[
-    shared::CLIENT,
-    shared::COMMAND,
+pub(crate) const FAMILIES: &[&[ServerSpec]] = &[
+    commands::CLIENT,
+    commands::COMMAND,
     &[
         ACL.subcommands(&OF_ACL),
-        row(shared::CONNECTION, "auth"),
-        row(shared::CONNECTION, "hello"),
-        row(shared::CONNECTION, "ping"),
-        row(shared::PUBSUB, "psubscribe"),
-        row(shared::PUBSUB, "punsubscribe"),
-        row(shared::PUBSUB, "subscribe"),
-        row(shared::PUBSUB, "unsubscribe"),
-        replaced(shared::INFO, "info", server::info),
-        replaced(shared::PUBSUB, "publish", own!(server::publish)),
-        replaced(shared::REPLICATION, "role", own!(server::role)),
-        replaced(shared::SHUTDOWN, "shutdown", own!(server::shutdown))
+        row(commands::CONNECTION, "auth"),
+        row(commands::CONNECTION, "hello"),
+        row(commands::CONNECTION, "ping"),
+        row(commands::PUBSUB, "psubscribe"),
+        row(commands::PUBSUB, "punsubscribe"),
+        row(commands::PUBSUB, "subscribe"),
+        row(commands::PUBSUB, "unsubscribe"),
+        replaced(commands::INFO, "info", server::info),
+        replaced(commands::PUBSUB, "publish", own!(server::publish)),
+        replaced(commands::REPLICATION, "role", own!(server::role)),
+        replaced(commands::SHUTDOWN, "shutdown", own!(server::shutdown))
             .doc("[NOSAVE | SAVE] [NOW] [FORCE]", "Ends the sentinel."),
         sub("sentinel", -2, missing_subcommand, "2.8.4")
             .doc("", "Shows and changes the watched primaries.")
@@ -41,20 +40,20 @@ pub(crate) const FAMILIES: &[&[Spec]] = &[
 /// The catalog of a sentinel's commands, against which ACL rules are checked.
 #[must_use]
 pub fn catalog() -> Catalog {
-    CommandTable::new(FAMILIES).catalog()
+    CommandTable::new(FAMILIES, &[], &[]).catalog()
 }
 
-const ACL: Spec = row(shared::ACL, "acl");
+const ACL: ServerSpec = row(commands::ACL, "acl");
 
 /// The subcommands of ACL. Those that change users also save them.
-const OF_ACL: [Spec; ACL.subcommands.len()] = {
+const OF_ACL: [ServerSpec; ACL.subcommands.len()] = {
     let mut rows = *ACL.subcommands.first_chunk().expect("the length is theirs");
     rows[position(ACL.subcommands, "deluser")].run = change_users;
     rows[position(ACL.subcommands, "setuser")].run = change_users;
     rows
 };
 
-const OF_SENTINEL: &[Spec] = &[
+const OF_SENTINEL: &[ServerSpec] = &[
 sub("ckquorum", 3, own!(query::ckquorum), "2.8.4").doc("master-name", "Checks whether enough sentinels answer for the quorum, and for the majority that authorizes a failover."),
 sub("config", -3, own!(alter::config), "6.2.0").doc("<SET parameter value [parameter value ...] | GET parameter [parameter ...]>", "Sets or returns options of the sentinel itself."),
 sub("debug", -2, own!(alter::debug), "7.0.0").doc("[parameter value [parameter value ...]]", "Returns or sets periods and timeouts, in milliseconds."),
@@ -82,26 +81,31 @@ sub("set", -5, own!(alter::set), "2.8.4").doc("master-name option value [option 
 sub("simulate-failure", -3, own!(alter::simulate_failure), "3.2.0").doc("[CRASH-AFTER-ELECTION] [CRASH-AFTER-PROMOTION] [HELP]", "Lets this sentinel crash during its next failover."),
 ];
 
-const GET_ADDRESS: Spec = sub(
+const GET_ADDRESS: ServerSpec = sub(
     "get-master-addr-by-name",
     3,
     own!(query::get_address),
     "2.8.4",
 )
 .doc("master-name", "Returns the address of a primary.");
-const IS_DOWN: Spec = sub("is-master-down-by-addr", 6, own!(query::is_down), "2.8.4").doc(
+const IS_DOWN: ServerSpec = sub("is-master-down-by-addr", 6, own!(query::is_down), "2.8.4").doc(
     "ip port current-epoch runid",
     "Returns whether this sentinel sees a primary as down; with a run id, also votes.",
 );
-const MASTER: Spec =
+const MASTER: ServerSpec =
     sub("master", 3, own!(query::master), "2.8.4").doc("master-name", "Describes a primary.");
-const MASTERS: Spec =
+const MASTERS: ServerSpec =
     sub("masters", 2, own!(query::masters), "2.8.4").doc("", "Describes all watched primaries.");
-const REPLICAS: Spec = sub("replicas", 3, own!(query::replicas), "5.0.0")
+const REPLICAS: ServerSpec = sub("replicas", 3, own!(query::replicas), "5.0.0")
     .doc("master-name", "Describes the replicas of a primary.");
 
-const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) -> Spec {
-    Spec::new(name, arity, run)
+const fn sub(
+    name: &'static str,
+    arity: i16,
+    run: ServerHandler,
+    since: &'static str,
+) -> ServerSpec {
+    server_spec(name, arity, run)
         .of(
             Group::Sentinel,
             since,
@@ -111,45 +115,46 @@ const fn sub(name: &'static str, arity: i16, run: Handler, since: &'static str) 
 }
 
 /// A subcommand under a second name. As in Redis, each name has a permission of its own.
-const fn alias(name: &'static str, spec: Spec) -> Spec {
-    Spec { name, ..spec }
+const fn alias(name: &'static str, mut spec: ServerSpec) -> ServerSpec {
+    spec.info.name = name;
+    spec
 }
 
 /// The position of a command among `specs`. The build fails if there is none.
-const fn position(specs: &[Spec], name: &str) -> usize {
+const fn position(specs: &[ServerSpec], name: &str) -> usize {
     let mut at = 0;
-    while !specs[at].name.eq_ignore_ascii_case(name) {
+    while !specs[at].info.name.eq_ignore_ascii_case(name) {
         at += 1;
     }
     at
 }
 
 /// The entry of the command `name` in an ordinary server's table `specs`.
-const fn row(specs: &[Spec], name: &str) -> Spec {
+const fn row(specs: &[ServerSpec], name: &str) -> ServerSpec {
     specs[position(specs, name)]
 }
 
 /// The entry of the command `name` in `specs`, with `run` as its handler.
-const fn replaced(specs: &[Spec], name: &str, run: Handler) -> Spec {
-    Spec {
+const fn replaced(specs: &[ServerSpec], name: &str, run: ServerHandler) -> ServerSpec {
+    ServerSpec {
         run,
         ..row(specs, name)
     }
 }
 
 /// Runs an ACL subcommand as an ordinary server does, then saves the users in the configuration file.
-fn change_users(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+fn change_users(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let name = ctx.commands.row(ctx.command).spec.name;
     (row(ACL.subcommands, name).run)(ctx, args)?;
     server::save_users(ctx);
     Ok(())
 }
 
-fn missing_subcommand(_ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+fn missing_subcommand(_ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Err(CmdError::Arity("sentinel".into()))
 }
 
-fn help(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+fn help(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     docs::help(ctx, "sentinel");
     Ok(())
 }
@@ -160,7 +165,7 @@ mod tests {
 
     #[test]
     fn command_docs_can_describe_the_arguments_of_all_subcommands() {
-        for spec in OF_SENTINEL {
+        for ServerSpec { info: spec, .. } in OF_SENTINEL {
             let arguments = docs::arguments_of(spec).expect(spec.name);
             assert_eq!(
                 arguments.is_empty(),

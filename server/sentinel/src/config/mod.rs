@@ -93,9 +93,10 @@ pub(crate) fn is_id(word: &[u8]) -> bool {
 /// configuration file.
 pub(crate) fn read_name(word: &[u8]) -> Result<String, ErrorText> {
     let fits = |byte: &u8| byte.is_ascii_graphic() && !b",\"'\\".contains(byte);
-    match word.iter().all(fits) && !word.is_empty() {
-        true => Ok(text(word)),
-        false => Err("A master's name has neither spaces nor commas nor quotes."),
+    if word.iter().all(fits) && !word.is_empty() {
+        Ok(text(word))
+    } else {
+        Err("A master's name has neither spaces nor commas nor quotes.")
     }
 }
 

@@ -151,9 +151,10 @@ impl Settings {
             return Err("A command's name has no spaces.");
         }
         let name = text(from).to_ascii_lowercase();
-        match from.eq_ignore_ascii_case(to) {
-            true => self.renamed.remove(&name),
-            false => self.renamed.insert(name, text(to)),
+        if from.eq_ignore_ascii_case(to) {
+            self.renamed.remove(&name)
+        } else {
+            self.renamed.insert(name, text(to))
         };
         Ok(())
     }

@@ -6,7 +6,7 @@ use crate::group::Group;
 use crate::ids::{PeerId, ServerId};
 use crate::node::note_sdown;
 use crate::peers::Peers;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
 
@@ -32,33 +32,38 @@ impl Election {
     }
 
     /// Marks the other sentinels as down (`+sdown`) or up again (`-sdown`), by how long they have not answered PING.
-    pub(crate) fn check_voters_down(&mut self, group: &Group, peers: &Peers, world: &mut World) {
+    pub(crate) fn check_voters_down(
+        &mut self,
+        group: &Group,
+        peers: &Peers,
+        state: &mut SentinelState,
+    ) {
         for (id, view) in &mut self.views {
             let peer = &peers.by_id()[id];
-            let is_down = peer.node.unanswered_for(world) > group.settings().down_after;
-            if let Some(event) = note_sdown(&mut view.sdown_since, is_down, world.time()) {
-                group.emit_about_peer(event, peer, world);
+            let is_down = peer.node.unanswered_for(state) > group.settings().down_after;
+            if let Some(event) = note_sdown(&mut view.sdown_since, is_down, state.time()) {
+                group.emit_about_peer(event, peer, state);
             }
         }
     }
 
     /// Marks the primary as objectively down (`+odown`) while a quorum of sentinels, including this one, sees it as
     /// down.
-    pub(crate) fn check_objectively_down(&mut self, group: &Group, world: &mut World) {
-        let age_max = world.timers.ask_period.times(DOWN_REPORT_PERIODS);
+    pub(crate) fn check_objectively_down(&mut self, group: &Group, state: &mut SentinelState) {
+        let age_max = state.timers.ask_period.times(DOWN_REPORT_PERIODS);
         let reports = self.views.values().filter_map(|view| view.agreed_at);
-        let agreeing = 1 + reports.filter(|at| world.since(*at) <= age_max).count();
+        let agreeing = 1 + reports.filter(|at| state.since(*at) <= age_max).count();
         let quorum = group.settings().quorum;
         let is_down = !group.primary.is_up() && agreeing >= quorum as usize;
         if is_down == self.odown_since.is_some() {
             return;
         }
-        self.odown_since = is_down.then_some(world.time());
+        self.odown_since = is_down.then_some(state.time());
         if is_down {
             let more = format!(" #quorum {agreeing}/{quorum}");
-            group.emit_with(log_event::PLUS_ODOWN, ServerId::Primary, &more, world);
+            group.emit_with(log_event::PLUS_ODOWN, ServerId::Primary, &more, state);
         } else {
-            group.emit(log_event::MINUS_ODOWN, ServerId::Primary, world);
+            group.emit(log_event::MINUS_ODOWN, ServerId::Primary, state);
         }
     }
 
@@ -70,25 +75,25 @@ impl Election {
         urgency: Urgency,
         group: &Group,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) {
         if group.primary.is_up() && urgency == Urgency::Due {
             return;
         }
-        let candidate = if is_candidate { &world.id } else { "*" }.to_owned();
-        let address = world.announced(&group.primary.address);
-        let (port, epoch) = (address.port.to_string(), world.epoch().to_string());
+        let candidate = if is_candidate { &state.id } else { "*" }.to_owned();
+        let address = state.announced(&group.primary.address);
+        let (port, epoch) = (address.port.to_string(), state.epoch().to_string());
         let name = "IS-MASTER-DOWN-BY-ADDR";
         let words = ["SENTINEL", name, &address.host, &port, &epoch, &candidate];
         let (request, period) = (
             PendingRequest::DownReport(group.id),
-            world.timers.ask_period,
+            state.timers.ask_period,
         );
         for (id, view) in &mut self.views {
-            let is_due = view.asked_at.is_none_or(|at| world.since(at) >= period);
+            let is_due = view.asked_at.is_none_or(|at| state.since(at) >= period);
             let node = &peers.by_id()[id].node;
-            if (is_due || urgency == Urgency::Now) && node.send(request, &words, world) {
-                view.asked_at = Some(world.time());
+            if (is_due || urgency == Urgency::Now) && node.send(request, &words, state) {
+                view.asked_at = Some(state.time());
             }
         }
     }
@@ -100,7 +105,7 @@ impl Election {
         from: PeerId,
         value: &Value,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> bool {
         let (Some(view), Value::Array(words)) = (self.views.get_mut(&from), value) else {
             return false;
@@ -113,7 +118,7 @@ impl Election {
         else {
             return false;
         };
-        view.agreed_at = (*is_down == 1).then_some(world.time());
+        view.agreed_at = (*is_down == 1).then_some(state.time());
         if leader != b"*"
             && let Ok(epoch) = u64::try_from(*epoch)
         {
@@ -123,7 +128,7 @@ impl Election {
             if view.vote != vote {
                 view.vote = vote;
                 let line = format!("{} voted for {leader} {epoch}", peers.by_id()[&from].run_id);
-                world.host.log(log_event::SENTINEL_VOTE, &line);
+                state.host.log(log_event::SENTINEL_VOTE, &line);
             }
         }
         true

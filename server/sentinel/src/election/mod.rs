@@ -9,7 +9,7 @@ use crate::group::Group;
 use crate::hello::Announcement;
 use crate::ids::PeerId;
 use crate::peers::Peers;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use std::collections::BTreeMap;
 
@@ -97,24 +97,29 @@ impl Election {
         about: &Announcement<'_>,
         urgency: Urgency,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) {
         for (id, view) in &mut self.views {
-            let period = world.timers.publish_period;
-            let is_recent = |at: &Micros| urgency == Urgency::Due && world.since(*at) <= period;
+            let period = state.timers.publish_period;
+            let is_recent = |at: &Micros| urgency == Urgency::Due && state.since(*at) <= period;
             view.hello_sent_at = view.hello_sent_at.filter(is_recent);
             let node = &peers.by_id()[id].node;
-            if view.hello_sent_at.is_none() && node.publish_hello(about, world) {
-                view.hello_sent_at = Some(world.time());
+            if view.hello_sent_at.is_none() && node.publish_hello(about, state) {
+                view.hello_sent_at = Some(state.time());
             }
         }
     }
 
     /// Votes for `candidate` in `epoch`, and returns the previous vote. `None` if this sentinel has voted in that
     /// epoch already, or knows a newer epoch.
-    pub(crate) fn cast(&mut self, candidate: &str, epoch: u64, world: &World) -> Option<Vote> {
+    pub(crate) fn cast(
+        &mut self,
+        candidate: &str,
+        epoch: u64,
+        state: &SentinelState,
+    ) -> Option<Vote> {
         let candidate = Some(candidate.to_owned());
-        let may_vote = self.own_vote.epoch < epoch && world.epoch() <= epoch;
+        let may_vote = self.own_vote.epoch < epoch && state.epoch() <= epoch;
         may_vote.then(|| std::mem::replace(&mut self.own_vote, Vote { candidate, epoch }))
     }
 
@@ -124,14 +129,14 @@ impl Election {
         epoch: u64,
         group: &Group,
         peers: &Peers,
-        world: &World,
+        state: &SentinelState,
     ) -> ElectionState {
         let votes = self.views.values().filter_map(|view| view.vote.as_ref());
         let votes = votes.chain([&self.own_vote]).filter(|it| it.epoch == epoch);
         // Expect further votes only from connected sentinels that have not voted yet.
         let views = self.views.iter();
         let to_come =
-            views.filter(|(id, view)| view.vote.is_none() && peers.can_reach(**id, world));
+            views.filter(|(id, view)| view.vote.is_none() && peers.can_reach(**id, state));
         let cast: Vec<&str> = votes.filter_map(|vote| vote.candidate.as_deref()).collect();
         count_votes(&cast, to_come.count(), self.votes_needed(group))
     }
@@ -152,16 +157,16 @@ impl Election {
     }
 
     /// The other sentinels that do not answer.
-    pub(crate) fn absent_voters(&self, peers: &Peers, world: &World) -> Vec<PeerId> {
+    pub(crate) fn absent_voters(&self, peers: &Peers, state: &SentinelState) -> Vec<PeerId> {
         let all = self.views.iter();
         let absent =
-            all.filter(|(id, it)| it.sdown_since.is_some() || !peers.can_reach(**id, world));
+            all.filter(|(id, it)| it.sdown_since.is_some() || !peers.can_reach(**id, state));
         absent.map(|(id, _)| *id).collect()
     }
 
     /// Whether enough sentinels are reachable to elect a failover leader: a majority, and at least the quorum.
-    pub(crate) fn is_possible(&self, group: &Group, peers: &Peers, world: &World) -> bool {
-        self.voters() - self.absent_voters(peers, world).len() >= self.votes_needed(group)
+    pub(crate) fn is_possible(&self, group: &Group, peers: &Peers, state: &SentinelState) -> bool {
+        self.voters() - self.absent_voters(peers, state).len() >= self.votes_needed(group)
     }
 }
 

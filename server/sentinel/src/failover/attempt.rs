@@ -12,7 +12,7 @@ use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
 use crate::peers::Peers;
 use crate::server_info::Role;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
@@ -160,8 +160,8 @@ impl Attempt {
         }
     }
 
-    fn enter(&mut self, stage: Stage, world: &World) {
-        (self.stage, self.stage_since) = (stage, world.time());
+    fn enter(&mut self, stage: Stage, state: &SentinelState) {
+        (self.stage, self.stage_since) = (stage, state.time());
     }
 
     /// Whether a client started this failover with SENTINEL FAILOVER. Such a failover needs no votes.
@@ -175,45 +175,46 @@ impl Attempt {
         group: &mut Group,
         election: &Election,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Result<Step, Abort> {
-        let waited = world.since(self.stage_since);
+        let waited = state.since(self.stage_since);
         let has_timed_out = waited > group.settings().failover_timeout;
         match &mut self.stage {
-            Stage::Election => self.check_election(group, election, peers, world),
+            Stage::Election => self.check_election(group, election, peers, state),
             Stage::Fence(fencing) => {
-                if let Some(best) = fencing.collect_promises(waited, group, world) {
-                    self.promote(best, group, world);
+                if let Some(best) = fencing.collect_promises(waited, group, state) {
+                    self.promote(best, group, state);
                     return Ok(Step::Next);
                 }
                 // Release the fenced replicas only if no newer epoch has begun: its leader needs them fenced.
-                if world.epoch() == self.epoch {
+                if state.epoch() == self.epoch {
                     if !has_timed_out {
                         return Ok(Step::Wait);
                     }
-                    fencing.release_replicas(group, world);
+                    fencing.release_replicas(group, state);
                 }
                 Err(Abort(log_event::MINUS_ABORT_NO_MAJORITY, Retry::Late))
             }
-            Stage::SelectReplica => self.select_replica(group, world),
-            Stage::Handover(to, handover) => match handover.poll_roles(*to, waited, group, world) {
-                Some(setback) => self.on_setback(setback, group, world).map(|()| Step::Next),
+            Stage::SelectReplica => self.select_replica(group, state),
+            Stage::Handover(to, handover) => match handover.poll_roles(*to, waited, group, state) {
+                Some(setback) => self.on_setback(setback, group, state).map(|()| Step::Next),
                 None => Ok(Step::Wait),
             },
             &mut Stage::SendPromotion(id) => {
                 let server = ServerId::Replica(id);
-                if group.send_replicaof(server, None, self.epoch, world) {
-                    self.enter(Stage::AwaitPromotion(id), world);
-                    group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, world);
+                if group.send_replicaof(server, None, self.epoch, state) {
+                    self.enter(Stage::AwaitPromotion(id), state);
+                    group.emit(log_event::PLUS_STATE_WAIT_PROMOTION, server, state);
                     return Ok(Step::Wait);
                 }
-                self.check_timeout(group, world).map(|()| Step::Wait)
+                self.check_timeout(group, state).map(|()| Step::Wait)
             }
-            Stage::AwaitPromotion(_) => self.check_timeout(group, world).map(|()| Step::Wait),
+            Stage::AwaitPromotion(_) => self.check_timeout(group, state).map(|()| Step::Wait),
             Stage::ReconfigureReplicas(_, reconfiguration) => {
-                Ok(match reconfiguration.proceed(has_timed_out, group, world) {
-                    true => Step::Done,
-                    false => Step::Wait,
+                Ok(if reconfiguration.proceed(has_timed_out, group, state) {
+                    Step::Done
+                } else {
+                    Step::Wait
                 })
             }
         }
@@ -224,52 +225,57 @@ impl Attempt {
         group: &mut Group,
         election: &Election,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Result<Step, Abort> {
-        let state = election.tally(self.epoch, group, peers, world);
-        if self.is_requested() || matches!(&state, ElectionState::Won(id) if *id == world.id) {
-            group.emit(log_event::PLUS_ELECTED_LEADER, ServerId::Primary, world);
-            if world.simulated.crash_after_election {
-                world.host.crash();
+        let tally = election.tally(self.epoch, group, peers, state);
+        if self.is_requested() || matches!(&tally, ElectionState::Won(id) if *id == state.id) {
+            group.emit(log_event::PLUS_ELECTED_LEADER, ServerId::Primary, state);
+            if state.simulated.crash_after_election {
+                state.host.crash();
             }
-            let fencing = Fencing::ask(self.epoch, group, world);
-            self.enter(fencing.map_or(Stage::SelectReplica, Stage::Fence), world);
-            group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, world);
+            let fencing = Fencing::ask(self.epoch, group, state);
+            self.enter(fencing.map_or(Stage::SelectReplica, Stage::Fence), state);
+            group.emit(log_event::PLUS_STATE_SELECT_SLAVE, ServerId::Primary, state);
             return Ok(Step::Next);
         }
         let timeout = group.settings().failover_timeout;
-        let has_time = world.since(self.started_at) <= timeout.min(world.timers.election_timeout);
-        let retry = match state {
-            _ if world.epoch() > self.epoch => Retry::Late,
+        let has_time = state.since(self.started_at) <= timeout.min(state.timers.election_timeout);
+        let retry = match tally {
+            _ if state.epoch() > self.epoch => Retry::Late,
             ElectionState::Undecided if has_time => return Ok(Step::Wait),
-            ElectionState::Split if election.is_possible(group, peers, world) => Retry::Soon,
+            ElectionState::Split if election.is_possible(group, peers, state) => Retry::Soon,
             _ => Retry::Late,
         };
         Err(Abort(log_event::MINUS_ABORT_NOT_ELECTED, retry))
     }
 
-    fn select_replica(&mut self, group: &mut Group, world: &mut World) -> Result<Step, Abort> {
-        if self.awaits_new_info(group, world) || self.awaits_primary(group, world) {
+    fn select_replica(
+        &mut self,
+        group: &mut Group,
+        state: &mut SentinelState,
+    ) -> Result<Step, Abort> {
+        if self.awaits_new_info(group, state) || self.awaits_primary(group, state) {
             return Ok(Step::Wait);
         }
-        let Some(best) = group.best_replica(self.is_requested(), world) else {
+        let Some(best) = group.best_replica(self.is_requested(), state) else {
             // No replica qualifies. After a refused FAILOVER TO, retry: the replica may still be connecting to the
             // primary.
-            if self.refused_at.is_some() && self.has_patience(world) {
-                self.select_again(group, world);
+            if self.refused_at.is_some() && self.has_patience(state) {
+                self.select_again(group, state);
                 return Ok(Step::Wait);
             }
-            let retry = match self.is_requested() {
-                true => Retry::AtOnce,
-                false => Retry::Late,
+            let retry = if self.is_requested() {
+                Retry::AtOnce
+            } else {
+                Retry::Late
             };
             return Err(Abort(log_event::MINUS_ABORT_NO_GOOD_SLAVE, retry));
         };
-        self.promote(best, group, world);
+        self.promote(best, group, state);
         if self.is_requested() {
-            match Handover::request(best, self.epoch, group, world) {
-                Some(handover) => self.enter(Stage::Handover(best, handover), world),
-                None => self.on_setback(Setback::Impossible, group, world)?,
+            match Handover::request(best, self.epoch, group, state) {
+                Some(handover) => self.enter(Stage::Handover(best, handover), state),
+                None => self.on_setback(Setback::Impossible, group, state)?,
             }
         }
         Ok(Step::Next)
@@ -277,44 +283,44 @@ impl Attempt {
 
     /// Whether the selection of a replica must wait for fresh INFO. It waits briefly for connected servers that have
     /// sent none since the failover began, or since the primary last refused FAILOVER TO.
-    fn awaits_new_info(&self, group: &Group, world: &World) -> bool {
+    fn awaits_new_info(&self, group: &Group, state: &SentinelState) -> bool {
         let needed_since = self.refused_at.unwrap_or(self.started_at);
         let mut reachable = group
             .nodes()
-            .filter(|it| it.is_up() && it.is_connected(world));
-        world.since(self.stage_since) <= INFO_WAIT_MAX
+            .filter(|it| it.is_up() && it.is_connected(state));
+        state.since(self.stage_since) <= INFO_WAIT_MAX
             && reachable.any(|node| node.info_received_at.is_none_or(|at| at < needed_since))
     }
 
     /// Whether a manual failover should wait until the primary is ready for FAILOVER TO. Promoting a replica without
     /// that command would lose the latest writes, and the primary may only be slow or newly connected.
-    fn awaits_primary(&self, group: &Group, world: &World) -> bool {
+    fn awaits_primary(&self, group: &Group, state: &SentinelState) -> bool {
         let may_recover = self.is_requested()
             && group.primary.is_up()
             && !group.uses_fencing()
-            && self.has_patience(world);
-        let pauses = |refused_at| world.since(refused_at) < REFUSAL_PAUSE;
-        may_recover && (!group.can_hand_over(world) || self.refused_at.is_some_and(pauses))
+            && self.has_patience(state);
+        let pauses = |refused_at| state.since(refused_at) < REFUSAL_PAUSE;
+        may_recover && (!group.can_hand_over(state) || self.refused_at.is_some_and(pauses))
     }
 
     /// Whether there is still time to retry FAILOVER TO on the primary.
-    fn has_patience(&self, world: &World) -> bool {
-        world.since(self.started_at) <= PATIENCE
+    fn has_patience(&self, state: &SentinelState) -> bool {
+        state.since(self.started_at) <= PATIENCE
     }
 
     /// Returns to the selection of a replica, which continues after a pause and with new INFO.
-    fn select_again(&mut self, group: &mut Group, world: &mut World) {
-        self.refused_at = Some(world.time());
-        group.request_all_infos(world);
-        self.enter(Stage::SelectReplica, world);
+    fn select_again(&mut self, group: &mut Group, state: &mut SentinelState) {
+        self.refused_at = Some(state.time());
+        group.request_all_infos(state);
+        self.enter(Stage::SelectReplica, state);
     }
 
     /// Continues with the promotion of this replica.
-    fn promote(&mut self, id: ReplicaId, group: &Group, world: &mut World) {
+    fn promote(&mut self, id: ReplicaId, group: &Group, state: &mut SentinelState) {
         let server = ServerId::Replica(id);
-        group.emit(log_event::PLUS_SELECTED_SLAVE, server, world);
-        self.enter(Stage::SendPromotion(id), world);
-        group.emit(log_event::PLUS_STATE_SEND_SLAVEOF_NOONE, server, world);
+        group.emit(log_event::PLUS_SELECTED_SLAVE, server, state);
+        self.enter(Stage::SendPromotion(id), state);
+        group.emit(log_event::PLUS_STATE_SEND_SLAVEOF_NOONE, server, state);
     }
 
     /// Handles a failed FAILOVER TO. Retries it for some time, and then promotes the replica anyway, unless the
@@ -323,15 +329,15 @@ impl Attempt {
         &mut self,
         setback: Setback,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Result<(), Abort> {
         match (setback, self.chosen()) {
             (Setback::NoResult, _) => {
                 return Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::AtOnce));
             }
-            (Setback::Refused, _) if self.has_patience(world) => self.select_again(group, world),
+            (Setback::Refused, _) if self.has_patience(state) => self.select_again(group, state),
             (_, Some(id)) if self.cause != Cause::CoordinatedRequest => {
-                self.enter(Stage::SendPromotion(id), world);
+                self.enter(Stage::SendPromotion(id), state);
             }
             _ => return Err(Abort(log_event::MINUS_ABORT_NO_HANDOVER, Retry::AtOnce)),
         }
@@ -341,37 +347,39 @@ impl Attempt {
     /// Aborts the attempt if the promotion takes too long. With FAILOVER FENCE, one timeout covers all stages,
     /// because other sentinels may release the fenced replicas after that time, and this leader must have stopped by
     /// then.
-    fn check_timeout(&self, group: &Group, world: &World) -> Result<(), Abort> {
-        let since = match group.uses_fencing() {
-            true => self.started_at,
-            false => self.stage_since,
+    fn check_timeout(&self, group: &Group, state: &SentinelState) -> Result<(), Abort> {
+        let since = if group.uses_fencing() {
+            self.started_at
+        } else {
+            self.stage_since
         };
-        match world.since(since) > group.settings().failover_timeout {
-            true => Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Late)),
-            false => Ok(()),
+        if state.since(since) > group.settings().failover_timeout {
+            Err(Abort(log_event::MINUS_ABORT_SLAVE_TIMEOUT, Retry::Late))
+        } else {
+            Ok(())
         }
     }
 
     /// Announces the promotion to the servers and the scripts. Call it once the configuration file names the
     /// promoted replica.
-    pub(crate) fn confirm_promotion(&mut self, group: &mut Group, world: &mut World) {
+    pub(crate) fn confirm_promotion(&mut self, group: &mut Group, state: &mut SentinelState) {
         let Stage::ReconfigureReplicas(id, reconfiguration) = &mut self.stage else {
             return;
         };
         let server = ServerId::Replica(*id);
-        group.emit(log_event::PLUS_PROMOTED_SLAVE, server, world);
-        if world.simulated.crash_after_promotion {
-            world.host.crash();
+        group.emit(log_event::PLUS_PROMOTED_SLAVE, server, state);
+        if state.simulated.crash_after_promotion {
+            state.host.crash();
         }
         let event = log_event::PLUS_STATE_RECONF_SLAVES;
-        group.emit(event, ServerId::Primary, world);
+        group.emit(event, ServerId::Primary, state);
         if self.is_handed_over {
             // FAILOVER TO has promoted the replica, but it must still rewrite its configuration file and close its
             // clients.
-            group.send_replicaof(server, None, self.epoch, world);
+            group.send_replicaof(server, None, self.epoch, state);
         }
-        group.queue_reconfig_script("leader", &group.node(server).address, world);
-        reconfiguration.tell_old_primary(group, world);
+        group.queue_reconfig_script("leader", &group.node(server).address, state);
+        reconfiguration.tell_old_primary(group, state);
     }
 }
 
@@ -382,24 +390,24 @@ impl Attempt {
         &mut self,
         server: ServerId,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Result<FollowUp, Abort> {
         match (&mut self.stage, server) {
             (Stage::Handover(_, handover), ServerId::Primary) if handover.is_given_up(group) => {
-                self.on_setback(Setback::Refused, group, world)?;
+                self.on_setback(Setback::Refused, group, state)?;
             }
             (Stage::Handover(chosen, _) | Stage::AwaitPromotion(chosen), ServerId::Replica(id))
                 if *chosen == id && group.node(server).role == Role::Primary =>
             {
-                self.check_timeout(group, world)?;
+                self.check_timeout(group, state)?;
                 group.config_epoch = self.epoch;
                 self.is_handed_over = matches!(self.stage, Stage::Handover(..));
                 let reconfiguration = Reconfiguration::new(server, self.epoch);
-                self.enter(Stage::ReconfigureReplicas(id, reconfiguration), world);
+                self.enter(Stage::ReconfigureReplicas(id, reconfiguration), state);
                 return Ok(FollowUp::SavePromotion);
             }
             (Stage::ReconfigureReplicas(_, reconfiguration), ServerId::Replica(id)) => {
-                reconfiguration.note_progress(id, group, world);
+                reconfiguration.note_progress(id, group, state);
             }
             _ => {}
         }
@@ -413,7 +421,7 @@ impl Attempt {
         request: PendingRequest,
         value: &Value,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Result<FollowUp, Abort> {
         match (&mut self.stage, server) {
             (Stage::Fence(fencing), ServerId::Replica(id))
@@ -426,7 +434,7 @@ impl Attempt {
                 if request == PendingRequest::Handover(self.epoch) =>
             {
                 if let Some(setback) = handover.note_reply(value) {
-                    self.on_setback(setback, group, world)?;
+                    self.on_setback(setback, group, state)?;
                 }
             }
             _ => {}

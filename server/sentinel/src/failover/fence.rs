@@ -11,7 +11,7 @@ use crate::connections::PendingRequest;
 use crate::group::{Group, Replica};
 use crate::ids::{ReplicaId, ServerId};
 use crate::server_info::{Copies, Role};
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 use std::cmp::Reverse;
@@ -50,7 +50,7 @@ struct Promise {
 impl Fencing {
     /// Starts fencing: sends FAILOVER FENCE to the replicas. `None` if the primary acknowledges writes without
     /// replicas.
-    pub(super) fn ask(epoch: u64, group: &mut Group, world: &mut World) -> Option<Self> {
+    pub(super) fn ask(epoch: u64, group: &mut Group, state: &mut SentinelState) -> Option<Self> {
         let needed = match group.copies()? {
             // Any set of this many replicas overlaps with every majority that can have acknowledged a write.
             Copies::Majority(copies) => copies.saturating_sub(1) as usize / 2 + 1,
@@ -61,21 +61,21 @@ impl Fencing {
             epoch,
             answers: BTreeMap::new(),
             needed,
-            asked_at: world.time(),
+            asked_at: state.time(),
         };
-        fencing.request_promises(group, world);
+        fencing.request_promises(group, state);
         Some(fencing)
     }
 
     /// Sends FAILOVER FENCE to every replica that is not yet fenced for this epoch, then INFO to verify that it is.
-    fn request_promises(&mut self, group: &mut Group, world: &mut World) {
-        self.asked_at = world.time();
+    fn request_promises(&mut self, group: &mut Group, state: &mut SentinelState) {
+        self.asked_at = state.time();
         let words = ["FAILOVER", "FENCE", &self.epoch.to_string()];
         for server in group.servers() {
             let node = group.node_mut(server);
             if server != ServerId::Primary && node.server_info.fenced_epoch != Some(self.epoch) {
-                node.send(PendingRequest::Fence(self.epoch), &words, world);
-                node.send_info(world);
+                node.send(PendingRequest::Fence(self.epoch), &words, state);
+                node.send_info(state);
             }
         }
     }
@@ -95,14 +95,14 @@ impl Fencing {
         &mut self,
         waited: Micros,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Option<ReplicaId> {
-        if world.since(self.asked_at) > PROMISE_WAIT {
-            self.request_promises(group, world);
+        if state.since(self.asked_at) > PROMISE_WAIT {
+            self.request_promises(group, state);
         }
         let mut up = group.replicas.iter().filter(|(_, it)| it.node.is_up());
         let has_all = up.all(|(id, _)| self.answers.contains_key(id));
-        let promises = self.promises(group, world);
+        let promises = self.promises(group, state);
         let is_complete = promises.len() >= self.needed && (has_all || waited > PROMISE_WAIT);
         best_promise(group, &promises).filter(|_| is_complete)
     }
@@ -110,7 +110,7 @@ impl Fencing {
     /// The replies to FAILOVER FENCE that count: those of replicas that are still fenced and have been in sync with
     /// the primary. Another server, such as a former primary, may have a high offset and still lack acknowledged
     /// writes.
-    fn promises(&self, group: &Group, world: &World) -> Vec<Promise> {
+    fn promises(&self, group: &Group, state: &SentinelState) -> Vec<Promise> {
         let stands = |(id, offset): (&ReplicaId, &Option<i64>)| {
             let replica = group.replicas.get(id)?;
             let is_kept = replica.node.server_info.fenced_epoch == Some(self.epoch);
@@ -121,7 +121,7 @@ impl Fencing {
         // replication id has been in sync too, even if that was before this sentinel started.
         let mut synced_ids = Vec::new();
         for (_, replica, _) in &valid {
-            if group.is_with_primary(replica, world) {
+            if group.is_with_primary(replica, state) {
                 synced_ids.push(replica.node.server_info.replication_ids[0].clone());
             }
         }
@@ -131,9 +131,9 @@ impl Fencing {
         });
         // The watched primary counts for its own side, which is `None`.
         let mut sides = vec![None];
-        sides.extend(valid.iter().map(|(_, it, _)| side(group, it, world)));
+        sides.extend(valid.iter().map(|(_, it, _)| side(group, it, state)));
         let promise = |(id, replica, offset): (ReplicaId, &Replica, i64)| {
-            let own = side(group, replica, world);
+            let own = side(group, replica, state);
             Promise {
                 side: sides.iter().filter(|side| **side == own).count(),
                 is_primary: replica.node.server_info.role == Some(Role::Primary),
@@ -147,11 +147,11 @@ impl Fencing {
 
     /// Makes fenced replicas follow their primary again. A replica that another leader has promoted meanwhile stays
     /// as it is, because the next leader needs its data.
-    pub(super) fn release_replicas(&self, group: &mut Group, world: &mut World) {
+    pub(super) fn release_replicas(&self, group: &mut Group, state: &mut SentinelState) {
         for (id, offset) in &self.answers {
-            if offset.is_some() && group.is_with_primary(&group.replicas[id], world) {
+            if offset.is_some() && group.is_with_primary(&group.replicas[id], state) {
                 let primary = Some(ServerId::Primary);
-                group.send_replicaof(ServerId::Replica(*id), primary, self.epoch, world);
+                group.send_replicaof(ServerId::Replica(*id), primary, self.epoch, state);
             }
         }
     }
@@ -159,14 +159,14 @@ impl Fencing {
 
 /// Identifies the side of a split group that `replica` is on: the address of the primary that it follows, or its own
 /// if it was promoted. `None` if it follows the watched primary.
-fn side(group: &Group, replica: &Replica, world: &World) -> Option<String> {
+fn side(group: &Group, replica: &Replica, state: &SentinelState) -> Option<String> {
     let info = &replica.node.server_info;
     let head = match info.role {
-        _ if group.is_with_primary(replica, world) => return None,
+        _ if group.is_with_primary(replica, state) => return None,
         Some(Role::Primary) => Some(&replica.node.address),
         _ => info.primary_address.as_ref(),
     };
-    Some(head.map_or_else(String::new, |address| world.host_and_port(address)))
+    Some(head.map_or_else(String::new, |address| state.host_and_port(address)))
 }
 
 /// Chooses the replica that has all acknowledged writes: the one with the highest `Promise`. Skips a server if

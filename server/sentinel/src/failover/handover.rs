@@ -8,7 +8,7 @@ use crate::connections::PendingRequest;
 use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
 use crate::server_info::Role;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 
@@ -46,9 +46,9 @@ impl Handover {
         to: ReplicaId,
         epoch: u64,
         group: &Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Option<Self> {
-        let address = world.announced(&group.node(ServerId::Replica(to)).address);
+        let address = state.announced(&group.node(ServerId::Replica(to)).address);
         // While writes are paused, Redis postpones a sentinel's PUBLISH of a hello, and every PING behind it. So the
         // pause must end before the sentinels see the primary as down.
         let pause = PAUSE_MAX.min(Micros(group.settings().down_after.0 / 2));
@@ -56,7 +56,7 @@ impl Handover {
         let millis = pause.as_millis().max(1).to_string();
         let words = ["FAILOVER", "TO", &address.host, &port, "TIMEOUT", &millis];
         let request = PendingRequest::Handover(epoch);
-        let is_sent = group.can_hand_over(world) && group.primary.send(request, &words, world);
+        let is_sent = group.can_hand_over(state) && group.primary.send(request, &words, state);
         is_sent.then_some(Self { is_accepted: false })
     }
 
@@ -66,9 +66,10 @@ impl Handover {
             self.is_accepted = true;
             return None;
         };
-        match why.starts_with(b"NOPERM") || why.starts_with(b"ERR unknown command") {
-            true => Some(Setback::Impossible),
-            false => Some(Setback::Refused),
+        if why.starts_with(b"NOPERM") || why.starts_with(b"ERR unknown command") {
+            Some(Setback::Impossible)
+        } else {
+            Some(Setback::Refused)
         }
     }
 
@@ -86,17 +87,17 @@ impl Handover {
         to: ReplicaId,
         waited: Micros,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> Option<Setback> {
-        if !self.is_accepted && !group.can_hand_over(world) && waited > PAUSE_MAX {
+        if !self.is_accepted && !group.can_hand_over(state) && waited > PAUSE_MAX {
             return Some(Setback::Impossible);
         }
         if waited > RESULT_WAIT {
             return Some(Setback::NoResult);
         }
         for server in [ServerId::Replica(to), ServerId::Primary] {
-            if group.node(server).needs_info(ROLE_PERIOD, world) {
-                group.node_mut(server).send_info(world);
+            if group.node(server).needs_info(ROLE_PERIOD, state) {
+                group.node_mut(server).send_info(state);
             }
         }
         None

@@ -3,7 +3,7 @@
 use crate::group::Group;
 use crate::ids::{ReplicaId, ServerId};
 use crate::server_info::Role;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_seam::log_event;
 use std::collections::BTreeMap;
@@ -42,12 +42,12 @@ impl Reconfiguration {
     }
 
     /// Makes the old primary follow the new one. If it is still alive, it must not accept more writes: they would be lost.
-    pub(super) fn tell_old_primary(&mut self, group: &mut Group, world: &mut World) {
-        self.is_primary_told |= self.tell(ServerId::Primary, group, world);
+    pub(super) fn tell_old_primary(&mut self, group: &mut Group, state: &mut SentinelState) {
+        self.is_primary_told |= self.tell(ServerId::Primary, group, state);
     }
 
-    fn tell(&self, server: ServerId, group: &mut Group, world: &mut World) -> bool {
-        group.send_replicaof(server, Some(self.promoted), self.epoch, world)
+    fn tell(&self, server: ServerId, group: &mut Group, state: &mut SentinelState) -> bool {
+        group.send_replicaof(server, Some(self.promoted), self.epoch, state)
     }
 
     /// Tells more replicas to follow the new primary: `parallel-syncs` at a time, and after the timeout all that are
@@ -56,9 +56,9 @@ impl Reconfiguration {
         &mut self,
         has_timed_out: bool,
         group: &mut Group,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> bool {
-        self.skip_stuck_replicas(group, world);
+        self.skip_stuck_replicas(group, state);
         let mut others: Vec<ReplicaId> = group.replicas.keys().copied().collect();
         others.retain(|id| ServerId::Replica(*id) != self.promoted);
         let is_left = |id: &ReplicaId| {
@@ -70,25 +70,25 @@ impl Reconfiguration {
         let is_lost = !group.node(self.promoted).is_up();
         let is_over = has_timed_out || is_lost || !(is_primary_left || others.iter().any(is_left));
         if is_primary_left {
-            self.tell_old_primary(group, world);
+            self.tell_old_primary(group, state);
         }
         let moving = self.progress.values().filter(|it| **it != Reconf::Done);
         let mut room = (group.settings().parallel_syncs as usize).saturating_sub(moving.count());
         let mut event = log_event::PLUS_SLAVE_RECONF_SENT;
         if has_timed_out {
             let timeout = log_event::PLUS_FAILOVER_END_FOR_TIMEOUT;
-            group.emit(timeout, ServerId::Primary, world);
+            group.emit(timeout, ServerId::Primary, state);
             (room, event) = (usize::MAX, log_event::PLUS_SLAVE_RECONF_SENT_BE);
         }
         if is_over {
-            group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, world);
+            group.emit(log_event::PLUS_FAILOVER_END, ServerId::Primary, state);
         }
         others.retain(|id| !self.progress.contains_key(id));
         for id in others {
-            if room > 0 && self.tell(ServerId::Replica(id), group, world) {
+            if room > 0 && self.tell(ServerId::Replica(id), group, state) {
                 room -= 1;
-                self.progress.insert(id, Reconf::Sent(world.time()));
-                group.emit(event, ServerId::Replica(id), world);
+                self.progress.insert(id, Reconf::Sent(state.time()));
+                group.emit(event, ServerId::Replica(id), state);
             }
         }
         is_over
@@ -96,33 +96,38 @@ impl Reconfiguration {
 
     /// Stops waiting for replicas that do not follow the new primary in time, so that the next ones can
     /// start.
-    fn skip_stuck_replicas(&mut self, group: &Group, world: &mut World) {
+    fn skip_stuck_replicas(&mut self, group: &Group, state: &mut SentinelState) {
         for (id, reconf) in &mut self.progress {
-            if matches!(*reconf, Reconf::Sent(at) if world.since(at) > world.timers.reconf_timeout)
+            if matches!(*reconf, Reconf::Sent(at) if state.since(at) > state.timers.reconf_timeout)
             {
                 *reconf = Reconf::Done;
                 let event = log_event::MINUS_SLAVE_RECONF_SENT_TIMEOUT;
-                group.emit(event, ServerId::Replica(*id), world);
+                group.emit(event, ServerId::Replica(*id), state);
             }
         }
     }
 
     /// Updates the progress of a replica from its reply to INFO.
-    pub(super) fn note_progress(&mut self, id: ReplicaId, group: &Group, world: &mut World) {
+    pub(super) fn note_progress(
+        &mut self,
+        id: ReplicaId,
+        group: &Group,
+        state: &mut SentinelState,
+    ) {
         let server = ServerId::Replica(id);
         let node = group.node(server);
         let follows = node.server_info.role == Some(Role::Replica)
-            && node.follows(&group.node(self.promoted).address, world);
+            && node.follows(&group.node(self.promoted).address, state);
         let Some(reconf) = self.progress.get_mut(&id).filter(|_| follows) else {
             return;
         };
         if matches!(reconf, Reconf::Sent(_)) {
             *reconf = Reconf::InProgress;
-            group.emit(log_event::PLUS_SLAVE_RECONF_INPROG, server, world);
+            group.emit(log_event::PLUS_SLAVE_RECONF_INPROG, server, state);
         }
         if *reconf == Reconf::InProgress && node.server_info.is_primary_link_up {
             *reconf = Reconf::Done;
-            group.emit(log_event::PLUS_SLAVE_RECONF_DONE, server, world);
+            group.emit(log_event::PLUS_SLAVE_RECONF_DONE, server, state);
         }
     }
 }

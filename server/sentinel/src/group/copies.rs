@@ -2,7 +2,7 @@
 
 use super::{Group, Replica};
 use crate::server_info::{Copies, Role};
-use crate::world::World;
+use crate::state::SentinelState;
 
 impl Group {
     /// How many servers must have a write before the primary acknowledges it; `None` if writes do not wait for
@@ -18,18 +18,18 @@ impl Group {
     }
 
     /// Whether a replica follows the primary, or followed it until FAILOVER FENCE stopped its replication.
-    pub(crate) fn is_with_primary(&self, replica: &Replica, world: &World) -> bool {
+    pub(crate) fn is_with_primary(&self, replica: &Replica, state: &SentinelState) -> bool {
         replica.node.server_info.role == Some(Role::Replica)
-            && replica.node.follows(&self.primary.address, world)
+            && replica.node.follows(&self.primary.address, state)
     }
 
     /// Whether a replica that follows another server may be sent back to the primary. If writes wait for a majority,
     /// a former replica may hold acknowledged writes that the primary lacks, so it is sent back only if a majority
     /// follows the primary. In all other cases the answer is yes.
-    pub(crate) fn may_redirect(&self, replica: &Replica, world: &World) -> bool {
+    pub(crate) fn may_redirect(&self, replica: &Replica, state: &SentinelState) -> bool {
         let others = self.replicas.values();
         let with = others
-            .filter(|it| self.is_with_primary(it, world) && it.node.server_info.is_primary_link_up);
+            .filter(|it| self.is_with_primary(it, state) && it.node.server_info.is_primary_link_up);
         match self.copies() {
             Some(Copies::Majority(copies)) if self.has_been_followed_by(replica) => {
                 u32::try_from(with.count() + 1).is_ok_and(|with| with > copies / 2)

@@ -12,7 +12,7 @@ use crate::ids::{NodeId, PrimaryId, ReplicaId, ServerId};
 use crate::node::{Node, Periods, note_sdown};
 use crate::peers::Peer;
 use crate::server_info::Role;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_resp::Value;
 use dovetail_seam::log_event::{self, LogEvent};
@@ -131,44 +131,44 @@ impl Group {
     }
 
     /// Adds a replica, announces it, and connects to it.
-    fn discover_replica(&mut self, address: Address, world: &mut World) {
-        let id = ReplicaId(world.next_id());
-        self.add_replica(id, address, world.time());
-        self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), world);
-        world.file.note_change();
-        self.maintain(ServerId::Replica(id), false, world);
+    fn discover_replica(&mut self, address: Address, state: &mut SentinelState) {
+        let id = ReplicaId(state.next_id());
+        self.add_replica(id, address, state.time());
+        self.emit(log_event::PLUS_SLAVE, ServerId::Replica(id), state);
+        state.file.note_change();
+        self.maintain(ServerId::Replica(id), false, state);
     }
 
     /// Closes the connections to all servers.
-    pub(crate) fn disconnect_all(&self, world: &mut World) {
+    pub(crate) fn disconnect_all(&self, state: &mut SentinelState) {
         for node in self.nodes() {
-            node.disconnect(world);
+            node.disconnect(state);
         }
     }
 
     /// Forgets all servers, and watches the primary at `address`.
-    pub(crate) fn restart_at(&mut self, address: Address, world: &mut World) {
-        self.disconnect_all(world);
-        self.primary = self.new_node(ServerId::Primary, address, world.time());
+    pub(crate) fn restart_at(&mut self, address: Address, state: &mut SentinelState) {
+        self.disconnect_all(state);
+        self.primary = self.new_node(ServerId::Primary, address, state.time());
         self.replicas.clear();
         self.rebooted_at = None;
-        world.file.note_change();
+        state.file.note_change();
     }
 
     /// Makes `to` the address of the primary. The old primary and all replicas become replicas of the new
     /// one, until their INFO says otherwise.
-    pub(crate) fn switch_to(&mut self, to: &Address, world: &mut World) {
+    pub(crate) fn switch_to(&mut self, to: &Address, state: &mut SentinelState) {
         let old = &self.primary.address;
-        let (from, new) = (world.announced(old), world.announced(to));
+        let (from, new) = (state.announced(old), state.announced(to));
         let text = format!("{} {from} {new}", self.name);
-        self.emit_text(log_event::PLUS_SWITCH_MASTER, text, world);
+        self.emit_text(log_event::PLUS_SWITCH_MASTER, text, state);
         let others = self.replicas.values().map(|it| &it.node.address);
-        let others = others.chain([old]).filter(|it| !world.is_same(it, to));
+        let others = others.chain([old]).filter(|it| !state.is_same(it, to));
         let others: Vec<Address> = others.cloned().collect();
-        self.restart_at(to.clone(), world);
-        self.maintain(ServerId::Primary, false, world);
+        self.restart_at(to.clone(), state);
+        self.maintain(ServerId::Primary, false, state);
         for address in others {
-            self.discover_replica(address, world);
+            self.discover_replica(address, state);
         }
     }
 }
@@ -176,8 +176,8 @@ impl Group {
 /// Events.
 impl Group {
     /// Emits an event about a server.
-    pub(crate) fn emit(&self, event: LogEvent, server: ServerId, world: &mut World) {
-        self.emit_with(event, server, "", world);
+    pub(crate) fn emit(&self, event: LogEvent, server: ServerId, state: &mut SentinelState) {
+        self.emit_with(event, server, "", state);
     }
 
     /// Emits an event about a server, in the form that clients parse: `master NAME IP PORT`, or `slave IP:PORT IP
@@ -187,48 +187,53 @@ impl Group {
         event: LogEvent,
         server: ServerId,
         more: &str,
-        world: &mut World,
+        state: &mut SentinelState,
     ) {
-        let primary = self.name_and_address(world);
+        let primary = self.name_and_address(state);
         let text = match server {
             ServerId::Primary => format!("master {primary}{more}"),
             ServerId::Replica(_) => {
                 let address = &self.node(server).address;
-                let (name, address) = (world.host_and_port(address), world.announced(address));
+                let (name, address) = (state.host_and_port(address), state.announced(address));
                 format!("slave {name} {address} @ {primary}{more}")
             }
         };
-        self.emit_text(event, text, world);
+        self.emit_text(event, text, state);
     }
 
     /// Emits an event about another sentinel that watches this group.
-    pub(crate) fn emit_about_peer(&self, event: LogEvent, peer: &Peer, world: &mut World) {
-        let (address, primary) = (&peer.node.address, self.name_and_address(world));
-        let (run_id, address) = (&peer.run_id, world.announced(address));
+    pub(crate) fn emit_about_peer(&self, event: LogEvent, peer: &Peer, state: &mut SentinelState) {
+        let (address, primary) = (&peer.node.address, self.name_and_address(state));
+        let (run_id, address) = (&peer.run_id, state.announced(address));
         let text = format!("sentinel {run_id} {address} @ {primary}");
-        self.emit_text(event, text, world);
+        self.emit_text(event, text, state);
     }
 
-    pub(crate) fn emit_text(&self, event: LogEvent, text: String, world: &mut World) {
-        world.announce_for(&self.name, &self.settings, event, text);
+    pub(crate) fn emit_text(&self, event: LogEvent, text: String, state: &mut SentinelState) {
+        state.announce_for(&self.name, &self.settings, event, text);
     }
 
-    fn name_and_address(&self, world: &World) -> String {
-        format!("{} {}", self.name, world.announced(&self.primary.address))
+    fn name_and_address(&self, state: &SentinelState) -> String {
+        format!("{} {}", self.name, state.announced(&self.primary.address))
     }
 
     /// Queues the client-reconfig-script with the old and the new address. `part` is `leader` or `observer`.
-    pub(crate) fn queue_reconfig_script(&self, part: &str, to: &Address, world: &mut World) {
+    pub(crate) fn queue_reconfig_script(
+        &self,
+        part: &str,
+        to: &Address,
+        state: &mut SentinelState,
+    ) {
         let Some(path) = &self.settings.reconfig_script else {
             return;
         };
         let mut arguments = vec![self.name.clone(), part.to_owned(), "start".to_owned()];
         for address in [&self.primary.address, to] {
-            let Address { host, port } = world.announced(address);
+            let Address { host, port } = state.announced(address);
             arguments.extend([host, port.to_string()]);
         }
-        let now = world.time();
-        world.scripts.queue(path, arguments, now);
+        let now = state.time();
+        state.scripts.queue(path, arguments, now);
     }
 }
 
@@ -236,12 +241,18 @@ impl Group {
 impl Group {
     /// The timing for monitoring a server. A replica is asked for INFO every second while `is_urgent`, or while it
     /// is disconnected from its primary.
-    pub(crate) fn periods(&self, server: ServerId, is_urgent: bool, world: &World) -> Periods {
-        let usual = world.timers.info_period;
+    pub(crate) fn periods(
+        &self,
+        server: ServerId,
+        is_urgent: bool,
+        state: &SentinelState,
+    ) -> Periods {
+        let usual = state.timers.info_period;
         let is_cut_off = self.node(server).server_info.primary_link_down_for;
-        let info = match server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
-            true => usual.min(Micros::from_secs(1)),
-            false => usual,
+        let info = if server != ServerId::Primary && (is_urgent || is_cut_off.is_some()) {
+            usual.min(Micros::from_secs(1))
+        } else {
+            usual
         };
         Periods {
             down_after: self.settings.down_after,
@@ -251,44 +262,58 @@ impl Group {
 
     /// Reconnects to a server if needed, and sends PING and INFO when due. `is_urgent`: the primary is down, or a
     /// failover runs.
-    pub(crate) fn maintain(&mut self, server: ServerId, is_urgent: bool, world: &mut World) {
-        let periods = self.periods(server, is_urgent, world);
-        for event in self.node_mut(server).keep_contact(periods, world) {
-            self.emit(event, server, world);
+    pub(crate) fn maintain(
+        &mut self,
+        server: ServerId,
+        is_urgent: bool,
+        state: &mut SentinelState,
+    ) {
+        let periods = self.periods(server, is_urgent, state);
+        for event in self.node_mut(server).keep_contact(periods, state) {
+            self.emit(event, server, state);
         }
     }
 
     /// Builds the part of a hello message that describes this group, with the address of `primary` as its primary.
-    pub(crate) fn announcement(&self, primary: ServerId, world: &World) -> Announcement<'_> {
+    pub(crate) fn announcement(
+        &self,
+        primary: ServerId,
+        state: &SentinelState,
+    ) -> Announcement<'_> {
         Announcement {
             name: &self.name,
-            address: world.announced(&self.node(primary).address),
+            address: state.announced(&self.node(primary).address),
             config_epoch: self.config_epoch,
         }
     }
 
     /// Publishes a hello on a server if it is due. The hello names `primary` as the primary.
-    pub(crate) fn send_hello(&mut self, to: ServerId, primary: ServerId, world: &mut World) {
-        let (node, period) = (self.node(to), world.timers.publish_period);
-        if node.hello_sent_at.is_none_or(|at| world.since(at) > period) {
-            let about = self.announcement(primary, world);
-            if node.publish_hello(&about, world) {
-                self.node_mut(to).hello_sent_at = Some(world.time());
+    pub(crate) fn send_hello(
+        &mut self,
+        to: ServerId,
+        primary: ServerId,
+        state: &mut SentinelState,
+    ) {
+        let (node, period) = (self.node(to), state.timers.publish_period);
+        if node.hello_sent_at.is_none_or(|at| state.since(at) > period) {
+            let about = self.announcement(primary, state);
+            if node.publish_hello(&about, state) {
+                self.node_mut(to).hello_sent_at = Some(state.time());
             }
         }
     }
 
     /// Publishes a hello on all servers without waiting for the next period.
-    pub(crate) fn send_hellos_now(&mut self, primary: ServerId, world: &mut World) {
+    pub(crate) fn send_hellos_now(&mut self, primary: ServerId, state: &mut SentinelState) {
         for server in self.servers() {
             self.node_mut(server).hello_sent_at = None;
-            self.send_hello(server, primary, world);
+            self.send_hello(server, primary, state);
         }
     }
 
-    pub(crate) fn request_all_infos(&mut self, world: &mut World) {
+    pub(crate) fn request_all_infos(&mut self, state: &mut SentinelState) {
         for server in self.servers() {
-            self.node_mut(server).send_info(world);
+            self.node_mut(server).send_info(state);
         }
     }
 
@@ -300,16 +325,16 @@ impl Group {
         server: ServerId,
         target: Option<ServerId>,
         epoch: u64,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> bool {
         let (host, port) = match target {
             Some(target) => {
-                let Address { host, port } = world.announced(&self.node(target).address);
+                let Address { host, port } = state.announced(&self.node(target).address);
                 (host, port.to_string())
             }
             None => ("NO".to_owned(), "ONE".to_owned()),
         };
-        let mut send = |request, words: &[&str]| self.node(server).send(request, words, world);
+        let mut send = |request, words: &[&str]| self.node(server).send(request, words, state);
         if self.uses_fencing() {
             // FAILOVER FENCE fails the transaction if the server is fenced for a newer epoch, so late commands of an
             // outdated leader have no effect.
@@ -323,7 +348,7 @@ impl Group {
             && send(ignored, &["CLIENT", "KILL", "TYPE", "normal"])
             && send(ignored, &["CLIENT", "KILL", "TYPE", "pubsub"])
             && send(PendingRequest::RoleChange, &["EXEC"]);
-        self.node_mut(server).send_info(world);
+        self.node_mut(server).send_info(state);
         is_sent
     }
 }
@@ -331,77 +356,88 @@ impl Group {
 /// Handles the replies of the servers, and detects servers that do not reply.
 impl Group {
     /// Handles a server's reply to PING.
-    pub(crate) fn apply_pong(&mut self, server: ServerId, value: &Value, world: &mut World) {
-        if self.node_mut(server).on_pong(value, world) && server == ServerId::Primary {
+    pub(crate) fn apply_pong(
+        &mut self,
+        server: ServerId,
+        value: &Value,
+        state: &mut SentinelState,
+    ) {
+        if self.node_mut(server).on_pong(value, state) && server == ServerId::Primary {
             self.rebooted_at = None;
         }
     }
 
     /// Applies a server's reply to INFO: notes restarts, changed roles and new replicas. Returns `false` if the
     /// reply is an error.
-    pub(crate) fn apply_info(&mut self, server: ServerId, value: Value, world: &mut World) -> bool {
+    pub(crate) fn apply_info(
+        &mut self,
+        server: ServerId,
+        value: Value,
+        state: &mut SentinelState,
+    ) -> bool {
         let node = self.node_mut(server);
-        let Some(changes) = node.store_info(value, world.time()) else {
+        let Some(changes) = node.store_info(value, state.time()) else {
             return false;
         };
         let (role, is_primary) = (node.role, server == ServerId::Primary);
         if changes.has_rebooted {
-            self.emit(log_event::PLUS_REBOOT, server, world);
+            self.emit(log_event::PLUS_REBOOT, server, state);
             if is_primary && self.settings.reboot_down_after > Micros(0) {
-                self.rebooted_at = Some(world.time());
+                self.rebooted_at = Some(state.time());
             }
         }
         if changes.has_new_role {
-            let event = match (role == Role::Primary) == is_primary {
-                true => log_event::PLUS_ROLE_CHANGE,
-                false => log_event::MINUS_ROLE_CHANGE,
+            let event = if (role == Role::Primary) == is_primary {
+                log_event::PLUS_ROLE_CHANGE
+            } else {
+                log_event::MINUS_ROLE_CHANGE
             };
             let more = format!(" new reported role is {}", role.word());
-            self.emit_with(event, server, &more, world);
+            self.emit_with(event, server, &more, state);
         }
         match server {
-            ServerId::Primary if role == Role::Primary => self.add_reported_replicas(world),
+            ServerId::Primary if role == Role::Primary => self.add_reported_replicas(state),
             ServerId::Primary => {}
-            ServerId::Replica(id) => self.note_sync(id, world),
+            ServerId::Replica(id) => self.note_sync(id, state),
         }
         true
     }
 
     /// Starts watching the replicas that the primary lists in its INFO.
-    fn add_reported_replicas(&mut self, world: &mut World) {
+    fn add_reported_replicas(&mut self, state: &mut SentinelState) {
         for address in self.primary.server_info.replicas.clone() {
-            let is_known = self.nodes().any(|it| world.is_same(&it.address, &address));
-            if !is_known && world.may_watch(&address) && self.replicas.len() < REPLICAS_MAX {
-                self.discover_replica(address, world);
+            let is_known = self.nodes().any(|it| state.is_same(&it.address, &address));
+            if !is_known && state.may_watch(&address) && self.replicas.len() < REPLICAS_MAX {
+                self.discover_replica(address, state);
             }
         }
     }
 
-    fn note_sync(&mut self, id: ReplicaId, world: &World) {
+    fn note_sync(&mut self, id: ReplicaId, state: &SentinelState) {
         if let Some(replica) = self.replicas.get_mut(&id)
             && replica.node.server_info.is_primary_link_up
-            && replica.node.follows(&self.primary.address, world)
+            && replica.node.follows(&self.primary.address, state)
         {
             replica.synced_run_id = Some(replica.node.server_info.run_id.clone());
         }
     }
 
     /// Updates which servers this sentinel sees as down (`+sdown`).
-    pub(crate) fn check_servers_down(&mut self, world: &mut World) {
+    pub(crate) fn check_servers_down(&mut self, state: &mut SentinelState) {
         let (settings, primary) = (&self.settings, &self.primary);
         let down_after = settings.down_after;
-        let infos = world.timers.info_period.times(2);
+        let infos = state.timers.info_period.times(2);
         let is_demoted = primary.role == Role::Replica
-            && world.since(primary.role_since) > down_after.plus(infos);
-        let is_late = |at| world.since(at) > settings.reboot_down_after;
+            && state.since(primary.role_since) > down_after.plus(infos);
+        let is_late = |at| state.since(at) > settings.reboot_down_after;
         let is_primary_unfit = is_demoted || self.rebooted_at.is_some_and(is_late);
         for server in self.servers() {
             let node = self.node_mut(server);
-            let is_down = node.unanswered_for(world) > down_after
+            let is_down = node.unanswered_for(state) > down_after
                 || (server == ServerId::Primary && is_primary_unfit);
-            if let Some(event) = note_sdown(&mut node.sdown_since, is_down, world.time()) {
+            if let Some(event) = note_sdown(&mut node.sdown_since, is_down, state.time()) {
                 node.is_script_kill_sent = false;
-                self.emit(event, server, world);
+                self.emit(event, server, state);
             }
         }
     }

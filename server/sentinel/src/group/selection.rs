@@ -2,8 +2,8 @@
 
 use super::{Group, Replica};
 use crate::ids::ReplicaId;
+use crate::state::SentinelState;
 use crate::timers::Timers;
-use crate::world::World;
 use dovetail_base::Micros;
 use std::cmp::Reverse;
 
@@ -13,25 +13,29 @@ const SILENT_PINGS: u64 = 5;
 impl Group {
     /// Whether the primary is up and can pass on its role with FAILOVER TO. Always false if the group uses FAILOVER
     /// FENCE.
-    pub(crate) fn can_hand_over(&self, world: &World) -> bool {
-        let silence_max = world.timers.ping_period.times(SILENT_PINGS);
+    pub(crate) fn can_hand_over(&self, state: &SentinelState) -> bool {
+        let silence_max = state.timers.ping_period.times(SILENT_PINGS);
         self.primary.is_up()
-            && world.since(self.primary.last_valid_reply_at) <= silence_max
-            && self.primary.is_connected(world)
+            && state.since(self.primary.last_valid_reply_at) <= silence_max
+            && self.primary.is_connected(state)
             && !self.uses_fencing()
     }
 
     /// The best replica to promote now. If a client has requested the failover and the primary still works, only
     /// replicas connected to the primary qualify, because a disconnected replica lacks the latest writes.
-    pub(crate) fn best_replica(&self, is_requested: bool, world: &World) -> Option<ReplicaId> {
+    pub(crate) fn best_replica(
+        &self,
+        is_requested: bool,
+        state: &SentinelState,
+    ) -> Option<ReplicaId> {
         let selector = ReplicaSelector {
-            now: world.time(),
-            timers: &world.timers,
-            is_primary_serving: is_requested && self.can_hand_over(world),
+            now: state.time(),
+            timers: &state.timers,
+            is_primary_serving: is_requested && self.can_hand_over(state),
         };
         selector.select(self, |replica| {
-            let follows = self.is_with_primary(replica, world);
-            replica.node.is_connected(world) && self.has_copy_on(replica, follows)
+            let follows = self.is_with_primary(replica, state);
+            replica.node.is_connected(state) && self.has_copy_on(replica, follows)
         })
     }
 
@@ -98,9 +102,10 @@ impl ReplicaSelector<'_> {
         let is_recent = |at| self.now.minus(at) <= info_age_max;
         let tolerance = group.settings.down_after.times(10);
         let apart_max = down_for.unwrap_or_default().plus(tolerance);
-        let was_connected = match self.is_primary_serving {
-            true => info.is_primary_link_up,
-            false => info.primary_link_down_for.unwrap_or_default() <= apart_max,
+        let was_connected = if self.is_primary_serving {
+            info.is_primary_link_up
+        } else {
+            info.primary_link_down_for.unwrap_or_default() <= apart_max
         };
         node.is_up()
             && self.now.minus(node.last_valid_reply_at) <= silence_max

@@ -6,7 +6,7 @@ use crate::election::Urgency;
 use crate::failover::{Abort, Attempt, Cause, Retry, Step};
 use crate::ids::ServerId;
 use crate::peers::Peers;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_base::Micros;
 use dovetail_seam::log_event;
 
@@ -26,86 +26,91 @@ impl NextAttempt {
 
 impl Watch {
     /// Updates which servers and sentinels are down. Returns whether a failover must begin.
-    pub(crate) fn detect_failure(&mut self, peers: &Peers, world: &mut World) -> bool {
-        self.group.check_servers_down(world);
-        self.election.check_voters_down(&self.group, peers, world);
-        self.election.check_objectively_down(&self.group, world);
+    pub(crate) fn detect_failure(&mut self, peers: &Peers, state: &mut SentinelState) -> bool {
+        self.group.check_servers_down(state);
+        self.election.check_voters_down(&self.group, peers, state);
+        self.election.check_objectively_down(&self.group, state);
         let timeout = self.group.settings().failover_timeout;
         let is_time = match self.next_attempt {
-            NextAttempt::At(then) => world.time() >= then,
-            NextAttempt::AfterAttempt(then) => world.since(then) > timeout.times(2),
+            NextAttempt::At(then) => state.time() >= then,
+            NextAttempt::AfterAttempt(then) => state.since(then) > timeout.times(2),
         };
         self.election.odown_since.is_some() && is_time && self.attempt.is_none()
     }
 
     /// Whether the sentinel that this one voted for may be running a failover right now.
-    pub(super) fn may_run_elsewhere(&self, world: &World) -> bool {
+    pub(super) fn may_run_elsewhere(&self, state: &SentinelState) -> bool {
         let timeout = self.group.settings().failover_timeout;
-        matches!(self.next_attempt, NextAttempt::AfterAttempt(at) if world.since(at) <= timeout)
+        matches!(self.next_attempt, NextAttempt::AfterAttempt(at) if state.since(at) <= timeout)
     }
 
     /// Begins a failover in a new epoch. This sentinel must then vote for itself, or call [`Self::end_attempt`].
-    pub(crate) fn begin_attempt(&mut self, cause: Cause, world: &mut World) {
+    pub(crate) fn begin_attempt(&mut self, cause: Cause, state: &mut SentinelState) {
         self.election.forget_votes();
-        self.next_attempt = NextAttempt::AfterAttempt(world.soon());
-        self.attempt_epoch = world.epoch() + 1;
-        self.attempt = Some(Attempt::new(self.attempt_epoch, cause, world.time()));
-        world.adopt_epoch(self.attempt_epoch);
+        self.next_attempt = NextAttempt::AfterAttempt(state.soon());
+        self.attempt_epoch = state.epoch() + 1;
+        self.attempt = Some(Attempt::new(self.attempt_epoch, cause, state.time()));
+        state.adopt_epoch(self.attempt_epoch);
         let group = &mut self.group;
-        group.emit(log_event::PLUS_TRY_FAILOVER, ServerId::Primary, world);
+        group.emit(log_event::PLUS_TRY_FAILOVER, ServerId::Primary, state);
         // Request INFO now: the selection of a replica needs replies from after the start of the failover.
-        group.request_all_infos(world);
+        group.request_all_infos(state);
     }
 
     /// Announces a vote that is saved in the configuration file. A vote for another sentinel delays this sentinel's
     /// next attempt, counted from `attempt_at`.
-    pub(crate) fn announce_vote(&mut self, candidate: &str, attempt_at: Micros, world: &mut World) {
+    pub(crate) fn announce_vote(
+        &mut self,
+        candidate: &str,
+        attempt_at: Micros,
+        state: &mut SentinelState,
+    ) {
         let text = format!("{candidate} {}", self.election.own_vote.epoch);
         let event = log_event::PLUS_VOTE_FOR_LEADER;
-        self.group.emit_text(event, text, world);
-        if candidate != world.id {
+        self.group.emit_text(event, text, state);
+        if candidate != state.id {
             self.next_attempt = NextAttempt::AfterAttempt(attempt_at);
         }
     }
 
     /// Advances a failover as far as possible now.
-    pub(crate) fn advance_failover(&mut self, peers: &Peers, world: &mut World) {
+    pub(crate) fn advance_failover(&mut self, peers: &Peers, state: &mut SentinelState) {
         while let Some(attempt) = &mut self.attempt {
-            match attempt.step(&mut self.group, &self.election, peers, world) {
+            match attempt.step(&mut self.group, &self.election, peers, state) {
                 Ok(Step::Wait) => return,
                 Ok(Step::Next) => {}
-                Ok(Step::Done) => self.switch_primary(&self.current_address().clone(), world),
-                Err(abort) => self.end_attempt(abort, world),
+                Ok(Step::Done) => self.switch_primary(&self.current_address().clone(), state),
+                Err(abort) => self.end_attempt(abort, state),
             }
         }
     }
 
     /// Tells servers, scripts and other sentinels of a promotion that is in the configuration file.
-    pub(crate) fn announce_promotion(&mut self, peers: &Peers, world: &mut World) {
+    pub(crate) fn announce_promotion(&mut self, peers: &Peers, state: &mut SentinelState) {
         let (primary, group) = (self.current_primary(), &mut self.group);
         if let Some(attempt) = &mut self.attempt {
-            attempt.confirm_promotion(group, world);
+            attempt.confirm_promotion(group, state);
         }
-        group.send_hellos_now(primary, world);
-        let about = group.announcement(primary, world);
+        group.send_hellos_now(primary, state);
+        let about = group.announcement(primary, state);
         self.election
-            .send_hellos(&about, Urgency::Now, peers, world);
+            .send_hellos(&about, Urgency::Now, peers, state);
     }
 
     /// Ends an attempt that has failed.
-    pub(crate) fn end_attempt(&mut self, Abort(event, retry): Abort, world: &mut World) {
-        self.group.emit(event, ServerId::Primary, world);
+    pub(crate) fn end_attempt(&mut self, Abort(event, retry): Abort, state: &mut SentinelState) {
+        self.group.emit(event, ServerId::Primary, state);
         self.attempt = None;
         match retry {
             Retry::Late => {}
-            Retry::Soon => self.next_attempt = NextAttempt::At(world.soon()),
+            Retry::Soon => self.next_attempt = NextAttempt::At(state.soon()),
             Retry::AtOnce => self.next_attempt = NextAttempt::NOW,
         }
     }
 
-    pub(super) fn switch_primary(&mut self, to: &Address, world: &mut World) {
+    pub(super) fn switch_primary(&mut self, to: &Address, state: &mut SentinelState) {
         self.start_over();
-        self.group.switch_to(to, world);
+        self.group.switch_to(to, state);
     }
 
     /// Forgets the failover and the reports about the old primary, so that a failover of the new one need not wait.

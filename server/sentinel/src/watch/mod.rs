@@ -13,7 +13,7 @@ use crate::group::Group;
 use crate::hello::Announcement;
 use crate::ids::{PeerId, PrimaryId, ReplicaId, ServerId};
 use crate::peers::{Peer, Peers};
-use crate::world::World;
+use crate::state::SentinelState;
 use attempts::NextAttempt;
 use dovetail_resp::Value;
 use dovetail_seam::log_event;
@@ -32,16 +32,20 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Starts watching a primary, and the replicas and sentinels that `config` names.
-    pub(crate) fn new(config: &PrimaryConfig, peers: &mut Peers, world: &mut World) -> Self {
-        let now = world.time();
-        let mut group = Group::new(PrimaryId(world.next_id()), config, now);
+    pub(crate) fn new(
+        config: &PrimaryConfig,
+        peers: &mut Peers,
+        state: &mut SentinelState,
+    ) -> Self {
+        let now = state.time();
+        let mut group = Group::new(PrimaryId(state.next_id()), config, now);
         for address in &config.replicas {
-            group.add_replica(ReplicaId(world.next_id()), address.clone(), now);
+            group.add_replica(ReplicaId(state.next_id()), address.clone(), now);
         }
         let mut election = Election::new(config.leader_epoch);
         for (run_id, address) in &config.peers {
-            if *run_id != world.id {
-                election.note_voter(peers.find_or_add(run_id, address, world), now);
+            if *run_id != state.id {
+                election.note_voter(peers.find_or_add(run_id, address, state), now);
             }
         }
         Self {
@@ -87,15 +91,15 @@ impl Watch {
     }
 
     /// Keeps contact with the servers, and sends the hellos that are due.
-    pub(crate) fn on_tick(&mut self, peers: &Peers, world: &mut World) {
+    pub(crate) fn on_tick(&mut self, peers: &Peers, state: &mut SentinelState) {
         let primary = self.current_primary();
         for server in self.group.servers() {
-            self.group.maintain(server, self.is_urgent(), world);
-            self.group.send_hello(server, primary, world);
+            self.group.maintain(server, self.is_urgent(), state);
+            self.group.send_hello(server, primary, state);
         }
-        let about = self.group.announcement(primary, world);
+        let about = self.group.announcement(primary, state);
         self.election
-            .send_hellos(&about, Urgency::Due, peers, world);
+            .send_hellos(&about, Urgency::Due, peers, state);
     }
 
     /// Sets up a connection to a server that has just opened.
@@ -103,12 +107,12 @@ impl Watch {
         &mut self,
         server: ServerId,
         kind: ConnectionKind,
-        world: &mut World,
+        state: &mut SentinelState,
     ) {
-        let periods = self.group.periods(server, self.is_urgent(), world);
-        self.group.node_mut(server).greet(kind, periods, world);
+        let periods = self.group.periods(server, self.is_urgent(), state);
+        self.group.node_mut(server).greet(kind, periods, state);
         if kind == ConnectionKind::Commands {
-            self.group.send_hello(server, self.current_primary(), world);
+            self.group.send_hello(server, self.current_primary(), state);
         }
     }
 
@@ -118,47 +122,52 @@ impl Watch {
         server: ServerId,
         request: PendingRequest,
         value: Value,
-        world: &mut World,
+        state: &mut SentinelState,
     ) -> FollowUp {
         let group = &mut self.group;
         if request.logs_errors() {
-            group.node(server).log_refusal(&value, world);
+            group.node(server).log_refusal(&value, state);
         }
         let result = match (request, &mut self.attempt) {
             (PendingRequest::Ping, _) => {
-                group.apply_pong(server, &value, world);
+                group.apply_pong(server, &value, state);
                 Ok(FollowUp::Nothing)
             }
-            (PendingRequest::Info, _) => return self.on_info_reply(server, value, world),
-            (_, Some(attempt)) => attempt.follow_reply(server, request, &value, group, world),
+            (PendingRequest::Info, _) => return self.on_info_reply(server, value, state),
+            (_, Some(attempt)) => attempt.follow_reply(server, request, &value, group, state),
             (_, None) => Ok(FollowUp::Nothing),
         };
         result.unwrap_or_else(|abort| {
-            self.end_attempt(abort, world);
+            self.end_attempt(abort, state);
             FollowUp::Nothing
         })
     }
 
-    fn on_info_reply(&mut self, server: ServerId, value: Value, world: &mut World) -> FollowUp {
-        if !self.group.apply_info(server, value, world) {
+    fn on_info_reply(
+        &mut self,
+        server: ServerId,
+        value: Value,
+        state: &mut SentinelState,
+    ) -> FollowUp {
+        if !self.group.apply_info(server, value, state) {
             return FollowUp::Nothing;
         }
         match &mut self.attempt {
-            _ if world.tilt.is_on() => {}
-            None => self.repair(server, world),
-            Some(attempt) => match attempt.follow_info(server, &mut self.group, world) {
+            _ if state.tilt.is_on() => {}
+            None => self.repair(server, state),
+            Some(attempt) => match attempt.follow_info(server, &mut self.group, state) {
                 Ok(follow_up) => return follow_up,
-                Err(abort) => self.end_attempt(abort, world),
+                Err(abort) => self.end_attempt(abort, state),
             },
         }
         FollowUp::Review
     }
 
     /// Asks the other sentinels whether the primary is down, and during a failover for their votes.
-    pub(crate) fn ask_peers(&mut self, urgency: Urgency, peers: &Peers, world: &mut World) {
+    pub(crate) fn ask_peers(&mut self, urgency: Urgency, peers: &Peers, state: &mut SentinelState) {
         let (is_candidate, group) = (self.attempt.is_some(), &self.group);
         self.election
-            .ask_voters(is_candidate, urgency, group, peers, world);
+            .ask_voters(is_candidate, urgency, group, peers, state);
     }
 
     /// Switches to the primary named in another sentinel's hello, if the hello has a newer configuration epoch, or
@@ -168,45 +177,45 @@ impl Watch {
         about: &Announcement<'_>,
         from: PeerId,
         peers: &Peers,
-        world: &mut World,
+        state: &mut SentinelState,
     ) {
-        self.election.note_voter(from, world.time());
+        self.election.note_voter(from, state.time());
         let to = &about.address;
         if about.config_epoch > self.group.config_epoch {
             self.group.config_epoch = about.config_epoch;
-            world.file.note_change();
-            if !world.is_same(self.current_address(), to) {
+            state.file.note_change();
+            if !state.is_same(self.current_address(), to) {
                 let event = log_event::PLUS_CONFIG_UPDATE_FROM;
                 self.group
-                    .emit_about_peer(event, &peers.by_id()[&from], world);
-                self.group.queue_reconfig_script("observer", to, world);
-                self.switch_primary(to, world);
+                    .emit_about_peer(event, &peers.by_id()[&from], state);
+                self.group.queue_reconfig_script("observer", to, state);
+                self.switch_primary(to, state);
             }
-        } else if self.watches_replica_of(to, world) {
-            self.switch_primary(to, world);
+        } else if self.watches_replica_of(to, state) {
+            self.switch_primary(to, state);
         }
     }
 
     /// Whether the configured primary is in fact a replica of `address`, which another sentinel takes for the
     /// primary. Without this check, the two sentinels would never agree. Always false once a failover has chosen the
     /// address.
-    fn watches_replica_of(&self, address: &Address, world: &World) -> bool {
+    fn watches_replica_of(&self, address: &Address, state: &SentinelState) -> bool {
         let node = &self.group.primary;
         self.group.config_epoch == 0
             && self.attempt.is_none()
             && !node.was_primary
             && node.server_info.is_primary_link_up
-            && node.follows(address, world)
-            && world.may_watch(address)
+            && node.follows(address, state)
+            && state.may_watch(address)
     }
 
     /// Forgets the replicas and the sentinels, to discover them again.
-    pub(crate) fn rediscover(&mut self, world: &mut World) {
-        self.group.restart_at(self.current_address().clone(), world);
+    pub(crate) fn rediscover(&mut self, state: &mut SentinelState) {
+        self.group.restart_at(self.current_address().clone(), state);
         self.start_over();
         self.election.forget_voters();
         let event = log_event::PLUS_RESET_MASTER;
-        self.group.emit(event, ServerId::Primary, world);
+        self.group.emit(event, ServerId::Primary, state);
     }
 
     /// Asserts that no epoch of this watch is newer than `epoch`, the sentinel's current epoch.

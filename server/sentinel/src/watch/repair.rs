@@ -5,7 +5,7 @@ use super::Watch;
 use crate::ids::ServerId;
 use crate::node::Node;
 use crate::server_info::Role;
-use crate::world::World;
+use crate::state::SentinelState;
 use dovetail_seam::log_event;
 
 /// How many hello periods to wait before reconfiguring a replica, because a hello may bring a newer configuration.
@@ -13,27 +13,28 @@ const REPAIR_HELLOS: u64 = 4;
 
 impl Watch {
     /// Sends REPLICAOF to a server whose INFO shows the wrong role or the wrong primary.
-    pub(super) fn repair(&mut self, server: ServerId, world: &mut World) {
-        if !self.is_primary_stable(world) {
+    pub(super) fn repair(&mut self, server: ServerId, state: &mut SentinelState) {
+        if !self.is_primary_stable(state) {
             return;
         }
-        let (group, epoch) = (&self.group, world.epoch());
+        let (group, epoch) = (&self.group, state.epoch());
         let node = group.node(server);
-        let may_repair = self.may_repair(node, world);
+        let may_repair = self.may_repair(node, state);
         let is_fenced = node.server_info.fenced_epoch.is_some();
         let ServerId::Replica(id) = server else {
             if is_fenced && may_repair {
-                self.group.send_replicaof(server, None, epoch, world);
+                self.group.send_replicaof(server, None, epoch, state);
             }
             return;
         };
-        let wait = world.timers.publish_period.times(REPAIR_HELLOS);
-        let has_settled_role = node.is_up() && world.since(node.role_since) > wait;
+        let wait = state.timers.publish_period.times(REPAIR_HELLOS);
+        let has_settled_role = node.is_up() && state.since(node.role_since) > wait;
         let replica = &group.replicas[&id];
-        let may_redirect = group.may_redirect(replica, world);
-        let needs_fix = match group.is_with_primary(replica, world) {
-            true => is_fenced,
-            false => may_redirect,
+        let may_redirect = group.may_redirect(replica, state);
+        let needs_fix = if group.is_with_primary(replica, state) {
+            is_fenced
+        } else {
+            may_redirect
         };
         let event = match node.role {
             Role::Primary if has_settled_role && may_redirect => log_event::PLUS_CONVERT_TO_SLAVE,
@@ -41,27 +42,27 @@ impl Watch {
             _ => return,
         };
         let primary = Some(ServerId::Primary);
-        if self.group.send_replicaof(server, primary, epoch, world) {
-            self.group.emit(event, server, world);
+        if self.group.send_replicaof(server, primary, epoch, state) {
+            self.group.emit(event, server, state);
         }
     }
 
     /// Whether it is safe to point replicas at the primary: it is up, a recent INFO confirms its role, and no other
     /// sentinel is likely to be running a failover.
-    fn is_primary_stable(&self, world: &World) -> bool {
+    fn is_primary_stable(&self, state: &SentinelState) -> bool {
         let node = &self.group.primary;
-        let is_recent = |at| world.since(at) < world.timers.info_period.times(2);
+        let is_recent = |at| state.since(at) < state.timers.info_period.times(2);
         node.is_up()
             && self.election.odown_since.is_none()
             && node.info_received_at.is_some_and(is_recent)
             && node.role == Role::Primary
-            && !self.may_run_elsewhere(world)
+            && !self.may_run_elsewhere(state)
     }
 
     /// Whether this sentinel may reconfigure a server. It may if the server is fenced for this sentinel's last
     /// failover, or if its replication state has not changed for longer than `failover-timeout`.
-    fn may_repair(&self, node: &Node, world: &World) -> bool {
+    fn may_repair(&self, node: &Node, state: &SentinelState) -> bool {
         node.server_info.fenced_epoch == Some(self.attempt_epoch)
-            || world.since(node.unchanged_since) > self.group.settings().failover_timeout
+            || state.since(node.unchanged_since) > self.group.settings().failover_timeout
     }
 }

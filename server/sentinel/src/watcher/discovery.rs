@@ -16,7 +16,7 @@ impl Watcher {
     /// Applies a hello of another sentinel. Ignores malformed ones and those about primaries that this
     /// sentinel does not watch.
     pub(crate) fn on_hello(&mut self, text: &[u8]) {
-        let Some(hello) = Hello::read(text).filter(|it| it.run_id != self.world.id) else {
+        let Some(hello) = Hello::read(text).filter(|it| it.run_id != self.state.id) else {
             return;
         };
         let Some(watch) = self.by_name(hello.primary.name.as_bytes()) else {
@@ -26,11 +26,11 @@ impl Watcher {
         let Some(peer) = self.register_peer(id, &hello) else {
             return;
         };
-        let (watch, peers, world) = self.parts(id);
+        let (watch, peers, state) = self.parts(id);
         // In an edited configuration file, a primary's epoch may be newer than the sentinel's. The next failover
         // needs an epoch that is newer than both.
-        world.adopt_epoch(hello.epoch.max(hello.primary.config_epoch));
-        watch.follow_hello(&hello.primary, peer, peers, world);
+        state.adopt_epoch(hello.epoch.max(hello.primary.config_epoch));
+        watch.follow_hello(&hello.primary, peer, peers, state);
     }
 
     /// Records that the sender of a hello watches the primary. Returns `None` if the primary has too many sentinels.
@@ -38,7 +38,7 @@ impl Watcher {
         let known = self.peers.with_run_id(hello.run_id);
         if let Some(peer) = known {
             self.update_address(peer, hello);
-        } else if let Some(other) = self.peers.at_address(&hello.address, &self.world) {
+        } else if let Some(other) = self.peers.at_address(&hello.address, &self.state) {
             // A new run id at a known address: that sentinel has lost its configuration file. Forget its old id.
             self.remove_peer(other);
         }
@@ -49,34 +49,34 @@ impl Watcher {
         if views.len() >= SENTINELS_MAX {
             return None;
         }
-        let world = &mut self.world;
-        let peer = self.peers.find_or_add(hello.run_id, &hello.address, world);
-        let (watch, peers, world) = self.parts(id);
-        watch.election.note_voter(peer, world.time());
+        let state = &mut self.state;
+        let peer = self.peers.find_or_add(hello.run_id, &hello.address, state);
+        let (watch, peers, state) = self.parts(id);
+        watch.election.note_voter(peer, state.time());
         let group = &watch.group;
-        group.emit_about_peer(log_event::PLUS_SENTINEL, &peers.by_id()[&peer], world);
-        world.file.note_change();
+        group.emit_about_peer(log_event::PLUS_SENTINEL, &peers.by_id()[&peer], state);
+        state.file.note_change();
         self.maintain_peer(peer);
         Some(peer)
     }
 
     /// Updates the address of a known sentinel to the one in its hello.
     fn update_address(&mut self, peer: PeerId, hello: &Hello<'_>) {
-        let (address, world) = (&hello.address, &mut self.world);
+        let (address, state) = (&hello.address, &mut self.state);
         let node = self.peers.node_of(peer);
-        let Some(node) = node.filter(|node| !world.is_same(&node.address, address)) else {
+        let Some(node) = node.filter(|node| !state.is_same(&node.address, address)) else {
             return;
         };
-        node.move_to(address.clone(), world);
+        node.move_to(address.clone(), state);
         let (host, port) = (&address.host, address.port);
         let more = format!(" ip {host} port {port} for {}", hello.run_id);
         for watch in self.watches.values().filter(|it| is_shared(it, peer)) {
             let event = log_event::PLUS_SENTINEL_ADDRESS_SWITCH;
             watch
                 .group
-                .emit_with(event, ServerId::Primary, &more, world);
+                .emit_with(event, ServerId::Primary, &more, state);
         }
-        world.file.note_change();
+        state.file.note_change();
     }
 
     /// Forgets a sentinel whose address now belongs to another one.
@@ -96,8 +96,8 @@ impl Watcher {
 
     /// Forgets the sentinels that no longer watch any of this sentinel's primaries.
     pub(super) fn remove_idle_peers(&mut self) {
-        self.peers.keep_only(&self.all_voters(), &mut self.world);
-        self.world.file.note_change();
+        self.peers.keep_only(&self.all_voters(), &mut self.state);
+        self.state.file.note_change();
     }
 
     /// The watched primaries that the sentinel `peer` watches, too.
@@ -111,7 +111,7 @@ impl Watcher {
         let shared = self.shared_with(peer);
         let shortest = shared.map(|it| it.group.settings().down_after).min();
         Periods {
-            down_after: shortest.unwrap_or(self.world.timers.down_after),
+            down_after: shortest.unwrap_or(self.state.timers.down_after),
             info: None,
         }
     }
@@ -120,7 +120,7 @@ impl Watcher {
     pub(super) fn maintain_peer(&mut self, peer: PeerId) {
         let periods = self.periods_of(peer);
         if let Some(node) = self.peers.node_of(peer) {
-            for event in node.keep_contact(periods, &mut self.world) {
+            for event in node.keep_contact(periods, &mut self.state) {
                 self.emit_for_peer(event, peer);
             }
         }
@@ -130,7 +130,7 @@ impl Watcher {
     fn emit_for_peer(&mut self, event: LogEvent, id: PeerId) {
         let peer = &self.peers.by_id()[&id];
         for watch in self.watches.values().filter(|it| is_shared(it, id)) {
-            watch.group.emit_about_peer(event, peer, &mut self.world);
+            watch.group.emit_about_peer(event, peer, &mut self.state);
         }
     }
 }

@@ -15,8 +15,8 @@ use crate::election::{Urgency, Vote};
 use crate::failover::{Abort, Cause, Retry};
 use crate::ids::{PrimaryId, ServerId};
 use crate::peers::Peers;
+use crate::state::SentinelState;
 use crate::watch::Watch;
-use crate::world::World;
 use dovetail_base::Micros;
 use dovetail_seam::log_event::{self, LogLevel};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,7 +28,7 @@ const TICKS_PER_SECOND_MIN: u64 = 10;
 /// Watches all primaries of a sentinel.
 #[derive(Debug)]
 pub(crate) struct Watcher {
-    pub(crate) world: World,
+    pub(crate) state: SentinelState,
     watches: BTreeMap<PrimaryId, Watch>,
     pub(crate) peers: Peers,
     /// The primaries whose state has changed. The end of the turn checks whether they are down or need a failover.
@@ -41,17 +41,17 @@ pub(crate) struct Watcher {
 /// Startup, the work of each turn, and shutdown.
 impl Watcher {
     /// Watches the primaries of `config`.
-    pub(crate) fn new(config: &Config, world: World) -> Self {
+    pub(crate) fn new(config: &Config, state: SentinelState) -> Self {
         let mut watcher = Self {
-            next_tick_at: world.time(),
-            world,
+            next_tick_at: state.time(),
+            state,
             watches: BTreeMap::new(),
             peers: Peers::default(),
             to_review: BTreeSet::new(),
             has_stopped: false,
         };
         for primary in &config.watched {
-            let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.world);
+            let watch = Watch::new(primary, &mut watcher.peers, &mut watcher.state);
             watcher.watches.insert(watch.group.id, watch);
         }
         watcher
@@ -59,11 +59,11 @@ impl Watcher {
 
     /// Logs the id of the sentinel, and what it watches.
     pub(crate) fn introduce(&mut self) {
-        let line = format!("Sentinel ID is {}", self.world.id);
+        let line = format!("Sentinel ID is {}", self.state.id);
         let event = log_event::STARTING.at(LogLevel::Warning);
-        self.world.host.log(event, &line);
+        self.state.host.log(event, &line);
         for watch in self.watches.values() {
-            announce_monitored(watch, &mut self.world);
+            announce_monitored(watch, &mut self.state);
         }
     }
 
@@ -71,66 +71,66 @@ impl Watcher {
     /// state.
     pub(crate) fn finish_turn(&mut self) {
         // Remove the connections that the poller could not start. Their nodes try again later.
-        while self.world.connections.outbound.next_failed().is_some() {}
-        if self.world.time() >= self.next_tick_at {
+        while self.state.connections.outbound.next_failed().is_some() {}
+        if self.state.time() >= self.next_tick_at {
             self.tick();
         }
         for id in std::mem::take(&mut self.to_review) {
-            if !self.world.tilt.is_on() && self.watches.contains_key(&id) {
+            if !self.state.tilt.is_on() && self.watches.contains_key(&id) {
                 self.review(id);
             }
         }
-        if self.world.file.is_save_due(self.world.time()) && !self.has_stopped {
+        if self.state.file.is_save_due(self.state.time()) && !self.has_stopped {
             self.save_state();
         }
     }
 
     /// Runs 10 to 19 times a second: handles signals and scripts, and sends the PING, INFO and hellos that are due.
     fn tick(&mut self) {
-        let rate = TICKS_PER_SECOND_MIN + self.world.rng.below(TICKS_PER_SECOND_MIN);
-        self.next_tick_at = self.world.time().plus(Micros(1_000_000 / rate));
-        if !self.world.host.notices().is_empty() {
+        let rate = TICKS_PER_SECOND_MIN + self.state.rng.below(TICKS_PER_SECOND_MIN);
+        self.next_tick_at = self.state.time().plus(Micros(1_000_000 / rate));
+        if !self.state.host.notices().is_empty() {
             self.shut_down();
         }
-        self.world.run_scripts();
+        self.state.run_scripts();
         for peer in self.peers.by_id().keys().copied().collect::<Vec<_>>() {
             self.maintain_peer(peer);
         }
         for (id, watch) in &mut self.watches {
-            watch.on_tick(&self.peers, &mut self.world);
+            watch.on_tick(&self.peers, &mut self.state);
             self.to_review.insert(*id);
         }
     }
 
     /// Checks whether a primary, its replicas and its sentinels are down; begins or advances a failover.
     fn review(&mut self, id: PrimaryId) {
-        let (watch, peers, world) = self.parts(id);
-        let has_begun = watch.detect_failure(peers, world) && self.elect(id, Cause::PrimaryDown);
-        let (watch, peers, world) = self.parts(id);
+        let (watch, peers, state) = self.parts(id);
+        let has_begun = watch.detect_failure(peers, state) && self.elect(id, Cause::PrimaryDown);
+        let (watch, peers, state) = self.parts(id);
         if has_begun {
-            watch.ask_peers(Urgency::Now, peers, world);
+            watch.ask_peers(Urgency::Now, peers, state);
         }
-        watch.advance_failover(peers, world);
-        watch.ask_peers(Urgency::Due, peers, world);
+        watch.advance_failover(peers, state);
+        watch.ask_peers(Urgency::Due, peers, state);
     }
 
-    /// Borrows the watch of primary `id` together with the `Peers` and the `World`, which its methods need.
-    fn parts(&mut self, id: PrimaryId) -> (&mut Watch, &Peers, &mut World) {
+    /// Borrows the watch of primary `id` together with the `Peers` and the `SentinelState`, which its methods need.
+    fn parts(&mut self, id: PrimaryId) -> (&mut Watch, &Peers, &mut SentinelState) {
         let watch = self.watches.get_mut(&id).expect("the primary is watched");
-        (watch, &self.peers, &mut self.world)
+        (watch, &self.peers, &mut self.state)
     }
 
     /// Begins a failover, and votes for this sentinel. Returns `false` if the vote cannot be written to disk.
     fn elect(&mut self, id: PrimaryId, cause: Cause) -> bool {
-        let (watch, _, world) = self.parts(id);
-        watch.begin_attempt(cause, world);
-        let (own_id, epoch) = (world.id.clone(), world.epoch());
+        let (watch, _, state) = self.parts(id);
+        watch.begin_attempt(cause, state);
+        let (own_id, epoch) = (state.id.clone(), state.epoch());
         let vote = self.vote(id, &own_id, epoch);
         let has_voted = vote.epoch == epoch && vote.candidate == Some(own_id);
         if !has_voted {
-            let (watch, _, world) = self.parts(id);
+            let (watch, _, state) = self.parts(id);
             let abort = Abort(log_event::MINUS_ABORT_NOT_ELECTED, Retry::Late);
-            watch.end_attempt(abort, world);
+            watch.end_attempt(abort, state);
         }
         has_voted
     }
@@ -138,17 +138,18 @@ impl Watcher {
     /// Votes for `candidate` in `epoch`, unless this sentinel has voted in that epoch already. Returns this
     /// sentinel's latest vote.
     pub(crate) fn vote(&mut self, id: PrimaryId, candidate: &str, epoch: u64) -> Vote {
-        let (watch, _, world) = self.parts(id);
-        world.adopt_epoch(epoch);
-        let attempt_at = world.soon();
-        if let Some(before) = watch.election.cast(candidate, epoch, world) {
+        let (watch, _, state) = self.parts(id);
+        state.adopt_epoch(epoch);
+        let attempt_at = state.soon();
+        if let Some(before) = watch.election.cast(candidate, epoch, state) {
             let is_saved = self.save_state();
-            let (watch, _, world) = self.parts(id);
-            match is_saved {
-                true => watch.announce_vote(candidate, attempt_at, world),
+            let (watch, _, state) = self.parts(id);
+            if is_saved {
+                watch.announce_vote(candidate, attempt_at, state)
+            } else {
                 // The vote is not on disk, so withdraw it: after a restart this sentinel could vote again in this
                 // epoch.
-                false => watch.election.own_vote = before,
+                watch.election.own_vote = before
             }
         }
         self.watches[&id].election.own_vote.clone()
@@ -156,15 +157,15 @@ impl Watcher {
 
     /// Writes the configuration file; returns whether that succeeded. After a failure, later turns try again.
     pub(crate) fn save_state(&mut self) -> bool {
-        let (watches, world) = (self.watches.values(), &mut self.world);
-        let state = Config {
-            options: world.options.clone(),
-            id: Some(world.id.clone()),
-            epoch: world.epoch(),
+        let (watches, state) = (self.watches.values(), &mut self.state);
+        let config = Config {
+            options: state.options.clone(),
+            id: Some(state.id.clone()),
+            epoch: state.epoch(),
             watched: watches.map(|watch| watch.to_config(&self.peers)).collect(),
         };
-        let now = world.time();
-        world.file.store(&state, &mut *world.host, now)
+        let now = state.time();
+        state.file.store(&config, &mut *state.host, now)
     }
 
     /// Saves the state and ends the process after this turn.
@@ -173,20 +174,20 @@ impl Watcher {
             return;
         }
         let line = "User requested shutdown...";
-        self.world.host.log(log_event::STOP_REQUESTED, line);
-        if self.world.file.is_unsaved() {
+        self.state.host.log(log_event::STOP_REQUESTED, line);
+        if self.state.file.is_unsaved() {
             self.save_state();
         }
         let line = "Sentinel is now ready to exit, bye bye...";
-        self.world.host.log(log_event::STOPPED, line);
+        self.state.host.log(log_event::STOPPED, line);
     }
 
     /// Asserts the invariants that hold between two turns. That an epoch has only one leader involves several
     /// sentinels, so the simulation checks that instead.
     pub(crate) fn check_invariants(&self) {
-        self.world.connections.outbound.check();
+        self.state.connections.outbound.check();
         for watch in self.watches.values() {
-            watch.check_epochs(self.world.epoch());
+            watch.check_epochs(self.state.epoch());
         }
         assert!(
             self.peers.by_id().keys().eq(&self.all_voters()),
@@ -209,34 +210,34 @@ impl Watcher {
 
     /// The watch of the primary at `address`. Returns `None` while a new hostname is still being resolved.
     pub(crate) fn by_address(&mut self, address: &Address) -> Option<&Watch> {
-        if !self.world.is_resolved(address) {
-            let _known_later = self.world.resolve_host(address);
+        if !self.state.is_resolved(address) {
+            let _known_later = self.state.resolve_host(address);
         }
         let mut all = self.watches.values();
-        all.find(|it| self.world.is_same(&it.group.primary.address, address))
+        all.find(|it| self.state.is_same(&it.group.primary.address, address))
     }
 
     /// Starts watching a primary.
     pub(crate) fn add_watch(&mut self, config: &PrimaryConfig) {
-        let watch = Watch::new(config, &mut self.peers, &mut self.world);
-        announce_monitored(&watch, &mut self.world);
+        let watch = Watch::new(config, &mut self.peers, &mut self.state);
+        announce_monitored(&watch, &mut self.state);
         self.watches.insert(watch.group.id, watch);
     }
 
     /// Stops watching a primary: closes its connections and forgets its state.
     pub(crate) fn remove_watch(&mut self, id: PrimaryId) {
-        let (watch, _, world) = self.parts(id);
+        let (watch, _, state) = self.parts(id);
         let group = &watch.group;
-        group.emit(log_event::MINUS_MONITOR, ServerId::Primary, world);
-        group.disconnect_all(world);
+        group.emit(log_event::MINUS_MONITOR, ServerId::Primary, state);
+        group.disconnect_all(state);
         self.watches.remove(&id);
         self.remove_idle_peers();
     }
 
     /// Forgets the replicas and sentinels of a primary, to discover them again.
     pub(crate) fn reset_watch(&mut self, id: PrimaryId) {
-        let (watch, _, world) = self.parts(id);
-        watch.rediscover(world);
+        let (watch, _, state) = self.parts(id);
+        watch.rediscover(state);
         self.remove_idle_peers();
     }
 
@@ -247,24 +248,24 @@ impl Watcher {
         settings: Settings,
         changes: &[String],
     ) {
-        let (watch, _, world) = self.parts(id);
+        let (watch, _, state) = self.parts(id);
         let group = &mut watch.group;
         group.set_settings(settings);
         for change in changes {
-            group.emit_with(log_event::PLUS_SET, ServerId::Primary, change, world);
+            group.emit_with(log_event::PLUS_SET, ServerId::Primary, change, state);
         }
     }
 
     /// Replaces the sentinel's options. If `sentinel-user` or `sentinel-pass` changes, reconnects to the other
     /// sentinels.
     pub(crate) fn change_options(&mut self, options: Options) {
-        let old = &self.world.options;
+        let old = &self.state.options;
         if (&old.peer_user, &old.peer_password) != (&options.peer_user, &options.peer_password) {
             for peer in self.peers.by_id().values() {
-                peer.node.hang_up(&mut self.world);
+                peer.node.hang_up(&mut self.state);
             }
         }
-        self.world.options = options;
+        self.state.options = options;
     }
 
     /// Begins the failover that a client has requested. Returns `false` if its epoch cannot be written to disk.
@@ -275,8 +276,8 @@ impl Watcher {
 }
 
 /// Emits `+monitor` for a primary that this sentinel has started to watch.
-fn announce_monitored(watch: &Watch, world: &mut World) {
+fn announce_monitored(watch: &Watch, state: &mut SentinelState) {
     let group = &watch.group;
     let more = format!(" quorum {}", group.settings().quorum);
-    group.emit_with(log_event::PLUS_MONITOR, ServerId::Primary, &more, world);
+    group.emit_with(log_event::PLUS_MONITOR, ServerId::Primary, &more, state);
 }

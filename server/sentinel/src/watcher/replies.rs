@@ -13,7 +13,7 @@ use dovetail_seam::poller::Event;
 impl Watcher {
     /// Handles an event if it concerns a connection that this sentinel has opened. Returns any other event.
     pub(crate) fn filter_event<'e>(&mut self, event: Event<'e>) -> Option<Event<'e>> {
-        let connections = &mut self.world.connections;
+        let connections = &mut self.state.connections;
         let ticket = match &event {
             Event::Connected { conn, .. }
             | Event::Received { conn, .. }
@@ -39,16 +39,16 @@ impl Watcher {
     }
 
     fn on_connected(&mut self, conn: ConnId) {
-        let now = self.world.time();
-        match self.world.connections.note_open(conn, now) {
+        let now = self.state.time();
+        match self.state.connections.note_open(conn, now) {
             Some((NodeId::Server(id, server), kind)) => {
-                let (watch, _, world) = self.parts(id);
-                watch.on_connected_to(server, kind, world);
+                let (watch, _, state) = self.parts(id);
+                watch.on_connected_to(server, kind, state);
             }
             Some((NodeId::Peer(peer), kind)) => {
                 let periods = self.periods_of(peer);
                 if let Some(node) = self.peers.node_of(peer) {
-                    node.greet(kind, periods, &mut self.world);
+                    node.greet(kind, periods, &mut self.state);
                 }
             }
             None => {}
@@ -57,16 +57,16 @@ impl Watcher {
 
     /// Handles every complete reply and message in the bytes that a node has sent.
     fn on_received(&mut self, ticket: ConnectTicket, bytes: &[u8]) {
-        let now = self.world.time();
-        self.world.connections.on_bytes(ticket, bytes, now);
+        let now = self.state.time();
+        self.state.connections.on_bytes(ticket, bytes, now);
         loop {
-            match self.world.connections.next_arrival(ticket) {
+            match self.state.connections.next_arrival(ticket) {
                 Ok(Some(arrival)) => self.on_arrival(arrival),
                 Ok(None) => return,
                 Err(why) => {
                     let line = format!("Closing a connection to an instance: {why}");
-                    self.world.host.log(log_event::INSTANCE_LINK_FAILED, &line);
-                    return self.world.connections.close_now(Some(ticket));
+                    self.state.host.log(log_event::INSTANCE_LINK_FAILED, &line);
+                    return self.state.connections.close_now(Some(ticket));
                 }
             }
         }
@@ -80,28 +80,28 @@ impl Watcher {
             NodeId::Server(id, server) => (id, server),
             NodeId::Peer(peer) => return self.on_peer_reply(peer, request, &arrival.value),
         };
-        let (watch, _, world) = self.parts(id);
-        match watch.on_server_reply(server, request, arrival.value, world) {
+        let (watch, _, state) = self.parts(id);
+        match watch.on_server_reply(server, request, arrival.value, state) {
             FollowUp::Nothing => return,
             FollowUp::Review => {}
             FollowUp::SavePromotion => {
                 self.save_state();
-                let (watch, peers, world) = self.parts(id);
-                watch.announce_promotion(peers, world);
+                let (watch, peers, state) = self.parts(id);
+                watch.announce_promotion(peers, state);
             }
         }
         self.to_review.insert(id);
     }
 
     fn on_peer_reply(&mut self, peer: PeerId, request: PendingRequest, value: &Value) {
-        let world = &mut self.world;
+        let state = &mut self.state;
         match (request, self.peers.node_of(peer)) {
-            (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, world),
-            (PendingRequest::Auth, Some(node)) => node.log_refusal(value, world),
+            (PendingRequest::Ping, Some(node)) => _ = node.on_pong(value, state),
+            (PendingRequest::Auth, Some(node)) => node.log_refusal(value, state),
             (PendingRequest::DownReport(id), _) => {
                 // A client may have removed the primary since the request was sent.
                 let election = self.watches.get_mut(&id).map(|watch| &mut watch.election);
-                if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, world)) {
+                if election.is_some_and(|it| it.on_down_report(peer, value, &self.peers, state)) {
                     self.to_review.insert(id);
                 }
             }

@@ -145,9 +145,10 @@ impl Sink for FileSink {
     type Error = io::Error;
 
     fn chunk(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match self.is_discarding {
-            true => Ok(()),
-            false => self.file.write_all(bytes),
+        if self.is_discarding {
+            Ok(())
+        } else {
+            self.file.write_all(bytes)
         }
     }
 }

@@ -15,8 +15,8 @@ use dovetail_backends::sys::memory::MappedPages;
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::{ListenerId, Now};
 use dovetail_config::{Config, RdbFormat, SavePoints, Text};
-use dovetail_executor::Parts;
-use dovetail_executor::embed::{Embedded, NullHost};
+use dovetail_core::EngineOptions;
+use dovetail_core::embed::{Embedded, NullHost};
 use dovetail_seam::host::{Host, HostError, ProcessStats, StopSignal};
 use dovetail_seam::log_event::{LOAD_CARRIED, LogEvent, LogLevel};
 use dovetail_seam::persistence::{
@@ -88,15 +88,15 @@ pub(crate) fn begin_replay(
     config.persistence.appendfilename = text_of(log)?;
     config.persistence.save = SavePoints(Vec::new());
     let seed = entropy::seed().map_err(|error| error.to_string())?;
-    let parts = Parts {
+    let options = EngineOptions {
         config,
         pages: Rc::new(MappedPages::new()),
         host,
         disk: Rc::new(RefCell::new(SystemDisk::new())),
         persistence: &[READ_ONLY],
-        ..dovetail_engine::parts(seed)
+        ..dovetail_engine::options(seed)
     };
-    Embedded::new(parts, clock::now())
+    Embedded::new(options, clock::now())
 }
 
 /// Loads the next part of the log. Returns whether all is loaded, or why a server refuses the log.

@@ -125,7 +125,7 @@ fn module_lines(title: &str, counts: &ModuleCounts) -> String {
 /// Whether leaving out this kind of data is a loss that clients can notice. Such a loss needs the user's consent.
 const fn is_loss(what: Omission) -> bool {
     match what {
-        Omission::FieldDeadlines | Omission::MemberDeadlines | Omission::Functions => true,
+        Omission::FieldExpireTimes | Omission::MemberExpireTimes | Omission::Functions => true,
         // A stream keeps its idempotency ids only for a short time anyway.
         Omission::IdempotentIds => false,
         // The server that loads the file computes new values for these.
@@ -135,11 +135,11 @@ const fn is_loss(what: Omission) -> bool {
 
 fn line_for(what: Omission, row: &LeftOut) -> String {
     let elements = match what {
-        Omission::FieldDeadlines => {
+        Omission::FieldExpireTimes => {
             let fields = plural(row.elements, "hash field");
             format!("the expiry times of {fields}, which will never expire")
         }
-        Omission::MemberDeadlines => {
+        Omission::MemberExpireTimes => {
             let members = plural(row.elements, "set member");
             format!("the expiry times of {members}, which will never expire")
         }

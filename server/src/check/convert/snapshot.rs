@@ -140,7 +140,7 @@ impl<'r> Converter<'r> {
 
     fn begin(&mut self, is_base: bool) -> io::Result<()> {
         self.writer.begin_format(self.request.format)?;
-        // Leave out expired fields: in a format without their deadlines they would reappear.
+        // Leave out expired fields: in a format without their expire times they would reappear.
         self.writer.leave_out_expired_elements();
         self.writer.aux(b"redis-ver", REDIS_VERSION.as_bytes())?;
         let is_base: &[u8] = if is_base { b"1" } else { b"0" };
@@ -181,10 +181,7 @@ impl<'r> Converter<'r> {
                 }
             }
             Event::Select(db) => self.next_db = Some(db),
-            Event::Resize {
-                keys,
-                with_deadline,
-            } => self.select(keys, with_deadline)?,
+            Event::Resize { keys, with_ttl } => self.select(keys, with_ttl)?,
             Event::Keys(batch) => self.keys(batch)?,
             Event::Progress | Event::End(_) => {}
         }
@@ -195,17 +192,18 @@ impl<'r> Converter<'r> {
     fn keeps(&mut self, data: ModuleData, bytes: u64) -> bool {
         let mut names = self.request.dropped_types.iter();
         let is_dropped = names.any(|name| name == "all" || name == data.of.name.as_str());
-        match is_dropped {
-            true => self.contents.dropped_modules.add(data, bytes),
-            false => self.contents.modules.add(data, bytes),
+        if is_dropped {
+            self.contents.dropped_modules.add(data, bytes)
+        } else {
+            self.contents.modules.add(data, bytes)
         }
         !is_dropped
     }
 
     /// Writes the header of the selected database, unless it was written already.
-    fn select(&mut self, keys: u64, with_deadline: u64) -> io::Result<()> {
+    fn select(&mut self, keys: u64, with_ttl: u64) -> io::Result<()> {
         match self.next_db.take() {
-            Some(db) => self.writer.select(db, keys, with_deadline.min(keys)),
+            Some(db) => self.writer.select(db, keys, with_ttl.min(keys)),
             None => Ok(()),
         }
     }
@@ -227,7 +225,7 @@ impl<'r> Converter<'r> {
         let Lookup::Vacant(place) = self.store.entry(ANY_HASH, loaded.key) else {
             unreachable!("the key before this one was removed");
         };
-        let stored = place.insert(loaded.tag, loaded.body, loaded.deadline);
+        let stored = place.insert(loaded.tag, loaded.body, loaded.expire_time);
         let entry = stored.as_ref();
         let mut omission = None;
         if is_hollow(entry) {

@@ -123,9 +123,10 @@ impl<P: Peer> Traffic<P> {
         let at = self.below(8 * CLIENTS);
         if let Some(client) = self.clients.get_mut(at) {
             client.is_paused = !client.is_paused;
-            let reading = match client.is_paused {
-                true => Reading::Off,
-                false => Reading::On,
+            let reading = if client.is_paused {
+                Reading::Off
+            } else {
+                Reading::On
             };
             rig.pause(client.conn, reading);
         }

@@ -259,9 +259,10 @@ impl Process {
     }
 
     fn result(&self) -> Result<(), HostError> {
-        match self.is_read_only {
-            true => Err(HostError("Read-only file system".to_owned())),
-            false => Ok(()),
+        if self.is_read_only {
+            Err(HostError("Read-only file system".to_owned()))
+        } else {
+            Ok(())
         }
     }
 
@@ -540,9 +541,10 @@ impl ClusterHost for SimClusterHost {
             return None;
         }
         let saved = process.finished_save.take();
-        match std::mem::take(&mut process.has_failed_to_replace) {
-            true => Some(Err(HostError("Read-only file system".to_owned()))),
-            false => saved,
+        if std::mem::take(&mut process.has_failed_to_replace) {
+            Some(Err(HostError("Read-only file system".to_owned())))
+        } else {
+            saved
         }
     }
 }

@@ -225,9 +225,10 @@ impl Node {
             )
             .expect("a simulated poller never fails");
         self.turns += 1;
-        match self.turns.is_multiple_of(self.turns_per_data_check) {
-            true => running.machine.check(),
-            false => running.machine.check_without_data(),
+        if self.turns.is_multiple_of(self.turns_per_data_check) {
+            running.machine.check()
+        } else {
+            running.machine.check_without_data()
         }
         if turn != TurnOutcome::Again {
             return self.kill(CrashKind::Process);

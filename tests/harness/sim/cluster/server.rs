@@ -9,7 +9,7 @@ use dovetail_backends::replication::ACK_POLICIES;
 use dovetail_base::{ConnId, ListenerId, ListenerPurpose, Now};
 use dovetail_cluster::Settings;
 use dovetail_config::{Config, ConfigSource};
-use dovetail_engine::{Engine, Parts, parts};
+use dovetail_engine::{Engine, EngineOptions, options};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::host::ProcessInfo;
 use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
@@ -94,7 +94,7 @@ impl Program for ServerProgram {
         self.lives += 1;
         let bus = self.bus.as_ref();
         let bus = bus.map(|(settings, bus)| Process::start_bus(bus, settings.clone(), birth));
-        let parts = Parts {
+        let options = EngineOptions {
             config,
             host: process.host(),
             identity: ProcessInfo {
@@ -108,10 +108,10 @@ impl Program for ServerProgram {
             ack_policies: ACK_POLICIES,
             replication_links: Vec::new(),
             cluster: bus.map(Box::new),
-            ..parts(seed)
+            ..options(seed)
         };
         self.process = Some(process);
-        let engine = Engine::new(crate::tiered::apply(parts)).expect("nothing is renamed");
+        let engine = Engine::new(crate::tiered::apply(options)).expect("nothing is renamed");
         match &self.bus {
             None => Box::new(engine),
             Some((_, process)) => Box::new(WatchedNode {
@@ -193,12 +193,13 @@ impl Machine for WatchedNode {
 
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         let process = self.process.borrow();
-        self.engine.drain_replies(
-            &mut |conn, output| match output.to_vec().starts_with(b"RCmb") {
-                true => process.send(conn, output, send),
-                false => send(conn, output),
-            },
-        );
+        self.engine.drain_replies(&mut |conn, output| {
+            if output.to_vec().starts_with(b"RCmb") {
+                process.send(conn, output, send)
+            } else {
+                send(conn, output)
+            }
+        });
     }
 
     fn wait_options(&mut self, now: Now) -> WaitOptions {

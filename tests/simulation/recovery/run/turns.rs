@@ -4,7 +4,7 @@ use super::{ExpectedReply, PendingRequest, RecoveryRun, TURN_US_MAX, below};
 use crate::recovery::Kind;
 use crate::recovery::model::{Change, Data, Model, Op, reply_len, text_request};
 use crate::recovery::server::{ReplyBytes, SimServer, at};
-use dovetail_config::{AppendFsync, SnapshotBy};
+use dovetail_config::{AppendFsync, SnapshotMethod};
 use dovetail_seam::log_event::LogLevel;
 
 /// The number of writing clients, and the indexes of the other clients.
@@ -155,9 +155,10 @@ impl RecoveryRun {
         let waiting = &self.clients[client].asked;
         // The server does not run further commands of a client that is blocked in WAITAOF.
         let is_blocked = |asked: &PendingRequest| matches!(asked.what, ExpectedReply::Wait { .. });
-        match waiting.iter().any(is_blocked) {
-            true => 0,
-            false => ASKED_MAX - waiting.len().min(ASKED_MAX),
+        if waiting.iter().any(is_blocked) {
+            0
+        } else {
+            ASKED_MAX - waiting.len().min(ASKED_MAX)
         }
     }
 
@@ -514,9 +515,10 @@ impl RecoveryRun {
         loop {
             let client_state = &mut self.clients[client];
             let Some(asked) = client_state.asked.front() else {
-                return match client_state.received.is_empty() {
-                    true => Ok(()),
-                    false => Err(format!("client {client} gets a reply without a request")),
+                return if client_state.received.is_empty() {
+                    Ok(())
+                } else {
+                    Err(format!("client {client} gets a reply without a request"))
                 };
             };
             let mut len = 0;
@@ -549,9 +551,10 @@ impl RecoveryRun {
             } => {
                 if contains(found, b"This change is in memory, but not in the AOF yet") {
                     // It counts as a change, but not as one that the server has acknowledged.
-                    return match is_done {
-                        true => Ok(()),
-                        false => Err(format!("client {client} gets {shown} for a refused write")),
+                    return if is_done {
+                        Ok(())
+                    } else {
+                        Err(format!("client {client} gets {shown} for a refused write"))
                     };
                 }
                 let is_refused = contains(found, b"-MISCONF");
@@ -599,8 +602,8 @@ impl RecoveryRun {
 
     /// Whether a snapshot or base file may be being written.
     fn may_be_saving(&self, server: &SimServer) -> bool {
-        let by = server.engine.config().persistence.snapshot_by;
-        by == SnapshotBy::Slices || server.process.has_child() || self.is_rewriting
+        let by = server.engine.config().persistence.snapshot_method;
+        by == SnapshotMethod::Slices || server.process.has_child() || self.is_rewriting
     }
 }
 

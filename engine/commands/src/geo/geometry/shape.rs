@@ -1,8 +1,8 @@
 //! Areas on the globe: circles, rectangles and polygons.
 
+use super::cover::Area;
 use super::{
-    Area, Center, EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, POLE, Point, Sines,
-    haversine_of,
+    Center, EARTH_RADIUS_METERS, LATITUDE_MAX, LONGITUDE_MAX, POLE, Point, Sines, haversine_of,
 };
 
 /// A full circle, in degrees.
@@ -137,9 +137,10 @@ impl Shape {
                 let angle = meters / EARTH_RADIUS_METERS;
                 let up = angle.to_degrees();
                 // The widest part of a circle is nearer to the pole than its center.
-                let across = match latitude.abs() + up < POLE {
-                    true => (angle.sin() / self.center.cos_latitude).min(1.0).asin(),
-                    false => f64::INFINITY,
+                let across = if latitude.abs() + up < POLE {
+                    (angle.sin() / self.center.cos_latitude).min(1.0).asin()
+                } else {
+                    f64::INFINITY
                 };
                 (up, across)
             }
@@ -149,9 +150,10 @@ impl Shape {
                 // the most degrees.
                 let nearest = (latitude.abs() + up).min(LATITUDE_MAX).to_radians();
                 let sine = east.sqrt() / nearest.cos();
-                let across = match sine < 1.0 {
-                    true => 2.0 * sine.asin(),
-                    false => f64::INFINITY,
+                let across = if sine < 1.0 {
+                    2.0 * sine.asin()
+                } else {
+                    f64::INFINITY
                 };
                 (up, across)
             }

@@ -177,11 +177,12 @@ impl Tiering<'_> {
             return Ok(());
         };
         let handle = Handle(stub.handle);
-        match tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
-            true => Ok(()),
-            false => Err(ColdError(
+        if tier.read_now(handle, |value| install(keyspace, tier, db, handle, value))? {
+            Ok(())
+        } else {
+            Err(ColdError(
                 "the store has returned the value of another key".to_owned(),
-            )),
+            ))
         }
     }
 }

@@ -19,7 +19,7 @@ use std::convert::Infallible;
 /// The bits of the first byte of a packed key that hold the tag of its record.
 const TAG_BITS: u8 = 0x0f;
 /// Set in the first byte of a packed key that has a TTL.
-const HAS_DEADLINE: u8 = 0x80;
+const HAS_TTL: u8 = 0x80;
 /// The buckets of this many cold keys are prefetched together.
 const KEYS_PER_GROUP: usize = 32;
 
@@ -54,15 +54,12 @@ pub fn pack_cold_key(entry: Entry<'_>, out: &mut Vec<u8>) {
     let (Some(stub), Ok(len)) = (entry.stub(), u32::try_from(entry.key().len())) else {
         return;
     };
-    let deadline = entry.deadline();
-    out.extend([
-        entry.tag() | deadline.map_or(0, |_| HAS_DEADLINE),
-        stub.note,
-    ]);
+    let expire_time = entry.expire_time();
+    out.extend([entry.tag() | expire_time.map_or(0, |_| HAS_TTL), stub.note]);
     out.extend(stub.handle.to_le_bytes());
     out.extend(len.to_le_bytes());
-    if let Some(deadline) = deadline {
-        out.extend(deadline.to_le_bytes());
+    if let Some(expire_time) = expire_time {
+        out.extend(expire_time.to_le_bytes());
     }
     out.extend_from_slice(entry.key());
 }
@@ -72,7 +69,7 @@ struct ColdKey<'b> {
     name: &'b [u8],
     tag: u8,
     stub: Stub,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
 }
 
 impl<'b> ColdKey<'b> {
@@ -84,7 +81,7 @@ impl<'b> ColdKey<'b> {
         let [first, note] = take(bytes)?;
         let handle = u32::from_le_bytes(take(bytes)?);
         let len = u32::from_le_bytes(take(bytes)?);
-        let deadline = match first & HAS_DEADLINE {
+        let expire_time = match first & HAS_TTL {
             0 => None,
             _ => Some(u64::try_from(i64::from_le_bytes(take(bytes)?)).ok()?),
         };
@@ -97,7 +94,7 @@ impl<'b> ColdKey<'b> {
             name: bytes.split_off(..len as usize)?,
             tag,
             stub: Stub { handle, note },
-            deadline,
+            expire_time,
         })
     }
 }
@@ -143,11 +140,12 @@ impl Tiering<'_> {
         let others = dropped.iter().copied().chain(reads.keys().map(|it| it.0));
         others.for_each(|handle| handles.insert(handle));
         let (known, stored) = (handles.count(), self.tier.sizes().values);
-        match known == stored {
-            true => Ok(handles),
-            false => Err(ColdError(format!(
+        if known == stored {
+            Ok(handles)
+        } else {
+            Err(ColdError(format!(
                 "the store has {stored} values, but the server knows of {known}"
-            ))),
+            )))
         }
     }
 
@@ -174,7 +172,7 @@ impl Tiering<'_> {
                 group.push((key, hash));
             }
             for (key, hash) in group.drain(..) {
-                if counts.skips(key.name, key.deadline, keyspace.now.unix_ms(), expired) {
+                if counts.skips(key.name, key.expire_time, keyspace.now.unix_ms(), expired) {
                     continue;
                 }
                 if key.tag == TAG_MODULE {
@@ -191,7 +189,7 @@ impl Tiering<'_> {
                     return Err("the store has no value for a cold key");
                 }
                 let place = place.with_access(access_bits);
-                place.insert_cold(key.tag, key.stub, key.deadline);
+                place.insert_cold(key.tag, key.stub, key.expire_time);
                 counts.loaded += 1;
             }
         }
@@ -214,9 +212,9 @@ mod tests {
 
     #[test]
     fn incomplete_and_impossible_cold_keys_are_refused() {
-        let packed = |first: u8, note: u8, deadline: i64| {
-            let head = [first | HAS_DEADLINE, note, 7, 0, 0, 0, 1, 0, 0, 0];
-            [&head[..], &deadline.to_le_bytes(), b"k"].concat()
+        let packed = |first: u8, note: u8, expire_time: i64| {
+            let head = [first | HAS_TTL, note, 7, 0, 0, 0, 1, 0, 0, 0];
+            [&head[..], &expire_time.to_le_bytes(), b"k"].concat()
         };
         let is_valid = |mut bytes: &[u8]| ColdKey::unpack(&mut bytes, 2).is_some();
         let whole = packed(TAG_MODULE, 1, 5);

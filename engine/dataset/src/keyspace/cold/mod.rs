@@ -7,7 +7,7 @@
 //! Invariants: 1. spilling and fetching are not changes: no client, AOF or replica learns of them. 2. a value stays
 //! in the store while a record has its handle, while it is being read, and while a snapshot runs. 3. nothing reads
 //! the body of a cold record: callers fetch it first, or use [`Tier::with_value`].
-//! Not here: when values are spilled, and which requests wait (`executor::memory_keeping`).
+//! Not here: when values are spilled, and which requests wait (`core::tiering`).
 
 mod bytes;
 mod fetch;
@@ -295,7 +295,7 @@ impl Tier {
             return Ok(with(entry));
         };
         self.read_now(Handle(stub.handle), |value| {
-            self.show(value, entry.deadline(), with)
+            self.show(value, entry.expire_time(), with)
         })
     }
 
@@ -324,7 +324,7 @@ impl Tier {
     fn show<R>(
         &self,
         value: Decoded<'_>,
-        deadline: Option<u64>,
+        expire_time: Option<u64>,
         with: impl FnOnce(Entry<'_>) -> R,
     ) -> R {
         let mut scratch = self.scratch.borrow_mut();
@@ -332,7 +332,7 @@ impl Tier {
         let Lookup::Vacant(place) = scratch.entry(0, key) else {
             unreachable!("each record is removed after its use");
         };
-        let entry = value.put(|tag, body| place.insert(tag, body, deadline));
+        let entry = value.put(|tag, body| place.insert(tag, body, expire_time));
         let result = with(entry.as_ref());
         drop(entry.remove());
         result

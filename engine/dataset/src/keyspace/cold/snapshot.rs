@@ -55,17 +55,18 @@ struct Noted {
     count: u64,
     dbs: Sparse<u32>,
     /// Each expire time plus one; 0 stands for none.
-    deadlines: Sparse<u64>,
+    expire_times: Sparse<u64>,
 }
 
 impl Noted {
-    fn add(&mut self, handle: Handle, db: DbIndex, deadline: Option<u64>) {
+    fn add(&mut self, handle: Handle, db: DbIndex, expire_time: Option<u64>) {
         let index = handle.0 as usize;
         let word = self.bits.get(index / 64) | 1 << (index % 64);
         self.bits.set(index / 64, word);
         self.count += 1;
         self.dbs.set(index, db.0);
-        self.deadlines.set(index, deadline.map_or(0, |at| at + 1));
+        self.expire_times
+            .set(index, expire_time.map_or(0, |at| at + 1));
     }
 
     fn take(&mut self, handle: Handle) -> Option<(DbIndex, Option<u64>)> {
@@ -76,8 +77,8 @@ impl Noted {
         }
         self.bits.set(index / 64, word & !bit);
         self.count -= 1;
-        let deadline = self.deadlines.get(index).checked_sub(1);
-        Some((DbIndex(self.dbs.get(index)), deadline))
+        let expire_time = self.expire_times.get(index).checked_sub(1);
+        Some((DbIndex(self.dbs.get(index)), expire_time))
     }
 }
 
@@ -114,7 +115,7 @@ impl ColdSnapshot {
     pub fn memory(&self) -> usize {
         let noted = self.noted.as_ref().map(RefCell::borrow);
         noted.map_or(0, |it| {
-            it.bits.memory() + it.dbs.memory() + it.deadlines.memory()
+            it.bits.memory() + it.dbs.memory() + it.expire_times.memory()
         })
     }
 
@@ -160,7 +161,7 @@ impl ColdSnapshot {
             return self.tier.with_value(entry, write);
         };
         let handle = Handle(stub.handle);
-        noted.borrow_mut().add(handle, db, entry.deadline());
+        noted.borrow_mut().add(handle, db, entry.expire_time());
         Ok(())
     }
 
@@ -181,9 +182,9 @@ impl ColdSnapshot {
         self.begin_scan();
         let mut failure = None;
         let scanned = self.tier.store().scan(by, &mut |handle, stored| {
-            if let Some((db, deadline)) = noted.take(handle) {
+            if let Some((db, expire_time)) = noted.take(handle) {
                 match self.tier.decode(stored) {
-                    Ok(value) => self.tier.show(value, deadline, |entry| write(db, entry)),
+                    Ok(value) => self.tier.show(value, expire_time, |entry| write(db, entry)),
                     Err(error) => failure = Some(error),
                 }
             }

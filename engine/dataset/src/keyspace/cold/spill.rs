@@ -93,13 +93,15 @@ impl Tiering<'_> {
         let (keyspace, tier) = (&mut *self.keyspace, &*self.tier);
         let movable =
             |dbs: &[Db]| -> usize { dbs.iter().map(|db| db.store.cold_counts().movable).sum() };
-        let dbs = match movable(&keyspace.async_load) > movable(&keyspace.dbs) {
-            true => &mut keyspace.async_load,
-            false => &mut keyspace.dbs,
+        let dbs = if movable(&keyspace.async_load) > movable(&keyspace.dbs) {
+            &mut keyspace.async_load
+        } else {
+            &mut keyspace.dbs
         };
-        let given = match tier.has_given_up.get() {
-            true => STEPS_AFTER_GIVING_UP.min(*steps),
-            false => STEPS_PER_SEARCH.min(*steps),
+        let given = if tier.has_given_up.get() {
+            STEPS_AFTER_GIVING_UP.min(*steps)
+        } else {
+            STEPS_PER_SEARCH.min(*steps)
         };
         let mut left = given;
         let chosen = keyspace.eviction.choose(dbs, &mut left);
@@ -138,14 +140,15 @@ impl Tiering<'_> {
                 let segments: usize = dbs.iter().map(|db| db.store().segments()).sum();
                 segments * policy.settings.samples as usize
             }
-            _ => dbs.iter().map(|db| db.store().newcomers()).sum::<usize>() + movable(dbs),
+            _ => dbs.iter().map(|db| db.store().new_keys()).sum::<usize>() + movable(dbs),
         };
         let most = PASSES_MAX * (pass + STEPS_PER_SEARCH as usize);
         tier.vain_steps.set(most.min(vain_steps + used as usize));
         tier.has_given_up.set(tier.vain_steps.get() == most);
-        match tier.has_given_up.get() {
-            true => Spilled::Nothing,
-            false => Spilled::NotYet,
+        if tier.has_given_up.get() {
+            Spilled::Nothing
+        } else {
+            Spilled::NotYet
         }
     }
 
@@ -198,9 +201,10 @@ fn spill_unchecked_in(
             spilled = Spilled::NotYet;
         } else if let Some(locator) = records.pop_front() {
             spilled = spill_at(tier, db, locator, &is_used);
-            match is_in_use.take() {
-                true => in_use.push(locator),
-                false => used += 1,
+            if is_in_use.take() {
+                in_use.push(locator)
+            } else {
+                used += 1
             }
             if let Spilled::Refused(_) = spilled {
                 records.push_front(locator);

@@ -47,7 +47,7 @@ pub(in crate::rdb) struct Decoder {
     is_batch_lent: bool,
     /// The file offset at which the current key begins, including its expire time, idle time or LFU counter.
     start: Option<u64>,
-    deadline: Option<u64>,
+    expire_time: Option<u64>,
     usage: Option<Usage>,
     /// The ids of idempotent XADDs from the last auxiliary field. They belong to the next key, if it is a stream.
     producers: Option<Box<Producers>>,
@@ -68,7 +68,7 @@ impl Decoder {
             has_ended: false,
             is_batch_lent: false,
             start: None,
-            deadline: None,
+            expire_time: None,
             usage: None,
             producers: None,
             current_key: None,
@@ -124,7 +124,10 @@ impl Decoder {
             let opcode = input.peek()?;
             match opcode {
                 ..opcodes::KEPT_KEY => self.begin_key(opcode, input)?,
-                opcodes::IDLE | opcodes::FREQUENCY | opcodes::DEADLINE | opcodes::DEADLINE_MS => {
+                opcodes::IDLE
+                | opcodes::FREQUENCY
+                | opcodes::EXPIRE_TIME
+                | opcodes::EXPIRE_TIME_MS => {
                     self.read_key_attribute(opcode, input)?;
                 }
                 _ if !batch.is_empty() => return Ok(Step::Keys),
@@ -168,11 +171,11 @@ impl Decoder {
         match opcode {
             opcodes::IDLE => self.usage = Some(Usage::Idle(input.length()?)),
             opcodes::FREQUENCY => self.usage = Some(Usage::Frequency(input.byte()?)),
-            opcodes::DEADLINE => {
+            opcodes::EXPIRE_TIME => {
                 let secs = i64::from(i32::from_le_bytes(input.array()?));
-                self.deadline = deadline_of(secs.saturating_mul(1000));
+                self.expire_time = expire_time_of(secs.saturating_mul(1000));
             }
-            _ => self.deadline = deadline_of(i64::from_le_bytes(input.array()?)),
+            _ => self.expire_time = expire_time_of(i64::from_le_bytes(input.array()?)),
         }
         Ok(())
     }
@@ -236,7 +239,7 @@ impl Decoder {
             key: key.name,
             tag: made.tag,
             body,
-            deadline: self.deadline.take(),
+            expire_time: self.expire_time.take(),
             usage: self.usage.take(),
             kind: key.kind,
             file_bytes: end - key.start,
@@ -256,7 +259,7 @@ impl Decoder {
             skipped.names.push(batch.bytes[key.name.clone()].into());
         }
         batch.bytes.truncate(key.name.start);
-        (self.deadline, self.usage) = (None, None);
+        (self.expire_time, self.usage) = (None, None);
     }
 
     /// Reads an opcode that is not part of a key, and its data. Returns `None` if the caller gets no event for it.
@@ -284,7 +287,7 @@ impl Decoder {
             opcodes::SELECT => Some(Event::Select(input.length()?)),
             opcodes::RESIZE => Some(Event::Resize {
                 keys: input.length()?,
-                with_deadline: input.length()?,
+                with_ttl: input.length()?,
             }),
             opcodes::SLOT_INFO => {
                 (0..3).try_for_each(|_| input.length().map(drop))?;
@@ -334,6 +337,6 @@ fn read_producers(field: &[u8]) -> StepResult<Option<Box<Producers>>> {
 }
 
 /// Converts an expire time in unix milliseconds: -1 means none, and a time before 1970 becomes 0.
-fn deadline_of(millis: i64) -> Option<u64> {
+fn expire_time_of(millis: i64) -> Option<u64> {
     (millis != -1).then(|| u64::try_from(millis).unwrap_or(0))
 }

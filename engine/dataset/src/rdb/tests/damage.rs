@@ -55,7 +55,7 @@ fn file_of_everything(compression: Compression) -> Vec<u8> {
     store
         .find_mut(hash, b"k\0")
         .unwrap()
-        .set_deadline(Some(1 << 41));
+        .set_expire_time(Some(1 << 41));
     let written = file_of(&store, compression);
     let old = hex(
         "0A 01 61 15 15000000 12000000 0400 00 01 62 03 F3 02 01 61 03 F2 FF \

@@ -44,8 +44,8 @@ fn read_as(magic: &[u8; 9], value: &str) -> Result<(Content, &'static str), RdbE
         assert_eq!(error.value_type, Some(value[0]));
         error.reason
     })?;
-    let (content, encoding, deadline) = all.remove(&b"k"[..]).expect("the key is there");
-    assert_eq!(deadline, None);
+    let (content, encoding, expire_time) = all.remove(&b"k"[..]).expect("the key is there");
+    assert_eq!(expire_time, None);
     Ok((content, encoding))
 }
 
@@ -180,7 +180,7 @@ fn every_listpack_element_encoding_is_read() {
 }
 
 #[test]
-fn hashes_without_deadlines_are_read_from_types_that_have_room_for_them() {
+fn hashes_without_ttls_are_read_from_types_that_have_room_for_them() {
     let none = "FFFFFFFFFFFFFFFF";
     let plain = Ok((hash(&[("a", "1"), ("b", "2")]), "listpack"));
     let valkey = format!("16 02 0161 C001 {none} 0162 C002 {none}");
@@ -193,7 +193,7 @@ fn hashes_without_deadlines_are_read_from_types_that_have_room_for_them() {
     let pack = "15 15000000 0600 81 61 02 01 01 00 01 81 62 02 02 01 00 01 FF";
     assert_eq!(read(&format!("19 {none} {pack}")), plain);
     // The number of an expire time after the earliest one, and one that is too late.
-    let late = Err(RdbErrorKind::InvalidValue(InvalidValue::Deadline));
+    let late = Err(RdbErrorKind::InvalidValue(InvalidValue::ExpireTime));
     assert_eq!(
         read("18 E0694CA62C1E0000 01 81 FFFFFFFFFFFFFFFF 0161 C001"),
         late
@@ -430,7 +430,7 @@ fn events_are_returned_in_the_order_of_the_file() {
         sizes,
         Ok(Event::Resize {
             keys: 3,
-            with_deadline: 1
+            with_ttl: 1
         })
     ));
     let Ok(Event::Keys(batch)) = reader.next() else {
@@ -438,7 +438,7 @@ fn events_are_returned_in_the_order_of_the_file() {
     };
     assert_eq!(batch.len(), 2);
     let first = batch.take(0);
-    assert_eq!((first.key, first.deadline), (&b"a"[..], Some(1000)));
+    assert_eq!((first.key, first.expire_time), (&b"a"[..], Some(1000)));
     assert_eq!(first.usage, Some(crate::rdb::Usage::Idle(5)));
     assert_eq!((first.kind, first.file_bytes), (value_types::STRING, 12));
     let second = batch.take(1);

@@ -1,8 +1,8 @@
 //! Helpers for the tests of snapshots: small stores, hand-written files, and contents to compare.
 
 mod damage;
-mod deadlines;
 mod examples;
+mod expire_times;
 mod newer;
 mod packer;
 mod parts;
@@ -129,7 +129,7 @@ pub(super) fn dataset_of(store: &Store<Value>) -> Dataset {
     let mut cursor = 0;
     loop {
         cursor = store.scan(cursor, &mut |entry| {
-            let known = (content_of(entry), encoding_of(entry), entry.deadline());
+            let known = (content_of(entry), encoding_of(entry), entry.expire_time());
             all.insert(entry.key().to_vec(), known);
         });
         if cursor == 0 {
@@ -240,12 +240,12 @@ fn write_store<S: Sink<Error = Infallible>>(
     write_key: WriteKey<'_, S>,
 ) {
     writer.aux(b"redis-ver", b"7.0.15").unwrap();
-    let (keys, with_deadline) = (store.len() as u64, store.with_deadline() as u64);
-    writer.select(0, keys, with_deadline).unwrap();
+    let (keys, with_ttl) = (store.len() as u64, store.with_ttl() as u64);
+    writer.select(0, keys, with_ttl).unwrap();
     let mut cursor = 0;
     loop {
         cursor = store.scan(cursor, &mut |entry| {
-            let usage = entry.deadline().map(|_| Usage::Idle(300));
+            let usage = entry.expire_time().map(|_| Usage::Idle(300));
             write_key(writer, entry, usage);
         });
         if cursor == 0 {
@@ -289,7 +289,7 @@ fn read_into<S: Source>(
                     let hash = hasher.hash_one(loaded.key);
                     // Only a damaged file has the same key twice.
                     if let Lookup::Vacant(place) = store.entry(hash, loaded.key) {
-                        place.insert(loaded.tag, loaded.body, loaded.deadline);
+                        place.insert(loaded.tag, loaded.body, loaded.expire_time);
                     }
                 }
             }

@@ -8,7 +8,7 @@ use crate::rdb::read::Usage;
 use crate::rdb::{Compression, Format, WriteChecksum, WriteOptions, Writer};
 use crate::value::expiring::edit;
 use crate::value::parts::PartStart;
-use crate::value::set::prepare_for_deadlines;
+use crate::value::set::prepare_for_expire_times;
 use crate::value::stream::StreamId;
 use crate::value::{Kind, Value, kind_of};
 use dovetail_memory::{Body, EntryRef, Store};
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 const ELEMENTS: u64 = 600;
 /// Two thirds of the elements have a TTL: from 1 ms on, one in each millisecond.
-const DEADLINES: u64 = ELEMENTS / 3 * 2;
+const EXPIRE_TIMES: u64 = ELEMENTS / 3 * 2;
 
 fn word(number: u64) -> Vec<u8> {
     format!("{:>90}", number).into_bytes()
@@ -74,10 +74,10 @@ fn store() -> Store<Value> {
     for key in ["expiring hash", "expiring set"] {
         let (limits, hash) = (limits(), limits().hash.hasher.hash_one(key.as_bytes()));
         let mut entry = store.find_mut(hash, key.as_bytes()).unwrap();
-        prepare_for_deadlines(&mut entry, &limits.set);
-        for number in 0..DEADLINES {
+        prepare_for_expire_times(&mut entry, &limits.set);
+        for number in 0..EXPIRE_TIMES {
             edit(&mut entry, |editor| {
-                editor.set_deadline(&word(number), Some(number + 1), &limits.hash)
+                editor.set_expire_time(&word(number), Some(number + 1), &limits.hash)
             });
         }
     }

@@ -106,17 +106,17 @@ proptest! {
     #[test]
     fn a_snapshot_is_read_back_unchanged(
         contents in btree_map(vec(any::<u8>(), 0..40), content(), 0..20),
-        deadlines in vec(proptest::option::of(1_u64..1 << 45), 20),
+        expire_times in vec(proptest::option::of(1_u64..1 << 45), 20),
         is_tight: bool,
         compresses: bool,
         piece in 1_usize..100_000,
     ) {
         let limits = if is_tight { tight() } else { limits() };
         let mut store = new_store();
-        for ((key, content), deadline) in contents.iter().zip(deadlines) {
+        for ((key, content), expire_time) in contents.iter().zip(expire_times) {
             put(&mut store, key, content, &limits);
             let hash = limits.hash.hasher.hash_one(key.as_slice());
-            store.find_mut(hash, key).unwrap().set_deadline(deadline);
+            store.find_mut(hash, key).unwrap().set_expire_time(expire_time);
         }
         let expected = dataset_of(&store);
         let compression = if compresses { Compression::On } else { Compression::Off };

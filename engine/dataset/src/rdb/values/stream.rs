@@ -163,9 +163,10 @@ impl GroupReader {
     fn begin(kind: u8, input: &mut Input<'_>) -> StepResult<Self> {
         let name = input.string()?.to_vec();
         let last_delivered = id(input)?;
-        let read = match has_counters(kind) {
-            true => Some(input.length()?).filter(|read| i64::try_from(*read).is_ok()),
-            false => None,
+        let read = if has_counters(kind) {
+            Some(input.length()?).filter(|read| i64::try_from(*read).is_ok())
+        } else {
+            None
         };
         Ok(Self {
             name,

@@ -52,10 +52,10 @@ impl Encoder<'_> {
         if entry.tag() == TAG_STREAM {
             self.producers_field(entry);
         }
-        if let Some(deadline) = entry.deadline() {
-            let deadline = i64::try_from(deadline).unwrap_or(i64::MAX);
-            self.buffer.push(opcodes::DEADLINE_MS);
-            self.buffer.extend_from_slice(&deadline.to_le_bytes());
+        if let Some(expire_time) = entry.expire_time() {
+            let expire_time = i64::try_from(expire_time).unwrap_or(i64::MAX);
+            self.buffer.push(opcodes::EXPIRE_TIME_MS);
+            self.buffer.extend_from_slice(&expire_time.to_le_bytes());
         }
         match usage {
             Some(Usage::Idle(secs)) => {

@@ -203,9 +203,10 @@ impl Encoder<'_> {
             }
             let ids = self.pending_ids.get_mut(number as usize);
             let ids = ids.map_or_else(Vec::new, std::mem::take);
-            let released = match consumer.name.is_empty() {
-                true => &released[..],
-                false => &[],
+            let released = if consumer.name.is_empty() {
+                &released[..]
+            } else {
+                &[]
             };
             self.consumer(Some(consumer), [&ids, released]);
         }

@@ -2,7 +2,7 @@
 //!
 //! A listpack is copied out of its record, changed, and written back once. A hash table is changed in place.
 
-use super::packed::{ELEMENTS_MAX, push_deadlines};
+use super::packed::{ELEMENTS_MAX, push_expire_times};
 use super::{Packed, earliest, is_expiring_tag, live, tag_for, width_of};
 use crate::value::hash::Limits;
 use crate::value::table::Table;
@@ -12,7 +12,7 @@ use dovetail_memory::{Body, EntryMut, NewBody};
 
 /// Says what happens to the expire time of a field or member when a write sets its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum KeptDeadline {
+pub enum KeptExpireTime {
     /// The expire time stays.
     Yes,
     /// The expire time is removed.
@@ -24,7 +24,7 @@ pub enum KeptDeadline {
 pub(super) struct Small {
     pack: Vec<u8>,
     /// Index and expire time of each element that has one, in the order of the elements.
-    pub(super) deadlines: Vec<(usize, u64)>,
+    pub(super) expire_times: Vec<(usize, u64)>,
     /// The number of listpack items for each element: 2 for a field with its value, 1 for a member.
     width: usize,
 }
@@ -36,15 +36,15 @@ impl Small {
     }
 
     fn read(tag: u8, bytes: &[u8]) -> Self {
-        let (pack, deadlines) = if is_expiring_tag(tag) {
+        let (pack, expire_times) = if is_expiring_tag(tag) {
             let packed = Packed::new(bytes);
-            (packed.pack.as_bytes(), packed.deadlines().collect())
+            (packed.pack.as_bytes(), packed.expire_times().collect())
         } else {
             (bytes, Vec::new())
         };
         Self {
             pack: pack.to_vec(),
-            deadlines,
+            expire_times,
             width: width_of(tag).into(),
         }
     }
@@ -62,21 +62,22 @@ impl Small {
         live::find(self.pack(), element, self.width)
     }
 
-    /// Searches `deadlines` for element `index`. Returns `Ok` with its position there, or `Err` with the position at
+    /// Searches `expire_times` for element `index`. Returns `Ok` with its position there, or `Err` with the position at
     /// which to insert it.
     fn place(&self, index: usize) -> Result<usize, usize> {
-        self.deadlines.binary_search_by_key(&index, |(own, _)| *own)
+        self.expire_times
+            .binary_search_by_key(&index, |(own, _)| *own)
     }
 
-    fn deadline(&self, index: usize) -> Option<u64> {
-        Some(self.deadlines[self.place(index).ok()?].1)
+    fn expire_time(&self, index: usize) -> Option<u64> {
+        Some(self.expire_times[self.place(index).ok()?].1)
     }
 
-    pub(super) fn set_deadline(&mut self, index: usize, deadline: Option<u64>) {
-        match (self.place(index), deadline) {
-            (Ok(place), Some(at)) => self.deadlines[place].1 = at,
-            (Ok(place), None) => drop(self.deadlines.remove(place)),
-            (Err(place), Some(at)) => self.deadlines.insert(place, (index, at)),
+    pub(super) fn set_expire_time(&mut self, index: usize, expire_time: Option<u64>) {
+        match (self.place(index), expire_time) {
+            (Ok(place), Some(at)) => self.expire_times[place].1 = at,
+            (Ok(place), None) => drop(self.expire_times.remove(place)),
+            (Err(place), Some(at)) => self.expire_times.insert(place, (index, at)),
             (Err(_), None) => {}
         }
     }
@@ -109,15 +110,15 @@ impl Small {
     fn remove(&mut self, index: usize, at: usize) {
         let end = (0..self.width).fold(at, |at, _| self.pack().next(at));
         listpack::remove(&mut self.pack, at, end, self.width);
-        self.set_deadline(index, None);
-        let behind = self.deadlines.iter_mut().filter(|(own, _)| *own > index);
+        self.set_expire_time(index, None);
+        let behind = self.expire_times.iter_mut().filter(|(own, _)| *own > index);
         behind.for_each(|(own, _)| *own -= 1);
     }
 
     /// Removes the element with the earliest expire time if it has expired at `now_ms`, and passes it to `seen` first.
     /// Returns whether it removed one.
     fn take_due(&mut self, now_ms: u64, seen: &mut dyn FnMut(&[u8])) -> bool {
-        let due = self.deadlines.iter().filter(|(_, at)| *at <= now_ms);
+        let due = self.expire_times.iter().filter(|(_, at)| *at <= now_ms);
         let Some(&(index, _)) = due.min_by_key(|(_, at)| *at) else {
             return false;
         };
@@ -132,8 +133,8 @@ impl Small {
         let mut table = Table::from_listpack(kind, self.pack(), &limits.hasher);
         debug_assert_eq!(table.len(), self.len(), "the listpack has an element twice");
         for (index, element) in self.pack().iter().step_by(self.width).enumerate() {
-            if let Some(at) = self.deadline(index) {
-                with_text(element, |element| table.set_deadline(element, Some(at)));
+            if let Some(at) = self.expire_time(index) {
+                with_text(element, |element| table.set_expire_time(element, Some(at)));
             }
         }
         table
@@ -141,8 +142,8 @@ impl Small {
 
     /// The body of a record: the listpack, followed by the expire times if there are any.
     pub(super) fn into_bytes(mut self) -> Vec<u8> {
-        if !self.deadlines.is_empty() {
-            push_deadlines(&mut self.pack, &self.deadlines);
+        if !self.expire_times.is_empty() {
+            push_expire_times(&mut self.pack, &self.expire_times);
         }
         self.pack
     }
@@ -221,31 +222,31 @@ impl<'e, 's> Editor<'e, 's> {
         }
     }
 
-    /// Like `deadline`, but also finds an `element` that has expired and is still stored.
+    /// Like `expire_time`, but also finds an `element` that has expired and is still stored.
     fn stored(&self, element: &[u8]) -> Option<Option<u64>> {
         match &self.small {
-            Some(small) => Some(small.deadline(small.find(element)?.0)),
+            Some(small) => Some(small.expire_time(small.find(element)?.0)),
             _ => {
                 let table = self.table();
-                table.contains(element).then(|| table.deadline(element))
+                table.contains(element).then(|| table.expire_time(element))
             }
         }
     }
 
     fn is_live(&self, stored: Option<Option<u64>>) -> bool {
-        stored.is_some_and(|deadline| deadline.is_none_or(|at| at > self.now_ms))
+        stored.is_some_and(|expire_time| expire_time.is_none_or(|at| at > self.now_ms))
     }
 
     /// The expire time of `element`; `None` if there is no such element, `Some(None)` if it has no TTL.
     #[must_use]
-    pub fn deadline(&self, element: &[u8]) -> Option<Option<u64>> {
+    pub fn expire_time(&self, element: &[u8]) -> Option<Option<u64>> {
         let stored = self.stored(element);
         stored.filter(|_| self.is_live(stored))
     }
 
     /// Calls `with` with the value of `element`, if it exists. The value of a member is empty.
     pub fn value<R>(&self, element: &[u8], with: impl FnOnce(Item<'_>) -> R) -> Option<R> {
-        self.deadline(element)?;
+        self.expire_time(element)?;
         Some(match &self.small {
             Some(small) if small.width == 2 => {
                 let (_, at) = small.find(element)?;
@@ -261,7 +262,7 @@ impl<'e, 's> Editor<'e, 's> {
         &mut self,
         element: &[u8],
         value: &[u8],
-        kept: KeptDeadline,
+        kept: KeptExpireTime,
         limits: &Limits,
     ) -> bool {
         let stored = self.stored(element);
@@ -275,32 +276,32 @@ impl<'e, 's> Editor<'e, 's> {
             self.table_mut().insert(element, value);
         }
         self.is_changed = true;
-        if stored.flatten().is_some() && (kept == KeptDeadline::No || !was_there) {
-            self.write_deadline(element, None);
+        if stored.flatten().is_some() && (kept == KeptExpireTime::No || !was_there) {
+            self.write_expire_time(element, None);
         }
         !was_there
     }
 
     /// Sets or removes the TTL of `element`, which must exist.
-    pub fn set_deadline(&mut self, element: &[u8], deadline: Option<u64>, limits: &Limits) {
+    pub fn set_expire_time(&mut self, element: &[u8], expire_time: Option<u64>, limits: &Limits) {
         debug_assert!(
-            self.deadline(element).is_some(),
+            self.expire_time(element).is_some(),
             "the reply confirms a deadline that was not set"
         );
         if matches!(&self.small, Some(small) if small.len() > ELEMENTS_MAX) {
             self.make_large(limits);
         }
-        self.write_deadline(element, deadline);
+        self.write_expire_time(element, expire_time);
     }
 
-    fn write_deadline(&mut self, element: &[u8], deadline: Option<u64>) {
+    fn write_expire_time(&mut self, element: &[u8], expire_time: Option<u64>) {
         self.is_changed = true;
         if let Some(small) = &mut self.small {
             if let Some((index, _)) = small.find(element) {
-                small.set_deadline(index, deadline);
+                small.set_expire_time(index, expire_time);
             }
         } else {
-            self.table_mut().set_deadline(element, deadline);
+            self.table_mut().set_expire_time(element, expire_time);
         }
     }
 
@@ -354,14 +355,14 @@ impl<'e, 's> Editor<'e, 's> {
 
     /// Writes a listpack back to its record, and updates the record's tag and the store's expiry index.
     fn write_back(self) {
-        let has_deadlines = match &self.small {
-            Some(small) => !small.deadlines.is_empty(),
-            None => self.table().has_deadlines(),
+        let has_ttls = match &self.small {
+            Some(small) => !small.expire_times.is_empty(),
+            None => self.table().has_ttls(),
         };
         let tag = match self.entry.tag() {
             // Keep the old tag: its lowest bit belongs to the store's index of element expire times.
-            old if has_deadlines && is_expiring_tag(old) => old,
-            _ => tag_for(self.kind, has_deadlines),
+            old if has_ttls && is_expiring_tag(old) => old,
+            _ => tag_for(self.kind, has_ttls),
         };
         match self.small {
             Some(small) => self.entry.set(tag, NewBody::Bytes(&small.into_bytes())),
@@ -372,7 +373,7 @@ impl<'e, 's> Editor<'e, 's> {
         if let Some(at) = earliest(self.entry.as_ref())
             && self.earliest_before.is_none_or(|before| at < before)
         {
-            self.entry.note_inner_deadline(at, earliest);
+            self.entry.note_inner_expire_time(at, earliest);
         }
     }
 }

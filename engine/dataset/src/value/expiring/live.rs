@@ -44,7 +44,7 @@ impl<'a> LiveView<'a> {
 
     /// The value and the expire time of `element`; `None` if it does not exist or has expired.
     pub(super) fn look_up(self, element: &[u8]) -> Option<(Item<'a>, Option<u64>)> {
-        let (value, deadline) = match self.source {
+        let (value, expire_time) = match self.source {
             Source::Packed(bytes, width) => {
                 let packed = Packed::new(bytes);
                 let (index, at) = find(packed.pack, element, width.into())?;
@@ -52,29 +52,29 @@ impl<'a> LiveView<'a> {
                     2 => packed.pack.item(packed.pack.next(at)),
                     _ => Item::Bytes(&[]),
                 };
-                (value, packed.deadline(index))
+                (value, packed.expire_time(index))
             }
             Source::Table(table) => (
                 Item::Bytes(table.value_of(element)?),
-                table.deadline(element),
+                table.expire_time(element),
             ),
         };
-        self.is_live(deadline).then_some((value, deadline))
+        self.is_live(expire_time).then_some((value, expire_time))
     }
 
-    fn is_live(self, deadline: Option<u64>) -> bool {
-        deadline.is_none_or(|at| at > self.now_ms)
+    fn is_live(self, expire_time: Option<u64>) -> bool {
+        expire_time.is_none_or(|at| at > self.now_ms)
     }
 
     /// Visits all elements with their values, until `visit` returns false.
     pub fn visit(self, mut visit: impl FnMut(Item<'a>, Item<'a>) -> bool) {
         let buckets = 0..self.source.buckets();
-        self.each_with_deadline(buckets, &mut |element, value, _| visit(element, value));
+        self.each_with_ttl(buckets, &mut |element, value, _| visit(element, value));
     }
 
     /// Visits the unexpired elements in `buckets` with their values and expire times (0: none), until `visit` returns
     /// false. A listpack counts as one bucket.
-    pub(super) fn each_with_deadline(
+    pub(super) fn each_with_ttl(
         self,
         buckets: Range<usize>,
         visit: &mut dyn FnMut(Item<'a>, Item<'a>, u64) -> bool,
@@ -83,7 +83,7 @@ impl<'a> LiveView<'a> {
         match self.source {
             Source::Packed(bytes, width) => {
                 let packed = Packed::new(bytes);
-                let mut deadlines = packed.deadlines().peekable();
+                let mut expire_times = packed.expire_times().peekable();
                 let (mut at, mut index) = (packed.pack.begin(), 0);
                 while at < packed.pack.end() {
                     let (element, mut next) = packed.pack.step(at);
@@ -91,9 +91,9 @@ impl<'a> LiveView<'a> {
                     if width == 2 {
                         (value, next) = packed.pack.step(next);
                     }
-                    let deadline = deadlines.next_if(|(own, _)| *own == index);
-                    let deadline = deadline.map_or(0, |(_, at)| at);
-                    if is_live(deadline) && !visit(element, value, deadline) {
+                    let expire_time = expire_times.next_if(|(own, _)| *own == index);
+                    let expire_time = expire_time.map_or(0, |(_, at)| at);
+                    if is_live(expire_time) && !visit(element, value, expire_time) {
                         return;
                     }
                     (at, index) = (next, index + 1);
@@ -101,9 +101,9 @@ impl<'a> LiveView<'a> {
             }
             Source::Table(table) => {
                 for (element, value) in table.part(buckets) {
-                    let deadline = table.deadline(element).unwrap_or(0);
-                    if is_live(deadline)
-                        && !visit(Item::Bytes(element), Item::Bytes(value), deadline)
+                    let expire_time = table.expire_time(element).unwrap_or(0);
+                    if is_live(expire_time)
+                        && !visit(Item::Bytes(element), Item::Bytes(value), expire_time)
                     {
                         return;
                     }
@@ -129,7 +129,7 @@ impl<'a> LiveView<'a> {
         };
         table.scan(cursor, &mut |element, value| {
             *seen += 1;
-            if self.is_live(table.deadline(element)) {
+            if self.is_live(table.expire_time(element)) {
                 visit(Item::Bytes(element), Item::Bytes(value));
             }
         })
@@ -163,7 +163,7 @@ impl<'a> LiveView<'a> {
     /// Draws a random element of a table. Returns `None` if it has expired.
     fn draw(self, table: &'a Table, random: Random<'_>) -> Option<(&'a [u8], &'a [u8])> {
         let (element, value) = table.sample(random)?;
-        self.is_live(table.deadline(element))
+        self.is_live(table.expire_time(element))
             .then_some((element, value))
     }
 

@@ -1,7 +1,7 @@
 //! Builds a collection with TTLs from untrusted data, such as a snapshot.
 
 use super::editor::Small;
-use super::{DEADLINE_MAX, tag_for};
+use super::{EXPIRE_TIME_MAX, tag_for};
 use crate::value::hash::Limits;
 use crate::value::restore::{BuiltValue, InvalidValue};
 use crate::value::table::Table;
@@ -28,9 +28,10 @@ impl ElementLoader {
             matches!(kind, Kind::Hash | Kind::Set),
             "only fields and members have deadlines"
         );
-        let form = match expected <= limits.entries as u64 {
-            true => Form::Small(Small::new(kind)),
-            false => Form::Large(Table::new(kind, &limits.hasher)),
+        let form = if expected <= limits.entries as u64 {
+            Form::Small(Small::new(kind))
+        } else {
+            Form::Large(Table::new(kind, &limits.hasher))
         };
         Self { kind, form }
     }
@@ -44,19 +45,19 @@ impl ElementLoader {
         &mut self,
         element: &[u8],
         value: &[u8],
-        deadline: Option<u64>,
+        expire_time: Option<u64>,
         limits: &Limits,
     ) -> Result<(), InvalidValue> {
-        let deadline = deadline.filter(|at| *at > 0);
-        if deadline.is_some_and(|at| at > DEADLINE_MAX) {
-            return Err(InvalidValue::Deadline);
+        let expire_time = expire_time.filter(|at| *at > 0);
+        if expire_time.is_some_and(|at| at > EXPIRE_TIME_MAX) {
+            return Err(InvalidValue::ExpireTime);
         }
         if let Form::Small(small) = &mut self.form {
             if small.find(element).is_some() {
                 return Err(InvalidValue::Duplicate);
             }
             if small.set(element, value, limits) {
-                small.set_deadline(small.len() - 1, deadline);
+                small.set_expire_time(small.len() - 1, expire_time);
                 return Ok(());
             }
             self.form = Form::Large(small.to_table(self.kind, limits));
@@ -65,8 +66,8 @@ impl ElementLoader {
             if !table.insert(element, value) {
                 return Err(InvalidValue::Duplicate);
             }
-            if deadline.is_some() {
-                table.set_deadline(element, deadline);
+            if expire_time.is_some() {
+                table.set_expire_time(element, expire_time);
             }
         }
         Ok(())
@@ -81,11 +82,11 @@ impl ElementLoader {
             Form::Small(small) if small.len() == 0 => Err(InvalidValue::Empty),
             Form::Large(table) if table.is_empty() => Err(InvalidValue::Empty),
             Form::Small(small) => {
-                let tag = tag_for(self.kind, !small.deadlines.is_empty());
+                let tag = tag_for(self.kind, !small.expire_times.is_empty());
                 Ok(BuiltValue::in_buffer(tag, &small.into_bytes(), out))
             }
             Form::Large(table) => {
-                let tag = tag_for(self.kind, table.has_deadlines());
+                let tag = tag_for(self.kind, table.has_ttls());
                 Ok(BuiltValue::object(tag, Value::of_table(self.kind, table)))
             }
         }

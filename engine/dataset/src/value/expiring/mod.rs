@@ -19,7 +19,7 @@ mod packed;
 #[cfg(test)]
 mod tests;
 
-pub use editor::{Editor, KeptDeadline, edit};
+pub use editor::{Editor, KeptExpireTime, edit};
 pub use live::LiveView;
 pub use loader::ElementLoader;
 use packed::Packed;
@@ -34,7 +34,7 @@ use super::{
 use dovetail_memory::{Body, EntryMut, EntryRef, INNER_TAGS};
 
 /// The highest expire time that a field or member may have, in unix milliseconds. Redis has the same limit.
-pub const DEADLINE_MAX: u64 = (1 << 46) - 1;
+pub const EXPIRE_TIME_MAX: u64 = (1 << 46) - 1;
 
 /// Whether a record with this tag holds a collection whose elements have TTLs.
 #[must_use]
@@ -85,8 +85,8 @@ impl<'a> Source<'a> {
     fn due_len(self, now_ms: u64) -> usize {
         match self {
             Self::Packed(bytes, _) => {
-                let deadlines = Packed::new(bytes).deadlines();
-                deadlines.filter(|(_, at)| *at <= now_ms).count()
+                let expire_times = Packed::new(bytes).expire_times();
+                expire_times.filter(|(_, at)| *at <= now_ms).count()
             }
             Self::Table(table) => table.due_len(now_ms),
         }
@@ -95,10 +95,10 @@ impl<'a> Source<'a> {
     fn earliest_after(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => {
-                let deadlines = Packed::new(bytes).deadlines().map(|(_, at)| at);
-                deadlines.filter(|at| *at > now_ms).min()
+                let expire_times = Packed::new(bytes).expire_times().map(|(_, at)| at);
+                expire_times.filter(|at| *at > now_ms).min()
             }
-            Self::Table(table) => table.deadline_at(table.due_len(now_ms)),
+            Self::Table(table) => table.expire_time_at(table.due_len(now_ms)),
         }
     }
 
@@ -106,17 +106,17 @@ impl<'a> Source<'a> {
     fn latest_due(self, now_ms: u64) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => {
-                let deadlines = Packed::new(bytes).deadlines().map(|(_, at)| at);
-                deadlines.filter(|at| *at <= now_ms).max()
+                let expire_times = Packed::new(bytes).expire_times().map(|(_, at)| at);
+                expire_times.filter(|at| *at <= now_ms).max()
             }
-            Self::Table(table) => table.deadline_at(table.due_len(now_ms).checked_sub(1)?),
+            Self::Table(table) => table.expire_time_at(table.due_len(now_ms).checked_sub(1)?),
         }
     }
 
     fn earliest(self) -> Option<u64> {
         match self {
             Self::Packed(bytes, _) => Packed::new(bytes).earliest(),
-            Self::Table(table) => table.deadline_at(0),
+            Self::Table(table) => table.expire_time_at(0),
         }
     }
 }
@@ -130,8 +130,8 @@ fn width_of(tag: u8) -> u8 {
 }
 
 /// The tag for a collection of this kind, depending on whether an element has a TTL.
-pub(super) fn tag_for(kind: Kind, has_deadlines: bool) -> u8 {
-    match (kind, has_deadlines) {
+pub(super) fn tag_for(kind: Kind, has_ttls: bool) -> u8 {
+    match (kind, has_ttls) {
         (Kind::Hash, true) => TAG_HASH_EXPIRING,
         (Kind::Hash, false) => super::TAG_HASH,
         (_, true) => TAG_SET_EXPIRING,
@@ -163,7 +163,7 @@ pub fn earliest(entry: EntryRef<'_, Value>) -> Option<u64> {
 /// The expire time of `element` in the hash or set in `entry`, in unix milliseconds. `None` if there is no such
 /// element, `Some(None)` if it has no TTL.
 #[must_use]
-pub fn deadline_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<u64>> {
+pub fn expire_time_of(entry: EntryRef<'_, Value>, element: &[u8]) -> Option<Option<u64>> {
     if let Some(source) = Source::of(entry) {
         return Some(LiveView::new(source, entry.now_ms()).look_up(element)?.1);
     }
@@ -183,12 +183,12 @@ pub(super) fn live_len(entry: EntryRef<'_, Value>) -> usize {
 /// Asserts that the tag of `entry` matches whether its elements have TTLs, and that the expire times are
 /// consistent.
 pub(super) fn check(entry: EntryRef<'_, Value>) {
-    let has_deadlines = match entry.body() {
-        Body::Object(Value::Hash(table) | Value::Set(table)) => table.has_deadlines(),
+    let has_ttls = match entry.body() {
+        Body::Object(Value::Hash(table) | Value::Set(table)) => table.has_ttls(),
         _ => is_expiring_tag(entry.tag()),
     };
     assert_eq!(
-        has_deadlines,
+        has_ttls,
         is_expiring_tag(entry.tag()),
         "whether the tag says that elements have deadlines"
     );
@@ -232,13 +232,13 @@ pub(crate) fn note_stored(entry: &mut EntryMut<'_, Value>) {
     if is_expiring_tag(entry.tag())
         && let Some(at) = earliest(entry.as_ref())
     {
-        entry.note_inner_deadline(at, earliest);
+        entry.note_inner_expire_time(at, earliest);
     }
 }
 
 /// Does one scan step, and visits the unexpired elements that have a TTL. Returns the next cursor, 0 at the
 /// end.
-pub fn scan_deadlines(
+pub fn scan_expire_times(
     entry: EntryRef<'_, Value>,
     cursor: u64,
     visit: &mut dyn FnMut(&[u8], u64),
@@ -309,7 +309,7 @@ pub(crate) fn each_in_bucket<'a>(
 ) {
     if let Some(source) = Source::of(entry) {
         let view = LiveView::new(source, hidden_until);
-        view.each_with_deadline(bucket..bucket + 1, &mut |element, value, at| {
+        view.each_with_ttl(bucket..bucket + 1, &mut |element, value, at| {
             visit(element, value, at);
             true
         });

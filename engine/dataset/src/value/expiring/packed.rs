@@ -1,11 +1,11 @@
 //! The expire times of a small hash or set, stored after the listpack in its record.
 //!
-//! Format: `[listpack] [a word for each deadline, 8 B] [the number of words minus 1, 2 B]`. The upper 48 bits of a
+//! Format: `[listpack] [a word for each expire_time, 8 B] [the number of words minus 1, 2 B]`. The upper 48 bits of a
 //! word are the expire time in unix milliseconds, the lower 16 bits the index of the element. All numbers are
 //! little-endian, and the words are in the order of the elements.
 //! Invariant: there is at least one word, and no two words refer to the same element.
 
-use super::DEADLINE_MAX;
+use super::EXPIRE_TIME_MAX;
 use dovetail_memory::listpack::Listpack;
 
 /// The size of one stored expire time, including the index of its element.
@@ -18,7 +18,7 @@ const INDEX_BITS: u32 = 16;
 pub(super) const ELEMENTS_MAX: usize = 1 << INDEX_BITS;
 
 const _: () = assert!(
-    DEADLINE_MAX < 1 << (u64::BITS - INDEX_BITS),
+    EXPIRE_TIME_MAX < 1 << (u64::BITS - INDEX_BITS),
     "a word has no room for the latest deadline"
 );
 
@@ -46,7 +46,7 @@ impl<'a> Packed<'a> {
     }
 
     /// The index and the expire time of each element that has a TTL.
-    pub(super) fn deadlines(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
+    pub(super) fn expire_times(self) -> impl Iterator<Item = (usize, u64)> + Clone + use<'a> {
         self.words.iter().map(|word| {
             let word = u64::from_le_bytes(*word);
             let index = usize::try_from(word & ((1 << INDEX_BITS) - 1));
@@ -55,12 +55,14 @@ impl<'a> Packed<'a> {
     }
 
     pub(super) fn earliest(self) -> Option<u64> {
-        self.deadlines().map(|(_, at)| at).min()
+        self.expire_times().map(|(_, at)| at).min()
     }
 
-    pub(super) fn deadline(self, index: usize) -> Option<u64> {
-        let mut deadlines = self.deadlines();
-        deadlines.find(|(own, _)| *own == index).map(|(_, at)| at)
+    pub(super) fn expire_time(self, index: usize) -> Option<u64> {
+        let mut expire_times = self.expire_times();
+        expire_times
+            .find(|(own, _)| *own == index)
+            .map(|(_, at)| at)
     }
 }
 
@@ -69,25 +71,25 @@ pub(in crate::value) fn packed(bytes: &[u8]) -> &[u8] {
     Packed::new(bytes).pack.as_bytes()
 }
 
-/// Appends `deadlines`, which are in the order of the elements, to a listpack.
-pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
+/// Appends `expire_times`, which are in the order of the elements, to a listpack.
+pub(super) fn push_expire_times(out: &mut Vec<u8>, expire_times: &[(usize, u64)]) {
     debug_assert!(
-        !deadlines.is_empty(),
+        !expire_times.is_empty(),
         "a record without deadlines has another tag"
     );
     debug_assert!(
-        deadlines.is_sorted_by(|left, right| left.0 < right.0),
+        expire_times.is_sorted_by(|left, right| left.0 < right.0),
         "the words are in the order of the elements"
     );
-    for &(index, at) in deadlines {
+    for &(index, at) in expire_times {
         debug_assert!(
-            index < ELEMENTS_MAX && at <= DEADLINE_MAX,
+            index < ELEMENTS_MAX && at <= EXPIRE_TIME_MAX,
             "a word is too small"
         );
         let word = at << INDEX_BITS | index as u64;
         out.extend_from_slice(&word.to_le_bytes());
     }
-    let count = u16::try_from(deadlines.len() - 1);
+    let count = u16::try_from(expire_times.len() - 1);
     let count = count.expect("a small collection has at most 65,536 elements");
     out.extend_from_slice(&count.to_le_bytes());
 }
@@ -97,7 +99,7 @@ pub(super) fn push_deadlines(out: &mut Vec<u8>, deadlines: &[(usize, u64)]) {
 pub(super) fn check_packed(bytes: &[u8], width: usize) {
     let packed = Packed::new(bytes);
     let elements = packed.pack.len() / width;
-    let indexes: Vec<usize> = packed.deadlines().map(|(index, _)| index).collect();
+    let indexes: Vec<usize> = packed.expire_times().map(|(index, _)| index).collect();
     assert!(
         indexes.is_sorted_by(|left, right| left < right)
             && indexes.last().is_some_and(|last| *last < elements),

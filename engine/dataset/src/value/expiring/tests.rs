@@ -1,6 +1,6 @@
 //! Compares collections with TTLs in both encodings with a plain map, while time passes.
 
-use super::{Expired, KeptDeadline, deadline_of, each, earliest, edit, hidden_len, is_hollow};
+use super::{Expired, KeptExpireTime, each, earliest, edit, expire_time_of, hidden_len, is_hollow};
 use crate::value::hash::{self, HashRef, Limits};
 use crate::value::set::{self, SetRef};
 use crate::value::{Value, check, encoding_of, with_text};
@@ -17,7 +17,7 @@ type Name = Vec<u8>;
 enum Step {
     Set(Name, Name, bool),
     Remove(Name),
-    Deadline(Name, Option<u64>),
+    ExpireTime(Name, Option<u64>),
     Wait(u64),
     TakeDue(usize),
 }
@@ -33,7 +33,7 @@ fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
         4 => (name(), name(), any::<bool>()).prop_map(|(name, value, keeps)| Step::Set(name, value, keeps)),
         1 => name().prop_map(Step::Remove),
-        5 => (name(), prop::option::of(1_u64..60)).prop_map(|(name, after)| Step::Deadline(name, after)),
+        5 => (name(), prop::option::of(1_u64..60)).prop_map(|(name, after)| Step::ExpireTime(name, after)),
         2 => (1_u64..30).prop_map(Step::Wait),
         1 => (1_usize..4).prop_map(Step::TakeDue),
     ]
@@ -70,7 +70,7 @@ impl Rig {
     fn is_live(&self, name: &Name) -> bool {
         let now = self.clock.get();
         let found = self.model.get(name);
-        found.is_some_and(|(_, deadline)| deadline.is_none_or(|at| at > now))
+        found.is_some_and(|(_, expire_time)| expire_time.is_none_or(|at| at > now))
     }
 
     fn run(&mut self, step: Step) {
@@ -86,15 +86,15 @@ impl Rig {
                     assert_eq!(hash::remove(&mut entry, &name), was_live);
                 }
             }
-            Step::Deadline(name, after) if self.is_live(&name) => {
-                let deadline = after.map(|after| now + after);
-                self.model.get_mut(&name).unwrap().1 = deadline;
+            Step::ExpireTime(name, after) if self.is_live(&name) => {
+                let expire_time = after.map(|after| now + after);
+                self.model.get_mut(&name).unwrap().1 = expire_time;
                 let mut entry = self.store.find_mut(1, b"k").unwrap();
                 edit(&mut entry, |hash| {
-                    hash.set_deadline(&name, deadline, &limits)
+                    hash.set_expire_time(&name, expire_time, &limits)
                 });
             }
-            Step::Deadline(..) => {}
+            Step::ExpireTime(..) => {}
             Step::TakeDue(most) => self.take_due(most),
         }
         if self.model.is_empty()
@@ -106,9 +106,10 @@ impl Rig {
 
     fn set(&mut self, name: Name, value: Name, keeps: bool) {
         let is_new = !self.is_live(&name);
-        let kept = match keeps {
-            true if !is_new => self.model[&name].1,
-            _ => None,
+        let kept = if keeps && !is_new {
+            self.model[&name].1
+        } else {
+            None
         };
         self.model.insert(name.clone(), (value.clone(), kept));
         match self.store.entry(1, b"k") {
@@ -117,9 +118,9 @@ impl Rig {
             }
             Lookup::Occupied(mut entry) => {
                 let kept = if keeps {
-                    KeptDeadline::Yes
+                    KeptExpireTime::Yes
                 } else {
-                    KeptDeadline::No
+                    KeptExpireTime::No
                 };
                 let added = edit(&mut entry, |hash| {
                     hash.set(&name, &value, kept, &self.limits)
@@ -145,8 +146,8 @@ impl Rig {
         super::note_stored(&mut entry);
         assert!(!taken.is_empty() && taken.len() <= most);
         for name in taken {
-            let (_, deadline) = self.model.remove(&name).unwrap();
-            assert!(deadline.is_some_and(|at| at <= now));
+            let (_, expire_time) = self.model.remove(&name).unwrap();
+            assert!(expire_time.is_some_and(|at| at <= now));
         }
     }
 
@@ -176,9 +177,9 @@ impl Rig {
             seen.iter()
                 .eq(live.iter().map(|(name, value)| (*name, *value)))
         );
-        for (name, (_, deadline)) in &self.model {
-            let shown = self.is_live(name).then_some(*deadline);
-            assert_eq!(deadline_of(entry, name), shown);
+        for (name, (_, expire_time)) in &self.model {
+            let shown = self.is_live(name).then_some(*expire_time);
+            assert_eq!(expire_time_of(entry, name), shown);
             assert_eq!(hash.get(name).is_some(), shown.is_some());
         }
         let mut drawn = 0;
@@ -193,7 +194,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
     #[test]
-    fn a_hash_with_deadlines_behaves_like_a_map(
+    fn a_hash_with_ttls_behaves_like_a_map(
         steps in proptest::collection::vec(step(), 1..80),
         entries in 1_usize..20,
     ) {
@@ -206,7 +207,7 @@ proptest! {
 }
 
 #[test]
-fn a_small_collection_stays_small_and_its_first_deadline_takes_ten_bytes() {
+fn a_small_collection_stays_small_and_its_first_expire_time_takes_ten_bytes() {
     let mut rig = Rig::new(10);
     for number in 0..5 {
         rig.run(Step::Set(vec![b'a' + number], b"value".to_vec(), false));
@@ -216,10 +217,10 @@ fn a_small_collection_stays_small_and_its_first_deadline_takes_ten_bytes() {
         _ => panic!("the hash has left its record"),
     };
     let before = bytes(&rig);
-    rig.run(Step::Deadline(b"a".to_vec(), Some(50)));
+    rig.run(Step::ExpireTime(b"a".to_vec(), Some(50)));
     assert_eq!(bytes(&rig), before + 10);
     assert_eq!(encoding_of(rig.store.find(1, b"k").unwrap()), "listpackex");
-    rig.run(Step::Deadline(b"a".to_vec(), None));
+    rig.run(Step::ExpireTime(b"a".to_vec(), None));
     assert_eq!(bytes(&rig), before);
     assert_eq!(encoding_of(rig.store.find(1, b"k").unwrap()), "listpack");
 }
@@ -231,7 +232,7 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
     for number in 0..1000 {
         rig.run(Step::Set(name(number), Vec::new(), false));
         // Half of them expire.
-        rig.run(Step::Deadline(name(number), (number < 500).then_some(5)));
+        rig.run(Step::ExpireTime(name(number), (number < 500).then_some(5)));
     }
     rig.run(Step::Wait(5));
     let hash = HashRef::of(rig.store.find(1, b"k").unwrap()).unwrap();
@@ -248,7 +249,7 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
     assert!(drawn.len() == 10 && drawn.iter().all(|field| rig.is_live(field)));
     // If nearly all have expired, each random number finds a field after the first pass.
     for number in 501..1000 {
-        rig.run(Step::Deadline(name(number), Some(5)));
+        rig.run(Step::ExpireTime(name(number), Some(5)));
     }
     rig.run(Step::Wait(5));
     let hash = HashRef::of(rig.store.find(1, b"k").unwrap()).unwrap();
@@ -268,7 +269,7 @@ fn a_few_random_fields_of_a_large_hash_need_no_pass_over_all() {
 }
 
 #[test]
-fn an_intset_can_have_deadlines() {
+fn an_intset_can_have_expire_times() {
     let clock = Rc::new(Cell::new(10));
     let mut store: Store<Value> = Store::new(Rc::new(HeapPages));
     store.set_clock(Rc::clone(&clock));
@@ -287,9 +288,11 @@ fn an_intset_can_have_deadlines() {
         &limits,
     );
     let mut entry = store.find_mut(1, b"k").unwrap();
-    set::prepare_for_deadlines(&mut entry, &limits);
+    set::prepare_for_expire_times(&mut entry, &limits);
     let of_pack = limits.of_listpack();
-    edit(&mut entry, |set| set.set_deadline(b"2", Some(20), &of_pack));
+    edit(&mut entry, |set| {
+        set.set_expire_time(b"2", Some(20), &of_pack)
+    });
     clock.set(20);
     let set = SetRef::of(store.find(1, b"k").unwrap()).unwrap();
     assert_eq!(set.len(), 2);

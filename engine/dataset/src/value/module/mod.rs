@@ -62,9 +62,10 @@ impl ModuleTypes {
                 return Err(format!("two types of values are called {}", it.name));
             }
         }
-        match types.len() <= usize::from(u8::MAX) + 1 {
-            true => Ok(Self(Rc::new(types))),
-            false => Err("modules may add at most 256 types of values".to_owned()),
+        if types.len() <= usize::from(u8::MAX) + 1 {
+            Ok(Self(Rc::new(types)))
+        } else {
+            Err("modules may add at most 256 types of values".to_owned())
         }
     }
 

@@ -68,9 +68,10 @@ impl<'a> Iterator for ReverseEntries<'a> {
 /// Returns `from` and `to` unchanged, unless `from` is the higher id. The result then selects no entry: it ends at the id
 /// `MIN`, which no entry has.
 fn in_order(from: StreamId, to: StreamId) -> (StreamId, StreamId) {
-    match from <= to {
-        true => (from, to),
-        false => (StreamId::MAX, StreamId::MIN),
+    if from <= to {
+        (from, to)
+    } else {
+        (StreamId::MAX, StreamId::MIN)
     }
 }
 

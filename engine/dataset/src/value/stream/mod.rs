@@ -282,9 +282,10 @@ impl Stream {
                     below.count() as u64
                 }
             };
-            match surplus < live {
-                true => self.remove_from_first_node(surplus),
-                false => self.remove_first_node(),
+            if surplus < live {
+                self.remove_from_first_node(surplus)
+            } else {
+                self.remove_first_node()
             }
             break;
         }

@@ -129,9 +129,10 @@ impl Node {
             self.first = id;
         }
         let shared = self.shared_with(words.clone());
-        let step = match is_first {
-            true => IdStep::NONE,
-            false => IdStep::between(last, id),
+        let step = if is_first {
+            IdStep::NONE
+        } else {
+            IdStep::between(last, id)
         };
         let fields = words.len() as u64 / 2;
         let values = words.clone().skip(1).step_by(2);
@@ -200,9 +201,10 @@ impl Node {
         has_shared_names: bool,
     ) {
         let fields = words.len() as u64 / 2;
-        let (skipped, count, elements) = match has_shared_names {
-            true => (1, 0, fields + 3),
-            false => (0, item_bytes(int(fields)), 2 * fields + 4),
+        let (skipped, count, elements) = if has_shared_names {
+            (1, 0, fields + 3)
+        } else {
+            (0, item_bytes(int(fields)), 2 * fields + 4)
         };
         let words = words.skip(skipped).step_by(1 + skipped);
         let words: usize = words.map(|word| item_bytes(item_of(word))).sum();
@@ -224,9 +226,10 @@ impl Node {
             return Shared::Nothing;
         }
         let mut values = words.skip(1).step_by(2);
-        match values.all(|value| take(&mut shared) == value.len() as u64) {
-            true => Shared::NamesAndLengths,
-            false => Shared::Names,
+        if values.all(|value| take(&mut shared) == value.len() as u64) {
+            Shared::NamesAndLengths
+        } else {
+            Shared::Names
         }
     }
 
@@ -325,9 +328,10 @@ impl Node {
     pub(super) fn forget_deleted_end(&mut self) -> StreamId {
         let (mut last, mut end) = (StreamId::MIN, None);
         for stored in self.stored() {
-            match stored.is_deleted {
-                true => end = end.or(Some(stored.at)),
-                false => (last, end) = (stored.entry.id, None),
+            if stored.is_deleted {
+                end = end.or(Some(stored.at))
+            } else {
+                (last, end) = (stored.entry.id, None)
             }
         }
         if let Some(end) = end {

@@ -71,9 +71,10 @@ impl Stored {
             COUNT_MAX => DELIVERIES_MAX,
             count => count.into(),
         };
-        let (consumer, time_ms) = match self.is_released() {
-            true => (None, 0),
-            false => (Some(self.consumer), self.turn & !IS_DELIVERED),
+        let (consumer, time_ms) = if self.is_released() {
+            (None, 0)
+        } else {
+            (Some(self.consumer), self.turn & !IS_DELIVERED)
         };
         Pending {
             id: self.id,
@@ -107,9 +108,10 @@ impl Page {
     }
 
     fn note(&mut self, entry: Stored) {
-        self.earliest = match self.entries.is_empty() {
-            true => entry.turn,
-            false => self.earliest.min(entry.turn),
+        self.earliest = if self.entries.is_empty() {
+            entry.turn
+        } else {
+            self.earliest.min(entry.turn)
         };
         self.consumers |= bit_of(entry.consumer);
     }
@@ -337,9 +339,10 @@ impl PendingList {
     /// entries.
     #[must_use]
     pub fn oldest_ms(&self) -> Option<u64> {
-        let oldest_ms = match self.earliest < IS_DELIVERED {
-            true => 0,
-            false => self.earliest & !IS_DELIVERED,
+        let oldest_ms = if self.earliest < IS_DELIVERED {
+            0
+        } else {
+            self.earliest & !IS_DELIVERED
         };
         (!self.is_empty()).then_some(oldest_ms)
     }

@@ -64,9 +64,10 @@ fn write_listpack(node: &Node, out: &mut Vec<u8>) {
     push(Item::Int(0));
     for entry in node.entries() {
         let fields = entry.len() as u64;
-        let (flags, elements) = match entry.has_shared_names() {
-            true => (SHARED_NAMES, fields + 3),
-            false => (0, 2 * fields + 4),
+        let (flags, elements) = if entry.has_shared_names() {
+            (SHARED_NAMES, fields + 3)
+        } else {
+            (0, 2 * fields + 4)
         };
         push(Item::Int(flags));
         push(int(entry.id.ms.wrapping_sub(node.first.ms)));

@@ -1,0 +1,196 @@
+//! How a handler gets the budget of its command; see [`dovetail_base::budget`].
+//!
+//! | the handler | calls |
+//! | --- | --- |
+//! | knows its cost before it begins | [`Ctx::afford`] |
+//! | reads the whole value of each key, and a request can repeat a key | [`Ctx::afford_each_key`] |
+//! | learns its cost as it goes | [`Ctx::budget`] |
+//! | keeps memory between slices | [`Ctx::pooled_budget`] |
+//! | stores much more than its request holds | [`Ctx::afford_growth`] |
+//!
+//! The executor limits the reply of a read without any call. Replayed changes have no limits: their primary has accepted them.
+
+use super::keys::keys_of;
+use super::spec::Begin;
+use super::{CmdError, Ctx, Outcome};
+use crate::Server;
+pub use dovetail_base::budget::{BYTES_PER_STEP, Budget, ELEMENT_BYTES, Limits, OverBudget};
+use dovetail_config::MemoryOrPercent;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::{Value, elements_of, object_in_memory};
+use dovetail_resp::Args;
+
+/// `command-max-memory auto` is `maxmemory` divided by this number.
+const AUTO_SHARE: u64 = 10;
+/// `auto` and a percentage allow at least this many bytes.
+const SHARE_MIN: u64 = 8 << 20;
+/// A request may name each of its keys this often, however large the values are.
+const REPEATS: u64 = 4;
+
+/// The error of [`Ctx::afford_growth`].
+pub const GROWS_TOO_MUCH: CmdError = CmdError::fixed(
+    "OOM the command would add more than maxmemory has free, and than command-max-memory allows beyond it",
+);
+
+impl From<OverBudget> for CmdError {
+    fn from(over: OverBudget) -> Self {
+        Self::fixed(over.text())
+    }
+}
+
+impl CmdError {
+    /// Whether this is the error for an [`OverBudget`].
+    #[must_use]
+    pub fn is_over_budget(&self) -> bool {
+        [OverBudget::Steps, OverBudget::Memory]
+            .map(Self::from)
+            .contains(self)
+    }
+}
+
+/// The bytes of input that a request counts as.
+#[must_use]
+pub fn request_input(args: &Args<'_>) -> u64 {
+    args.extent() as u64 + args.len() as u64 * ELEMENT_BYTES
+}
+
+/// The bytes of input that a key with its value counts as. O(1).
+#[must_use]
+pub fn value_input(entry: Entry<'_>) -> u64 {
+    let memory = entry.footprint() + object_in_memory(entry).map_or(0, Value::memory);
+    let elements = if entry.is_cold() {
+        None
+    } else {
+        elements_of(entry)
+    };
+    memory as u64 + elements.unwrap_or(0) as u64 * ELEMENT_BYTES
+}
+
+impl<S: Server + ?Sized> Ctx<'_, S> {
+    /// What the running command may use if its input is small.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        if self.replays_records() {
+            return Limits::NONE;
+        }
+        let limits = &self.config.limits;
+        let maxmemory = self.config.memory.maxmemory.bytes;
+        let memory = match limits.command_max_memory {
+            MemoryOrPercent::Bytes(bytes) => bytes,
+            _ if maxmemory == 0 => match limits.maxmemory_clients {
+                // The server has chosen this from the memory that the process may use.
+                MemoryOrPercent::Auto(bytes) => bytes,
+                _ => 0,
+            },
+            MemoryOrPercent::Auto(_) => (maxmemory / AUTO_SHARE).max(SHARE_MIN),
+            percent => percent.bytes(maxmemory).max(SHARE_MIN),
+        };
+        let or_none = |limit| if limit == 0 { u64::MAX } else { limit };
+        Limits {
+            steps: or_none(limits.command_max_steps),
+            memory: or_none(memory),
+        }
+    }
+
+    /// The budget of the running command, with its request as input. Take it once for the whole command, not for each item,
+    /// and add each value with [`Budget::add_input`].
+    #[must_use]
+    pub fn budget(&self, args: &Args<'_>) -> Budget {
+        let budget = Budget::new(self.limits());
+        budget.add_input(request_input(args));
+        budget
+    }
+
+    /// A budget for memory that a command keeps between its slices. All such commands share one `command-max-memory`, and their
+    /// memory does not count towards `maxmemory`.
+    #[must_use]
+    pub fn pooled_budget(&self) -> Budget {
+        Budget::pooled(self.limits(), &self.server.continuations().pool)
+    }
+
+    /// Checks that the whole command may take `steps` steps and `memory` bytes. The values of its keys count as input; they are
+    /// looked up only if the cost exceeds the limits.
+    ///
+    /// # Errors
+    /// When the command is over its budget.
+    pub fn afford(&self, args: &Args<'_>, steps: u64, memory: u64) -> Outcome {
+        let take = |budget: &Budget| budget.reserve(memory).and_then(|()| budget.spend(steps));
+        if take(&Budget::new(self.limits())).is_ok() {
+            return Ok(());
+        }
+        let budget = Budget::new(self.limits());
+        budget.add_input(self.input(args));
+        Ok(take(&budget)?)
+    }
+
+    /// Checks that the command may read the whole value of each of `keys`. Only repeated keys can make this fail.
+    ///
+    /// # Errors
+    /// When the command is over its budget.
+    pub fn afford_each_key<'k>(
+        &self,
+        args: &Args<'_>,
+        keys: impl ExactSizeIterator<Item = &'k [u8]>,
+    ) -> Outcome {
+        if keys.len() as u64 <= REPEATS {
+            return Ok(());
+        }
+        let passes: u64 = keys.map(|key| self.input_of_key(key)).sum();
+        self.afford(args, passes / REPEATS, 0)
+    }
+
+    /// Checks that the command may add `bytes` to the dataset: what is free below `maxmemory`, and its share beyond that.
+    ///
+    /// # Errors
+    /// An `OOM` error.
+    pub fn afford_growth(&mut self, bytes: u64) -> Outcome {
+        if bytes <= self.growth_limit(bytes) {
+            return Ok(());
+        }
+        Err(GROWS_TOO_MUCH)
+    }
+
+    /// How many bytes the command may add to the dataset, if it wants to add at most `wanted`.
+    #[must_use]
+    pub fn growth_limit(&mut self, wanted: u64) -> u64 {
+        let share = self.limits().memory;
+        if wanted <= share || self.config.memory.maxmemory.bytes == 0 {
+            return wanted.min(share);
+        }
+        // The cap keeps the sum with the memory in use exact.
+        let wanted = wanted.min(u64::MAX / 2);
+        let free = wanted.saturating_sub(self.excess_memory_after(wanted));
+        wanted.min(free.saturating_add(share))
+    }
+
+    /// The bytes of input of the running command: its request, and the value of each key once. O(keys).
+    #[must_use]
+    pub fn input(&self, args: &Args<'_>) -> u64 {
+        let spec = self.commands.row(self.command).spec;
+        let mut keys: Vec<_> = (keys_of(spec, args).unwrap_or_default().iter())
+            .map(|key| args.get(key.index))
+            .collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let values: u64 = keys.iter().map(|key| self.input_of_key(key)).sum();
+        request_input(args) + values
+    }
+
+    /// Like [`Self::input`]. But for a command that also reads keys which it finds by a pattern, a label or an index, all data count.
+    #[must_use]
+    pub fn input_with_unnamed_keys(&mut self, args: &Args<'_>) -> u64 {
+        let keys = self.commands.row(self.command).spec.keys;
+        let names_all =
+            keys.iter().any(|it| it.are_real()) && keys.iter().all(|it| it.begin != Begin::Unknown);
+        if names_all {
+            return self.input(args);
+        }
+        let data = (self.host.used_memory()).saturating_sub(self.transient_memory());
+        self.input(args).max(data)
+    }
+
+    fn input_of_key(&self, key: &[u8]) -> u64 {
+        let entry = self.keyspace.peek_db(self.db).peek(&self.keyspace.key(key));
+        entry.map_or(0, value_input)
+    }
+}

@@ -1,0 +1,95 @@
+//! How a handler reads values that may be cold: those of keys that its key specification does not name.
+//!
+//! The executor fetches the values of all named keys before the handler runs, so most handlers do not need this module.
+
+use super::{CmdError, Ctx, Wait};
+use dovetail_dataset::keyspace::cold::{Share, Spilled, Tiering};
+use dovetail_dataset::keyspace::{Entry, Key, Keyspace};
+use dovetail_seam::cold::{ColdError, Refusal};
+use std::rc::Rc;
+
+/// Messages show at most this many bytes of a key.
+const KEY_SHOWN_MAX: usize = 128;
+/// A request does not wait in [`await_values`] if it has waited for cold values this many times already.
+const WAITS_MAX: u8 = 4;
+/// One call of [`await_values`] fetches at most this many values.
+const READS_MAX: usize = 16_384;
+
+/// The error for a command that needs the value of `key`, which cannot be read.
+#[must_use]
+pub fn unreadable(key: &[u8], error: &ColdError) -> CmdError {
+    let key = key[..key.len().min(KEY_SHOWN_MAX)].escape_ascii();
+    CmdError::text(format!(
+        "IOERR the value of the key '{key}' cannot be read from disk: {error}"
+    ))
+}
+
+/// Calls `with` with the value of `entry`. A cold value is read while all clients wait, and stays cold: a command can
+/// look at any number of values in this way without needing memory for them.
+///
+/// # Errors
+/// When the value is cold and cannot be read.
+pub fn with_value<R>(
+    keyspace: &Keyspace,
+    entry: Entry<'_>,
+    with: impl FnOnce(Entry<'_>) -> R,
+) -> Result<R, CmdError> {
+    match keyspace.tier() {
+        Some(tier) => tier
+            .with_value(entry, with)
+            .map_err(|error| unreadable(entry.key(), &error)),
+        None => Ok(with(entry)),
+    }
+}
+
+/// Makes the value of the key `name` hot if it is cold. All clients wait for the disk.
+///
+/// # Errors
+/// When the value cannot be read.
+pub fn make_hot(ctx: &mut Ctx<'_>, name: &[u8]) -> Result<(), CmdError> {
+    let key = ctx.keyspace.key(name);
+    let fetched = Tiering::of(ctx.keyspace).map(|mut tiering| tiering.fetch_now(ctx.db, &key));
+    fetched
+        .unwrap_or(Ok(()))
+        .map_err(|error| unreadable(name, &error))
+}
+
+/// Starts to fetch the cold values of the keys `names`, so that other clients need not wait while they are read.
+///
+/// If it returns true, the handler must return without a reply and without any change, and the request runs again when
+/// the values have arrived. Otherwise some values may still be cold, because the command cannot wait or there are too
+/// many: read them with [`with_value`].
+pub fn await_values(ctx: &mut Ctx<'_>, names: impl Iterator<Item = Vec<u8>>) -> bool {
+    let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
+        return false;
+    };
+    let may_wait = !ctx.replays_records() && ctx.may_block();
+    if !may_wait || ctx.server.cold_waits(ctx.conn) >= WAITS_MAX {
+        return false;
+    }
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let handles = names.filter_map(|name| db.cold_handle(&ctx.keyspace.key(&name)));
+    let (mut share, mut last, mut has_started) = (Share::default(), None, false);
+    for handle in (handles.take(READS_MAX)).take_while(|handle| share.take(&tier, *handle)) {
+        has_started |= tier.start_fetch(ctx.db, handle);
+        last = Some(handle);
+    }
+    let Some(handle) = last else {
+        return false;
+    };
+    tier.wait_for(handle, ctx.conn);
+    ctx.server.note_cold_wait(ctx.conn, has_started, ctx.now);
+    ctx.server.wait(Wait::Store);
+    true
+}
+
+/// Spills the value of `key` if memory is over `maxmemory`. For a command that creates any number of keys. If the disk is
+/// behind, all clients wait for it.
+pub fn spill_if_full(ctx: &mut Ctx<'_>, key: &Key<'_>) {
+    while let Some(tier) = ctx.keyspace.tier().map(Rc::clone)
+        && ctx.excess_memory() > 0
+        && let Some(mut tiering) = Tiering::of(ctx.keyspace)
+        && tiering.spill_key(ctx.db, key) == Spilled::Refused(Refusal::Busy)
+        && tier.wait_until_ready()
+    {}
+}

@@ -1,0 +1,164 @@
+//! Long computations on strings, such as BITOP of 100 MB. In one piece they would stall the server.
+//!
+//! Shape: a handler passes the strings and the steps of its computation to `Ctx::compute`. If the strings are long,
+//! there is no result yet: the handler returns without a reply, and its client waits. The executor computes the
+//! result in slices, between the requests of other clients. Then it runs the command again from the start, and this
+//! time the result is ready. So the command itself stays atomic, and an event in between, such as a role change,
+//! affects it like a request that arrives after the event.
+//!
+//! Invariant: a result is used only for the request that it was computed for, and only if the strings are still the
+//! same. Other clients' writes to these strings wait, because they would have to copy the whole string first.
+
+use super::{Ctx, Wait};
+use crate::Server;
+use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_dataset::value::string::INLINE_BYTES_MAX;
+use dovetail_resp::{Args, OwnedArgs};
+use std::any::Any;
+use std::fmt::Debug;
+use std::ops::Range;
+
+/// If the strings have at most this many bytes in total, the result is computed at once. That takes about 0.1 ms.
+pub const AT_ONCE_BYTES: usize = 256 << 10;
+/// A computation restarts if an input string changes (its key expires, or a script writes it undeclared). After this
+/// many attempts it runs to its end at once, blocking other clients.
+const ATTEMPTS_MAX: u8 = 3;
+
+impl<S: Server + ?Sized> Ctx<'_, S> {
+    /// Runs the computation `steps` on `strings`: the values of the keys at the indexes `keys`, followed by other
+    /// arguments. Returns the finished `steps`, which hold the result.
+    ///
+    /// Returns `None` if the computation takes long. The handler must then return without a reply and without any
+    /// change. The command runs again when the result is ready.
+    pub fn compute<T: Steps>(
+        &mut self,
+        args: &Args<'_>,
+        keys: Range<usize>,
+        strings: Vec<Bytes>,
+        mut steps: T,
+    ) -> Option<T> {
+        debug_assert!(keys.len() <= strings.len(), "each key has one string");
+        let mut attempt = 1;
+        if let Some(done) = self.server.take_computation(self.conn) {
+            attempt = done.attempt + 1;
+            let is_current = done.is_result_of(self.db, args, &strings);
+            let result: Box<dyn Any> = done.steps;
+            if is_current && let Ok(result) = result.downcast() {
+                self.server.set_earlier_ns(done.nanos);
+                return Some(*result);
+            }
+        }
+        let bytes = strings.iter().map(Bytes::len).sum::<usize>();
+        let may_wait = if self.replays_records() {
+            self.server.is_lone_change(self.conn)
+        } else {
+            self.may_block()
+        };
+        let may_wait = may_wait && attempt <= ATTEMPTS_MAX;
+        if bytes <= AT_ONCE_BYTES || !may_wait {
+            while !steps.advance(&strings) {}
+            return Some(steps);
+        }
+        let mut hashes = Vec::new();
+        let db = self.keyspace.peek_db(self.db);
+        for (word, string) in keys.zip(&strings) {
+            let key = self.keyspace.key(args.get(word));
+            // Undo the counted hit or miss: the command looks the key up again when it reruns.
+            db.uncount_lookup(db.peek(&key).is_some());
+            if string.len() > INLINE_BYTES_MAX {
+                hashes.push(key.hash);
+            }
+        }
+        hashes.sort_unstable();
+        self.server.wait(Wait::Computation(Box::new(Computation {
+            client: self.conn,
+            request: OwnedArgs::copy_of(args),
+            db: self.db,
+            strings,
+            keys: hashes,
+            steps: Box::new(steps),
+            attempt,
+            nanos: 0,
+            is_complete: false,
+        })));
+        None
+    }
+}
+
+/// How many bytes of the strings a step reads.
+pub const STEP_BYTES: usize = 64 << 10;
+
+/// Strings up to this length are compared by content, not by address, because a computation gets a copy of them.
+const SHORT_BYTES: usize = 4096;
+
+/// The steps of a computation, and its result.
+pub trait Steps: Any + Debug {
+    /// Computes the next part of the result from about [`STEP_BYTES`] of the strings. Returns whether the result is
+    /// complete.
+    fn advance(&mut self, strings: &[Bytes]) -> bool;
+}
+
+/// A computation that takes long, and the request that needs its result.
+#[derive(Debug)]
+pub struct Computation {
+    /// The client that waits for the result.
+    pub client: ConnId,
+    /// The request that needs the result.
+    pub request: OwnedArgs,
+    /// The database of the keys.
+    pub db: DbIndex,
+    /// The input strings.
+    pub strings: Vec<Bytes>,
+    /// The hashes of the input keys that hold long strings, sorted. Writes to these keys wait for the computation.
+    pub keys: Vec<u64>,
+    /// The algorithm and its state, including the result so far.
+    pub steps: Box<dyn Steps>,
+    /// How many times the computation has begun, this time included. It begins again if a string has changed
+    /// meanwhile.
+    pub attempt: u8,
+    /// How long the steps have taken, in nanoseconds.
+    pub nanos: u64,
+    /// Whether the result is complete.
+    pub is_complete: bool,
+}
+
+impl Computation {
+    /// Does the next step. Returns whether the result is complete.
+    pub fn advance(&mut self) -> bool {
+        debug_assert!(!self.is_complete, "the result would change");
+        self.is_complete = self.steps.advance(&self.strings);
+        self.is_complete
+    }
+
+    /// Whether the computation reads the key with this hash. A hash collision can give a false positive.
+    #[must_use]
+    pub fn reads(&self, db: DbIndex, key_hash: u64) -> bool {
+        self.db == db && self.keys.binary_search(&key_hash).is_ok()
+    }
+
+    /// Whether this computation was made for `request` and the same input `strings`, so that its result can be used.
+    #[must_use]
+    pub fn is_result_of(&self, db: DbIndex, request: &Args<'_>, strings: &[Bytes]) -> bool {
+        let words = self.request.args();
+        self.db == db
+            && words.len() == request.len()
+            && words
+                .iter_from(0)
+                .zip(request.iter_from(0))
+                .all(is_same_word)
+            && self.strings.len() == strings.len()
+            && self.strings.iter().zip(strings).all(|(a, b)| is_same(a, b))
+    }
+}
+
+/// Whether two words are equal. Compares their addresses first, so that a long word need not be read.
+fn is_same_word((a, b): (&[u8], &[u8])) -> bool {
+    std::ptr::eq(a, b) || a == b
+}
+
+/// Whether a string is unchanged. Long strings are compared by address only: editing a shared string copies it to a
+/// new address.
+fn is_same(a: &Bytes, b: &Bytes) -> bool {
+    a.len() == b.len() && (a.as_ptr() == b.as_ptr() || (a.len() <= SHORT_BYTES && a == b))
+}

@@ -1,0 +1,81 @@
+//! Requests that do long work in slices, such as a search over all documents.
+//!
+//! Shape: after a slice, the handler leaves its progress here and its request is postponed. The clients wait in one
+//! queue, and share the time of a turn. Then the request runs from the start, and its handler takes the progress back.
+//! Invariant: only the request that has left a progress gets it.
+
+use dovetail_base::ConnId;
+use dovetail_base::budget::Pool;
+use dovetail_base::node_id::NodeId;
+use dovetail_resp::Value;
+use std::any::Any;
+use std::collections::BTreeMap;
+
+/// A node that was asked, with its reply or the reason why there is none.
+pub type Answer = (NodeId, Result<Value, String>);
+
+/// What a request has done so far.
+#[derive(Debug)]
+pub struct Progress {
+    /// The number of the request among those of its client.
+    pub request: u64,
+    /// How long its slices have taken, in nanoseconds.
+    pub nanos: u64,
+    /// What the handler needs to go on.
+    pub value: Box<dyn Any>,
+}
+
+/// The requests that have begun their work and not ended it.
+#[derive(Debug, Default)]
+pub struct Continuations {
+    /// The memory that handlers hold for such requests. It does not count towards `maxmemory`.
+    pub pool: Pool,
+    progress: BTreeMap<ConnId, Progress>,
+    /// The answers that no handler has taken yet, each with the number of its request.
+    answers: BTreeMap<ConnId, (u64, Vec<Answer>)>,
+}
+
+impl Continuations {
+    /// Keeps the progress of a client's request.
+    pub fn keep(&mut self, conn: ConnId, progress: Progress) {
+        self.progress.insert(conn, progress);
+    }
+
+    /// Takes the progress of a client, with its nanoseconds, if it is a `T` that belongs to `request`.
+    pub fn take<T: Any>(&mut self, conn: ConnId, request: u64) -> Option<(T, u64)> {
+        let found = self.progress.get(&conn)?;
+        if found.request != request || !found.value.is::<T>() {
+            return None;
+        }
+        let found = self.progress.remove(&conn)?;
+        Some((*found.value.downcast().ok()?, found.nanos))
+    }
+
+    /// Keeps the answers of other nodes for `request` of a client.
+    pub fn keep_answers(&mut self, conn: ConnId, request: u64, answers: Vec<Answer>) {
+        self.answers.insert(conn, (request, answers));
+    }
+
+    /// Takes the answers for a client, if they belong to `request`.
+    pub fn take_answers(&mut self, conn: ConnId, request: u64) -> Vec<Answer> {
+        let found = self.answers.remove(&conn).filter(|it| it.0 == request);
+        found.map_or_else(Vec::new, |(_, answers)| answers)
+    }
+
+    /// Drops the progress and the answers of a client if they belong to one of its first `ended` requests. A request that is refused
+    /// when it runs again does not take its progress.
+    #[inline]
+    pub fn drop_ended(&mut self, conn: ConnId, ended: u64) {
+        if (self.progress.get(&conn)).is_some_and(|it| it.request <= ended) {
+            self.progress.remove(&conn);
+        }
+        if (self.answers.get(&conn)).is_some_and(|(request, _)| *request <= ended) {
+            self.answers.remove(&conn);
+        }
+    }
+
+    /// The clients that have a progress or answers here.
+    pub fn clients(&self) -> impl Iterator<Item = ConnId> {
+        self.progress.keys().chain(self.answers.keys()).copied()
+    }
+}

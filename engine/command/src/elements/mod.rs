@@ -1,0 +1,271 @@
+//! Commands for elements with expire times: the fields of hashes and the members of sets.
+//!
+//! `HEXPIRE` and related commands exist for both types, with different names and keywords, which [`Family`] holds.
+//! The shared handlers are here; the hash and set commands only refer to them.
+//! Source: the behaviour of Redis 8.0 for hashes. Sets do the same.
+
+mod expire;
+mod write;
+
+pub use expire::{expire, persist, reply_expire_times};
+pub use write::add_with_ttl;
+
+use super::collections::{propagate_list, remove_emptied};
+use super::expire::Unit;
+use super::options::{integer, parse_positive};
+use super::{CmdError, Ctx, Options};
+use crate::refuse;
+use dovetail_aof::write::OPTIONAL_ELEMENTS_MAX;
+use dovetail_base::number::Digits;
+use dovetail_dataset::keyspace::{Entry, EventClasses, Key};
+use dovetail_dataset::value::expiring::{
+    EXPIRE_TIME_MAX, Editor, edit, expire_time_of, is_expiring_tag,
+};
+use dovetail_dataset::value::{Kind, elements_of, hash, kind_of, set};
+use dovetail_resp::Args;
+use std::ops::Range;
+
+/// The differences between the commands for hash fields and those for set members.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Family {
+    /// The type of the value.
+    pub kind: Kind,
+    /// The keyword before the number of elements: FIELDS or MEMBERS.
+    pub keyword: &'static str,
+    /// The number of arguments per element in a write command: 2 for a hash field and its value, 1 for a set member.
+    pub width: usize,
+    /// The class of the notifications.
+    pub class: EventClasses,
+    /// The names of four keyspace notifications: element written, expire time set, expire time removed, element removed.
+    pub events: [&'static str; 4],
+    /// The names of four commands to propagate: set an expire time, remove an expire time, remove elements, add elements.
+    records: [&'static str; 4],
+    /// The error for a missing keyword.
+    no_keyword: &'static str,
+    /// The error when the request has more or fewer elements than it announces.
+    mismatch: &'static str,
+}
+
+/// The fields of a hash.
+pub const FIELDS: &Family = &Family {
+    kind: Kind::Hash,
+    keyword: "fields",
+    width: 2,
+    class: EventClasses::HASH,
+    events: ["hset", "hexpire", "hpersist", "hdel"],
+    records: ["HPEXPIREAT", "HPERSIST", "HDEL", "HSET"],
+    no_keyword: "ERR Mandatory argument FIELDS is missing or not at the right position",
+    mismatch: "ERR The `numfields` parameter must match the number of arguments",
+};
+
+/// The members of a set.
+pub const MEMBERS: &Family = &Family {
+    kind: Kind::Set,
+    keyword: "members",
+    width: 1,
+    class: EventClasses::SET,
+    events: ["sadd", "sexpire", "spersist", "srem"],
+    records: ["SPEXPIREAT", "SPERSIST", "SREM", "SADD"],
+    no_keyword: "ERR Mandatory argument MEMBERS is missing or not at the right position",
+    mismatch: "ERR The `nummembers` parameter must match the number of arguments",
+};
+
+/// Like [`elements_at`], for the arguments in `place`. `not_positive` is the error for a number that is not above 0.
+fn named_elements<'a>(
+    family: &Family,
+    args: &Args<'a>,
+    place: Range<usize>,
+    not_positive: &'static str,
+) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
+    let at = place.start;
+    if !Options::from(args, at).take(family.keyword) {
+        return refuse(family.no_keyword);
+    }
+    let count = args.try_get(at + 1).and_then(parse_positive);
+    let count = count.ok_or(not_positive)?;
+    let elements = args.iter_from(at + 2).take(place.len().saturating_sub(2));
+    if elements.len() == count {
+        Ok(elements)
+    } else {
+        refuse(family.mismatch)
+    }
+}
+
+/// Parses `FIELDS numfields field ...` or its MEMBERS form, from index `at` on, and returns the elements.
+///
+/// # Errors
+/// When the keyword is missing, or the number is wrong.
+pub fn elements_at<'a>(
+    family: &Family,
+    args: &Args<'a>,
+    at: usize,
+) -> Result<impl ExactSizeIterator<Item = &'a [u8]> + Clone + use<'a>, CmdError> {
+    let not_positive = "ERR Number of fields must be a positive integer";
+    named_elements(family, args, at..args.len(), not_positive)
+}
+
+/// Parses the expire time of an element. Returns unix milliseconds, which may have passed.
+///
+/// # Errors
+/// When it is not an integer, negative, or too late.
+pub fn element_expire_time(ctx: &Ctx<'_>, word: &[u8], unit: Unit) -> Result<u64, CmdError> {
+    let number =
+        u64::try_from(integer(word)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+    let millis = number.checked_mul(unit.millis);
+    let at = millis.and_then(|millis| millis.checked_add(unit.origin_ms(ctx)));
+    at.filter(|at| *at <= EXPIRE_TIME_MAX)
+        .ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))
+}
+
+/// Whether the key exists.
+///
+/// # Errors
+/// When it holds another type.
+pub fn has_collection(ctx: &Ctx<'_>, key: &Key<'_>, family: &Family) -> Result<bool, CmdError> {
+    match ctx.keyspace.peek_db(ctx.db).find(key) {
+        None => Ok(false),
+        Some(entry) if kind_of(entry) == family.kind => Ok(true),
+        Some(_) => Err(CmdError::WrongType),
+    }
+}
+
+/// The configured size limits of the compact encodings: of a listpack and, for a set, also those of all set
+/// encodings.
+fn limits_of(ctx: &Ctx<'_>, family: &Family) -> (hash::Limits, Option<set::Limits>) {
+    let limits = ctx.keyspace.limits(&ctx.config.encodings);
+    match family.kind {
+        Kind::Hash => (limits.hash, None),
+        _ => (limits.set.of_listpack(), Some(limits.set)),
+    }
+}
+
+/// Lets `change` edit the collection at `key`. Call [`finish`] afterwards. An intset is first converted to an
+/// encoding that can store expire times, so call this only to set an expire time on such a set.
+fn edit_elements<R>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    change: impl FnOnce(&mut Editor<'_, '_>, &hash::Limits) -> R,
+) -> R {
+    let (limits, of_set) = limits_of(ctx, family);
+    let db = ctx.keyspace.db(ctx.db);
+    let mut entry = db.edit(key).expect("the caller has found the key");
+    if let Some(of_set) = &of_set {
+        set::prepare_for_expire_times(&mut entry, of_set);
+    }
+    edit(&mut entry, |editor| change(editor, &limits))
+}
+
+/// Removes those of `elements` from the collection at `key` for which `is_meant` returns true. Call [`finish`]
+/// afterwards.
+fn remove_where<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    elements: impl Iterator<Item = &'a [u8]>,
+    mut is_meant: impl FnMut(Entry<'_>, &[u8]) -> bool,
+) -> Vec<&'a [u8]> {
+    let db = ctx.keyspace.db(ctx.db);
+    let mut entry = db.edit(key).expect("the caller has found the key");
+    let remove = match kind_of(entry.as_ref()) {
+        Kind::Hash => hash::remove,
+        _ => set::remove,
+    };
+    elements
+        .filter(|element| is_meant(entry.as_ref(), element) && remove(&mut entry, element))
+        .collect()
+}
+
+/// The elements that a command has changed.
+#[derive(Debug, Default)]
+pub struct ChangedElements<'a> {
+    /// Elements that have a new expire time.
+    pub expiring: Vec<&'a [u8]>,
+    /// Elements that have lost their expire time.
+    pub persistent: Vec<&'a [u8]>,
+    /// Elements that were removed.
+    pub removed: Vec<&'a [u8]>,
+}
+
+/// Counts and records the changes of a command, adds their notifications, and removes the key if it is empty.
+/// `expire_time` is the new expire time of the elements that got one.
+pub fn finish(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    changed: &ChangedElements<'_>,
+    expire_time: u64,
+) {
+    let ChangedElements {
+        expiring,
+        persistent,
+        removed,
+    } = changed;
+    if expiring.is_empty() && persistent.is_empty() && removed.is_empty() {
+        return;
+    }
+    ctx.keyspace.db(ctx.db).changed(key.bytes);
+    let [_, expired_event, persisted_event, removed_event] = family.events;
+    if !expiring.is_empty() {
+        record_expire_time(ctx, key, family, expiring, Some(expire_time));
+        ctx.notify(family.class, expired_event, key.bytes);
+    }
+    if !persistent.is_empty() {
+        record_expire_time(ctx, key, family, persistent, None);
+        ctx.notify(family.class, persisted_event, key.bytes);
+    }
+    if !removed.is_empty() {
+        let [_, _, remove, _] = family.records;
+        let head = [remove.as_bytes(), key.bytes];
+        propagate_list(ctx, &head, removed.iter().copied());
+        ctx.notify(family.class, removed_event, key.bytes);
+        let store = ctx.keyspace.peek_db(ctx.db).store();
+        if store.find(key.hash, key.bytes).and_then(elements_of) == Some(0) {
+            remove_emptied(ctx, key);
+        }
+    }
+}
+
+/// Propagates the new expire time of some elements, or its removal. A replica that does not support such expire times
+/// keeps the elements until their deletion is propagated.
+fn record_expire_time(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    elements: &[&[u8]],
+    expire_time: Option<u64>,
+) {
+    if !ctx.propagation.is_recording() {
+        return;
+    }
+    let [expire, persist, ..] = family.records;
+    let keyword = family.keyword.to_uppercase();
+    let at = expire_time.map(Digits::of_u64);
+    for part in elements.chunks(OPTIONAL_ELEMENTS_MAX) {
+        let count = Digits::of_u64(part.len() as u64);
+        let name = at.as_ref().map_or(persist, |_| expire);
+        let mut words = vec![name.as_bytes(), key.bytes];
+        words.extend(at.as_ref().map(Digits::as_bytes));
+        words.extend([keyword.as_bytes(), count.as_bytes()]);
+        words.extend(part);
+        ctx.propagate_optional(&words);
+    }
+}
+
+/// Propagates the expire times of `fields` after a write that keeps them. The write is propagated as HSET, which would
+/// remove them on replay.
+pub fn record_kept_expire_times<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    fields: impl Iterator<Item = &'a [u8]>,
+) {
+    if !ctx.propagation.is_recording() {
+        return;
+    }
+    for field in fields {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+        let entry = entry.filter(|entry| is_expiring_tag(entry.tag()));
+        if let Some(Some(at)) = entry.and_then(|entry| expire_time_of(entry, field)) {
+            record_expire_time(ctx, key, FIELDS, &[field], Some(at));
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! HSETEX and SADDEX: writing elements together with their expire time.
+
+use super::{
+    ChangedElements, Family, edit_elements, element_expire_time, finish, has_collection, limits_of,
+    record_expire_time, record_kept_expire_times, remove_where,
+};
+use crate::collections::propagate_list;
+use crate::expire::Unit;
+use crate::options::{is, parse_positive};
+use crate::{CmdError, Ctx, Options, Outcome, refuse};
+use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_dataset::value::expiring::{KeptExpireTime, expire_time_of, is_expiring_tag};
+use dovetail_dataset::value::{Kind, hash, kind_of, set};
+use dovetail_resp::Args;
+use std::ops::Range;
+
+/// The option of HSETEX or SADDEX that sets, keeps or removes the expire times of the written elements.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum NewExpireTime {
+    /// The expire times are removed.
+    #[default]
+    None,
+    /// KEEPTTL: the elements keep their expire times.
+    Kept,
+    /// EX, PX, EXAT, PXAT: the elements get this expire time, in unix milliseconds.
+    At(u64),
+}
+
+/// The options of HSETEX or SADDEX, which precede the elements in the request.
+#[derive(Clone, Copy, Debug, Default)]
+struct WriteOptions {
+    /// `Some(true)` for XX: the key must exist. `Some(false)` for NX: it must not.
+    key: Option<bool>,
+    /// `Some(true)` for FXX or MXX: all elements must exist. `Some(false)` for FNX or MNX: none may exist.
+    elements: Option<bool>,
+    expire_time: Option<NewExpireTime>,
+}
+
+const TWO_EXPIRE_TIMES: CmdError =
+    CmdError::fixed("ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified");
+
+impl WriteOptions {
+    /// Reads the options and the number of elements. Also returns the place of the elements in the request.
+    fn read(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        family: &Family,
+    ) -> Result<(Self, Range<usize>), CmdError> {
+        let mut found = Self::default();
+        let mut options = Options::from(args, 2);
+        let too_few = || ctx.arity_error();
+        while !options.take(family.keyword) {
+            found.read_option(ctx, &mut options, family)?;
+        }
+        let count = parse_positive(options.next().ok_or_else(too_few)?);
+        let count = count.ok_or(match family.kind {
+            Kind::Hash => "ERR invalid number of fields",
+            _ => "ERR invalid number of members",
+        })?;
+        let (first, len) = (options.position(), count.saturating_mul(family.width));
+        // Redis 8.8 also records options behind the elements.
+        if len > options.left() || (len < options.left() && !ctx.replays_records()) {
+            return Err(too_few());
+        }
+        options.skip(len);
+        while options.left() > 0 {
+            found.read_option(ctx, &mut options, family)?;
+        }
+        Ok((found, first..first + len))
+    }
+
+    fn read_option(
+        &mut self,
+        ctx: &Ctx<'_>,
+        options: &mut Options<'_>,
+        family: &Family,
+    ) -> Result<(), CmdError> {
+        let mut next = || options.next().ok_or_else(|| ctx.arity_error());
+        let word = next()?;
+        let unit = Unit::named(word);
+        if unit.is_none() && !is(word, "keepttl") {
+            return self.read_condition(word, family, ctx.replays_records());
+        }
+        // Valkey records repeated options.
+        if self.expire_time.is_some() && !ctx.replays_records() {
+            return Err(TWO_EXPIRE_TIMES);
+        }
+        self.expire_time = Some(match unit {
+            Some(unit) => NewExpireTime::At(element_expire_time(ctx, next()?, unit)?),
+            None => NewExpireTime::Kept,
+        });
+        Ok(())
+    }
+
+    fn read_condition(
+        &mut self,
+        word: &[u8],
+        family: &Family,
+        may_repeat: bool,
+    ) -> Result<(), CmdError> {
+        let (absent, present) = match family.kind {
+            Kind::Hash => ("fnx", "fxx"),
+            _ => ("mnx", "mxx"),
+        };
+        if is(word, absent) || is(word, present) {
+            if self.elements.replace(is(word, present)).is_some() && !may_repeat {
+                return refuse(match family.kind {
+                    Kind::Hash => "ERR Only one of FXX or FNX arguments can be specified",
+                    _ => "ERR Only one of MXX or MNX arguments can be specified",
+                });
+            }
+        } else if family.kind == Kind::Hash && (is(word, "nx") || is(word, "xx")) {
+            // Valkey adds NX and XX to HSETEX; Redis does not have them.
+            if self.key.replace(is(word, "xx")).is_some() && !may_repeat {
+                return Err(CmdError::Syntax);
+            }
+        } else {
+            return Err(CmdError::quoting("ERR unknown argument: ", word, ""));
+        }
+        Ok(())
+    }
+}
+
+/// HSETEX key [NX | XX] [FNX | FXX] [EX seconds | ... | KEEPTTL] FIELDS numfields field value [field value ...]
+///
+/// Replies: 1 when all elements were written; 0 when a condition does not hold, or when SADDEX has changed nothing. If
+/// the expire time has already passed, the elements are removed.
+///
+/// # Errors
+/// When the key holds another type, or an argument is wrong.
+pub fn add_with_ttl(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family) -> Outcome {
+    let (options, place) = WriteOptions::read(ctx, args, family)?;
+    let words = args.iter_from(place.start).take(place.len());
+    let key = ctx.key(args.get(1));
+    let is_there = has_collection(ctx, &key, family)?;
+    let elements = words.clone().step_by(family.width);
+    let all_are = |wanted| {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
+        let old = |element| entry.and_then(|entry| expire_time_of(entry, element));
+        elements.clone().all(|it| old(it).is_some() == wanted)
+    };
+    let fits =
+        options.key.is_none_or(|wanted| wanted == is_there) && options.elements.is_none_or(all_are);
+    if !fits {
+        ctx.reply.integer(0);
+        return Ok(());
+    }
+    let expire_time = options.expire_time.unwrap_or_default();
+    let is_changed = match expire_time {
+        NewExpireTime::At(at) if ctx.keyspace.is_past(at) => {
+            remove_written(ctx, &key, family, is_there, elements.collect())
+        }
+        _ => write(ctx, &key, family, is_there, expire_time, words),
+    };
+    // For a hash the reply is always 1: writing a field counts as a change even if its value stays the same.
+    ctx.reply
+        .integer((is_changed || family.kind == Kind::Hash).into());
+    Ok(())
+}
+
+/// Handles a write whose expire time has already passed: removes the elements. Returns whether one of them existed.
+fn remove_written(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    is_there: bool,
+    elements: Vec<&[u8]>,
+) -> bool {
+    if family.kind == Kind::Hash {
+        ctx.notify(family.class, family.events[0], key.bytes);
+    }
+    let mut changed = ChangedElements::default();
+    if is_there {
+        changed.removed = remove_where(ctx, key, elements.into_iter(), |_, _| true);
+    }
+    if !changed.removed.is_empty() {
+        finish(ctx, key, family, &changed, 0);
+        return true;
+    }
+    // Like Redis, send the notification even if the fields never existed.
+    if family.kind == Kind::Hash {
+        ctx.notify(family.class, family.events[3], key.bytes);
+        if !is_there {
+            ctx.notify(EventClasses::GENERIC, "del", key.bytes);
+        }
+    }
+    false
+}
+
+/// Writes the elements. Returns whether anything has changed: always for a hash; for a set, if a member is new or
+/// has another expire time.
+fn write<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    is_there: bool,
+    expire_time: NewExpireTime,
+    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+) -> bool {
+    let is_new = !is_there && create(ctx, key, family, words.clone());
+    let mut is_changed = is_new || family.kind == Kind::Hash;
+    let mut freed = Vec::new();
+    let has_new_expire_time = matches!(expire_time, NewExpireTime::At(_));
+    let is_plain_set = |entry| kind_of(entry) == Kind::Set && !is_expiring_tag(entry.tag());
+    let db = ctx.keyspace.peek_db(ctx.db);
+    if !is_new && !has_new_expire_time && db.peek(key).is_some_and(is_plain_set) {
+        // No member has or gets an expire time, so the set keeps its encoding, as with SADD.
+        let (_, of_set) = limits_of(ctx, family);
+        let set = ctx.keyspace.db(ctx.db).edit(key).zip(of_set);
+        is_changed =
+            set.is_some_and(|(mut set, limits)| set::add(&mut set, words.clone(), &limits) > 0);
+    } else if !is_new || has_new_expire_time {
+        // For a new collection, `create` has already stored the elements: only their expire times remain to be set.
+        edit_elements(ctx, key, family, |editor, limits| {
+            let kept = match expire_time {
+                NewExpireTime::None => KeptExpireTime::No,
+                _ => KeptExpireTime::Yes,
+            };
+            let mut words = words.clone();
+            while let Some(element) = words.next() {
+                let value = match family.width {
+                    1 => &[][..],
+                    _ => words.next().unwrap_or_default(),
+                };
+                let old = editor.expire_time(element);
+                editor.set(element, value, kept, limits);
+                if let NewExpireTime::At(at) = expire_time {
+                    editor.set_expire_time(element, Some(at), limits);
+                }
+                is_changed = is_changed || old != editor.expire_time(element);
+                if family.kind == Kind::Set && old.flatten().is_some() && kept == KeptExpireTime::No
+                {
+                    freed.push(element);
+                }
+            }
+        });
+    }
+    if !is_changed {
+        return false;
+    }
+    ctx.keyspace.db(ctx.db).changed(key.bytes);
+    record(ctx, key, family, expire_time, words, &freed);
+    if !is_there {
+        ctx.notify(EventClasses::NEW, "new", key.bytes);
+    }
+    ctx.notify(family.class, family.events[0], key.bytes);
+    if has_new_expire_time {
+        ctx.notify(family.class, family.events[1], key.bytes);
+    }
+    true
+}
+
+/// Stores a new collection without expire times. Returns false if the key exists.
+fn create<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+) -> bool {
+    let (limits, of_set) = limits_of(ctx, family);
+    ctx.keyspace.db(ctx.db).create(key, |place| {
+        match of_set {
+            Some(limits) => set::create(place, words, &limits),
+            None => hash::create(place, words, &limits),
+        };
+    })
+}
+
+/// Propagates the write as a plain HSET or SADD, which every server knows, followed by the expire times. `freed` are
+/// the members that have lost their expire time.
+fn record<'a>(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    family: &Family,
+    expire_time: NewExpireTime,
+    words: impl ExactSizeIterator<Item = &'a [u8]> + Clone,
+    freed: &[&[u8]],
+) {
+    if !ctx.propagation.is_recording() {
+        return;
+    }
+    let [.., add] = family.records;
+    propagate_list(ctx, &[add.as_bytes(), key.bytes], words.clone());
+    let elements = words.step_by(family.width);
+    match expire_time {
+        NewExpireTime::At(at) => {
+            let elements: Vec<&[u8]> = elements.collect();
+            record_expire_time(ctx, key, family, &elements, Some(at));
+        }
+        // On replay, HSET removes the expire times of its fields, and SADD keeps those of its members. So a hash needs a
+        // further command to keep expire times, and a set needs one to remove them.
+        NewExpireTime::Kept if family.kind == Kind::Hash => {
+            record_kept_expire_times(ctx, key, elements)
+        }
+        NewExpireTime::None | NewExpireTime::Kept => {
+            record_expire_time(ctx, key, family, freed, None)
+        }
+    }
+}

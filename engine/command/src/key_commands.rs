@@ -1,0 +1,221 @@
+//! Writes a key as the commands that create it: for the append-only file, and for the target node when its slot
+//! moves.
+
+use dovetail_aof::write as log;
+use dovetail_base::number::Digits;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::rdb::{Compression, dump::dump};
+use dovetail_dataset::value::expiring::is_hollow;
+use dovetail_dataset::value::parts::PartStart;
+use dovetail_dataset::value::rebuild::{
+    AddCommand, CommandSink, ExpireTimeCommand, Word, commands_from,
+};
+use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::{Item, with_text};
+
+/// Elements per command when a large value is written as commands.
+const ITEMS_PER_COMMAND: usize = 64;
+
+/// When a slot moves, longer strings are sent to the target node in parts of this size.
+const STRING_PART_BYTES: usize = 256 << 10;
+
+/// The maximum length of a string in a [`StringBatch`]. A longer one gets a command of its own.
+const BATCHED_BYTES: usize = 4096;
+
+/// A destination for the generated commands.
+pub trait CommandOutput {
+    /// The buffer to which the commands are appended.
+    fn buffer(&mut self) -> &mut Vec<u8>;
+    /// Called after each command, so that the implementation can write out and empty a full buffer.
+    fn flush_if_full(&mut self) {}
+}
+
+impl CommandOutput for Vec<u8> {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        self
+    }
+}
+
+/// Writes the commands that create one key.
+pub fn write_key<O: CommandOutput>(out: &mut O, entry: Entry<'_>) {
+    let mut from = PartStart::BEGINNING;
+    while let Some(next) = write_value_part(out, entry, from) {
+        from = next;
+    }
+}
+
+/// Writes the commands that create a part of one key. Returns where the next part begins; `None` when the key is complete.
+/// The key must not change meanwhile.
+pub fn write_key_part<O: CommandOutput>(
+    out: &mut O,
+    entry: Entry<'_>,
+    from: PartStart,
+) -> Option<PartStart> {
+    let text = match StringRef::of(entry) {
+        Some(StringRef::Shared(text)) if text.len() > STRING_PART_BYTES => text,
+        _ => return write_value_part(out, entry, from),
+    };
+    let last = (text.len() - 1) / STRING_PART_BYTES;
+    let written = match from {
+        PartStart::Element(parts) => parts,
+        PartStart::Stream(_) | PartStart::Module(_) => 0,
+    };
+    // Write the last part first, so that the other server allocates the whole string once instead of copying it as
+    // it grows.
+    let begin = (last - written) * STRING_PART_BYTES;
+    let part = &text[begin..text.len().min(begin + STRING_PART_BYTES)];
+    let offset = Digits::of_u64(begin as u64);
+    let words = [b"SETRANGE".as_slice(), entry.key(), offset.as_bytes(), part];
+    log::command(out.buffer(), words);
+    if written == last {
+        write_expire_time(out, entry);
+    }
+    out.flush_if_full();
+    (written < last).then_some(PartStart::Element(written + 1))
+}
+
+/// Writes the commands that create a part of one key, and the key's expire time after the last part. Strings are not
+/// split.
+fn write_value_part<O: CommandOutput>(
+    out: &mut O,
+    entry: Entry<'_>,
+    from: PartStart,
+) -> Option<PartStart> {
+    if is_hollow(entry) {
+        return None;
+    }
+    let key = entry.key();
+    let mut batch = CommandBatch {
+        out,
+        key,
+        command: AddCommand::default(),
+        room: 0,
+    };
+    let next = commands_from(entry, from, &mut batch);
+    debug_assert_eq!(
+        batch.command.elements, 0,
+        "the last command has fewer words than its header says"
+    );
+    if next.is_none() {
+        write_expire_time(out, entry);
+    }
+    out.flush_if_full();
+    next
+}
+
+fn write_expire_time<O: CommandOutput>(out: &mut O, entry: Entry<'_>) {
+    if let Some(expire_time) = entry.expire_time() {
+        let expire_time = Digits::of_u64(expire_time);
+        let words = [b"PEXPIREAT".as_slice(), entry.key(), expire_time.as_bytes()];
+        log::command(out.buffer(), words);
+    }
+}
+
+/// Short strings that are created by one MSET, which is much faster than a SET for each.
+#[derive(Debug, Default)]
+pub struct StringBatch {
+    /// The keys and values, as words of the command.
+    words: Vec<u8>,
+    keys: usize,
+}
+
+impl StringBatch {
+    /// Adds a key. Returns false if it needs a command of its own.
+    pub fn add(&mut self, entry: Entry<'_>) -> bool {
+        let text = StringRef::of(entry).filter(|_| entry.expire_time().is_none());
+        let Some(text) = text.filter(|text| text.as_bytes().len() <= BATCHED_BYTES) else {
+            return false;
+        };
+        log::bulk(&mut self.words, entry.key());
+        log::bulk(&mut self.words, text.as_bytes());
+        self.keys += 1;
+        true
+    }
+
+    /// The bytes of the keys and values.
+    #[must_use]
+    pub const fn bytes(&self) -> usize {
+        self.words.len()
+    }
+
+    /// Whether there are no keys.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.keys == 0
+    }
+
+    /// Writes the MSET. The batch must not be empty.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        log::header(out, 1 + 2 * self.keys);
+        log::bulk(out, b"MSET");
+        out.extend_from_slice(&self.words);
+    }
+}
+
+/// Splits the elements of one value over several commands.
+struct CommandBatch<'o, O> {
+    out: &'o mut O,
+    key: &'o [u8],
+    /// The current command, with the number of elements that are still to come.
+    command: AddCommand,
+    /// How many more elements fit into the current command.
+    room: usize,
+}
+
+impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
+    fn begin(&mut self, command: AddCommand) {
+        self.command = command;
+        self.room = 0;
+    }
+
+    fn element(&mut self, words: &[Word<'_>]) {
+        let (out, command) = (self.out.buffer(), &mut self.command);
+        if self.room == 0 {
+            self.room = command.elements.min(ITEMS_PER_COMMAND);
+            log::header(out, 2 + self.room * words.len());
+            log::bulk(out, command.name.as_bytes());
+            log::bulk(out, self.key);
+        }
+        self.room -= 1;
+        command.elements -= 1;
+        for word in words {
+            word.with_text(self.key, |text| log::bulk(out, text));
+        }
+        self.out.flush_if_full();
+    }
+
+    fn command(&mut self, words: &[Word<'_>]) {
+        let out = self.out.buffer();
+        log::header(out, words.len());
+        for word in words {
+            word.with_text(self.key, |text| log::bulk(out, text));
+        }
+        self.out.flush_if_full();
+    }
+
+    fn optional(&mut self, words: &[Word<'_>]) {
+        let mut texts = Vec::new();
+        for word in words {
+            word.with_text(self.key, |text| texts.push(text.to_vec()));
+        }
+        let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
+        log::optional(self.out.buffer(), &words);
+        self.out.flush_if_full();
+    }
+
+    fn restore(&mut self, entry: Entry<'_>) {
+        let payload = dump(entry, Compression::On);
+        log::command(self.out.buffer(), [b"RESTORE", self.key, b"0", &payload]);
+        self.out.flush_if_full();
+    }
+
+    fn expire_time(&mut self, command: ExpireTimeCommand, at: u64, element: Item<'_>) {
+        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        let at = Digits::of_u64(at);
+        with_text(element, |element| {
+            let words = [name, self.key, at.as_bytes(), keyword, b"1", element];
+            log::optional(self.out.buffer(), &words);
+        });
+        self.out.flush_if_full();
+    }
+}

@@ -1,0 +1,334 @@
+//! Finds the keys among the words of a request, by the key specifications of the command.
+
+use super::options::{is, parse_as};
+use super::rows::{CHANGE, OVERWRITE, READ};
+use super::spec::{Begin, Find, Flags, KeyFlags, Keys, Traits};
+use crate::CommandInfo;
+use dovetail_resp::Args;
+
+/// A key of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct KeyWord {
+    /// The index of the word.
+    pub index: usize,
+    /// How the command uses the key.
+    pub flags: KeyFlags,
+}
+
+/// Why the keys of a request cannot be found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeysError {
+    /// The key count is not a number, is negative, or exceeds the number of words.
+    Invalid,
+}
+
+/// The index of the first key in a request, if that index is fixed; otherwise 0.
+pub(crate) fn fixed_first_key(spec: &CommandInfo) -> u16 {
+    match spec.keys.first().map(|keys| (keys.begin, keys.find)) {
+        Some((Begin::Index(index), Find::Range { .. })) => index,
+        Some((Begin::Index(index), Find::KeyNum { first, .. })) => index + first,
+        _ => 0,
+    }
+}
+
+/// The index of the key in a request, if the command has exactly one key at a fixed position.
+#[must_use]
+pub const fn only_key(spec: &CommandInfo) -> Option<u16> {
+    let [keys] = spec.keys else { return None };
+    match (keys.begin, keys.find) {
+        (Begin::Index(index), Find::Range { last: 0, .. }) => Some(index),
+        _ => None,
+    }
+}
+
+/// The index of the `member`, `field` or `item` argument in a request without options, such as 2 for HGET; 0 if the
+/// command has none. Used for prefetching.
+#[must_use]
+pub fn element_word(spec: &CommandInfo) -> u16 {
+    let mut word = 0;
+    let mut depth = 0_usize;
+    for part in spec.syntax.split_whitespace() {
+        let opened = part.matches('[').count();
+        if depth + opened == 0 {
+            word += 1;
+            if matches!(part, "member" | "field" | "item") {
+                return if fixed_first_key(spec) > 0 { word } else { 0 };
+            }
+        }
+        depth = (depth + opened).saturating_sub(part.matches(']').count());
+    }
+    0
+}
+
+/// The command's declared flags, plus `movablekeys` if its key positions depend on the arguments.
+pub(crate) fn implied_flags(spec: &CommandInfo) -> Flags {
+    let fixed = |keys: &Keys| {
+        matches!(
+            (keys.begin, keys.find),
+            (Begin::Index(_), Find::Range { limit: 0, .. })
+        )
+    };
+    let mut real = spec.keys.iter().filter(|keys| keys.are_real());
+    if real.all(fixed) {
+        return spec.flags;
+    }
+    spec.flags.union(Flags::MOVABLE_KEYS)
+}
+
+/// The first key, last key (negative: from the end) and step that COMMAND reports. `None` if the command has no keys
+/// at fixed positions.
+#[must_use]
+pub fn legacy_range(spec: &CommandInfo) -> Option<(i64, i64, i64)> {
+    let mut whole: Option<(i64, i64, i64)> = None;
+    for keys in spec.keys {
+        let (Begin::Index(index), Find::Range { last, step, .. }) = (keys.begin, keys.find) else {
+            continue;
+        };
+        let first = i64::from(index);
+        let last = i64::from(last) + if last >= 0 { first } else { 0 };
+        whole = Some(match whole {
+            None => (first, last, i64::from(step)),
+            // Adjacent single keys form one range.
+            Some((begin, end, 1)) if end >= 0 && first == end + 1 => (begin, last, 1),
+            Some(known) => known,
+        });
+    }
+    whole
+}
+
+/// All keys of a request that has passed its arity check.
+///
+/// # Errors
+/// [`KeysError::Invalid`].
+pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyWord>, KeysError> {
+    debug_assert!(
+        spec.accepts(args),
+        "the caller has checked the number of words"
+    );
+    let mut found = condition_keys(spec, args);
+    for keys in spec.keys {
+        let first = found.len();
+        found.extend(key_words(spec, keys, args)?);
+        // MIGRATE takes either one key at word 3, or an empty word there and keys after KEYS.
+        let replaces_first = keys.flags.intersects(KeyFlags::INCOMPLETE) && found.len() > first;
+        let is_named = |key: KeyWord| !args.get(key.index).is_empty();
+        if replaces_first && found.drain(..first).any(is_named) {
+            return Err(KeysError::Invalid);
+        }
+    }
+    Ok(found)
+}
+
+/// The first key of a request for which `is_wanted` returns true. Allocates nothing for most commands.
+///
+/// # Errors
+/// [`KeysError::Invalid`].
+#[inline]
+pub fn find_key(
+    spec: &CommandInfo,
+    args: &Args<'_>,
+    mut is_wanted: impl FnMut(KeyWord) -> bool,
+) -> Result<Option<KeyWord>, KeysError> {
+    if let (Some(index), [keys]) = (only_key(spec), spec.keys) {
+        // Fast path for most requests. The general code below costs several times as much.
+        let flags = keys.flags.without(KeyFlags::INCOMPLETE);
+        let index = usize::from(index);
+        let key = (index < args.len()).then_some(KeyWord { index, flags });
+        return Ok(key.filter(|key| is_wanted(*key)));
+    }
+    let mut specified = spec.keys.iter();
+    if specified.any(|keys| keys.flags.intersects(KeyFlags::INCOMPLETE)) {
+        // The specification is incomplete: only `keys_of`, which sees all arguments, can tell which are keys.
+        let keys = keys_of(spec, args)?;
+        return Ok(keys.into_iter().find(|key| is_wanted(*key)));
+    }
+    for keys in spec.keys {
+        if let Some(found) = key_words(spec, keys, args)?.find(|key| is_wanted(*key)) {
+            return Ok(Some(found));
+        }
+    }
+    let mut conditions = condition_keys(spec, args).into_iter();
+    Ok(conditions.find(|key| is_wanted(*key)))
+}
+
+/// The keys that EXEC names in its optional conditions. They have no key specification, because COMMAND must report
+/// EXEC without keys, as Redis does.
+fn condition_keys(spec: &CommandInfo, args: &Args<'_>) -> Vec<KeyWord> {
+    let mut found = Vec::new();
+    if !spec.traits.intersects(Traits::RUNS_QUEUE) {
+        return found;
+    }
+    let mut at = 1;
+    while let Some(word) = args.try_get(at) {
+        let values = values_of_option(spec, word);
+        if values > 0 && at + 1 < args.len() {
+            found.push(KeyWord {
+                index: at + 1,
+                flags: READ,
+            });
+        }
+        at += 1 + values;
+    }
+    found
+}
+
+/// How a command uses a key. For `VARIABLE_FLAGS` this depends on the arguments of the request.
+#[must_use]
+#[inline]
+pub fn resolved_flags(spec: &CommandInfo, flags: KeyFlags, request: &Args<'_>) -> KeyFlags {
+    if flags.intersects(KeyFlags::VARIABLE_FLAGS) {
+        variable_flags(spec, flags, request)
+    } else {
+        flags
+    }
+}
+
+fn variable_flags(spec: &CommandInfo, flags: KeyFlags, request: &Args<'_>) -> KeyFlags {
+    debug_assert!(
+        matches!(spec.name, "set" | "bitfield" | "delex"),
+        "the key flags of {} depend on its arguments, but nothing derives them",
+        spec.name
+    );
+    let has = |word: &str| request.iter_from(3).any(|argument| is(argument, word));
+    let reveals_old = || {
+        ["get", "ifeq", "ifne", "ifdeq", "ifdne"]
+            .into_iter()
+            .any(has)
+    };
+    match spec.name {
+        // With GET or a comparison such as IFEQ, the reply reveals something about the old value, so SET also counts
+        // as a read.
+        "set" if reveals_old() => CHANGE,
+        "set" => OVERWRITE,
+        "delex" if request.len() == 2 => KeyFlags::RM.union(KeyFlags::DELETE),
+        "bitfield" if only_reads(request) => READ,
+        "bitfield" => CHANGE,
+        _ => flags,
+    }
+}
+
+/// Whether a BITFIELD request only reads. As in Redis, an unknown or incomplete operation counts as a write.
+fn only_reads(request: &Args<'_>) -> bool {
+    let mut next = 2;
+    while next < request.len() {
+        let behind = request.len() - next - 1;
+        next += match request.get(next) {
+            word if is(word, "get") && behind >= 2 => 3,
+            word if is(word, "overflow") && behind >= 1 => 2,
+            _ => return false,
+        };
+    }
+    true
+}
+
+/// The keys of a request that one key specification selects.
+#[inline]
+fn key_words(
+    spec: &CommandInfo,
+    keys: &Keys,
+    args: &Args<'_>,
+) -> Result<impl Iterator<Item = KeyWord> + use<>, KeysError> {
+    let (first, last, step) = match begin_of(spec, keys, args) {
+        Some(begin) => span_of(keys, begin, args)?,
+        None => NO_WORDS,
+    };
+    let flags = keys.flags.without(KeyFlags::INCOMPLETE);
+    let words = (first..=last).step_by(step.max(1));
+    Ok(words.map(move |index| KeyWord { index, flags }))
+}
+
+/// The index of the first key, the index of the last key, and the step between keys.
+type Span = (usize, usize, usize);
+
+const NO_WORDS: Span = (1, 0, 1);
+
+/// The index in the request at which the keys of one key specification begin.
+fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
+    let begin = match keys.begin {
+        Begin::Index(index) => Some(usize::from(index)),
+        Begin::Keyword(keyword, _) | Begin::HiddenKeyword(keyword, _) => {
+            let takes_rest = matches!(keys.find, Find::Range { last: -1, .. });
+            find_option(spec, keyword, takes_rest, args).map(|at| at + 1)
+        }
+        Begin::Unknown => None,
+    };
+    begin.filter(|begin| *begin < args.len())
+}
+
+/// The position of the option `keyword` in a request. Skips the values of other options, because a value may equal
+/// the keyword: in `SORT key BY store STORE target`, the first `store` is a pattern.
+///
+/// The last occurrence of the option counts, unless it `takes_rest`: all words after the first one are then its values.
+pub(super) fn find_option(
+    spec: &CommandInfo,
+    keyword: &str,
+    takes_rest: bool,
+    args: &Args<'_>,
+) -> Option<usize> {
+    let begins_with_option = !spec
+        .syntax
+        .starts_with(|first: char| first.is_ascii_lowercase());
+    let mut at = if begins_with_option {
+        1
+    } else {
+        // The options begin after the mandatory arguments.
+        usize::from(spec.arity.unsigned_abs())
+    };
+    let mut found = None;
+    while let Some(word) = args.try_get(at) {
+        if is(word, keyword) {
+            found = Some(at);
+            if takes_rest {
+                break;
+            }
+        }
+        at += 1 + values_of_option(spec, word);
+    }
+    found
+}
+
+/// How many values the option `word` takes: the number of lower-case words after it in the command's syntax text.
+fn values_of_option(spec: &CommandInfo, word: &[u8]) -> usize {
+    let parts = spec.syntax.split(|byte: char| " []<>|".contains(byte));
+    let mut parts = parts.filter(|part| !part.is_empty());
+    let is_option = |part: &str| part.starts_with(|first: char| first.is_ascii_uppercase());
+    if parts.any(|part| is_option(part) && is(word, part)) {
+        parts.take_while(|part| !is_option(part)).count()
+    } else {
+        0
+    }
+}
+
+fn span_of(keys: &Keys, begin: usize, args: &Args<'_>) -> Result<Span, KeysError> {
+    let (first, last, step) = match keys.find {
+        Find::Unknown => return Ok(NO_WORDS),
+        Find::Range { last, step, limit } => {
+            let last = if last >= 0 {
+                begin + usize::from(last.unsigned_abs())
+            } else if last == -1 && limit > 1 {
+                begin + (args.len() - begin) / usize::from(limit) - 1
+            } else {
+                let from_end = usize::from(last.unsigned_abs());
+                args.len().checked_sub(from_end).ok_or(KeysError::Invalid)?
+            };
+            (begin, last, usize::from(step))
+        }
+        Find::KeyNum { count, first, step } => {
+            let count = args.try_get(begin + usize::from(count));
+            let count: usize = count.and_then(parse_as).ok_or(KeysError::Invalid)?;
+            if count == 0 {
+                return Ok(NO_WORDS);
+            }
+            let (first, step) = (begin + usize::from(first), usize::from(step));
+            let span = (count - 1).checked_mul(step).ok_or(KeysError::Invalid)?;
+            let last = first.checked_add(span).ok_or(KeysError::Invalid)?;
+            (first, last, step)
+        }
+    };
+    debug_assert!(step > 0, "the keys have no distance from each other");
+    if last < args.len() {
+        Ok((first, last, step))
+    } else {
+        Err(KeysError::Invalid)
+    }
+}

@@ -1,0 +1,49 @@
+//! How far the memory in use is above `maxmemory`.
+
+use super::Ctx;
+use crate::Server;
+
+impl<S: Server + ?Sized> Ctx<'_, S> {
+    /// The bytes that do not count towards `maxmemory`: [`Server::transient_memory`], the current reply buffer, and the queued
+    /// output of a child process.
+    #[must_use]
+    pub fn transient_memory(&self) -> u64 {
+        self.server
+            .transient_memory(self.propagation, self.keyspace)
+            + (self.reply.buf.capacity() + self.host.child_output_memory()) as u64
+    }
+
+    /// The bytes by which memory use exceeds `maxmemory`, not counting temporary buffers. 0 without a limit. Cheap:
+    /// it reads a few counters, and a few more for each database when memory is near the limit.
+    #[must_use]
+    pub fn excess_memory(&mut self) -> u64 {
+        self.excess_memory_after(0)
+    }
+
+    /// The value of [`Self::excess_memory`] after the dataset has grown by `growth` bytes.
+    #[must_use]
+    #[inline]
+    pub fn excess_memory_after(&mut self, growth: u64) -> u64 {
+        let limit = self.config.memory.maxmemory.bytes;
+        let held = self.host.used_memory().saturating_add(growth);
+        if limit == 0
+            || held <= limit
+            || (self.ignores_maxmemory() && self.keyspace.tier().is_none())
+        {
+            return 0;
+        }
+        let beyond = (held - limit).saturating_sub(self.transient_memory());
+        if beyond == 0 {
+            return 0;
+        }
+        beyond.saturating_sub(self.keyspace.idle_memory())
+    }
+
+    /// Whether `maxmemory` evicts no keys and refuses no writes: on a replica with `replica-ignore-maxmemory`, and in
+    /// `import-mode`. Values are still spilled.
+    #[must_use]
+    pub fn ignores_maxmemory(&self) -> bool {
+        let this = &self.config.replication;
+        this.import_mode || (this.replica_ignore_maxmemory && self.server.is_replica())
+    }
+}

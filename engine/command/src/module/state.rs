@@ -1,0 +1,233 @@
+//! The state that a module keeps beside the keys, such as the indexes of search.
+//!
+//! Shape: the state follows the keys of database 0, and does its long work in the background. What must outlast the
+//! process it keeps in [`Keyspace::module_blocks`], which every snapshot contains.
+//! Invariant: no state is borrowed between two commands.
+
+use super::Module;
+use crate::Ctx;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_seam::index::IndexType;
+use dovetail_seam::value_type::{ModuleId, ModuleValue as _};
+use std::any::{Any, TypeId};
+use std::cell::{Ref, RefCell, RefMut};
+use std::fmt::Debug;
+use std::marker::PhantomData;
+use std::rc::Rc;
+
+/// What the server tells the state of a module, and asks of it.
+pub trait ModuleState: Any + Debug {
+    /// Offers the indexes that the program has registered besides the built-in ones. The call comes before all others.
+    fn add_index_types(&mut self, _types: &[&'static IndexType]) {}
+
+    /// Whether the state wants [`Self::key_changed`]. While no state does, writes cost nothing more. The server asks
+    /// after [`state_changed`], [`Self::dataset_replaced`] and [`Self::work`].
+    fn follows_keys(&self) -> bool;
+
+    /// A key of database 0 was created, changed or removed, by a command, by expiry or by eviction. The call comes
+    /// before the next command, also in a transaction or a script, and may be repeated. The value may be cold: read it
+    /// with [`with_value`](crate::cold::with_value).
+    fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]);
+
+    /// All keys of database 0 were replaced, and perhaps the blocks too. A snapshot has brought its own blocks, after
+    /// a flush those of this state are gone, and SWAPDB leaves them as they were.
+    fn dataset_replaced(&mut self, keyspace: &Keyspace);
+
+    /// Whether the state reads the blocks with this type and version. The server only carries all others.
+    fn reads_block(&self, id: ModuleId) -> bool;
+
+    /// Gives `out` the commands that build what the blocks of this state say, for a log that is rewritten without a
+    /// snapshot. They run in database 0, before it has keys.
+    fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
+
+    /// What snapshots should have so that the state is built faster after a load. The parts are made later, while the
+    /// state is not borrowed, and perhaps in a child process.
+    fn cache(&self) -> CacheParts {
+        Box::new(std::iter::empty())
+    }
+
+    /// Offers a part from a snapshot, after [`Self::dataset_replaced`] and before [`Self::work`]. It may belong to
+    /// another state, be damaged, or not fit the keys.
+    fn load_cache(&mut self, _part: &CachePart) {}
+
+    /// In a cluster: the request for a node that has got slots from this one, if it should know what this state knows.
+    /// The node may have got it before. An error goes to the server's log.
+    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+        None
+    }
+
+    /// False while the state is built again from loaded keys, so that its commands wait or fail. `/readyz` shows it.
+    fn is_ready(&self) -> bool {
+        true
+    }
+
+    /// When [`Self::work`] has something to do, in monotonic time: `Micros(0)` for at once, or [`Micros::NEVER`].
+    fn due(&self) -> Micros;
+
+    /// Does one step of about 20 microseconds. The server repeats it in slices while the state is due, but not while it
+    /// loads the dataset or a script is suspended. `ctx` has no client, and the state is borrowed: do not call
+    /// [`state_changed`].
+    ///
+    /// A step may remove keys and change the blocks if it tells [`propagate`]. It must not while
+    /// [`Ctx::keeps_expired`] is true, as on a replica and in a pause; the state then has to be due at a later time.
+    fn work(&mut self, ctx: &mut Ctx<'_>);
+
+    /// Asserts that the state agrees with itself and with the keys. Simulations call it between turns.
+    fn check(&self, keyspace: &Keyspace);
+}
+
+/// A state, as the server and the handlers of its module share it.
+pub type SharedState = Rc<RefCell<dyn ModuleState>>;
+
+/// The states of all modules.
+#[derive(Debug)]
+pub struct ModuleStates(Vec<Opened>);
+
+#[derive(Debug)]
+struct Opened {
+    /// The type of `state`, which can be compared while the state is borrowed.
+    type_id: TypeId,
+    state: SharedState,
+}
+
+impl ModuleStates {
+    /// Makes the states of those `modules` that have one.
+    #[must_use]
+    pub fn open(modules: &[&Module], indexes: &[&'static IndexType], seed: u64) -> Self {
+        let opened = modules.iter().filter_map(|module| {
+            let state = module.state?(seed);
+            state.borrow_mut().add_index_types(indexes);
+            let type_id = (&*state.borrow() as &dyn Any).type_id();
+            Some(Opened { type_id, state })
+        });
+        Self(opened.collect())
+    }
+
+    /// All states, in the order of their modules.
+    pub fn iter(&self) -> impl Iterator<Item = &SharedState> {
+        self.0.iter().map(|it| &it.state)
+    }
+
+    /// Whether a state reads the blocks with `id`. If not, they are carried.
+    #[must_use]
+    pub fn reads_block(&self, id: ModuleId) -> bool {
+        self.iter().any(|state| state.borrow().reads_block(id))
+    }
+
+    /// When the first state has work to do.
+    #[must_use]
+    #[inline]
+    pub fn due(&self) -> Micros {
+        let times = self.iter().map(|state| state.borrow().due());
+        times.min().unwrap_or(Micros::NEVER)
+    }
+
+    /// Tells `keyspace` whether any state follows its keys.
+    pub fn update_following(&self, keyspace: &mut Keyspace) {
+        keyspace.set_followed(self.iter().any(|state| state.borrow().follows_keys()));
+    }
+
+    /// Gives `out` the commands that build all states.
+    pub fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
+        self.iter().for_each(|state| state.borrow().commands(out));
+    }
+
+    /// The caches of all states.
+    #[must_use]
+    pub fn caches(&self) -> CacheParts {
+        let caches: Vec<_> = self.iter().map(|state| state.borrow().cache()).collect();
+        Box::new(caches.into_iter().flatten())
+    }
+}
+
+/// A handle to the state of the type `T`. It does not borrow the [`Ctx`].
+#[derive(Debug)]
+pub struct StateRef<T>(SharedState, PhantomData<T>);
+
+/// The assertion message for a [`StateRef`] to a state of another type.
+const CHECKED: &str = "the type was checked when the handle was made";
+
+impl<T: ModuleState> StateRef<T> {
+    /// The state, for reading.
+    ///
+    /// # Panics
+    /// While it is borrowed for a change.
+    #[must_use]
+    pub fn borrow(&self) -> Ref<'_, T> {
+        Ref::map(self.0.borrow(), |state| {
+            (state as &dyn Any).downcast_ref().expect(CHECKED)
+        })
+    }
+
+    /// The state, for a change.
+    ///
+    /// # Panics
+    /// While it is borrowed.
+    #[must_use]
+    pub fn borrow_mut(&self) -> RefMut<'_, T> {
+        RefMut::map(self.0.borrow_mut(), |state| {
+            (state as &mut dyn Any).downcast_mut().expect(CHECKED)
+        })
+    }
+}
+
+/// The state of the type `T`.
+///
+/// # Panics
+/// When no module of the server has such a state.
+#[must_use]
+pub fn state<T: ModuleState>(ctx: &Ctx<'_>) -> StateRef<T> {
+    let mut all = ctx.modules.0.iter();
+    let found = all.find(|it| it.type_id == TypeId::of::<T>());
+    let found = found.expect("a handler asks for the state of its own module");
+    StateRef(Rc::clone(&found.state), PhantomData)
+}
+
+/// Reports that a handler has changed what its state saves: counts the change, so that the log and the replicas get
+/// the command. Call it while the state is not borrowed.
+pub fn state_changed(ctx: &mut Ctx<'_>) {
+    ctx.keyspace.count_change();
+    ctx.modules.update_following(ctx.keyspace);
+}
+
+/// Counts a change that [`ModuleState::work`] has made, and gives the log and the replicas the command `words`, which
+/// repeats it in database 0.
+pub fn propagate(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
+    ctx.keyspace.count_change();
+    if ctx.propagation.is_recording() {
+        ctx.propagation.record(DbIndex(0), words);
+    }
+}
+
+/// Tells all states that the keys of database 0, or the blocks, were replaced.
+pub fn dataset_replaced(ctx: &mut Ctx<'_>) {
+    for state in ctx.modules.iter() {
+        let mut state = state.borrow_mut();
+        state.dataset_replaced(ctx.keyspace);
+    }
+    ctx.modules.update_following(ctx.keyspace);
+}
+
+/// Drops the blocks that states read, because database 0 is flushed. Carried blocks stay.
+pub fn drop_blocks(ctx: &mut Ctx<'_>) {
+    let mut blocks = ctx.keyspace.module_blocks().to_vec();
+    let before = blocks.len();
+    blocks.retain(|block| !ctx.modules.reads_block(block.data.id()));
+    if blocks.len() < before {
+        ctx.keyspace.set_module_blocks(blocks);
+        ctx.keyspace.count_change();
+    }
+}
+
+/// A part of a cache.
+#[derive(Clone, Debug)]
+pub struct CachePart {
+    /// Tells the module what the part belongs to. It begins with the name of the module.
+    pub label: Vec<u8>,
+    /// An empty part is not written.
+    pub bytes: Rc<[u8]>,
+}
+
+/// Makes the parts of a cache. Each takes a fraction of a millisecond, and commands may run between two of them.
+pub type CacheParts = Box<dyn Iterator<Item = CachePart>>;

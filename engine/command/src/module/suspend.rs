@@ -1,0 +1,38 @@
+//! How a handler spreads long work over several turns; see [`crate::continuation`].
+
+use crate::continuation::Progress;
+use crate::{Ctx, Wait};
+use std::any::Any;
+
+/// Whether the running command may call [`suspend`]. Those of transactions and scripts may not, nor replayed changes.
+#[must_use]
+pub fn may_suspend(ctx: &mut Ctx<'_>) -> bool {
+    !ctx.replays_records() && ctx.may_block()
+}
+
+/// Lets other clients go on. The handler must return `Ok` without a reply; a change is recorded at once. Its request soon runs
+/// again from the start, and gets `progress` from [`resume`]. If it cannot run, `progress` is dropped.
+pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
+    keep(ctx, progress);
+    ctx.server.wait(Wait::Slice);
+}
+
+/// Like [`suspend`], for a request that runs again because [`await_values`](crate::cold::await_values) has
+/// returned true, or after [`ask`](super::shards::ask).
+pub fn keep<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
+    debug_assert!(may_suspend(ctx), "the request would not run again");
+    let progress = Progress {
+        request: ctx.server.request_number(ctx.conn),
+        nanos: ctx.server.earlier_ns() + (ctx.stopwatch)().saturating_sub(ctx.measured_ns),
+        value: Box::new(progress),
+    };
+    ctx.server.continuations_mut().keep(ctx.conn, progress);
+}
+
+/// Takes what the running request has given to [`suspend`] or [`keep`]. `None` in its first run, and if that is no `T`.
+pub fn resume<T: Any>(ctx: &mut Ctx<'_>) -> Option<T> {
+    let request = ctx.server.request_number(ctx.conn);
+    let (value, nanos) = ctx.server.continuations_mut().take(ctx.conn, request)?;
+    ctx.server.set_earlier_ns(nanos);
+    Some(value)
+}

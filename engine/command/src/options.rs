@@ -1,0 +1,230 @@
+//! A reader for the options of a command: word by word, with conversion to numbers.
+
+use super::{CmdError, Ctx, refuse};
+use dovetail_base::double::parse_score;
+use dovetail_base::number::parse_i64;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::rdb::Compression;
+use dovetail_resp::Args;
+
+/// The words of a request that have not been read yet.
+#[derive(Clone, Copy, Debug)]
+pub struct Options<'a> {
+    args: Args<'a>,
+    next: usize,
+}
+
+impl<'a> Options<'a> {
+    /// Starts at word `from`.
+    #[must_use]
+    #[inline]
+    pub fn from(args: &Args<'a>, from: usize) -> Self {
+        Self {
+            args: *args,
+            next: from,
+        }
+    }
+
+    /// Index of the next word.
+    #[must_use]
+    pub fn position(&self) -> usize {
+        self.next
+    }
+
+    /// How many words are left.
+    #[must_use]
+    pub fn left(&self) -> usize {
+        self.args.len().saturating_sub(self.next)
+    }
+
+    /// Reads the next word, if there is one.
+    #[inline]
+    #[expect(
+        clippy::should_implement_trait,
+        reason = "not an iterator: steps are typed"
+    )]
+    pub fn next(&mut self) -> Option<&'a [u8]> {
+        let word = self.args.try_get(self.next)?;
+        self.next += 1;
+        Some(word)
+    }
+
+    /// Returns the next word without consuming it.
+    #[must_use]
+    pub fn peek(&self) -> Option<&'a [u8]> {
+        self.args.try_get(self.next)
+    }
+
+    /// Consumes the next word if it is `keyword`, ignoring case. Returns whether it did.
+    pub fn take(&mut self, keyword: &str) -> bool {
+        debug_assert!(!keyword.is_empty(), "an empty word is no option");
+        let found = self.peek().is_some_and(|word| is(word, keyword));
+        self.next += usize::from(found);
+        found
+    }
+
+    /// Skips the next `words` words, which must exist.
+    pub fn skip(&mut self, words: usize) {
+        debug_assert!(words <= self.left(), "there are only {} words", self.left());
+        self.next += words;
+    }
+
+    /// Checks that all words have been read.
+    ///
+    /// # Errors
+    /// [`CmdError::Syntax`] when a word is left.
+    pub fn end(&self) -> Result<(), CmdError> {
+        self.peek().map_or(Ok(()), |_| Err(CmdError::Syntax))
+    }
+
+    /// Reads the value of an option.
+    ///
+    /// # Errors
+    /// [`CmdError::Syntax`] when there is no word left.
+    pub fn value(&mut self) -> Result<&'a [u8], CmdError> {
+        self.next().ok_or(CmdError::Syntax)
+    }
+
+    /// Reads the value of an option as an integer.
+    ///
+    /// # Errors
+    /// When there is no word left, or the word is not an integer.
+    pub fn integer(&mut self) -> Result<i64, CmdError> {
+        integer(self.value()?)
+    }
+}
+
+/// Whether `word` is `keyword`, ignoring case.
+#[must_use]
+#[inline]
+pub fn is(word: &[u8], keyword: &str) -> bool {
+    word.eq_ignore_ascii_case(keyword.as_bytes())
+}
+
+/// The value that `table` has for the keyword `word`, ignoring case.
+#[must_use]
+#[inline]
+pub fn choice<T: Copy>(word: &[u8], table: &[(&str, T)]) -> Option<T> {
+    let found = table.iter().find(|(name, _)| is(word, name));
+    found.map(|(_, value)| *value)
+}
+
+/// `word` as an integer of the type `T`. `None` if it is not a signed 64-bit integer, or does not fit into `T`.
+#[must_use]
+#[inline]
+pub fn parse_as<T: TryFrom<i64>>(word: &[u8]) -> Option<T> {
+    T::try_from(parse_i64(word)?).ok()
+}
+
+/// `word` as an integer above 0.
+#[must_use]
+#[inline]
+pub fn parse_positive(word: &[u8]) -> Option<usize> {
+    parse_as(word).filter(|number| *number > 0)
+}
+
+/// `word` as an integer.
+///
+/// # Errors
+/// [`CmdError::NotInteger`].
+#[inline]
+pub fn integer(word: &[u8]) -> Result<i64, CmdError> {
+    parse_i64(word).ok_or(CmdError::NotInteger)
+}
+
+/// `word` as an integer from `low` to `high`.
+///
+/// # Errors
+/// When `word` is not an integer, or is out of range.
+pub fn integer_within(word: &[u8], low: i64, high: i64) -> Result<i64, CmdError> {
+    debug_assert!(low <= high, "no number is from {low} to {high}");
+    let value = integer(word)?;
+    if (low..=high).contains(&value) {
+        return Ok(value);
+    }
+    let text = format!("ERR value is out of range, value must between {low} and {high}");
+    Err(CmdError::text(text))
+}
+
+/// `word` as the number of a database.
+///
+/// # Errors
+/// When `word` is not a 32-bit integer, or there is no such database.
+pub fn db_index(ctx: &Ctx<'_>, word: &[u8]) -> Result<DbIndex, CmdError> {
+    let number = integer_within(word, i32::MIN.into(), i32::MAX.into())?;
+    existing_db(ctx, number).ok_or(CmdError::DbOutOfRange)
+}
+
+/// The database with this `number`, if there is one.
+#[must_use]
+pub fn existing_db(ctx: &Ctx<'_>, number: i64) -> Option<DbIndex> {
+    let index = u32::try_from(number).map(DbIndex).ok();
+    index.filter(|index| index.index() < ctx.keyspace.count())
+}
+
+/// `word` as a double.
+///
+/// # Errors
+/// [`CmdError::NotFloat`].
+pub fn double(word: &[u8]) -> Result<f64, CmdError> {
+    parse_score(word).ok_or(CmdError::NotFloat)
+}
+
+/// Parses `word` as a timeout in milliseconds.
+///
+/// # Errors
+/// The error of Redis for an invalid argument.
+pub fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
+    let text = "ERR timeout is not an integer or out of range";
+    let millis = parse_i64(word).ok_or(text)?;
+    u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
+}
+
+/// Parses `word` as a timeout in milliseconds, and returns when it ends. Returns `None` for 0, which means no
+/// timeout.
+///
+/// # Errors
+/// The error of Redis for an invalid argument.
+pub fn timeout_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
+    let millis = timeout_millis(word)?;
+    if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
+        return refuse("ERR timeout is out of range");
+    }
+    Ok((millis > 0).then(|| ctx.now.monotonic.plus(Micros::from_millis(millis))))
+}
+
+/// Whether serialized values are compressed, as `rdbcompression` says.
+pub fn compression(ctx: &Ctx<'_>) -> Compression {
+    if ctx.config.persistence.rdbcompression {
+        Compression::On
+    } else {
+        Compression::Off
+    }
+}
+
+/// The numbers of all databases.
+pub fn db_indexes(keyspace: &Keyspace) -> impl Iterator<Item = DbIndex> + use<> {
+    (0..).map(DbIndex).take(keyspace.count())
+}
+
+/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
+/// database 0.
+///
+/// # Errors
+/// The error of Redis for an invalid argument.
+pub fn db_in_cluster(
+    ctx: &Ctx<'_>,
+    word: &[u8],
+    refusal: &'static str,
+) -> Result<DbIndex, CmdError> {
+    db_index(ctx, word).map_err(|error| match error {
+        CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),
+        error => error,
+    })
+}
+
+/// Whether `word` is SYNC or ASYNC.
+pub fn is_flush_mode(word: &[u8]) -> bool {
+    is(word, "async") || is(word, "sync")
+}

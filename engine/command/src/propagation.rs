@@ -1,0 +1,580 @@
+//! Records each change of the dataset as commands that replay it, for the append-only file and for replicas.
+//!
+//! Shape: records (RESP arrays of bulk strings) one after the other, with a `SELECT` where the database changes. All
+//! records of one request form a unit: several records are enclosed in `MULTI` and `EXEC`, a single record is not.
+//! Invariants: 1. the same records always produce the same dataset, independent of clock and random numbers; 2. a
+//! command that changed nothing is not recorded, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
+//! is complete; 4. records use only commands and options of Redis 7.0, because any kind of server may replay them.
+//! Newer commands go into optional records, which older servers skip.
+//!
+//! Offsets count the bytes that replicas get. Where a script sends different records to the append-only file
+//! ([`ChangeTargets`]), a [`LogEdit`] holds the difference.
+
+use crate::key_commands::write_key;
+use dovetail_aof::write;
+use dovetail_base::DbIndex;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_resp::Args;
+use dovetail_seam::replication::{ChangeBatch, ChangeTargets};
+use std::borrow::Cow;
+use std::ops::Range;
+
+/// An open unit: the records of a request, transaction or script that is still running.
+#[derive(Clone, Copy, Debug)]
+struct Unit {
+    /// Position of its first byte in `bytes`.
+    start: usize,
+    /// How many records it has so far.
+    records: usize,
+    /// Nested units that have not ended yet, for example a script in a transaction.
+    depth: usize,
+    /// The database that was selected when the unit began.
+    db: Option<DbIndex>,
+}
+
+/// The command that is propagated to remove a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RemovalCommand {
+    /// DEL frees the value at once.
+    Del,
+    /// UNLINK frees it in the background.
+    Unlink,
+}
+
+impl RemovalCommand {
+    /// UNLINK if `is_lazy`, else DEL. `is_lazy` is the `lazyfree-lazy-*` directive for this kind of removal.
+    #[must_use]
+    pub const fn of(is_lazy: bool) -> Self {
+        if is_lazy { Self::Unlink } else { Self::Del }
+    }
+
+    /// The name of the command.
+    #[must_use]
+    pub const fn name(self) -> &'static [u8] {
+        match self {
+            Self::Del => b"DEL",
+            Self::Unlink => b"UNLINK",
+        }
+    }
+}
+
+/// A range of the recorded bytes that only replicas get, and the bytes that the append-only file gets instead.
+#[derive(Debug)]
+struct LogEdit {
+    range: Range<usize>,
+    replacement: Vec<u8>,
+}
+
+/// Recorded changes that have not been flushed yet, in order.
+#[derive(Debug, Default)]
+pub struct Propagation {
+    is_recording: bool,
+    bytes: Vec<u8>,
+    /// Offset of the first of `bytes`, counted since the server started.
+    start_offset: u64,
+    /// Offset where the last flushed record ends.
+    last_record_end: u64,
+    /// The database of the last `SELECT`; `None`: the next record needs a `SELECT`.
+    db: Option<DbIndex>,
+    unit: Option<Unit>,
+    /// Who gets the records of the next commands: the append-only file, the replicas, or both. Both always get the
+    /// DEL of an expired or evicted key, because no other record would remove that key.
+    pub targets: ChangeTargets,
+    /// The ranges where the append-only file gets different bytes than the replicas, in order.
+    log_edits: Vec<LogEdit>,
+    /// Whether any script since the start has withheld a change from the log or from the replicas.
+    has_diverged: bool,
+    /// The encoded commands that are propagated instead of the running command.
+    replacement: Vec<u8>,
+    replacement_records: usize,
+    /// If set, the running command is propagated to these targets (log, replicas) even if it changes nothing.
+    forced: Option<ChangeTargets>,
+}
+
+impl Propagation {
+    /// Whether changes are recorded. If not, callers must not add records.
+    #[must_use]
+    #[inline]
+    pub const fn is_recording(&self) -> bool {
+        self.is_recording
+    }
+
+    /// Switches recording on or off. The first record after a switch selects its database.
+    pub fn set_recording(&mut self, is_on: bool) {
+        if self.is_recording != is_on {
+            self.is_recording = is_on;
+            // Drop the open unit: it began or ended while recording was off, so it is incomplete.
+            self.unit = None;
+            self.clear();
+            self.force_select();
+        }
+    }
+
+    /// Makes the next record begin with a `SELECT`. Needed when a replica or a new log file starts at this offset
+    /// and lacks the earlier records.
+    pub fn force_select(&mut self) {
+        self.db = None;
+    }
+
+    /// The memory of the buffers for recorded changes, in bytes.
+    #[must_use]
+    pub const fn memory(&self) -> usize {
+        self.bytes.capacity() + self.replacement.capacity()
+    }
+
+    /// The offset where the next record will begin.
+    #[must_use]
+    pub fn end_offset(&self) -> u64 {
+        self.start_offset + self.bytes.len() as u64
+    }
+
+    /// The offset where the last complete unit ends. It is lower than [`Self::end_offset`] after
+    /// [`Self::skip_bytes`], and while a slow script is suspended.
+    #[must_use]
+    pub fn last_record_end(&self) -> u64 {
+        match self.complete_units().len() {
+            0 => self.last_record_end,
+            bytes => self.start_offset + bytes as u64,
+        }
+    }
+
+    /// The offset of the first recorded byte that has not been flushed yet.
+    #[must_use]
+    pub const fn start_offset(&self) -> u64 {
+        self.start_offset
+    }
+
+    /// The records of all complete units since the last [`Self::clear`].
+    #[must_use]
+    pub fn complete_units(&self) -> &[u8] {
+        &self.bytes[..self.unit.map_or(self.bytes.len(), |unit| unit.start)]
+    }
+
+    /// Discards the records of all complete units, after they were flushed. An open unit stays.
+    pub fn clear(&mut self) {
+        let complete_bytes = self.complete_units().len();
+        let end_offset = self.end_offset();
+        self.start_offset += complete_bytes as u64;
+        if complete_bytes > 0 {
+            self.last_record_end = self.start_offset;
+        }
+        if let Some(unit) = &mut self.unit {
+            self.bytes.drain(..complete_bytes);
+            unit.start = 0;
+            self.log_edits
+                .retain(|edit| edit.range.start >= complete_bytes);
+            for edit in &mut self.log_edits {
+                edit.range.start -= complete_bytes;
+                edit.range.end -= complete_bytes;
+            }
+        } else {
+            self.log_edits.clear();
+            self.bytes.clear();
+            self.bytes.shrink_to(KEPT_BYTES);
+        }
+        debug_assert_eq!(
+            self.end_offset(),
+            end_offset,
+            "the offsets of later records would change"
+        );
+    }
+
+    /// The complete units, as replication links get them. `db` is the database that their stream has selected.
+    #[must_use]
+    #[inline]
+    pub fn complete_batch(&self, db: DbIndex) -> ChangeBatch<'_> {
+        let bytes = self.complete_units();
+        ChangeBatch {
+            bytes,
+            end_offset: self.start_offset + bytes.len() as u64,
+            db: self.unit.map_or(self.db, |unit| unit.db).unwrap_or(db),
+        }
+    }
+
+    /// Returns the bytes for the AOF: the `complete` units, with the edits that scripts have asked for.
+    #[must_use]
+    pub fn for_log<'a>(&self, complete: &'a [u8]) -> Cow<'a, [u8]> {
+        if self.log_edits.is_empty() {
+            return Cow::Borrowed(complete);
+        }
+        let (mut edited, mut from) = (Vec::new(), 0);
+        let edits = self.log_edits.iter();
+        for edit in edits.take_while(|edit| edit.range.end <= complete.len()) {
+            edited.extend_from_slice(&complete[from..edit.range.start]);
+            edited.extend_from_slice(&edit.replacement);
+            from = edit.range.end;
+        }
+        edited.extend_from_slice(&complete[from..]);
+        Cow::Owned(edited)
+    }
+
+    /// Advances the offset by `bytes` that are in the replication stream but not in the append-only file, such as a
+    /// PING. All complete units must be flushed first. The offsets of an open unit shift by `bytes`.
+    pub fn skip_bytes(&mut self, bytes: usize) {
+        debug_assert!(
+            self.complete_units().is_empty(),
+            "offsets of records do not change"
+        );
+        self.start_offset += bytes as u64;
+    }
+
+    /// Whether an open unit has records.
+    #[must_use]
+    pub fn has_open_records(&self) -> bool {
+        self.unit.is_some_and(|unit| unit.records > 0)
+    }
+
+    /// Begins a unit: a group of records that is replayed atomically.
+    #[inline]
+    pub fn begin_unit(&mut self) {
+        if !self.is_recording {
+            return;
+        }
+        match &mut self.unit {
+            Some(unit) => unit.depth += 1,
+            None => {
+                self.unit = Some(Unit {
+                    start: self.bytes.len(),
+                    records: 0,
+                    depth: 0,
+                    db: self.db,
+                });
+            }
+        }
+    }
+
+    /// Ends the unit that began last.
+    #[inline]
+    pub fn end_unit(&mut self) {
+        match &mut self.unit {
+            Some(unit) if unit.depth > 0 => unit.depth -= 1,
+            Some(unit) => {
+                let unit = *unit;
+                debug_assert!(
+                    unit.records == 0 || unit.start < self.bytes.len(),
+                    "a unit of {} records has no bytes",
+                    unit.records
+                );
+                self.unit = None;
+                if unit.records > 1 {
+                    self.enclose(unit.start);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Encloses the records from position `start` on in MULTI and EXEC.
+    fn enclose(&mut self, start: usize) {
+        let mut begin = Vec::new();
+        write::multi(&mut begin);
+        let inside = self.log_edits.iter_mut();
+        for edit in inside.filter(|edit| edit.range.start >= start) {
+            edit.range.start += begin.len();
+            edit.range.end += begin.len();
+        }
+        self.bytes.splice(start..start, begin);
+        write::exec(&mut self.bytes);
+    }
+
+    /// Ends a unit without enclosing it in MULTI and EXEC. The unit must hold only removals of expired keys, such as
+    /// those that SCAN triggers: they need not be replayed atomically.
+    pub fn end_unit_of_removals(&mut self) {
+        if let Some(unit) = &mut self.unit
+            && unit.depth == 0
+        {
+            unit.records = unit.records.min(1);
+        }
+        self.end_unit();
+    }
+
+    /// Records `words` instead of the running command, if the command changes the dataset. Several
+    /// calls make several records, in order.
+    pub fn replace_with(&mut self, words: &[&[u8]]) {
+        debug_assert!(!words.is_empty(), "a record needs the name of a command");
+        write::command(&mut self.replacement, words);
+        self.replacement_records += 1;
+    }
+
+    /// Like [`Self::replace_with`], but servers that do not know the command skip it; see [`write::optional`].
+    /// `words` are the name, the key and the arguments.
+    pub fn replace_with_optional(&mut self, words: &[&[u8]]) {
+        write::optional(&mut self.replacement, words);
+        self.replacement_records += 1;
+    }
+
+    /// Records a DEL of `key` and the commands that recreate its value, instead of the running command.
+    pub fn replace_with_value(&mut self, key: &[u8], entry: Option<Entry<'_>>) {
+        self.replace_with(&[b"DEL", key]);
+        if let Some(entry) = entry {
+            // This may write several records. Counting them as one does no harm.
+            write_key(&mut self.replacement, entry);
+            self.replacement_records += 1;
+        }
+    }
+
+    /// Whether the running command is propagated as the client sent it, not replaced by other commands.
+    #[must_use]
+    pub const fn is_as_sent(&self) -> bool {
+        self.replacement_records == 0
+    }
+
+    /// Propagates the running command even if it changes nothing here, because it may change a replica's or the
+    /// log's data.
+    pub const fn force(&mut self) {
+        self.forced = Some(self.targets);
+    }
+
+    /// Propagates `words` to the replicas, but not to the log, instead of the running command, even if no data
+    /// change.
+    pub fn force_for_replicas(&mut self, words: &[&[u8]]) {
+        if self.is_recording {
+            self.replace_with(words);
+            self.forced = Some(ChangeTargets {
+                log: false,
+                replicas: true,
+            });
+        }
+    }
+
+    /// Omits the running command from the records, because all its changes are recorded already.
+    pub const fn leave_out(&mut self) {
+        self.forced = Some(ChangeTargets {
+            log: false,
+            replicas: false,
+        });
+    }
+
+    /// Whether the running command is recorded even if it changes nothing.
+    #[must_use]
+    pub const fn is_forced(&self) -> bool {
+        self.forced.is_some()
+    }
+
+    /// Records the running command under `name`, because a server that replays it may not know the name that the
+    /// client used.
+    pub fn rename_command(&mut self, name: &str, args: &Args<'_>) {
+        let words: Vec<&[u8]> = std::iter::once(name.as_bytes())
+            .chain(args.iter_from(1))
+            .collect();
+        self.replace_with(&words);
+    }
+
+    /// Resets the state that belongs to one command. Call it before each command.
+    #[inline]
+    pub fn begin_command(&mut self) {
+        self.replacement.clear();
+        self.replacement_records = 0;
+        self.forced = None;
+    }
+
+    /// Records the finished command (`args`, or the commands that replace it) if `is_needed` says that it must be
+    /// propagated.
+    #[inline]
+    pub fn end_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
+        let is_plain = self.forced.is_none() && self.replacement_records == 0;
+        if !is_plain || self.targets != ChangeTargets::ALL {
+            self.end_special_command(db, args, is_needed);
+        } else if is_needed {
+            self.select(db);
+            write::request(&mut self.bytes, args);
+            self.count(1);
+        }
+    }
+
+    /// Records a finished command that is forced, is replaced by other records, or goes only to the log or to
+    /// replicas.
+    fn end_special_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
+        let targets = self.forced.unwrap_or(self.targets);
+        debug_assert_eq!(
+            self.replacement_records == 0,
+            self.replacement.is_empty(),
+            "the number of records differs from what was written"
+        );
+        if is_needed && (targets.log || targets.replicas) {
+            self.select(db);
+            let start = self.bytes.len();
+            if self.replacement_records == 0 {
+                write::request(&mut self.bytes, args);
+            } else {
+                self.bytes.append(&mut self.replacement);
+            }
+            if targets != ChangeTargets::ALL {
+                self.limit_record(start, targets);
+            }
+            self.count(self.replacement_records.max(1));
+        }
+        self.begin_command();
+    }
+
+    /// Restricts the records from position `start` on to `targets`: only the log, or only the replicas.
+    #[cold]
+    fn limit_record(&mut self, start: usize, targets: ChangeTargets) {
+        debug_assert!(
+            self.log_edits
+                .last()
+                .is_none_or(|edit| edit.range.end <= start),
+            "the log would get a part of an older record"
+        );
+        let replacement = if targets.log {
+            let records = self.bytes.split_off(start);
+            // Delayed replies wait for an offset, and offsets count only the bytes for replicas. So send the
+            // replicas a PING, which gives this log-only change an offset.
+            write::command(&mut self.bytes, [b"PING"]);
+            records
+        } else {
+            Vec::new()
+        };
+        let range = start..self.bytes.len();
+        self.log_edits.push(LogEdit { range, replacement });
+        self.has_diverged = true;
+    }
+
+    /// Whether a script has used `redis.set_repl` to withhold a change, so that the log and the replicas may differ.
+    #[must_use]
+    pub const fn has_diverged(&self) -> bool {
+        self.has_diverged
+    }
+
+    /// Records the removal of a key that the server itself removed: it expired or was evicted.
+    pub fn record_removal(&mut self, db: DbIndex, key: &[u8], by: RemovalCommand) {
+        self.record(db, &[by.name(), key]);
+    }
+
+    /// Records the command `words` for a removal that the server made on its own, without a request.
+    pub fn record(&mut self, db: DbIndex, words: &[&[u8]]) {
+        debug_assert!(
+            self.is_recording,
+            "a removal is recorded although nothing reads it"
+        );
+        self.select(db);
+        write::command(&mut self.bytes, words);
+        self.count(1);
+    }
+
+    /// Records a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
+    pub fn record_optional(&mut self, db: DbIndex, words: &[&[u8]]) {
+        self.select(db);
+        write::optional(&mut self.bytes, words);
+        self.count(1);
+    }
+
+    /// Asserts what must be true between two turns, unless a script is suspended.
+    ///
+    /// # Panics
+    /// When an invariant is broken.
+    pub fn check(&self) {
+        assert!(
+            self.unit.is_none(),
+            "a unit has no end: the changes after it would reach neither the log nor the replicas"
+        );
+        assert!(
+            self.last_record_end <= self.start_offset,
+            "the last flushed record ends at {}, after the start of the next one at {}",
+            self.last_record_end,
+            self.start_offset
+        );
+        assert!(
+            self.is_recording || self.bytes.is_empty(),
+            "changes were recorded although nothing reads them"
+        );
+        assert!(
+            self.log_edits.is_empty() || !self.bytes.is_empty(),
+            "the log would lack a part of the next records"
+        );
+        assert_eq!(
+            self.targets,
+            ChangeTargets::ALL,
+            "a script has ended, but still decides who gets the changes"
+        );
+        assert!(
+            !self.is_recording || self.replacement.is_empty(),
+            "the next command would be recorded as another one"
+        );
+    }
+
+    #[inline]
+    fn count(&mut self, records: usize) {
+        if let Some(unit) = &mut self.unit {
+            unit.records += records;
+        }
+    }
+
+    #[inline]
+    fn select(&mut self, db: DbIndex) {
+        if self.db != Some(db) {
+            self.db = Some(db);
+            write::select(&mut self.bytes, db.0);
+        }
+    }
+}
+
+/// A larger buffer is shrunk to this size when it is empty.
+const KEPT_BYTES: usize = 64 * 1024;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_resp::OwnedArgs;
+
+    fn record(changes: &mut Propagation, log: bool, replicas: bool, word: &str) {
+        changes.targets = ChangeTargets { log, replicas };
+        changes.begin_command();
+        let args = OwnedArgs::from_words(&[word.as_bytes()]);
+        changes.end_command(DbIndex(0), &args.args(), true);
+        changes.targets = ChangeTargets::ALL;
+    }
+
+    fn words(records: &[u8]) -> String {
+        let text = String::from_utf8(records.to_vec()).unwrap();
+        let words = text
+            .split("\r\n")
+            .filter(|word| !word.starts_with(['*', '$']));
+        words.collect::<Vec<_>>().join(" ").trim_end().to_owned()
+    }
+
+    #[test]
+    fn a_command_can_be_recorded_for_the_replicas_only() {
+        let mut changes = Propagation::default();
+        changes.set_recording(true);
+        changes.begin_command();
+        changes.force_for_replicas(&[b"other"]);
+        let args = OwnedArgs::from_words(&[b"running"]);
+        changes.end_command(DbIndex(0), &args.args(), changes.is_forced());
+        assert_eq!(words(changes.complete_units()), "SELECT 0 other");
+        assert_eq!(
+            words(&changes.for_log(changes.complete_units())),
+            "SELECT 0"
+        );
+    }
+
+    #[test]
+    fn the_log_and_the_replicas_get_different_records_at_the_same_offsets() {
+        let mut changes = Propagation::default();
+        changes.set_recording(true);
+        record(&mut changes, true, true, "first");
+        for _ in 0..2 {
+            changes.begin_unit();
+            record(&mut changes, false, false, "nobody");
+            record(&mut changes, true, false, "log");
+            record(&mut changes, true, true, "both");
+            record(&mut changes, false, true, "replicas");
+            changes.end_unit();
+        }
+        changes.begin_unit();
+        record(&mut changes, true, false, "open");
+        let complete = changes.complete_units();
+        let unit = "MULTI PING both replicas EXEC";
+        assert_eq!(words(complete), format!("SELECT 0 first {unit} {unit}"));
+        let unit = "MULTI log both EXEC";
+        let logged = words(&changes.for_log(complete));
+        assert_eq!(logged, format!("SELECT 0 first {unit} {unit}"));
+        let end = changes.end_offset();
+        changes.clear();
+        assert_eq!(changes.end_offset(), end);
+        changes.end_unit();
+        let complete = changes.complete_units();
+        assert_eq!(words(complete), "PING");
+        assert_eq!(words(&changes.for_log(complete)), "open");
+    }
+}

@@ -1,0 +1,155 @@
+//! Random elements of a collection: shared code of SRANDMEMBER, ZRANDMEMBER and HRANDFIELD.
+
+use super::collections::notify_key_miss;
+use super::options::{integer_within, is};
+use super::{CmdError, Ctx, Outcome};
+use crate::refuse;
+use dovetail_base::rng::Rng;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_resp::{Args, Reply};
+
+/// The minimum size of an element in a reply: that of an empty bulk string.
+const ELEMENT_BYTES_MIN: u64 = 6;
+/// The steps for drawing one element and writing it.
+const DRAW_STEPS: u64 = 4;
+
+/// The arguments of SRANDMEMBER, ZRANDMEMBER or HRANDFIELD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SampleRequest {
+    /// How many elements; if negative, elements may repeat. `None`: reply with one element instead of
+    /// an array.
+    pub count: Option<i64>,
+    /// Whether the reply includes the value or score of each element.
+    pub is_paired: bool,
+}
+
+impl SampleRequest {
+    /// Reads the optional count at word 2.
+    ///
+    /// # Errors
+    /// When the count is not an integer, or is `i64::MIN`.
+    #[inline]
+    pub fn read_count(args: &Args<'_>) -> Result<Self, CmdError> {
+        let count = args.try_get(2);
+        let count = count.map(|word| integer_within(word, -i64::MAX, i64::MAX));
+        Ok(Self {
+            count: count.transpose()?,
+            is_paired: false,
+        })
+    }
+
+    /// Reads the optional count and the optional `keyword`: WITHVALUES or WITHSCORES.
+    ///
+    /// # Errors
+    /// When the count is invalid or too large for pairs, or there is another word.
+    pub fn read_with_pairs(args: &Args<'_>, keyword: &str) -> Result<Self, CmdError> {
+        let mut wanted = Self::read_count(args)?;
+        wanted.is_paired = match args.try_get(3) {
+            Some(word) if is(word, keyword) && args.len() == 4 => true,
+            Some(_) => return Err(CmdError::Syntax),
+            None => false,
+        };
+        let most = i64::MAX / 2;
+        let is_in_range = wanted
+            .count
+            .is_none_or(|count| (-most..=most).contains(&count));
+        if wanted.is_paired && !is_in_range {
+            return refuse("ERR value is out of range");
+        }
+        Ok(wanted)
+    }
+
+    /// Calls `found` with the value of the key at word 1 and a [`Sampler`] that writes the reply.
+    ///
+    /// Replies: null or an empty array when the key does not exist.
+    ///
+    /// # Errors
+    /// When the reply would be larger than the connection may get, and the errors of `found`.
+    #[inline]
+    pub fn sample<'r>(
+        self,
+        ctx: &mut Ctx<'r>,
+        args: &Args<'_>,
+        found: impl FnOnce(Entry<'_>, Sampler<'_, 'r>) -> Outcome,
+    ) -> Outcome {
+        let key = ctx.key(args.get(1));
+        let Some(entry) = ctx.keyspace.peek_db(ctx.db).read(&key) else {
+            match self.count {
+                Some(_) => ctx.reply.array(0),
+                None => ctx.reply.null(),
+            }
+            notify_key_miss(ctx, &key);
+            return Ok(());
+        };
+        if self.count.is_some_and(|count| count < 0) {
+            self.check_size(&ctx.reply)?;
+            let draws = self.count.map_or(0, i64::unsigned_abs);
+            ctx.afford(args, draws.saturating_mul(DRAW_STEPS), 0)?;
+        }
+        let sampler = Sampler {
+            wanted: self,
+            reply: &mut ctx.reply,
+            rng: ctx.rng,
+        };
+        found(entry, sampler)
+    }
+
+    /// Refuses a count whose reply would be too large even if all elements were empty. A count that passes may still
+    /// give too large a reply.
+    fn check_size(self, reply: &Reply<'_>) -> Outcome {
+        let texts = self.count.map_or(1, i64::unsigned_abs) << u32::from(self.is_paired);
+        if texts.saturating_mul(ELEMENT_BYTES_MIN) > reply.buf.most() as u64 {
+            Err(CmdError::RESULT_TOO_LARGE)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// Draws random elements and writes them to the reply.
+#[derive(Debug)]
+pub struct Sampler<'a, 'r> {
+    wanted: SampleRequest,
+    reply: &'a mut Reply<'r>,
+    rng: &'a mut Rng,
+}
+
+impl<'r> Sampler<'_, 'r> {
+    /// Writes the reply: random elements of a non-empty collection of `len()` elements. The callback `one` writes
+    /// one random element; `several` writes a given number of distinct elements.
+    #[inline]
+    pub fn answer(
+        self,
+        len: impl FnOnce() -> usize,
+        mut one: impl FnMut(&mut Reply<'r>, &mut Rng),
+        several: impl FnOnce(usize, &mut Reply<'r>, &mut Rng),
+    ) {
+        let (reply, rng) = (self.reply, self.rng);
+        debug_assert!(
+            !self.wanted.is_paired || self.wanted.count.is_some(),
+            "values are only returned with a count"
+        );
+        let Some(count) = self.wanted.count else {
+            return one(reply, rng);
+        };
+        let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+        let drawn = if count < 0 {
+            wanted
+        } else {
+            let len = len();
+            debug_assert!(len > 0, "a key holds an empty collection");
+            wanted.min(len)
+        };
+        let is_flat = self.wanted.is_paired && !reply.is_resp3();
+        reply.array(if is_flat { 2 * drawn } else { drawn });
+        if count >= 0 {
+            return several(drawn, reply, rng);
+        }
+        for _ in 0..drawn {
+            one(reply, rng);
+            if reply.buf.is_cut() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! What a data command may ask of the rest of the server.
+
+use crate::computation::Computation;
+use crate::continuation::Continuations;
+use crate::module::shards::{Shard, SlotSet};
+use crate::{CmdError, Propagation, Wait};
+use dovetail_acl::User;
+use dovetail_base::{ConnId, DbIndex, Now};
+use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_dataset::rdb::VerifyChecksum;
+use dovetail_resp::OwnedArgs;
+use std::rc::Rc;
+
+/// The server, as a data command sees it in [`Ctx::server`](crate::Ctx::server). `dovetail_core` implements it.
+///
+/// The helpers of this crate make most of these calls. A handler asks the rest itself:
+///
+/// ```
+/// use dovetail_command::{Ctx, Outcome};
+/// use dovetail_resp::Args;
+///
+/// fn is_replica(ctx: &mut Ctx<'_>, _args: &Args<'_>) -> Outcome {
+///     ctx.reply.integer(ctx.server.is_replica().into());
+///     Ok(())
+/// }
+/// ```
+pub trait Server {
+    /// The ACL user of a connection; `None` for the server itself.
+    fn user(&self, conn: ConnId) -> Option<&Rc<User>>;
+    /// The number of the running request among those of its connection.
+    fn request_number(&self, conn: ConnId) -> u64;
+    /// Whether the command of a connection may block. Commands in transactions and scripts may not.
+    fn may_block(&self, conn: ConnId) -> bool;
+    /// Whether a replayed change is outside a transaction, so that it may wait for a long computation.
+    fn is_lone_change(&self, conn: ConnId) -> bool;
+    /// Whether a script has called the running command.
+    fn is_in_script(&self) -> bool;
+    /// For client-side caching: notes that a connection has read a key that its request does not name.
+    fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>);
+
+    /// Makes the running command wait. Its handler must then return `Ok` without a reply.
+    fn wait(&mut self, wait: Wait);
+    /// Sets the request that runs instead of the original when the blocked client is woken.
+    fn retry_as(&mut self, request: OwnedArgs);
+    /// The nanoseconds that the running command took before it ran again.
+    fn earlier_ns(&self) -> u64;
+    /// Sets [`Self::earlier_ns`], for the statistics and the slow log.
+    fn set_earlier_ns(&mut self, nanos: u64);
+    /// What the requests that have yielded need to continue.
+    fn continuations(&self) -> &Continuations;
+    /// Like [`Self::continuations`], for a change.
+    fn continuations_mut(&mut self) -> &mut Continuations;
+    /// Takes the long computation that a connection waits for, if it is complete.
+    fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>>;
+    /// How often the running request of a connection has waited for cold values.
+    fn cold_waits(&self, conn: ConnId) -> u8;
+    /// Notes one more such wait. It counts only if it `has_started` a read.
+    fn note_cold_wait(&mut self, conn: ConnId, has_started: bool, now: Now);
+
+    /// Whether this server is a replica.
+    fn is_replica(&self) -> bool;
+    /// Whether the dataset is being loaded.
+    fn is_loading(&self) -> bool;
+    /// Whether persistence and replication let clients write now.
+    fn accepts_writes(&self) -> bool;
+    /// Whether CLIENT PAUSE, a failover or a shutdown holds back writes.
+    fn are_writes_paused(&self) -> bool;
+    /// Whether the role, a pause or a slot migration forbids this server to remove expired keys.
+    fn keeps_expired(&self) -> bool;
+    /// Whether the checksums of RESTORE payloads are verified.
+    fn verify_checksums(&self) -> VerifyChecksum;
+    /// The bytes of buffers that do not count towards `maxmemory`.
+    fn transient_memory(&self, propagation: &Propagation, keyspace: &Keyspace) -> u64;
+
+    /// Whether this server is a node of a cluster.
+    fn is_cluster_node(&self) -> bool;
+    /// Counts the running command as one that a cluster would refuse.
+    fn count_incompatible(&mut self);
+    /// All shards, in the order of their names.
+    ///
+    /// # Errors
+    /// When the cluster is down, or a slot has no owner or one that has failed.
+    fn shards(&self) -> Result<Vec<Shard>, CmdError>;
+    /// The checksum of this node's slots. It is 0, as that of a node without slots, while the shards may not have all their
+    /// keys: when the cluster is down for this node, and when it sends a slot key by key to a node that is no shard yet.
+    fn own_slots(&self) -> u64;
+    /// The slots whose keys this node shows: its own or those of its primary, and those that it imports key by key.
+    fn served_slots(&self) -> SlotSet;
+}

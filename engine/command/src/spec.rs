@@ -1,0 +1,700 @@
+//! The declaration of a command. Dispatch, COMMAND, ACL categories, help and documentation all derive
+//! from it.
+
+use super::{Ctx, Outcome};
+use dovetail_base::bit_set::bit_set;
+use dovetail_resp::Args;
+use std::any::Any;
+
+pub use dovetail_acl::Categories;
+
+/// The function that runs a command. It first checks all arguments, then reads the keys, then changes
+/// them and replies.
+pub type Handler = for<'c, 'a> fn(&mut Ctx<'c>, &Args<'a>) -> Outcome;
+
+bit_set! {
+    /// How a command behaves; names as COMMAND reports them.
+    Flags: u32 {
+        /// May change the dataset.
+        WRITE = 0, "write";
+        /// Only reads the dataset.
+        READONLY = 1, "readonly";
+        /// May need more memory: refused when `maxmemory` is reached.
+        DENYOOM = 2, "denyoom";
+        /// For operators.
+        ADMIN = 3, "admin";
+        /// Part of publish and subscribe.
+        PUBSUB = 4, "pubsub";
+        /// Refused in scripts.
+        NOSCRIPT = 5, "noscript";
+        /// May block the client.
+        BLOCKING = 6, "blocking";
+        /// Allowed while the dataset is being loaded.
+        LOADING = 7, "loading";
+        /// Allowed on a replica with stale data.
+        STALE = 8, "stale";
+        /// Not shown to MONITOR.
+        SKIP_MONITOR = 9, "skip_monitor";
+        /// Not in the slow log.
+        SKIP_SLOWLOG = 10, "skip_slowlog";
+        /// Cluster: accepted for a slot that is being imported.
+        ASKING = 11, "asking";
+        /// Constant or logarithmic time.
+        FAST = 12, "fast";
+        /// Allowed before authentication.
+        NO_AUTH = 13, "no_auth";
+        /// The keys are optional.
+        NO_MANDATORY_KEYS = 14, "no_mandatory_keys";
+        /// Refused during asynchronous loading.
+        NO_ASYNC_LOADING = 15, "no_async_loading";
+        /// Refused inside MULTI.
+        NO_MULTI = 16, "no_multi";
+        /// The key positions depend on the arguments.
+        MOVABLE_KEYS = 17, "movablekeys";
+        /// Allowed while a slow script blocks the server.
+        ALLOW_BUSY = 18, "allow_busy";
+        /// May write or propagate: refused while writes are paused.
+        MAY_REPLICATE = 19, "may_replicate";
+    }
+}
+
+bit_set! {
+    /// Special properties of a few commands, for the executor. COMMAND does not report these.
+    Traits: u32 {
+        /// Runs the commands that MULTI has queued, so the executor's checks apply to those commands: EXEC.
+        RUNS_QUEUE = 0, "runs_queue";
+        /// Selects the database for the commands after it.
+        SELECTS_DATABASE = 1, "selects_database";
+        /// Runs at once inside MULTI; other commands are queued.
+        RUNS_INSIDE_MULTI = 2, "runs_inside_multi";
+        /// Allowed for a client that is subscribed to a channel and uses RESP2.
+        FOR_SUBSCRIBERS = 3, "for_subscribers";
+        /// Its replies are pub/sub messages, which CLIENT REPLY OFF does not suppress.
+        REPLIES_WITH_MESSAGES = 4, "replies_with_messages";
+        /// Fails like a write while a disk error makes the server refuse writes, so that health checks notice: PING.
+        REPORTS_DISK_ERRORS = 5, "reports_disk_errors";
+        /// Saves the dataset unless its argument is NOSAVE.
+        SAVES_UNLESS_NOSAVE = 6, "saves_unless_nosave";
+        /// Runs a script that it names by its SHA1 digest.
+        RUNS_CACHED_SCRIPT = 7, "runs_cached_script";
+        /// Replies with a flat list of elements in no defined order.
+        LISTS_UNORDERED = 8, "lists_unordered";
+        /// Runs a function of a library.
+        RUNS_FUNCTION = 9, "runs_function";
+        /// Is declared as a write, but may only read and reply with data, as GETEX does.
+        MAY_ONLY_READ = 10, "may_only_read";
+        /// Does not count as the next command after CLIENT CACHING. For commands about the connection itself.
+        KEEPS_CACHING_CHOICE = 11, "keeps_caching_choice";
+        /// Moves keys to another server, and so may run while their hash slot is leaving this node: MIGRATE.
+        MOVES_KEYS = 12, "moves_keys";
+        /// An admin command that a replica nevertheless accepts in the replication stream: CLUSTER SYNCSLOTS.
+        CONCERNS_REPLICAS = 13, "concerns_replicas";
+        /// Looks only at the names, types and deadlines of its keys, so cold values stay on disk: EXISTS, TTL.
+        IGNORES_VALUES = 14, "ignores_values";
+        /// Does nothing but delete keys, so it may run while a damaged cold value fails the snapshots: DEL, FLUSHDB.
+        ONLY_DELETES = 15, "only_deletes";
+        /// A read whose reply the executor does not limit: it shows each stored element at most once, as that of LRANGE does, or
+        /// the handler takes it from its budget.
+        BOUNDS_OWN_REPLY = 16, "bounds_own_reply";
+        /// May make a replica leave its primary, so the changes that it has received run first: REPLICAOF, SHUTDOWN.
+        LEAVES_PRIMARY = 17, "leaves_primary";
+    }
+}
+
+bit_set! {
+    /// What a command does with the keys of one specification.
+    KeyFlags: u16 {
+        /// Reads and writes.
+        RW = 0, "RW";
+        /// Reads only.
+        RO = 1, "RO";
+        /// Overwrites the value without reading it.
+        OW = 2, "OW";
+        /// Removes the value without reading it.
+        RM = 3, "RM";
+        /// Returns, copies or otherwise uses the stored data.
+        ACCESS = 4, "access";
+        /// Changes existing data.
+        UPDATE = 5, "update";
+        /// Adds data.
+        INSERT = 6, "insert";
+        /// Removes data.
+        DELETE = 7, "delete";
+        /// The argument looks like a key but is not one.
+        NOT_KEY = 8, "not_key";
+        /// There may be more keys than this specification describes.
+        INCOMPLETE = 9, "incomplete";
+        /// The flags depend on the arguments.
+        VARIABLE_FLAGS = 10, "variable_flags";
+    }
+}
+
+/// The groups of the command reference.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the names are clear")]
+pub enum Group {
+    Bitmap,
+    Cluster,
+    Connection,
+    Generic,
+    Geo,
+    Hash,
+    Hyperloglog,
+    List,
+    Pubsub,
+    Scripting,
+    Sentinel,
+    Server,
+    Set,
+    SortedSet,
+    Stream,
+    String,
+    Transactions,
+    Json,
+    Bloom,
+    Cuckoo,
+    CountMin,
+    TopK,
+    Tdigest,
+    TimeSeries,
+    Search,
+    /// The commands of any other module.
+    Module,
+}
+
+impl Group {
+    /// The name that COMMAND DOCS reports.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        self.facts().0
+    }
+
+    /// The name, and the ACL category of the group's commands.
+    const fn facts(self) -> (&'static str, Categories) {
+        match self {
+            Self::Bitmap => ("bitmap", Categories::BITMAP),
+            Self::Cluster => ("cluster", Categories::none()),
+            Self::Connection => ("connection", Categories::CONNECTION),
+            Self::Generic => ("generic", Categories::KEYSPACE),
+            Self::Geo => ("geo", Categories::GEO),
+            Self::Hash => ("hash", Categories::HASH),
+            Self::Hyperloglog => ("hyperloglog", Categories::HYPERLOGLOG),
+            Self::List => ("list", Categories::LIST),
+            // These commands get the category `@pubsub` from their flag PUBSUB.
+            Self::Pubsub => ("pubsub", Categories::none()),
+            Self::Scripting => ("scripting", Categories::SCRIPTING),
+            Self::Sentinel => ("sentinel", Categories::none()),
+            Self::Server => ("server", Categories::none()),
+            Self::Set => ("set", Categories::SET),
+            Self::SortedSet => ("sorted-set", Categories::SORTEDSET),
+            Self::Stream => ("stream", Categories::STREAM),
+            Self::String => ("string", Categories::STRING),
+            Self::Transactions => ("transactions", Categories::TRANSACTION),
+            Self::Json => ("json", Categories::JSON),
+            Self::Bloom => ("bf", Categories::BLOOM),
+            Self::Cuckoo => ("cf", Categories::CUCKOO),
+            Self::CountMin => ("cms", Categories::CMS),
+            Self::TopK => ("topk", Categories::TOPK),
+            Self::Tdigest => ("tdigest", Categories::TDIGEST),
+            Self::TimeSeries => ("timeseries", Categories::TIMESERIES),
+            Self::Search => ("search", Categories::SEARCH),
+            Self::Module => ("module", Categories::none()),
+        }
+    }
+}
+
+/// Where the keys of a key specification begin: `begin_search` in the reply of COMMAND.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Begin {
+    /// At this index of the request.
+    Index(u16),
+    /// After this keyword. The number is the `startfrom` index that COMMAND reports; negative counts from the end.
+    Keyword(&'static str, i16),
+    /// Like [`Self::Keyword`], but COMMAND reports the position as unknown, as Redis does.
+    HiddenKeyword(&'static str, i16),
+    /// Unknown.
+    Unknown,
+}
+
+/// Which arguments are keys, counted from the start position: `find_keys` in the reply of COMMAND.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Find {
+    /// All words up to `last` (relative; negative: from the end), in steps of `step`.
+    Range {
+        /// The position of the last key, relative to the first key; -1 is the last word of the request.
+        last: i16,
+        /// Distance between keys.
+        step: u16,
+        /// 0 or 1: no limit; n: only the first 1/n of the remaining words are keys, as in XREAD with n = 2.
+        limit: u16,
+    },
+    /// A `numkeys` argument gives the number of keys.
+    KeyNum {
+        /// Position of the count, relative to the start.
+        count: u16,
+        /// Position of the first key, relative to the start.
+        first: u16,
+        /// Distance between keys.
+        step: u16,
+    },
+    /// Unknown.
+    Unknown,
+}
+
+/// One key specification.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Keys {
+    /// How the command uses the keys.
+    pub flags: KeyFlags,
+    /// Where the keys begin.
+    pub begin: Begin,
+    /// Which words after the start are keys.
+    pub find: Find,
+    /// A note for users; may be empty.
+    pub notes: &'static str,
+}
+
+impl Keys {
+    const fn new(begin: Begin, find: Find, flags: KeyFlags) -> Self {
+        Self {
+            flags,
+            begin,
+            find,
+            notes: "",
+        }
+    }
+
+    /// Whether the words are keys. Others only decide the hash slot, such as the channel of SPUBLISH.
+    #[must_use]
+    pub const fn are_real(&self) -> bool {
+        !self.flags.intersects(KeyFlags::NOT_KEY)
+    }
+
+    /// The words after `keyword` are keys: all of them if `limit` is 0, the first half if it is 2. The search for the
+    /// keyword starts at word `from`.
+    #[must_use]
+    pub const fn all_after(keyword: &'static str, from: i16, limit: u16, flags: KeyFlags) -> Self {
+        let (last, step) = (-1, 1);
+        let find = Find::Range { last, step, limit };
+        Self::new(Begin::Keyword(keyword, from), find, flags)
+    }
+
+    /// One key at word 1.
+    #[must_use]
+    pub const fn first(flags: KeyFlags) -> Self {
+        Self::at(1, flags)
+    }
+
+    /// One key at word `index`.
+    #[must_use]
+    pub const fn at(index: u16, flags: KeyFlags) -> Self {
+        Self::range(index, 0, 1, flags)
+    }
+
+    /// All arguments are keys.
+    #[must_use]
+    pub const fn all(flags: KeyFlags) -> Self {
+        Self::range(1, -1, 1, flags)
+    }
+
+    /// Every `step`th word from `index` to `last` is a key. `last` is relative to `index`, or to the end if
+    /// negative.
+    #[must_use]
+    pub const fn range(index: u16, last: i16, step: u16, flags: KeyFlags) -> Self {
+        debug_assert!(index > 0, "word 0 is the name of the command");
+        debug_assert!(step > 0, "keys have a distance of at least one word");
+        let find = Find::Range {
+            last,
+            step,
+            limit: 0,
+        };
+        Self::new(Begin::Index(index), find, flags)
+    }
+
+    /// A count at word `index`, followed by that many keys.
+    #[must_use]
+    pub const fn counted(index: u16, flags: KeyFlags) -> Self {
+        Self::counted_step(index, 1, flags)
+    }
+
+    /// A count at word `index`, followed by that many keys at a distance of `step`.
+    #[must_use]
+    pub const fn counted_step(index: u16, step: u16, flags: KeyFlags) -> Self {
+        debug_assert!(index > 0, "word 0 is the name of the command");
+        debug_assert!(step > 0, "keys have a distance of at least one word");
+        let find = Find::KeyNum {
+            count: 0,
+            first: 1,
+            step,
+        };
+        Self::new(Begin::Index(index), find, flags)
+    }
+
+    /// One key after `keyword`. The search starts at word `from`.
+    #[must_use]
+    pub const fn after(keyword: &'static str, from: i16, flags: KeyFlags) -> Self {
+        debug_assert!(!keyword.is_empty(), "an empty word is no keyword");
+        debug_assert!(from != 0, "the search would find the name of the command");
+        Self::new(
+            Begin::Keyword(keyword, from),
+            Self::first(flags).find,
+            flags,
+        )
+    }
+
+    /// One key after `keyword`. COMMAND reports its position as unknown.
+    #[must_use]
+    pub const fn hidden_keyword(keyword: &'static str, flags: KeyFlags) -> Self {
+        let find = Self::after(keyword, 2, flags).find;
+        Self::new(Begin::HiddenKeyword(keyword, 2), find, flags)
+    }
+
+    /// Keys at unknown positions.
+    #[must_use]
+    pub const fn unknown(flags: KeyFlags) -> Self {
+        Self::new(Begin::Unknown, Find::Unknown, flags)
+    }
+
+    /// Adds a note.
+    #[must_use]
+    pub const fn note(self, notes: &'static str) -> Self {
+        Self { notes, ..self }
+    }
+}
+
+/// Which arguments of a request are pub/sub channels, for ACL checks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Channels {
+    /// No argument is a channel, or the command needs no channel permission.
+    None,
+    /// The first argument is a channel.
+    One,
+    /// All arguments are channels.
+    All,
+    /// All arguments are channel patterns.
+    Patterns,
+}
+
+/// The databases that a request uses.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Databases {
+    /// The selected database, if the command reads or writes, or names keys.
+    Selected,
+    /// The selected database, for a command that reads it without the flag READONLY, such as CLUSTER COUNTKEYSINSLOT.
+    SelectedAlways,
+    /// The databases whose numbers are the arguments in this range of indexes, both ends included.
+    Named(u16, u16),
+    /// The selected database, and the database whose number is the argument at this index.
+    SelectedAnd(u16),
+    /// The selected database, and the one whose number follows this keyword.
+    SelectedAndAfter(&'static str),
+    /// All.
+    All,
+}
+
+/// The declaration of one command or subcommand. `H` is [`Handler`], except for the commands of the server itself.
+#[derive(Clone, Copy, Debug)]
+pub struct Spec<H: 'static = Handler> {
+    /// All that is known of the command without running it.
+    pub info: CommandInfo,
+    /// The handler.
+    pub run: H,
+    /// The subcommands.
+    pub subcommands: &'static [Self],
+}
+
+/// The handler of a row in the command table.
+#[derive(Clone, Copy, Debug)]
+pub enum Run {
+    /// That of a data command.
+    Data(Handler),
+    /// That of a server command. Its type names the whole server, so only the server can call it.
+    Server(&'static dyn Any),
+}
+
+/// What COMMAND INFO, COMMAND DOCS, ACL rules and the dispatcher know of a command.
+#[derive(Clone, Copy, Debug)]
+pub struct CommandInfo {
+    /// The name in lower case; for a subcommand without the container's name.
+    pub name: &'static str,
+    /// The arity as in Redis: the number of words, including command and subcommand; negative: at least that many.
+    pub arity: i16,
+    /// If not empty: the only optional argument that the command accepts, a keyword at the end of the request.
+    pub last_word: &'static str,
+    /// How the command behaves.
+    pub flags: Flags,
+    /// What the executor must know about it beyond the flags.
+    pub traits: Traits,
+    /// ACL categories besides those that follow from flags and group.
+    pub categories: Categories,
+    /// Where the keys are among the arguments.
+    pub keys: &'static [Keys],
+    /// Where the channels are among the arguments.
+    pub channels: Channels,
+    /// The databases that the command uses.
+    pub databases: Databases,
+    /// The group in the reply of COMMAND DOCS.
+    pub group: Group,
+    /// The Redis version that introduced it.
+    pub since: &'static str,
+    /// The time complexity.
+    pub cost: &'static str,
+    /// The arguments in the notation of the Redis command reference.
+    pub syntax: &'static str,
+    /// What the command does, in one sentence.
+    pub summary: &'static str,
+    /// Hints for clients and proxies.
+    pub tips: &'static [&'static str],
+    /// Later changes: (version, sentence).
+    pub history: &'static [(&'static str, &'static str)],
+    /// If deprecated: since which version, and what to use instead.
+    pub deprecated: Option<(&'static str, &'static str)>,
+    /// Whether only servers and tests use it.
+    pub internal: bool,
+    /// Whether it has subcommands.
+    pub is_container: bool,
+}
+
+impl Spec {
+    /// A command with its name, arity and handler. The methods below set the rest.
+    #[must_use]
+    pub const fn new(name: &'static str, arity: i16, run: Handler) -> Self {
+        Self::with_handler(name, arity, run)
+    }
+}
+
+impl<H: Copy> Spec<H> {
+    /// Like [`Spec::new`], for any kind of handler.
+    #[must_use]
+    pub const fn with_handler(name: &'static str, arity: i16, run: H) -> Self {
+        debug_assert!(arity != 0, "a request has at least its name");
+        debug_assert!(is_lower_case(name), "names are declared in lower case");
+        let info = CommandInfo {
+            name,
+            arity,
+            last_word: "",
+            flags: Flags::none(),
+            traits: Traits::none(),
+            categories: Categories::none(),
+            keys: &[],
+            channels: Channels::None,
+            databases: Databases::Selected,
+            group: Group::Generic,
+            since: "",
+            cost: "",
+            syntax: "",
+            summary: "",
+            tips: &[],
+            history: &[],
+            deprecated: None,
+            internal: false,
+            is_container: false,
+        };
+        Self {
+            info,
+            run,
+            subcommands: &[],
+        }
+    }
+
+    /// Sets the group, the version that introduced it and the time complexity.
+    #[must_use]
+    pub const fn of(mut self, group: Group, since: &'static str, cost: &'static str) -> Self {
+        self.info.group = group;
+        self.info.since = since;
+        self.info.cost = cost;
+        self
+    }
+
+    /// Sets the time complexity.
+    #[must_use]
+    pub const fn cost(mut self, cost: &'static str) -> Self {
+        self.info.cost = cost;
+        self
+    }
+
+    /// Sets the Redis version that introduced the command.
+    #[must_use]
+    pub const fn since(mut self, since: &'static str) -> Self {
+        self.info.since = since;
+        self
+    }
+
+    /// Marks the command as one that only servers and tests use.
+    #[must_use]
+    pub const fn internal(mut self) -> Self {
+        self.info.internal = true;
+        self
+    }
+
+    /// Lets the command accept exactly one optional argument: the keyword `last_word` at the end, as in MOVE
+    /// ... REPLACE.
+    #[must_use]
+    pub const fn may_end_with(mut self, last_word: &'static str) -> Self {
+        debug_assert!(self.info.arity < 0, "the number of words is fixed");
+        self.info.last_word = last_word;
+        self
+    }
+
+    /// Sets the flags.
+    #[must_use]
+    pub const fn flags(mut self, flags: Flags) -> Self {
+        debug_assert!(
+            !flags.intersects(Flags::WRITE) || !flags.intersects(Flags::READONLY),
+            "a command that writes does not only read"
+        );
+        self.info.flags = flags;
+        self
+    }
+
+    /// Sets what the executor must know about the command.
+    #[must_use]
+    pub const fn traits(mut self, traits: Traits) -> Self {
+        self.info.traits = traits;
+        self
+    }
+
+    /// Sets the ACL categories that do not follow from flags and group.
+    #[must_use]
+    pub const fn categories(mut self, categories: Categories) -> Self {
+        self.info.categories = categories;
+        self
+    }
+
+    /// Sets the key specifications.
+    #[must_use]
+    pub const fn keys(mut self, keys: &'static [Keys]) -> Self {
+        self.info.keys = keys;
+        self
+    }
+
+    /// Sets the channels that a client needs a permission for.
+    #[must_use]
+    pub const fn channels(mut self, channels: Channels) -> Self {
+        self.info.channels = channels;
+        self
+    }
+
+    /// Sets the databases that it uses.
+    #[must_use]
+    pub const fn databases(mut self, databases: Databases) -> Self {
+        self.info.databases = databases;
+        self
+    }
+
+    /// Sets the syntax and the summary.
+    #[must_use]
+    pub const fn doc(mut self, syntax: &'static str, summary: &'static str) -> Self {
+        self.info.syntax = syntax;
+        self.info.summary = summary;
+        self
+    }
+
+    /// Sets the tips.
+    #[must_use]
+    pub const fn tips(mut self, tips: &'static [&'static str]) -> Self {
+        self.info.tips = tips;
+        self
+    }
+
+    /// Sets the history.
+    #[must_use]
+    pub const fn history(mut self, history: &'static [(&'static str, &'static str)]) -> Self {
+        self.info.history = history;
+        self
+    }
+
+    /// Marks it as deprecated since a version, and says what to use instead.
+    #[must_use]
+    pub const fn deprecated(mut self, since: &'static str, instead: &'static str) -> Self {
+        debug_assert!(!since.is_empty(), "COMMAND DOCS names the version");
+        self.info.deprecated = Some((since, instead));
+        self
+    }
+
+    /// Sets the subcommands.
+    #[must_use]
+    pub const fn subcommands(mut self, subcommands: &'static [Self]) -> Self {
+        debug_assert!(
+            self.info.arity < 0,
+            "a container takes the name of a subcommand, and its arguments"
+        );
+        self.info.is_container = true;
+        self.subcommands = subcommands;
+        self
+    }
+
+    /// The same command with another kind of handler, and without subcommands.
+    #[must_use]
+    pub const fn replace_handler<G>(self, run: G) -> Spec<G> {
+        Spec {
+            info: self.info,
+            run,
+            subcommands: &[],
+        }
+    }
+}
+
+impl CommandInfo {
+    /// Whether a request has the right number of arguments.
+    #[must_use]
+    #[inline]
+    pub fn accepts(&self, args: &Args<'_>) -> bool {
+        let (words, wanted) = (args.len(), self.arity.unsigned_abs() as usize);
+        if self.arity < 0 {
+            words >= wanted && (self.last_word.is_empty() || self.ends_well(args, wanted))
+        } else {
+            words == wanted
+        }
+    }
+
+    fn ends_well(&self, args: &Args<'_>, wanted: usize) -> bool {
+        let is_last = |word: &[u8]| word.eq_ignore_ascii_case(self.last_word.as_bytes());
+        args.len() <= wanted + 1 && args.try_get(wanted).is_none_or(is_last)
+    }
+
+    /// All ACL categories: the declared ones and those that follow from flags and group.
+    #[must_use]
+    pub fn all_categories(&self) -> Categories {
+        let mut all = self.categories;
+        // A container command gets no category from its group; its subcommands do. Neither do WAIT and SORT, which
+        // declare `@connection` and `@sortedset` themselves.
+        let elsewhere = Categories::CONNECTION.union(Categories::SORTEDSET);
+        if !self.is_container && !self.categories.intersects(elsewhere) {
+            all = all.union(self.group.facts().1);
+        }
+        let implied = [
+            (Flags::WRITE, Categories::WRITE),
+            (Flags::ADMIN, Categories::ADMIN.union(Categories::DANGEROUS)),
+            (Flags::PUBSUB, Categories::PUBSUB),
+            (Flags::BLOCKING, Categories::BLOCKING),
+            (Flags::FAST, Categories::FAST),
+        ];
+        for (flag, category) in implied {
+            if self.flags.intersects(flag) {
+                all = all.union(category);
+            }
+        }
+        if self.flags.intersects(Flags::READONLY) && !all.intersects(Categories::SCRIPTING) {
+            all = all.union(Categories::READ);
+        }
+        if all.intersects(Categories::FAST) {
+            all
+        } else {
+            all.union(Categories::SLOW)
+        }
+    }
+}
+
+/// Whether `name` has the form that the command table needs: not empty, and without capital letters.
+const fn is_lower_case(name: &str) -> bool {
+    let bytes = name.as_bytes();
+    let mut at = 0;
+    while at < bytes.len() {
+        if bytes[at].is_ascii_uppercase() {
+            return false;
+        }
+        at += 1;
+    }
+    at > 0
+}

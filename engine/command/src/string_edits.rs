@@ -1,0 +1,155 @@
+//! Shared code of the string and bitmap commands that edit a string in place.
+
+use super::{CmdError, Ctx, Outcome};
+use bytes::Bytes;
+use dovetail_dataset::keyspace::{Entry, ExpireTime, Key, Stored};
+use dovetail_dataset::value::string::{
+    INLINE_BYTES_MAX, StringRef, TAG_STRING_EDITED, body_of_parts, body_of_shared,
+};
+use std::ops::Range;
+
+/// When a replayed change makes a string longer than this, the server first tests whether it can allocate the
+/// memory.
+const TRIED_BYTES: usize = 64 << 20;
+
+/// The string in `entry`.
+///
+/// # Errors
+/// When the key holds another type.
+#[inline]
+pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
+    CmdError::unless_wrong_type(StringRef::of(entry))
+}
+
+/// How long a string may become.
+#[derive(Clone, Copy, Debug)]
+pub enum LengthLimit {
+    /// For commands of clients: `proto-max-bulk-len`.
+    Bytes(u64),
+    /// For changes replayed from the log or the primary: only memory limits the length, because `proto-max-bulk-len`
+    /// may have been higher when they were recorded.
+    Memory,
+}
+
+impl LengthLimit {
+    /// The limit for the running command.
+    #[must_use]
+    pub fn of(ctx: &Ctx<'_>) -> Self {
+        if ctx.replays_records() {
+            Self::Memory
+        } else {
+            Self::Bytes(ctx.config.limits.proto_max_bulk_len)
+        }
+    }
+
+    /// Adds two lengths, and checks that a string of the total length is within this limit.
+    ///
+    /// # Errors
+    /// When the string would be too long.
+    pub fn check_sum(self, one: usize, other: usize) -> Result<usize, CmdError> {
+        let len = one.checked_add(other).ok_or(CmdError::StringTooLong)?;
+        let fits = match self {
+            Self::Bytes(limit) => u64::try_from(len).is_ok_and(|len| len <= limit),
+            // A huge offset in a damaged log must not crash the process, so test whether the allocation succeeds.
+            Self::Memory => len <= TRIED_BYTES || Vec::<u8>::new().try_reserve_exact(len).is_ok(),
+        };
+        fits.then_some(len).ok_or(CmdError::StringTooLong)
+    }
+}
+
+/// Checks that the command may pad the string at `key` to `len` bytes.
+///
+/// # Errors
+/// See [`Ctx::afford_growth`].
+#[inline]
+pub fn afford_length(ctx: &mut Ctx<'_>, key: &Key<'_>, len: usize) -> Outcome {
+    if len <= INLINE_BYTES_MAX || len as u64 <= ctx.limits().memory {
+        return Ok(());
+    }
+    let entry = ctx.keyspace.peek_db(ctx.db).peek(key);
+    let old = entry.map(text_of).transpose()?;
+    let old_len = old.map_or(0, |text| text.as_bytes().len());
+    ctx.afford_growth(len.saturating_sub(old_len) as u64)
+}
+
+/// Stores `offset` zero bytes followed by `value` at a key that does not exist.
+pub fn create_padded(ctx: &mut Ctx<'_>, key: &Key<'_>, offset: usize, value: &[u8]) -> Stored {
+    static ZEROES: [u8; INLINE_BYTES_MAX] = [0; INLINE_BYTES_MAX];
+    debug_assert!(!value.is_empty(), "an edit of nothing creates no key");
+    let len = offset + value.len();
+    let parts;
+    let body = if len <= INLINE_BYTES_MAX {
+        parts = [&ZEROES[..offset], value];
+        body_of_parts(&parts)
+    } else {
+        let mut bytes = vec![0; len];
+        bytes[offset..].copy_from_slice(value);
+        body_of_shared(Bytes::from(bytes))
+    };
+    let db = ctx.keyspace.db(ctx.db);
+    db.put(key, TAG_STRING_EDITED, body, ExpireTime::Clear)
+}
+
+/// The positions from `start` to `end`, both included, in a string of `len` bytes or bits. Negative positions
+/// count from the end; positions outside the string are moved to the nearest one inside.
+#[must_use]
+pub fn clip(start: i64, end: i64, len: usize) -> Range<usize> {
+    let signed_len = i64::try_from(len).unwrap_or(i64::MAX);
+    let from_start = |at: i64| if at < 0 { (at + signed_len).max(0) } else { at };
+    let (start, end) = (from_start(start), from_start(end).min(signed_len - 1));
+    if start > end {
+        return 0..0;
+    }
+    let index = |at: i64| usize::try_from(at).unwrap_or(0);
+    let part = index(start)..index(end) + 1;
+    debug_assert!(part.end <= len, "the part ends after the string");
+    part
+}
+
+/// Whether `start` and `end` are both negative and `start` is after `end`. GETRANGE and BITCOUNT then find nothing,
+/// even if [`clip`] would clamp both to position 0.
+#[must_use]
+pub const fn is_reversed(start: i64, end: i64) -> bool {
+    start < 0 && end < 0 && start > end
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_are_clipped_as_in_redis() {
+        let text = "Hello World";
+        for (start, end, part) in [
+            (0, -1, "Hello World"),
+            (-5, -1, "World"),
+            (5, 3, ""),
+            (-1, -5, ""),
+            (-100, -50, "H"),
+            (-100, 2, "Hel"),
+            (3, 100, "lo World"),
+            (20, 30, ""),
+            (-3, -100, ""),
+            (0, 0, "H"),
+            (0, -100, "H"),
+            (i64::MIN, i64::MAX, "Hello World"),
+            (i64::MAX, i64::MIN, ""),
+        ] {
+            assert_eq!(&text[clip(start, end, text.len())], part, "{start} {end}");
+        }
+        for (start, end) in [(0, -1), (0, 0), (-1, -1), (i64::MIN, i64::MAX)] {
+            assert_eq!(clip(start, end, 0), 0..0);
+        }
+        assert!(is_reversed(-1, -2));
+        assert!(!is_reversed(-2, -1) && !is_reversed(1, 0) && !is_reversed(1, -1));
+    }
+
+    #[test]
+    fn lengths_beyond_the_limit_or_the_address_space_are_refused() {
+        let too_long = Err(CmdError::StringTooLong);
+        assert_eq!(LengthLimit::Bytes(7).check_sum(3, 4), Ok(7));
+        assert_eq!(LengthLimit::Bytes(6).check_sum(3, 4), too_long);
+        assert_eq!(LengthLimit::Memory.check_sum(usize::MAX, 1), too_long);
+        assert_eq!(LengthLimit::Memory.check_sum(usize::MAX / 2, 1), too_long);
+    }
+}

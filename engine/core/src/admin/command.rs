@@ -1,0 +1,291 @@
+//! COMMAND: descriptions of all commands, for clients and their libraries.
+
+use super::row;
+use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, help};
+use dovetail_base::glob::{self, CaseFold};
+use dovetail_command::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
+use dovetail_command::options::{choice, is};
+use dovetail_command::rows::{ANY_STATE, UNORDERED};
+use dovetail_command::spec::{Begin, Categories, Find};
+use dovetail_command::table::Row;
+use dovetail_command::{
+    CmdError, CommandId, CommandInfo, CommandTable, Flags, Group, Keys, Outcome, docs, refuse,
+};
+use dovetail_resp::{Args, OwnedArgs, Reply};
+
+const PER_ARGUMENT: &str = "O(N) where N is the number of arguments";
+const PER_COMMAND: &str = "O(N) where N is the number of commands";
+
+const fn sub(name: &'static str, arity: i16, cost: &'static str, run: ServerHandler) -> ServerSpec {
+    row(name, arity, "7.0.0", ANY_STATE, run)
+        .cost(cost)
+        .categories(Categories::CONNECTION)
+}
+
+pub(crate) const SPECS: &[ServerSpec] = &[row("command", -1, "2.8.13", ANY_STATE, info)
+    .cost(PER_COMMAND)
+    .categories(Categories::CONNECTION)
+    .tips(UNORDERED)
+    .doc("", "Describes all commands.")
+    .subcommands(&[
+        sub("count", 2, "O(1)", count)
+            .since("2.8.13")
+            .doc("", "Counts the commands."),
+        sub("docs", -2, PER_COMMAND, command_docs)
+            .tips(UNORDERED)
+            .doc(
+                "[command-name [command-name ...]]",
+                "Returns the documentation of commands.",
+            ),
+        sub("getkeys", -3, PER_ARGUMENT, getkeys)
+            .since("2.8.13")
+            .doc(
+                "command [arg [arg ...]]",
+                "Returns the arguments of a request that are keys.",
+            ),
+        sub("getkeysandflags", -3, PER_ARGUMENT, getkeysandflags).doc(
+            "command [arg [arg ...]]",
+            "Returns the arguments of a request that are keys, and how they are used.",
+        ),
+        help(Group::Server, "5.0.0").categories(Categories::CONNECTION),
+        sub("info", -2, PER_COMMAND, info)
+            .since("2.8.13")
+            .tips(UNORDERED)
+            .history(&[("7.0.0", "All commands without a name.")])
+            .doc("[command-name [command-name ...]]", "Describes commands."),
+        sub("list", -2, PER_COMMAND, list).tips(UNORDERED).doc(
+            "[FILTERBY <MODULE module-name | ACLCAT category | PATTERN pattern>]",
+            "Lists the names of commands.",
+        ),
+    ])];
+
+fn count(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    ctx.reply.count(ctx.commands.top_level().count());
+    Ok(())
+}
+
+/// Replies: a map from names to documentation; unknown names are left out.
+fn command_docs(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let commands = ctx.commands;
+    let rows: Vec<CommandId> = if args.len() == 2 {
+        commands.top_level().map(|(id, _)| id).collect()
+    } else {
+        let find = |name| commands.find_full(name);
+        args.iter_from(2).filter_map(find).collect()
+    };
+    afford_descriptions(ctx, args, &rows)?;
+    docs::write_all(&mut ctx.reply, commands, &rows);
+    Ok(())
+}
+
+/// Checks that the command may describe `rows` with their subcommands. It may always describe as many as the table has.
+fn afford_descriptions(ctx: &ServerCtx<'_>, args: &Args<'_>, rows: &[CommandId]) -> Outcome {
+    /// The steps for the description or the documentation of one command.
+    const ROW_STEPS: usize = 500;
+    let with_subcommands = |id: &CommandId| 1 + ctx.commands.row(*id).subcommands.len();
+    let described: usize = rows.iter().map(with_subcommands).sum();
+    let repeated = described.saturating_sub(ctx.commands.rows().count());
+    ctx.afford(args, (repeated * ROW_STEPS) as u64, 0)
+}
+
+fn getkeys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let request = request(args);
+    let (_, keys) = keys(ctx.commands, &request.args())?;
+    let words = keys.iter().map(|key| request.args().get(key.index));
+    ctx.reply.bulks(words);
+    Ok(())
+}
+
+fn getkeysandflags(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let request = request(args);
+    let request = request.args();
+    let (spec, keys) = keys(ctx.commands, &request)?;
+    ctx.reply.array(keys.len());
+    for key in keys {
+        ctx.reply.array(2);
+        ctx.reply.bulk(request.get(key.index));
+        let flags = resolved_flags(spec, key.flags, &request);
+        write_words(&mut ctx.reply, flags.names(), "");
+    }
+    Ok(())
+}
+
+/// Runs COMMAND and COMMAND INFO. Replies: an array of descriptions, with null for unknown names; without names, the
+/// descriptions of all commands.
+fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() <= 2 {
+        ctx.reply.array(ctx.commands.top_level().count());
+        for (id, _) in ctx.commands.top_level() {
+            describe(&mut ctx.reply, ctx.commands, id);
+        }
+        return Ok(());
+    }
+    let found: Vec<_> = args
+        .iter_from(2)
+        .map(|name| ctx.commands.find_full(name))
+        .collect();
+    afford_descriptions(
+        ctx,
+        args,
+        &found.iter().flatten().copied().collect::<Vec<_>>(),
+    )?;
+    ctx.reply.array(found.len());
+    for id in found {
+        match id {
+            Some(id) => describe(&mut ctx.reply, ctx.commands, id),
+            None => ctx.reply.null(),
+        }
+    }
+    Ok(())
+}
+
+fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let what = args.try_get(4).unwrap_or_default();
+    let is_wanted: Filter = match args.len() {
+        2 => |_, _| true,
+        5 if is(args.get(2), "filterby") => choice(args.get(3), FILTERS).ok_or(CmdError::Syntax)?,
+        _ => return Err(CmdError::Syntax),
+    };
+    // The names of commands are short, so a pattern is read a few times for each.
+    let row_count = ctx.commands.rows().count();
+    ctx.afford(args, (row_count * what.len()) as u64 * 4, 0)?;
+    let rows = ctx.commands.rows().map(|(_, row)| row);
+    let rows = rows.filter(|row| !row.current_name.is_empty() && is_wanted(row, what));
+    let names: Vec<&str> = rows.map(|row| &*row.full_name).collect();
+    ctx.reply.bulks(names);
+    Ok(())
+}
+
+/// Whether COMMAND LIST shows a command, given the value of the option FILTERBY.
+type Filter = fn(&Row, &[u8]) -> bool;
+
+const FILTERS: &[(&str, Filter)] = &[
+    ("module", |row, name| {
+        row.module.is_some_and(|it| is(name, it.name))
+    }),
+    ("pattern", |row, pattern| {
+        glob::matches(pattern, row.full_name.as_bytes(), CaseFold::Insensitive)
+    }),
+    ("aclcat", |row, name| {
+        row.spec.all_categories().names().any(|it| is(name, it))
+    }),
+];
+
+/// Copies the command that COMMAND GETKEYS is asked about: the words from index 2 on.
+fn request(args: &Args<'_>) -> OwnedArgs {
+    let words: Vec<&[u8]> = args.iter_from(2).collect();
+    debug_assert!(!words.is_empty(), "the arity demands a command name");
+    OwnedArgs::from_words(&words)
+}
+
+/// For COMMAND GETKEYS: returns the specification of the command in `request`, and its key arguments.
+fn keys(
+    commands: &CommandTable,
+    request: &Args<'_>,
+) -> Result<(&'static CommandInfo, Vec<KeyWord>), CmdError> {
+    let unknown = |_| CmdError::fixed("ERR Invalid command specified");
+    let row = commands.row(commands.resolve(request).map_err(unknown)?);
+    let spec = row.spec;
+    if !spec.keys.iter().any(Keys::are_real) {
+        return refuse("ERR The command has no key arguments");
+    }
+    if !spec.accepts(request) {
+        return refuse("ERR Invalid number of arguments specified for command");
+    }
+    let keys = keys_of(spec, request).unwrap_or_default();
+    debug_assert!(
+        keys.iter().all(|key| key.index < request.len()),
+        "a key of {} is no word of the request",
+        spec.name
+    );
+    if keys.is_empty() && !spec.flags.intersects(Flags::NO_MANDATORY_KEYS) {
+        return refuse("ERR Invalid arguments specified for command");
+    }
+    Ok((spec, keys))
+}
+
+/// Writes the ten fields that COMMAND returns for a command.
+fn describe(reply: &mut Reply<'_>, commands: &CommandTable, id: CommandId) {
+    let row = commands.row(id);
+    let spec = row.spec;
+    reply.array(10);
+    reply.bulk(row.full_name.as_bytes());
+    reply.integer(i64::from(spec.arity));
+    let flags = row.flags.without(Flags::MAY_REPLICATE).names();
+    write_words(reply, flags.chain(row.module.map(|_| "module")), "");
+    let (first, last, step) = legacy_range(spec).unwrap_or_default();
+    reply.integer(first);
+    reply.integer(last);
+    reply.integer(step);
+    write_words(reply, spec.all_categories().names(), "@");
+    reply.set(spec.tips.len());
+    for tip in spec.tips {
+        reply.bulk(tip.as_bytes());
+    }
+    reply.set(spec.keys.len());
+    for keys in spec.keys {
+        describe_keys(reply, keys);
+    }
+    match row.subcommands.len() {
+        0 => reply.set(0),
+        several => reply.array(several),
+    }
+    for sub in &row.subcommands {
+        describe(reply, commands, *sub);
+    }
+}
+
+fn write_words<'n>(reply: &mut Reply<'_>, names: impl Iterator<Item = &'n str>, sign: &str) {
+    let names: Vec<&str> = names.collect();
+    reply.set(names.len());
+    for name in names {
+        reply.simple(&format!("{sign}{name}"));
+    }
+}
+
+fn describe_keys(reply: &mut Reply<'_>, keys: &Keys) {
+    reply.map(if keys.notes.is_empty() { 3 } else { 4 });
+    if !keys.notes.is_empty() {
+        reply.field("notes").bulk(keys.notes.as_bytes());
+    }
+    write_words(reply.field("flags"), keys.flags.names(), "");
+    reply.bulk(b"begin_search");
+    match keys.begin {
+        Begin::Index(index) => write_method(reply, "index", &["index"], &[index.into()]),
+        Begin::Keyword(word, from) => {
+            head_of_method(reply, "keyword", 2);
+            reply.field("keyword").bulk(word.as_bytes());
+            reply.field("startfrom").integer(i64::from(from));
+        }
+        Begin::HiddenKeyword(..) | Begin::Unknown => write_method(reply, "unknown", &[], &[]),
+    }
+    reply.bulk(b"find_keys");
+    let is_untold = matches!(keys.begin, Begin::HiddenKeyword(..));
+    match keys.find {
+        _ if is_untold => write_method(reply, "unknown", &[], &[]),
+        Find::Range { last, step, limit } => {
+            let numbers = [last.into(), step.into(), limit.into()];
+            write_method(reply, "range", &["lastkey", "keystep", "limit"], &numbers);
+        }
+        Find::KeyNum { count, first, step } => {
+            let names = ["keynumidx", "firstkey", "keystep"];
+            let numbers = [count, first, step].map(i64::from);
+            write_method(reply, "keynum", &names, &numbers);
+        }
+        Find::Unknown => write_method(reply, "unknown", &[], &[]),
+    }
+}
+
+fn head_of_method(reply: &mut Reply<'_>, kind: &str, fields: usize) {
+    reply.map(2);
+    reply.field("type").bulk(kind.as_bytes());
+    reply.field("spec").map(fields);
+}
+
+/// Writes the value of `begin_search` or `find_keys`: its type `kind`, and its parameters, which are all numbers.
+fn write_method(reply: &mut Reply<'_>, kind: &str, names: &[&str], numbers: &[i64]) {
+    head_of_method(reply, kind, names.len());
+    for (name, number) in names.iter().zip(numbers) {
+        reply.field(name).integer(*number);
+    }
+}

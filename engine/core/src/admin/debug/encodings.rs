@@ -1,0 +1,111 @@
+//! DEBUG LISTPACK, QUICKLIST and SDSLEN: the bytes of one value. Redis prints the first two to its standard
+//! output; here they are the reply.
+
+use super::inspect::stored_entry;
+use super::is_on;
+use crate::ctx::ServerCtx;
+use crate::memory::string_capacity;
+use dovetail_base::lzf;
+use dovetail_command::cold::make_hot;
+use dovetail_command::{Outcome, refuse};
+use dovetail_dataset::value::list::{ListRef, StoredNode};
+use dovetail_dataset::value::string::StringRef;
+use dovetail_dataset::value::{Item, encoding_of};
+use dovetail_memory::Body;
+use dovetail_memory::listpack::Listpack;
+use dovetail_resp::Args;
+use std::borrow::Cow;
+use std::fmt::Write;
+
+pub(super) fn listpack(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    make_hot(ctx, args.get(2))?;
+    let entry = stored_entry(ctx, args.get(2))?;
+    let pack = match entry.body() {
+        Body::Bytes(bytes) if encoding_of(entry) == "listpack" => Listpack::new(bytes),
+        _ => return refuse("ERR Not a listpack encoded object."),
+    };
+    let mut text = format!("bytes:{} elements:{}\n", pack.file_bytes(), pack.len());
+    describe_elements(pack, &mut text);
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+/// Replies: a line for each quicklist node. If the optional argument is not 0, also a line for each element.
+pub(super) fn quicklist(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let is_detailed = args.try_get(3).is_some_and(is_on);
+    make_hot(ctx, args.get(2))?;
+    let Some(ListRef::Large(list)) = ListRef::of(stored_entry(ctx, args.get(2))?) else {
+        return refuse("ERR Not a quicklist encoded object.");
+    };
+    let mut text = format!("nodes:{} elements:{}\n", list.nodes(), list.len());
+    let mut seen = 0;
+    for (index, node) in list.stored_nodes(0).enumerate() {
+        let (kind, bytes, pack) = match node {
+            StoredNode::Listpack(pack) => {
+                let bytes = Listpack::new(pack).file_bytes();
+                ("listpack", bytes, Some(Cow::Borrowed(pack)))
+            }
+            StoredNode::Plain(element) => ("plain", element.len(), None),
+            StoredNode::Compressed { bytes, len } => {
+                let pack = lzf::decompress(bytes, len).map(Cow::Owned);
+                ("compressed", bytes.len(), pack)
+            }
+        };
+        let pack = pack.as_deref().map(Listpack::new);
+        let elements = pack.map_or(1, Listpack::len);
+        seen += elements;
+        // Writing to a string cannot fail.
+        let _ = writeln!(
+            text,
+            "node {index}: {kind} bytes:{bytes} elements:{elements}"
+        );
+        if let Some(pack) = pack.filter(|_| is_detailed) {
+            describe_elements(pack, &mut text);
+        }
+    }
+    debug_assert_eq!(seen, list.len(), "the elements of all nodes");
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+/// Appends a line for each element of a listpack: its index, how many bytes it takes, and its value.
+fn describe_elements(pack: Listpack<'_>, text: &mut String) {
+    let (mut at, mut index) = (pack.begin(), 0);
+    while at < pack.end() {
+        let (item, next) = pack.step(at);
+        let bytes = next - at;
+        let _ = match item {
+            Item::Int(value) => writeln!(text, "{index}: bytes:{bytes} int:{value}"),
+            Item::Bytes(value) => {
+                let value = value.escape_ascii();
+                writeln!(text, "{index}: bytes:{bytes} text:\"{value}\"")
+            }
+        };
+        (at, index) = (next, index + 1);
+    }
+    debug_assert_eq!(index, pack.len(), "the number of elements in the header");
+}
+
+/// Replies: the lengths of the key and of the string, under the field names of Redis, and the size of the record
+/// that holds both. A long string has an allocation of its own, with `val_sds_avail` free bytes.
+pub(super) fn sdslen(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    make_hot(ctx, args.get(2))?;
+    let entry = stored_entry(ctx, args.get(2))?;
+    let text = match entry.body() {
+        Body::Int(_) => None,
+        Body::Bytes(_) | Body::Object(_) => StringRef::of(entry),
+    };
+    let text = text.ok_or("ERR Not an sds encoded string.")?;
+    let (key_len, len) = (entry.key().len(), text.as_bytes().len());
+    let record = entry.record_bytes();
+    let capacity = string_capacity(ctx, args.get(2));
+    debug_assert!(
+        capacity.is_none_or(|capacity| capacity >= len),
+        "{len} bytes do not fit into the allocation of the string"
+    );
+    let free = capacity.map_or(0, |capacity| capacity.saturating_sub(len));
+    ctx.reply.simple(&format!(
+        "key_sds_len:{key_len}, key_sds_avail:0, val_sds_len:{len}, val_sds_avail:{free}, record_bytes:{record}"
+    ));
+    Ok(())
+}

@@ -1,0 +1,141 @@
+//! FLUSHALL, FLUSHDB, SWAPDB and DBSIZE.
+
+use super::row;
+use crate::ctx::{ServerCtx, ServerSpec};
+use crate::persistence::save_context;
+use dovetail_base::DbIndex;
+use dovetail_command::options::{existing_db, is, is_flush_mode, parse_as};
+use dovetail_command::rows::{ALL_SHARDS, FAST_READ, FAST_WRITE, PER_KEY};
+use dovetail_command::spec::{Categories, Databases, Traits};
+use dovetail_command::{CmdError, Flags, Outcome, module, refuse};
+use dovetail_dataset::keyspace::{Db, Keyspace};
+use dovetail_resp::Args;
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    row("dbsize", 1, "1.0.0", FAST_READ, dbsize)
+        .categories(Categories::KEYSPACE)
+        .tips(&["request_policy:all_shards", "response_policy:agg_sum"])
+        .doc("", "Counts the keys of the selected database."),
+    row("flushall", -1, "1.0.0", Flags::WRITE, flushall)
+        .traits(Traits::ONLY_DELETES)
+        .cost(PER_KEY)
+        .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .tips(ALL_SHARDS)
+        .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
+        .databases(Databases::All)
+        .doc("[ASYNC | SYNC]", "Removes all keys of all databases."),
+    row("flushdb", -1, "1.0.0", Flags::WRITE, flushdb)
+        .traits(Traits::ONLY_DELETES)
+        .cost(PER_KEY)
+        .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .tips(ALL_SHARDS)
+        .history(&[("4.0.0", "`ASYNC`."), ("6.2.0", "`SYNC`.")])
+        .doc(
+            "[ASYNC | SYNC]",
+            "Removes all keys of the selected database.",
+        ),
+    row("swapdb", 3, "4.0.0", FAST_WRITE, swapdb)
+        .cost("O(N) where N is the number of watched keys")
+        .categories(Categories::KEYSPACE.union(Categories::DANGEROUS))
+        .databases(Databases::Named(1, 2))
+        .doc("index1 index2", "Swaps the contents of two databases."),
+];
+
+fn dbsize(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let all = ctx.keyspace.peek_db(ctx.db).len();
+    ctx.reply
+        .count(all.saturating_sub(ctx.keyspace.hidden_keys(ctx.db)));
+    Ok(())
+}
+
+fn flushall(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let is_lazy = is_lazy(ctx, args)?;
+    ctx.keyspace.flush_all();
+    module::dataset_replaced(ctx);
+    debug_assert!(
+        ctx.keyspace.iter().all(Db::is_empty),
+        "FLUSHALL leaves no key"
+    );
+    finish(ctx, is_lazy);
+    // Stop a running snapshot, because it still has the removed keys. Replicas that wait for it will ask again.
+    let (persistence, mut context) = save_context(ctx);
+    persistence.kill_snapshot(&mut context);
+    // Save an empty snapshot over the old one, but not while the append-only file is being loaded: the
+    // existing snapshot may have later changes.
+    if !persistence.is_loading() && !persistence.save_points(context.config).is_empty() {
+        drop(persistence.save_blocking(&mut context));
+    }
+    Ok(())
+}
+
+fn flushdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let is_lazy = is_lazy(ctx, args)?;
+    ctx.keyspace.flush(ctx.db);
+    if ctx.db == DbIndex(0) {
+        module::drop_blocks(ctx);
+        module::dataset_replaced(ctx);
+    }
+    debug_assert!(
+        ctx.keyspace.peek_db(ctx.db).is_empty(),
+        "FLUSHDB leaves no key"
+    );
+    finish(ctx, is_lazy);
+    Ok(())
+}
+
+fn swapdb(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.server.cluster.is_some() {
+        return refuse("ERR SWAPDB is not allowed in cluster mode");
+    }
+    ctx.server.stats.count_incompatible();
+    let first = parse_as(args.get(1)).ok_or("ERR invalid first DB index")?;
+    let second = parse_as(args.get(2)).ok_or("ERR invalid second DB index")?;
+    let known = |number: i32| existing_db(ctx, number.into()).ok_or(CmdError::DbOutOfRange);
+    let (first, second) = (known(first)?, known(second)?);
+    let len = |keyspace: &Keyspace, db| keyspace.peek_db(db).len();
+    let lens = (len(ctx.keyspace, first), len(ctx.keyspace, second));
+    ctx.keyspace.swap(first, second);
+    debug_assert_eq!(
+        (len(ctx.keyspace, second), len(ctx.keyspace, first)),
+        lens,
+        "the numbers of keys"
+    );
+    if (first == DbIndex(0)) != (second == DbIndex(0)) {
+        module::dataset_replaced(ctx);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Parses the option SYNC or ASYNC. Returns true if the memory of the removed values is freed in the background, and
+/// false if it is freed before the reply.
+fn is_lazy(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    match args.len() {
+        1 => Ok(ctx.config.memory.lazyfree_lazy_user_flush),
+        2 if is_flush_mode(args.get(1)) => Ok(is(args.get(1), "async")),
+        _ => Err(CmdError::Syntax),
+    }
+}
+
+/// Frees the removed values now unless `is_lazy`, and replies. The flush is propagated even if it removed
+/// nothing here, because operators use it to empty the replicas too.
+fn finish(ctx: &mut ServerCtx<'_>, is_lazy: bool) {
+    ctx.propagation.force();
+    // Fail all running slot imports, because the flush has removed their keys. Slot exports detect the flush
+    // themselves.
+    ctx.server
+        .migrations
+        .fail_imports("a client has removed all keys", ctx.now.unix_ms());
+    if !is_lazy {
+        // `free_some` adds to `lazily_freed`. A SYNC flush must not count as lazy, so the counter is restored.
+        let counted = ctx.keyspace.stats.lazily_freed;
+        while ctx.keyspace.free_some(u32::MAX) {}
+        debug_assert_eq!(
+            ctx.keyspace.pending_free(),
+            0,
+            "the memory is free before the reply"
+        );
+        ctx.keyspace.stats.lazily_freed = counted;
+    }
+    ctx.reply.ok();
+}

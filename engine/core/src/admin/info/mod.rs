@@ -1,0 +1,267 @@
+//! INFO: figures about the server, in sections of `field:value` lines.
+//!
+//! Shape: a section is a row of [`SECTIONS`] and a function that writes its fields with `put`. The
+//! figures of the process are read once per call.
+//! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
+
+mod server;
+
+use super::row;
+use crate::ctx::{ServerCtx, ServerSpec};
+use crate::memory::facts;
+use crate::stats::CommandStats;
+use crate::{client, memory, persistence, replication, stats, tiering};
+use dovetail_command::Outcome;
+use dovetail_command::ctx::{ProcessStats, TlsCertificates};
+use dovetail_command::options::db_indexes;
+use dovetail_command::rows::{ANY_STATE, PER_SHARD};
+use dovetail_resp::Args;
+use dovetail_seam::value_type::ModuleValue as _;
+use std::fmt::{Display, Write};
+
+pub(crate) const SPECS: &[ServerSpec] = &[row("info", -1, "1.0.0", ANY_STATE, info)
+    .categories(dovetail_command::Categories::DANGEROUS)
+    .tips(PER_SHARD)
+    .history(&[("7.0.0", "Several sections in one call.")])
+    .doc(
+        "[section [section ...]]",
+        "Returns figures about the server, in sections.",
+    )];
+
+/// The data from which the sections of INFO are written.
+pub(crate) struct View<'a, 'c> {
+    pub(crate) ctx: &'a ServerCtx<'c>,
+    pub(crate) facts: ProcessStats,
+    /// The certificates for encrypted connections.
+    pub(crate) certificates: TlsCertificates,
+}
+
+impl<'a, 'c> View<'a, 'c> {
+    pub(crate) fn of(ctx: &'a mut ServerCtx<'c>) -> Self {
+        collect_lookup_counts(ctx);
+        let facts = facts(ctx);
+        let stats = &mut ctx.server.stats.counters;
+        stats.peak_memory = stats.peak_memory.max(facts.used_memory);
+        let certificates = ctx.host.tls_certificates();
+        Self {
+            ctx,
+            facts,
+            certificates,
+        }
+    }
+
+    /// How many clients wait in a blocking command. Two kinds of clients are marked as blocked but do not
+    /// count: the one that runs a slow script, and those that wait for cold values.
+    pub(crate) fn blocked_clients(&self) -> usize {
+        let busy = usize::from(self.ctx.server.scripts.busy.is_some());
+        self.ctx.server.clients.blocked - busy - self.ctx.server.clients.awaiting_store
+    }
+
+    /// The name and the statistics of each command that was called or rejected.
+    pub(crate) fn used_commands(&self) -> impl Iterator<Item = (&str, &CommandStats)> {
+        let rows = self.ctx.commands.rows().map(|(_, row)| &*row.full_name);
+        let all = rows.zip(&self.ctx.server.stats.commands[..]);
+        all.filter(|(_, stats)| stats.calls + stats.rejected + stats.failed > 0)
+    }
+}
+
+/// The text of INFO while it is being written.
+#[derive(Debug, Default)]
+pub(crate) struct InfoFields(String);
+
+impl InfoFields {
+    /// Adds a line `name:value`.
+    pub(crate) fn put(&mut self, name: impl Display, value: impl Display) {
+        // Writing to a string cannot fail.
+        let _ = write!(self.0, "{name}:{value}\r\n");
+    }
+
+    /// Adds the field `name` with a number of bytes, and the field `name_human` with a form such as `1.50M`.
+    pub(crate) fn put_size(&mut self, name: &str, bytes: u64) {
+        self.put(name, bytes);
+        self.put(format_args!("{name}_human"), human(bytes));
+    }
+}
+
+/// Says which INFO requests include a section.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Shown {
+    /// The section is included even when INFO has no arguments.
+    ByDefault,
+    /// The section is included only if INFO names it, or is called with `all` or `everything`.
+    WithAll,
+    /// The section is included only if INFO names it.
+    ByName,
+    /// Like `ByDefault` if the server has a store for cold values, and like `ByName` otherwise.
+    WithTiering,
+}
+
+/// The title of a section, when it is shown, and the function that writes its fields. The title is also the argument
+/// that selects the section, in upper or lower case.
+type Section = (&'static str, Shown, fn(&View<'_, '_>, &mut InfoFields));
+
+/// All sections, in the order of the reply.
+const SECTIONS: &[Section] = &[
+    ("Server", Shown::ByDefault, server::server),
+    ("Clients", Shown::ByDefault, client::info::clients),
+    ("Memory", Shown::ByDefault, memory::info::memory),
+    (
+        "Persistence",
+        Shown::ByDefault,
+        persistence::info::persistence,
+    ),
+    ("Tiered", Shown::WithTiering, tiering::info::tiered),
+    ("Threads", Shown::ByDefault, server::threads),
+    ("Stats", Shown::ByDefault, stats::info::stats),
+    (
+        "Replication",
+        Shown::ByDefault,
+        replication::info::replication,
+    ),
+    ("CPU", Shown::ByDefault, server::cpu),
+    ("Modules", Shown::ByDefault, modules),
+    ("Commandstats", Shown::WithAll, stats::info::commandstats),
+    ("Errorstats", Shown::ByDefault, stats::info::errorstats),
+    ("Latencystats", Shown::WithAll, stats::info::latencystats),
+    ("Cluster", Shown::ByDefault, cluster),
+    ("Keyspace", Shown::ByDefault, stats::info::keyspace),
+    ("Hotkeys", Shown::ByDefault, stats::info::hotkeys),
+    ("TLS", Shown::WithAll, server::tls),
+    ("Conditions", Shown::WithAll, conditions),
+    ("Debug", Shown::ByName, stats::info::debug),
+];
+
+/// Replies: verbatim text; empty when none of the given sections exists.
+fn info(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let text = sections(ctx, args, |_| true);
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+/// The text of the sections that `args` asks for and whose titles `is_offered` accepts.
+pub fn sections(ctx: &mut ServerCtx<'_>, args: &Args<'_>, is_offered: fn(&str) -> bool) -> String {
+    let has_tier = ctx.keyspace.tier().is_some();
+    let view = View::of(ctx);
+    let mut out = InfoFields::default();
+    for &(title, shown, put) in SECTIONS {
+        if is_offered(title) && is_wanted(title, shown, args, has_tier) {
+            let gap = if out.0.is_empty() { "" } else { "\r\n" };
+            out.0.extend([gap, "# ", title, "\r\n"]);
+            put(&view, &mut out);
+        }
+    }
+    out.0
+}
+
+/// The `name:value` lines of all INFO fields that are available without iterating over clients or keys.
+pub(crate) fn counters(view: &View<'_, '_>) -> String {
+    let sections = [
+        server::server,
+        client::info::counts,
+        memory::info::memory,
+        persistence::info::persistence,
+        stats::info::stats,
+        replication::info::replication,
+        server::cpu,
+        cluster,
+    ];
+    let mut fields = InfoFields::default();
+    for put in sections {
+        put(view, &mut fields);
+    }
+    fields.0
+}
+
+/// Writes an INFO field for each current problem that needs an operator's attention, the worst first.
+fn conditions(view: &View<'_, '_>, out: &mut InfoFields) {
+    for condition in view.ctx.server.stats.conditions.present() {
+        out.put(condition.name, &condition.text);
+    }
+}
+
+/// Writes a line for each module, and for each block of data that a missing module has written beside the keys.
+fn modules(view: &View<'_, '_>, out: &mut InfoFields) {
+    for module in view.ctx.commands.modules() {
+        let (name, version) = (module.name, module.version);
+        let rest = "api=1,filters=0,usedby=[],using=[],options=[]";
+        out.put("module", format_args!("name={name},ver={version},{rest}"));
+    }
+    let (blocks, states) = (view.ctx.keyspace.module_blocks(), view.ctx.modules);
+    let carried = blocks.iter().filter(|it| !states.reads_block(it.data.id()));
+    for (index, block) in carried.enumerate() {
+        let (id, place, bytes) = (block.data.id(), block.place.name(), block.file_bytes);
+        let (name, version) = (id.name(), id.version());
+        out.put(
+            format_args!("carried_block{index}"),
+            format_args!("type={name},version={version},place={place},bytes={bytes}"),
+        );
+    }
+}
+
+/// Writes the `cluster` section of INFO: `cluster_enabled`, and the fields of CLUSTER INFO.
+fn cluster(view: &View<'_, '_>, out: &mut InfoFields) {
+    let bus = view.ctx.server.cluster.as_deref();
+    out.put("cluster_enabled", u8::from(bus.is_some()));
+    for (name, value) in bus.iter().flat_map(|bus| bus.info_fields()) {
+        out.put(name, value);
+    }
+}
+
+fn is_wanted(title: &str, shown: Shown, args: &Args<'_>, has_tier: bool) -> bool {
+    let by_default = shown == Shown::ByDefault || (shown == Shown::WithTiering && has_tier);
+    if args.len() == 1 {
+        return by_default;
+    }
+    args.iter_from(1)
+        .any(|word| match word.to_ascii_lowercase().as_slice() {
+            b"default" => by_default,
+            b"all" | b"everything" => by_default || shown == Shown::WithAll,
+            name => name.eq_ignore_ascii_case(title.as_bytes()),
+        })
+}
+
+/// Adds the lookup counters of all databases to the statistics of the keyspace.
+pub(super) fn collect_lookup_counts(ctx: &mut ServerCtx<'_>) {
+    for index in db_indexes(ctx.keyspace) {
+        let (hits, misses) = ctx.keyspace.db(index).take_lookups();
+        ctx.keyspace.stats.hits += hits;
+        ctx.keyspace.stats.misses += misses;
+    }
+}
+
+/// Formats a number of bytes for humans: `1.50M`.
+pub(crate) fn human(bytes: u64) -> String {
+    const UNITS: [(u64, &str); 5] = [
+        (1 << 50, "P"),
+        (1 << 40, "T"),
+        (1 << 30, "G"),
+        (1 << 20, "M"),
+        (1 << 10, "K"),
+    ];
+    match UNITS.iter().find(|(size, _)| bytes >= *size) {
+        None => format!("{bytes}B"),
+        Some((size, unit)) => format!("{:.2}{unit}", ratio(bytes, *size)),
+    }
+}
+
+/// `part` divided by `whole`; 0 if `whole` is 0.
+pub(crate) fn ratio(part: u64, whole: u64) -> f64 {
+    if whole == 0 {
+        0.0
+    } else {
+        part as f64 / whole as f64
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_are_formatted_with_a_unit() {
+        assert_eq!(human(0), "0B");
+        assert_eq!(human(1023), "1023B");
+        assert_eq!(human(1536), "1.50K");
+        assert_eq!(human(3 << 30), "3.00G");
+    }
+}

@@ -1,0 +1,127 @@
+//! The `server`, `threads`, `tls` and `cpu` sections of INFO.
+
+use super::{InfoFields, View};
+
+/// Writes the `server` section of INFO: version, process, uptime and listeners.
+pub(super) fn server(view: &View<'_, '_>, out: &mut InfoFields) {
+    let ctx = view.ctx;
+    let (stats, network, identity) = (
+        &ctx.server.stats.counters,
+        &ctx.config.network,
+        ctx.server.identity,
+    );
+    let uptime = ctx.now.monotonic.minus(stats.started).as_secs();
+    out.put("redis_version", ctx.config.process.redis_version);
+    out.put("server_name", "dovetail");
+    out.put("dovetail_version", env!("CARGO_PKG_VERSION"));
+    out.put("redis_git_sha1", "00000000");
+    out.put("redis_git_dirty", 0);
+    out.put("redis_build_id", "0");
+    let mode = match ctx.server.cluster.is_some() {
+        true => "cluster",
+        false if ctx.host.sentinel().is_some() => "sentinel",
+        false => "standalone",
+    };
+    out.put("redis_mode", mode);
+    out.put("server_mode", mode);
+    out.put("os", &identity.os);
+    out.put("arch_bits", usize::BITS);
+    out.put("monotonic_clock", "POSIX clock_gettime");
+    out.put("multiplexing_api", stats.poller);
+    out.put("process_id", identity.pid);
+    out.put("process_supervised", &identity.supervised);
+    out.put("run_id", &identity.run_id);
+    let tls = &ctx.config.tls;
+    let port = match network.port {
+        0 => tls.tls_port,
+        port => port,
+    };
+    out.put("tcp_port", port);
+    out.put("server_time_usec", ctx.now.unix_us);
+    out.put("uptime_in_seconds", uptime);
+    out.put("uptime_in_days", uptime / 86_400);
+    out.put("hz", network.hz);
+    out.put("configured_hz", network.hz);
+    out.put("clients_hz", network.hz);
+    out.put("lru_clock", ctx.now.unix_secs() & 0x00ff_ffff);
+    out.put("executable", &identity.executable);
+    out.put("config_file", &identity.config_file);
+    let io_threads = stats.counters.calls.io_threads;
+    out.put("io_threads_active", u8::from(io_threads > 0));
+    if let Some(ending) = ctx.server.replication.pending_shutdown() {
+        let left = ending.deadline.minus(ctx.now.monotonic);
+        out.put("shutdown_in_milliseconds", left.as_millis());
+    }
+    out.put("availability_zone", network.availability_zone.to_text());
+    listeners(view, out);
+}
+
+fn listeners(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (network, tls) = (&view.ctx.config.network, &view.ctx.config.tls);
+    let mut lines = Vec::new();
+    let binds = network.bind.0.iter();
+    let binds: String = binds.map(|it| format!(",bind={}", it.to_text())).collect();
+    if network.port != 0 {
+        lines.push(format!("name=tcp{binds},port={}", network.port));
+    }
+    if !network.unixsocket.is_empty() {
+        lines.push(format!("name=unix,bind={}", network.unixsocket.to_text()));
+    }
+    if tls.tls_port != 0 {
+        lines.push(format!("name=tls{binds},port={}", tls.tls_port));
+    }
+    for (index, line) in lines.iter().enumerate() {
+        out.put(format_args!("listener{index}"), line);
+    }
+}
+
+/// Writes an `io_thread_N` field of INFO for each I/O thread. Thread 0 also runs the commands.
+pub(super) fn threads(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    if stats.thread_loads.is_empty() {
+        let clients = view.ctx.server.clients.len();
+        let (reads, writes) = (stats.reads, stats.writes);
+        let line = format!("clients={clients},reads={reads},writes={writes}");
+        out.put("io_thread_0", line);
+    }
+    for (index, load) in stats.thread_loads.iter().enumerate() {
+        out.put(
+            format_args!("io_thread_{index}"),
+            format_args!(
+                "clients={},reads={},writes={},busy_percent={}",
+                load.connections, load.reads, load.writes, load.busy_percent
+            ),
+        );
+    }
+}
+
+/// Writes the INFO fields with the serial number and the remaining lifetime of each TLS certificate.
+pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
+    let now = view.ctx.now.unix_secs();
+    let all = &view.certificates;
+    for (name, certificate) in [
+        ("server", &all.server),
+        ("client", &all.client),
+        ("ca", &all.authority),
+    ] {
+        let (serial, expires) = match certificate {
+            Some(it) => (it.serial.as_str(), it.expires_unix_secs.saturating_sub(now)),
+            None => ("none", 0),
+        };
+        out.put(format_args!("tls_{name}_cert_serial"), serial);
+        out.put(format_args!("tls_{name}_cert_expires_in_seconds"), expires);
+    }
+}
+
+/// Writes the `cpu` section of INFO: processor time, in seconds.
+pub(super) fn cpu(view: &View<'_, '_>, out: &mut InfoFields) {
+    let facts = &view.facts;
+    for (suffix, [system, user]) in [
+        ("", facts.cpu),
+        ("_children", facts.cpu_children),
+        ("_main_thread", facts.cpu_main_thread),
+    ] {
+        out.put(format!("used_cpu_sys{suffix}"), format!("{system:.6}"));
+        out.put(format!("used_cpu_user{suffix}"), format!("{user:.6}"));
+    }
+}

@@ -1,0 +1,63 @@
+//! TIME, MONITOR and MODULE.
+
+use super::row;
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx, ServerSpec, container, help, server_spec};
+use dovetail_command::rows::{ADMIN, FAST_ANY_STATE, UNORDERED, VARIES};
+use dovetail_command::{Flags, Group, Outcome, module, refuse};
+use dovetail_resp::Args;
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    container("module", Group::Server, "4.0.0")
+        .doc(
+            "",
+            "Shows the modules, which are compiled into this server.",
+        )
+        .subcommands(&[
+            help(Group::Server, "5.0.0"),
+            server_spec("list", 2, module_list)
+                .of(Group::Server, "4.0.0", "O(1)")
+                .flags(Flags::ADMIN.union(Flags::NOSCRIPT))
+                .tips(UNORDERED)
+                .doc(
+                    "",
+                    "Lists the modules that add types of values, with their versions.",
+                ),
+        ]),
+    row("monitor", 1, "1.0.0", ADMIN, monitor)
+        .doc("", "Streams every command that the server runs."),
+    row("time", 1, "2.6.0", FAST_ANY_STATE, time)
+        .tips(VARIES)
+        .doc(
+            "",
+            "Returns the time of the server: unix seconds, and microseconds of the second.",
+        ),
+];
+
+fn module_list(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    module::reply_list(&mut ctx.reply, ctx.commands.modules());
+    Ok(())
+}
+
+fn monitor(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let conn = ctx.conn;
+    let session = ctx.session();
+    if session.flags.intersects(SessionFlags::EXECUTING) {
+        return refuse("ERR MONITOR isn't allowed for DENY BLOCKING client");
+    }
+    session.flags.set(SessionFlags::MONITOR);
+    if !ctx.server.clients.monitors.contains(&conn) {
+        ctx.server.clients.monitors.push(conn);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn time(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let busy = ctx.server.scripts.busy.as_ref();
+    let now = busy.map_or(ctx.now, |script| script.now);
+    let micros = now.unix_us;
+    let parts = [micros / 1_000_000, micros % 1_000_000];
+    ctx.reply.bulks(parts.map(|part| part.to_string()));
+    Ok(())
+}

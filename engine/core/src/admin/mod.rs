@@ -1,0 +1,50 @@
+//! Commands on the server as a whole: configuration, statistics, saving, flushing, shutdown.
+//!
+//! Not here: connections (`client`), keys (`keys`).
+
+pub(crate) mod command;
+pub(crate) mod config;
+pub(crate) mod debug;
+mod digest;
+pub(crate) mod flush;
+pub(crate) mod info;
+pub(crate) mod lolwut;
+pub(crate) mod misc;
+
+pub(crate) use info::{InfoFields, View, counters, human, ratio};
+
+use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
+use dovetail_command::{Flags, Group};
+use dovetail_config::Locality;
+
+/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+pub(crate) const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: ServerHandler,
+) -> ServerSpec {
+    let spec = server_spec(name, arity, run).flags(flags);
+    spec.of(Group::Server, since, "O(1)")
+}
+
+/// Classifies the client's connection as local or remote, for directives such as `enable-debug-command`.
+fn locality(ctx: &mut ServerCtx<'_>) -> Locality {
+    if ctx.session().is_local() {
+        Locality::Local
+    } else {
+        Locality::Remote
+    }
+}
+
+/// The row of a command of the group `generic`.
+pub(crate) const fn generic_row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: ServerHandler,
+) -> ServerSpec {
+    row(name, arity, since, flags, run).of(Group::Generic, since, "O(1)")
+}

@@ -1,0 +1,80 @@
+//! The list of problems that an operator should look at, and the counters that some checks need.
+//!
+//! `alerts` checks once a second which conditions hold. Code that shows the list only reads it.
+
+use dovetail_base::Micros;
+use std::collections::VecDeque;
+
+/// The time between two checks of all conditions.
+const PERIOD: Micros = Micros::from_secs(1);
+/// How many checks, one per second, make up the "last minute" over which the growth of counters is measured.
+const RECENT: usize = 60;
+
+/// A problem that exists now and that an operator should look at.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Condition {
+    /// Its name, which never changes, because alerts use it.
+    pub(crate) name: &'static str,
+    /// The message for operators: the problem and the numbers that show it.
+    pub(crate) text: String,
+}
+
+/// The problems that exist now and that an operator should look at, the most severe first.
+#[derive(Debug, Default)]
+pub(crate) struct Conditions {
+    present: Vec<Condition>,
+    next_look: Micros,
+    /// The counters at each check of the last minute.
+    history: VecDeque<Counters>,
+}
+
+/// A sample of the server's counters. The checks compare two samples to find what happened in the last minute.
+/// The fields are copies of the statistics with these names.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counters {
+    pub(super) at: Micros,
+    pub(super) out_of_memory: u64,
+    pub(super) rejected_connections: u64,
+    pub(super) ack_timeouts: u64,
+    pub(super) ended_clients: u64,
+    pub(super) delayed_writes: u64,
+    pub(super) busy_us: u64,
+    pub(super) cold_read_errors: u64,
+    pub(super) cold_write_failures: u64,
+    /// The waits of clients for the store for cold values: how many have begun, how many still run, and their time.
+    pub(super) cold_waits: u64,
+    pub(super) cold_waits_running: u64,
+    pub(super) cold_wait_us: u64,
+    pub(super) blocking_read_us: u64,
+    pub(super) without_core: Micros,
+}
+
+impl Conditions {
+    /// The problems that exist now, the most severe first.
+    #[must_use]
+    pub(crate) fn present(&self) -> &[Condition] {
+        &self.present
+    }
+
+    /// Whether it is time to check the conditions again.
+    #[must_use]
+    pub(crate) fn is_due(&self, now: Micros) -> bool {
+        now >= self.next_look
+    }
+
+    /// Begins a check with the present counters. Returns the counters of a minute ago.
+    pub(crate) fn begin_check(&mut self, now: Counters) -> Counters {
+        self.next_look = now.at.plus(PERIOD);
+        let before = *self.history.front().unwrap_or(&now);
+        self.history.push_back(now);
+        if self.history.len() > RECENT {
+            self.history.pop_front();
+        }
+        before
+    }
+
+    /// Stores the problems that a check has found. Returns those of the check before it.
+    pub(crate) fn end_check(&mut self, present: Vec<Condition>) -> Vec<Condition> {
+        std::mem::replace(&mut self.present, present)
+    }
+}

@@ -1,0 +1,369 @@
+//! The problems that an operator should look at: one list, shown by the status page, `/metrics`, INFO and the
+//! server's log.
+//!
+//! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. A condition that
+//! counts the events of the last minute stays listed for a minute. Code that shows the list only reads it.
+//! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row
+//! for each.
+
+mod history;
+mod tiering;
+
+pub(crate) use history::Conditions;
+
+use crate::ctx::ServerCtx;
+use crate::memory::reason_to_stop_replica;
+use crate::persistence::PersistenceRestriction;
+use crate::replication::{ReplicationRestriction, replica_address};
+use crate::stats::Job;
+use dovetail_base::Micros;
+use dovetail_seam::cold::Refusal;
+use dovetail_seam::log_event;
+use history::{Condition, Counters};
+
+/// The operator is warned about a TLS certificate that expires within this many seconds.
+const RENEWAL_SECS: u64 = 14 * 24 * 3600;
+/// A replica is reported as silent if it has sent no acknowledgement for longer than this.
+const SILENCE_SECS: u64 = 5;
+/// The event loop counts as overloaded if it was busy for this percentage of the last minute.
+const BUSY_PERCENT: u64 = 90;
+/// The machine counts as overloaded if the event loop waited for a processor core for this percentage of the last
+/// minute.
+const WITHOUT_CORE_PERCENT: u64 = 10;
+
+/// The input of each check: the state of the server and its counters.
+struct Look<'a, 'c> {
+    ctx: &'a ServerCtx<'c>,
+    now: Counters,
+    /// The counters of a minute ago, or of the server's start if that was more recent.
+    before: Counters,
+    used_memory: u64,
+    /// The earliest expiry time of the server's TLS certificates, in unix seconds.
+    certificate: Option<u64>,
+    /// See [`ServerCtx::reason_to_stop_replica`].
+    replica_stop: Option<Refusal>,
+}
+
+type Check = fn(&Look<'_, '_>) -> Option<String>;
+
+/// The name and the check function of each condition, the most severe first.
+const CHECKS: &[(&str, Check)] = &[
+    ("clients-refused", clients_refused),
+    ("writes-refused", writes_refused),
+    ("replica-stopped", replica_stopped),
+    ("tiered-replica-stopped", tiering::replica_stopped),
+    ("tiered-failed", tiering::failed),
+    ("tiered-read-errors", tiering::read_errors),
+    ("tiered-full", tiering::full),
+    ("memory-full", memory_full),
+    ("cluster-incomplete", cluster_incomplete),
+    ("replication-log", replication_log),
+    ("primary-lost", primary_lost),
+    ("log-failed", log_failed),
+    ("save-failed", save_failed),
+    ("disk-slow", disk_slow),
+    ("tiered-keys-fill-memory", tiering::keys_fill_memory),
+    ("tiered-slow", tiering::slow),
+    ("tiered-blocking", tiering::blocking),
+    ("no-processor", no_processor),
+    ("busy", busy),
+    ("connections-refused", connections_refused),
+    ("clients-ended", clients_ended),
+    ("replica-behind", replica_behind),
+    ("tiered-without-maxmemory", tiering::without_maxmemory),
+    ("tiered-unsaved", tiering::unsaved),
+    ("certificate-expires", certificate_expires),
+    ("slow-commands", slow_commands),
+];
+
+/// The names of all conditions.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    CHECKS.iter().map(|(name, _)| *name)
+}
+
+/// Checks which conditions hold, and logs those that have begun or ended. `used_memory` is in bytes.
+pub(crate) fn look(ctx: &mut ServerCtx<'_>, used_memory: u64) {
+    let has_tls = ctx.config.tls.tls_port != 0;
+    let certificates = has_tls.then(|| ctx.host.tls_certificates());
+    let certificates = certificates
+        .into_iter()
+        .flat_map(|all| [all.server, all.client, all.authority]);
+    let certificate = certificates.flatten().map(|it| it.expires_unix_secs).min();
+    let (now, replica_stop) = (read_counters(ctx), reason_to_stop_replica(ctx));
+    let before = ctx.server.stats.conditions.begin_check(now);
+    let view = Look {
+        ctx,
+        now,
+        before,
+        used_memory,
+        certificate,
+        replica_stop,
+    };
+    let holds =
+        |(name, check): &(&'static str, Check)| check(&view).map(|text| Condition { name, text });
+    let present: Vec<Condition> = CHECKS.iter().filter_map(holds).collect();
+    let past = ctx.server.stats.conditions.end_check(present.clone());
+    let lacks = |all: &[Condition], one: &Condition| all.iter().all(|it| it.name != one.name);
+    for begun in present.iter().filter(|it| lacks(&past, it)) {
+        let line = format!("Needs a look ({}): {}", begun.name, begun.text);
+        ctx.host.log(log_event::CONDITION_BEGAN, &line);
+    }
+    for ended in past.iter().filter(|it| lacks(&present, it)) {
+        let line = format!("Over ({}): {}", ended.name, ended.text);
+        ctx.host.log(log_event::CONDITION_ENDED, &line);
+    }
+}
+
+fn read_counters(ctx: &mut ServerCtx<'_>) -> Counters {
+    let stats = &ctx.server.stats.counters;
+    let mut errors = stats.errors_by_prefix.iter();
+    let out_of_memory = errors.find(|(prefix, _)| **prefix == *"OOM");
+    let (readers, writers) = (
+        &ctx.server.stats.tiered.readers,
+        &ctx.server.stats.tiered.writers,
+    );
+    let (tier, now) = (ctx.keyspace.tier(), ctx.now.monotonic);
+    Counters {
+        at: now,
+        out_of_memory: out_of_memory.map_or(0, |(_, count)| *count),
+        rejected_connections: stats.rejected_connections,
+        ack_timeouts: stats.ack_timeouts,
+        ended_clients: stats.evicted_clients,
+        delayed_writes: ctx.server.persistence.progress().delayed_fsyncs,
+        busy_us: stats.turn_us,
+        cold_read_errors: tier.map_or(0, |tier| tier.stats().read_errors),
+        cold_write_failures: ctx.server.stats.tiered.write_failures,
+        cold_waits: readers.begun + writers.begun,
+        cold_waits_running: readers.running + writers.running,
+        cold_wait_us: readers.micros(now) + writers.micros(now),
+        blocking_read_us: stats.jobs.nanos(Job::BlockingRead) / 1000,
+        without_core: ctx.host.time_without_core(),
+    }
+}
+
+impl Look<'_, '_> {
+    /// How much `counter` has grown in the last minute. `None` if it has not grown.
+    fn growth(&self, counter: fn(&Counters) -> u64) -> Option<u64> {
+        // CONFIG RESETSTAT sets counters to 0.
+        let growth = counter(&self.now).saturating_sub(counter(&self.before));
+        (growth > 0).then_some(growth)
+    }
+
+    /// The growth of `time`, a counter of microseconds, as a percentage of the last minute. `None` if it is below
+    /// `least`.
+    fn percent(&self, time: fn(&Counters) -> u64, least: u64) -> Option<u64> {
+        let period = self.now.at.minus(self.before.at);
+        let percent = self.growth(time)? * 100 / period.0.max(1);
+        (period >= Micros::from_secs(5) && percent >= least).then_some(percent)
+    }
+}
+
+fn clients_refused(view: &Look<'_, '_>) -> Option<String> {
+    let text = match view.ctx.server.replication.restriction() {
+        ReplicationRestriction::BehindReplica => {
+            "Clients get errors: this primary has restarted, and another server has data that it has lost"
+        }
+        ReplicationRestriction::Stale { .. } => {
+            "Clients get errors: this replica has lost its primary, and may not show old data"
+        }
+        _ => return None,
+    };
+    Some(text.to_owned())
+}
+
+fn writes_refused(view: &Look<'_, '_>) -> Option<String> {
+    let ctx = view.ctx;
+    if ctx.server.persistence.restriction() == PersistenceRestriction::ReadOnly {
+        return Some("Writes get errors, because changes cannot be stored on the disk".to_owned());
+    }
+    let why = match ctx.server.replication.restriction() {
+        ReplicationRestriction::TooFewReplicas => {
+            let config = &ctx.config.replication;
+            let lag = config.min_replicas_max_lag_secs;
+            let good = ctx.server.replication.good_replicas(ctx.now.monotonic, lag);
+            let least = config.min_replicas_to_write;
+            return Some(format!(
+                "Writes get errors: {good} replicas are connected, and min-replicas-to-write is {least}"
+            ));
+        }
+        ReplicationRestriction::Fenced => "Sentinel is about to promote another server",
+        ReplicationRestriction::Stalled => {
+            "the process stood still, and another server may be the primary now"
+        }
+        _ if view.growth(|it| it.ack_timeouts).is_some() => {
+            "in the last minute, too few replicas have acknowledged them for replication-mode"
+        }
+        _ => return None,
+    };
+    Some(format!("Writes get errors: {why}"))
+}
+
+fn memory_full(view: &Look<'_, '_>) -> Option<String> {
+    let memory = &view.ctx.config.memory;
+    if let Some(count) = view.growth(|it| it.out_of_memory) {
+        return Some(format!(
+            "{count} writes got errors in the last minute, because the data have reached maxmemory"
+        ));
+    }
+    // With tiering it is normal that memory is full, as long as there are values to spill.
+    if view.ctx.keyspace.cold_counts().movable > 0 {
+        return None;
+    }
+    let (used, most) = (view.used_memory, memory.maxmemory.bytes);
+    let tier = view.ctx.keyspace.tier();
+    let used = used.saturating_sub(tier.map_or(0, |it| it.buffer_memory() as u64));
+    let is_near = view.ctx.keyspace.maxmemory_policy().is_none() && used > most / 20 * 19;
+    (most > 0 && is_near).then(|| {
+        let percent = used * 100 / most;
+        format!("Memory is at {percent}% of maxmemory; when it is full, writes get errors")
+    })
+}
+
+fn cluster_incomplete(view: &Look<'_, '_>) -> Option<String> {
+    let figures = view.ctx.server.cluster.as_ref()?.figures();
+    let missing = 16_384 - figures.slots_served();
+    let down = figures.nodes_suspected + figures.nodes_failed;
+    if !figures.is_ok {
+        let why = match missing {
+            0 => "it is cut off, or has only just started".to_owned(),
+            _ => format!("{missing} slots have no working primary, or this node is cut off"),
+        };
+        return Some(format!("This node of the cluster serves no keys: {why}"));
+    }
+    match (missing, down) {
+        (0, 0) => None,
+        (0, _) => Some(format!("{down} nodes of the cluster do not answer")),
+        _ => Some(format!(
+            "{missing} slots of the cluster have no working primary"
+        )),
+    }
+}
+
+fn replication_log(view: &Look<'_, '_>) -> Option<String> {
+    let mut links = view.ctx.server.replication.links().iter();
+    let problem = links.find_map(|link| link.status().map(|status| status.problem))?;
+    (!problem.is_empty()).then(|| format!("The log between the servers: {problem}"))
+}
+
+fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
+    // The reason may quote arguments, which visitors must not see.
+    let primary = view.ctx.server.replication.primary()?;
+    let text = "This replica cannot execute a change of its primary, and needs a full resync. INFO and the log say why";
+    primary.stop_reason.is_some().then(|| text.to_owned())
+}
+
+fn primary_lost(view: &Look<'_, '_>) -> Option<String> {
+    let primary = view.ctx.server.replication.primary()?;
+    // The first connection attempt and a full resync take time, so report them only after a failure: then they will
+    // probably fail again.
+    if (primary.is_syncing() || !primary.was_online) && !primary.has_failed() {
+        return None;
+    }
+    let secs = primary.down_secs(view.ctx.now.monotonic)?;
+    let (host, port) = (primary.host.to_text(), primary.port);
+    Some(format!(
+        "No changes from the primary {host}:{port} for {secs} s, so the data may be old. The log says why"
+    ))
+}
+
+fn log_failed(view: &Look<'_, '_>) -> Option<String> {
+    let failure = view.ctx.server.persistence.progress().failure.as_ref()?;
+    Some(format!("The append-only file cannot be written: {failure}"))
+}
+
+fn save_failed(view: &Look<'_, '_>) -> Option<String> {
+    let why = view.ctx.server.persistence.snapshots().failure.as_ref()?;
+    Some(format!("The last snapshot has failed: {why}"))
+}
+
+fn disk_slow(view: &Look<'_, '_>) -> Option<String> {
+    let count = view.growth(|it| it.delayed_writes)?;
+    Some(format!(
+        "The disk is slow: {count} times in the last minute, changes have waited for two seconds or longer"
+    ))
+}
+
+fn no_processor(view: &Look<'_, '_>) -> Option<String> {
+    let percent = view.percent(|it| it.without_core.0, WITHOUT_CORE_PERCENT)?;
+    Some(format!(
+        "The machine is busy: for {percent}% of the last minute, the server had work and no processor core"
+    ))
+}
+
+fn busy(view: &Look<'_, '_>) -> Option<String> {
+    let percent = view.percent(|it| it.busy_us, BUSY_PERCENT)?;
+    Some(format!(
+        "The event loop was busy for {percent}% of the last minute"
+    ))
+}
+
+fn connections_refused(view: &Look<'_, '_>) -> Option<String> {
+    let most = view.ctx.config.limits.maxclients;
+    if let Some(count) = view.growth(|it| it.rejected_connections) {
+        return Some(format!(
+            "{count} connections were refused in the last minute; maxclients is {most}"
+        ));
+    }
+    let connected = view.ctx.server.clients.counted();
+    let is_near = connected as u64 * 10 > u64::from(most) * 9;
+    is_near.then(|| format!("{connected} of at most {most} clients are connected"))
+}
+
+fn clients_ended(view: &Look<'_, '_>) -> Option<String> {
+    let count = view.growth(|it| it.ended_clients)?;
+    Some(format!(
+        "{count} clients were disconnected in the last minute, because all together use more than maxmemory-clients"
+    ))
+}
+
+fn replica_behind(view: &Look<'_, '_>) -> Option<String> {
+    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let problems = ctx
+        .server
+        .replication
+        .replicas()
+        .servers()
+        .filter_map(|replica| {
+            let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
+            let (port, secs) = (replica.port, replica.lag_secs(now));
+            match replica.is_follower() {
+                false => Some(format!("{address}:{port} is receiving a full copy")),
+                true if secs > SILENCE_SECS => {
+                    Some(format!("{address}:{port} has been silent for {secs} s"))
+                }
+                true => None,
+            }
+        });
+    let problems: Vec<String> = problems.collect();
+    (!problems.is_empty()).then(|| format!("Replicas: {}", problems.join(", ")))
+}
+
+fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
+    let left = view.certificate?.checked_sub(view.ctx.now.unix_secs());
+    match left {
+        None => Some("A certificate for TLS has expired".to_owned()),
+        Some(secs) if secs < RENEWAL_SECS => {
+            let days = secs / (24 * 3600);
+            Some(format!("A certificate for TLS expires in {days} days"))
+        }
+        Some(_) => None,
+    }
+}
+
+/// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
+/// may be slow, because it waits for a processor core.
+fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
+    if no_processor(view).is_some() {
+        return None;
+    }
+    let now = view.ctx.now.unix_secs();
+    let entries = view.ctx.server.stats.slowlog.iter();
+    let recent = entries.take_while(|entry| now.saturating_sub(entry.unix_secs) < 60);
+    let (count, slowest) = recent.fold((0, 0), |(count, slowest), entry| {
+        (count + 1, entry.amount.max(slowest))
+    });
+    (count > 0).then(|| {
+        let millis = slowest / 1000;
+        format!("{count} slow commands in the last minute, the slowest took {millis} ms: see SLOWLOG GET")
+    })
+}

@@ -1,0 +1,386 @@
+//! The end of a turn: the order in which the parts do their work, and when each is due next.
+//!
+//! Shape: a row for each duty. All of them run at the end of every turn, in the order of the rows, and each
+//! returns at once if it has nothing to do. The same row says when its duty is due next: the event loop
+//! sleeps until the earliest of these times, or until there is an event. Long work runs in slices, which share one budget
+//! (`server::slice`).
+
+use crate::blocking::{
+    announce_own_changes, answer_unblocked_clients, continue_computation, next_end_of_wait,
+    retry_due_clients, unblock_satisfied_waits,
+};
+use crate::client::{WritePause, close_marked_connections, limit_clients};
+use crate::cluster::next_bus_turn;
+use crate::evict::{check_memory_limit, evict_in_background, has_eviction_work};
+use crate::memory::{free_memory, has_memory_to_free};
+use crate::modules::{next_module_work, work_for_modules};
+use crate::persistence::{
+    begin_due_save, check_save, keep_cold_values, next_log_write, run_scheduled_log_switch,
+    write_log, write_snapshot_slice,
+};
+use crate::replication::execute_received;
+use crate::scripting::{next_relay, relay_to_children, run_script_slice};
+use crate::server_state::{ServerState, Shutdown};
+use crate::shutdown::{begin_last_save, continue_shutdown, next_shutdown_step};
+use crate::{AT_ONCE, Engine, NEVER};
+use dovetail_base::Micros;
+use dovetail_seam::machine::Outbox;
+
+/// The value of `Hook::when` for a duty that runs in every turn.
+const ALWAYS: u8 = 0;
+/// The duty waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
+const BETWEEN_SCRIPTS: u8 = 1;
+/// Only a node of a cluster has the duty.
+const IN_CLUSTER: u8 = 2;
+
+/// Work at the end of a turn.
+struct Hook {
+    /// The conditions under which the duty runs, as bits such as `IN_CLUSTER`.
+    when: u8,
+    /// Does the work that can be done now.
+    run: fn(&mut Engine),
+    /// When the duty must run again if there is no event before. [`NEVER`]: only an event or another duty makes new work.
+    due: fn(&Engine) -> Micros,
+}
+
+const HOOKS: &[Hook] = &[
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| {
+            if engine.signals.due(&engine.server) == AT_ONCE {
+                execute_received(&mut engine.server);
+                engine.signals.turn(&mut engine.server);
+            }
+        },
+        due: |engine| engine.signals.due(&engine.server),
+    },
+    // This row only sets a wakeup time. Replication links are served before all duties, like the events of sockets.
+    Hook {
+        when: ALWAYS,
+        run: |_| {},
+        due: |engine| engine.links.due(),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: Engine::report_failed_connects,
+        due: |engine| at_once_if(engine.server.outbound.has_work()),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.migrator.turn(&mut engine.server),
+        due: |engine| engine.migrator.due(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.prepare_moves(&mut engine.server),
+        due: |engine| engine.node.next_move(&engine.server),
+    },
+    Hook {
+        when: ALWAYS,
+        run: |engine| engine.requests.resume_fetched(&mut engine.server),
+        due: |_| NEVER,
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: Engine::end_waits,
+        due: |engine| next_end_of_wait(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.fanouts.turn(&mut engine.server),
+        due: |engine| engine.fanouts.due(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.requests.resume_unfinished(&mut engine.server),
+        due: |engine| at_once_if(engine.server.clients.postponed.wants_slice()),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: Engine::run_cron,
+        due: |engine| engine.cron.due(),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.expiry.turn(&mut engine.server),
+        due: |engine| at_once_if(engine.expiry.has_work()),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| evict_in_background(&mut engine.server),
+        due: |engine| at_once_if(has_eviction_work(&engine.server)),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| work_for_modules(&mut engine.server),
+        due: |engine| next_module_work(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| engine.defrag.turn(&mut engine.server),
+        due: |engine| engine.defrag.due(),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| {
+            if let Some(ended) = write_snapshot_slice(&mut engine.server) {
+                engine.replicator.on_save_ended(&mut engine.server, &ended);
+            }
+        },
+        due: |engine| engine.server.persistence.next_slice().unwrap_or(NEVER),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| free_memory(&mut engine.server),
+        due: |engine| at_once_if(has_memory_to_free(&engine.server)),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: Engine::continue_loading,
+        due: |engine| engine.loader.due(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| run_scheduled_log_switch(&mut engine.server),
+        due: |engine| at_once_if(engine.server.persistence.is_switch_scheduled()),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.delete_keys(&mut engine.server),
+        due: |engine| engine.node.next_deletion(&engine.server),
+    },
+    // The primary's changes must be in the log of this turn, and every change must be in the stream before
+    // replicas are served and before clients get their replies.
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: Engine::make_changes,
+        due: |engine| at_once_if(may_leave_primary(&engine.server)),
+    },
+    Hook {
+        when: ALWAYS,
+        run: |engine| {
+            announce_own_changes(&mut engine.server);
+            write_log(&mut engine.server);
+        },
+        due: |engine| next_log_write(&engine.server),
+    },
+    // The target of a move of slots must see the dataset after all changes of this turn.
+    Hook {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.continue_moves(&mut engine.server),
+        due: |_| NEVER,
+    },
+    Hook {
+        when: ALWAYS,
+        run: Engine::replicate,
+        due: Engine::next_replication,
+    },
+    // Run the cluster bus after replication, so that the other nodes learn the newest replication offset.
+    Hook {
+        when: IN_CLUSTER,
+        run: |engine| engine.node.run_bus(&mut engine.server),
+        due: |engine| next_bus_turn(&engine.server),
+    },
+    Hook {
+        when: BETWEEN_SCRIPTS | IN_CLUSTER,
+        run: |engine| engine.node.follow_cluster(&mut engine.server),
+        due: |engine| engine.node.next_view(&engine.server),
+    },
+    // WAIT and WAITAOF come this late because only now is it known which changes are on disk and on the replicas.
+    Hook {
+        when: BETWEEN_SCRIPTS,
+        run: |engine| unblock_satisfied_waits(&mut engine.server),
+        due: |_| NEVER,
+    },
+    // The store for cold values comes after all duties that run commands, so that it starts their reads in this turn.
+    Hook {
+        when: ALWAYS,
+        run: |engine| engine.store_turns.turn(&mut engine.server),
+        due: |engine| engine.store_turns.due(&engine.server),
+    },
+    Hook {
+        when: ALWAYS,
+        run: |engine| engine.http_clients.turn(&mut engine.server),
+        due: |engine| engine.http_clients.due(),
+    },
+    Hook {
+        when: ALWAYS,
+        run: |engine| relay_to_children(&mut engine.server),
+        due: |engine| next_relay(&engine.server),
+    },
+    Hook {
+        when: ALWAYS,
+        run: |engine| {
+            limit_clients(&mut engine.server);
+            for conn in close_marked_connections(&mut engine.server) {
+                engine.on_closed(conn);
+            }
+        },
+        due: |engine| {
+            let server = &engine.server;
+            at_once_if(
+                !server.clients.to_close.is_empty()
+                    || server
+                        .outputs
+                        .limit
+                        .has_work(&server.clients, &server.config),
+            )
+        },
+    },
+];
+
+impl Engine {
+    /// Ends a turn after all its events were handled.
+    pub(crate) fn finish_turn(&mut self, out: &Outbox) {
+        if !self.server.replication.links().is_empty() {
+            self.serve_links();
+        }
+        let server = &mut self.server;
+        self.replicator.detect_stall(server);
+        self.requests.run_coalesced(server);
+        if server.is_shutting_down() {
+            server.pending.shutdown = Shutdown::Done;
+            if let Some(bus) = &mut server.cluster {
+                bus.finish(server.now);
+            }
+            keep_cold_values(server);
+            return;
+        }
+        if server.scripts.busy.is_some() {
+            self.continue_slow_script();
+        }
+        let server = &mut self.server;
+        if server.scripts.busy.is_none() {
+            server.keyspace.set_now(server.now);
+            let stats = &mut server.stats.counters;
+            stats.turns += 1;
+            stats.counters = out.counters;
+            if out.wants_threads {
+                stats.thread_loads.clone_from(&out.thread_loads);
+            }
+            self.requests.count_turn(server.now.monotonic);
+        }
+        server.budget.renew();
+        for hook in HOOKS {
+            // Check before each duty: an earlier one may have suspended a script, and then some duties must wait.
+            if hook.when & self.unmet_conditions() == 0 {
+                (hook.run)(self);
+            }
+        }
+    }
+
+    /// When the first duty is due, if there is no event before.
+    pub(crate) fn next_duty(&self) -> Micros {
+        let unmet = self.unmet_conditions();
+        let hooks = HOOKS.iter().filter(|hook| hook.when & unmet == 0);
+        hooks.map(|hook| (hook.due)(self)).min().unwrap_or(NEVER)
+    }
+
+    fn unmet_conditions(&self) -> u8 {
+        let server = &self.server;
+        (u8::from(server.scripts.busy.is_some()) * BETWEEN_SCRIPTS)
+            | (u8::from(server.cluster.is_none()) * IN_CLUSTER)
+    }
+
+    /// Runs a slice of the suspended script. If the script ends, its client goes on.
+    #[cold]
+    fn continue_slow_script(&mut self) {
+        if let Some(conn) = run_script_slice(&mut self.server) {
+            self.requests.resume_client(&mut self.server, conn);
+        }
+    }
+
+    /// Answers the clients whose wait is over, and runs their next requests.
+    fn end_waits(&mut self) {
+        let server = &mut self.server;
+        retry_due_clients(server);
+        if server.blocked.has_work(server.now) && server.scripts.busy.is_none() {
+            if answer_unblocked_clients(server) {
+                self.migrator.cancel(server);
+            }
+            self.requests.resume_unblocked(server);
+        }
+        if server.scripts.busy.is_none() {
+            // When the computation finishes, its client is resumed in the same turn.
+            continue_computation(server);
+            self.requests.resume_postponed(server);
+        }
+    }
+
+    /// Executes the primary's changes, and then the requests that have waited for them, such as REPLICAOF.
+    fn make_changes(&mut self) {
+        let server = &mut self.server;
+        self.replicator.make_changes(server);
+        if may_leave_primary(server) {
+            execute_received(server);
+            self.requests.resume_after_changes(server);
+        }
+    }
+
+    /// Runs the periodic work of all parts, `hz` times a second.
+    fn run_cron(&mut self) {
+        let server = &mut self.server;
+        if !self.cron.begin_cycle(server) {
+            return;
+        }
+        let begun = (server.stopwatch)();
+        self.cron.look_after_server(server);
+        self.expiry.on_cron(server);
+        self.defrag.on_cron(server);
+        if !server.is_loading() {
+            check_memory_limit(server);
+            if let Some(ended) = check_save(server) {
+                self.replicator.on_save_ended(server, &ended);
+            }
+            begin_due_save(&mut server.ctx());
+        }
+        server.stats.counters.cron_nanos += (server.stopwatch)().saturating_sub(begun);
+    }
+
+    /// Loads some more of the dataset, or all of it again for DEBUG RELOAD.
+    fn continue_loading(&mut self) {
+        let server = &mut self.server;
+        self.replicator.load_received_file(server, &mut self.loader);
+        if let Some(loaded) = self.loader.turn(server) {
+            self.replicator.on_loaded(server, loaded);
+        }
+        self.replicator.pace_snapshot(server, &self.loader);
+        if let Some(conn) = self.loader.run_requested_reload(server) {
+            self.requests.resume_client(server, conn);
+        }
+    }
+
+    /// Talks to the primary and to the replicas, and ends a shutdown that has waited for the replicas.
+    fn replicate(&mut self) {
+        let server = &mut self.server;
+        if server.scripts.busy.is_some() {
+            return self.replicator.send_during_script(server);
+        }
+        self.replicator.maintain_role(server, &mut self.links);
+        continue_shutdown(server, &mut self.requests);
+        if self.replicator.answer_replicas(server) {
+            self.node.announce_moves_again(server);
+        }
+        self.replicator.send_to_replicas(server);
+        begin_last_save(server);
+    }
+
+    /// When [`Self::replicate`] must run next.
+    fn next_replication(&self) -> Micros {
+        let server = &self.server;
+        match server.scripts.busy {
+            Some(_) => NEVER,
+            None => self.replicator.due(server).min(next_shutdown_step(server)),
+        }
+    }
+}
+
+/// Whether a request waits for the primary's changes, and they may run now. MIGRATE must not find its keys changed.
+fn may_leave_primary(server: &ServerState) -> bool {
+    server.clients.postponed.awaits_changes()
+        && !server.clients.has_write_pause(WritePause::Migration)
+}
+
+fn at_once_if(has_work: bool) -> Micros {
+    if has_work { AT_ONCE } else { NEVER }
+}

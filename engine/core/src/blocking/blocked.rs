@@ -1,0 +1,437 @@
+//! Blocked clients: their command has run, and waits for keys (BLPOP), for replicas or the disk (WAIT, WAITAOF), for
+//! MIGRATE, or for the shutdown.
+//!
+//! A client that waits for keys is in a queue of each key (`Db`), in the order of arrival. When a key changes, the
+//! command of the first client in its queue runs again (`wake`). If it would block again, the client keeps its
+//! position. So a blocking command needs no separate code for being woken. XREADGROUP with CLAIM also runs again at
+//! a set time.
+//! Cost: blocking, serving or removing a client is logarithmic in the number of blocked clients.
+
+use crate::NEVER;
+use crate::client::{Clients, SessionFlags};
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::UnblockReason;
+use dovetail_base::map::{Map, hasher};
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
+use dovetail_command::CommandId;
+use dovetail_command::ctx::{BlockedOn, WakeOn};
+use dovetail_dataset::keyspace::{Keyspace, Waiter};
+use dovetail_dataset::value::Kind;
+use dovetail_resp::{Args, OwnedArgs};
+use std::collections::BTreeSet;
+
+/// One blocked client.
+#[derive(Debug)]
+pub(crate) struct BlockedClient {
+    pub(super) on: BlockedOn,
+    deadline: Micros,
+    /// A number that grows with each blocked client: the order of arrival.
+    ticket: u64,
+    db: DbIndex,
+    pub(super) command: CommandId,
+    pub(super) args: OwnedArgs,
+}
+
+impl BlockedClient {
+    /// The keys that the client waits for.
+    fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let range = match &self.on {
+            BlockedOn::Keys { keys, .. } => keys.clone(),
+            _ => 0..0,
+        };
+        let args = self.args.args();
+        range.map(move |index| args.get(index))
+    }
+
+    /// Whether the client waits until replicas or the disk have its writes.
+    fn waits_for_acks(&self) -> bool {
+        matches!(
+            self.on,
+            BlockedOn::Durability { .. }
+                | BlockedOn::Replicas { .. }
+                | BlockedOn::SlotChange { .. }
+                | BlockedOn::Shutdown
+        )
+    }
+
+    /// Whether the client waits for entries of a consumer group.
+    fn waits_for_group(&self) -> bool {
+        matches!(self.wake(), Some(WakeOn::Group { .. }))
+    }
+
+    /// When the command runs again even if no key has changed.
+    fn retry_at(&self) -> Option<Micros> {
+        match self.wake() {
+            Some(WakeOn::Group { retry_at, .. }) => retry_at,
+            _ => None,
+        }
+    }
+
+    /// The kinds of changes to its keys that wake the client.
+    fn wake(&self) -> Option<WakeOn> {
+        match self.on {
+            BlockedOn::Keys { wake, .. } => Some(wake),
+            _ => None,
+        }
+    }
+}
+
+/// All blocked clients.
+#[derive(Debug)]
+pub(crate) struct Blocked {
+    waiting: Map<ConnId, BlockedClient>,
+    deadlines: BTreeSet<(Micros, u64, ConnId)>,
+    /// When commands run again even if no key has changed. Few clients need this.
+    retry_at: BTreeSet<(Micros, u64, ConnId)>,
+    tickets: u64,
+    to_unblock: Vec<(ConnId, UnblockReason)>,
+    /// How many blocked clients wait until replicas or the disk have their writes.
+    ack_waits: usize,
+    /// How many blocked clients wait for entries of a consumer group.
+    group_waits: usize,
+    /// Clients that got their reply, and whose next requests may run.
+    to_resume: Vec<ConnId>,
+}
+
+impl Blocked {
+    /// Creates an empty table of blocked clients; `seed` is for hashing.
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            waiting: Map::with_hasher(hasher(seed)),
+            deadlines: BTreeSet::new(),
+            retry_at: BTreeSet::new(),
+            tickets: 0,
+            to_unblock: Vec::new(),
+            ack_waits: 0,
+            group_waits: 0,
+            to_resume: Vec::new(),
+        }
+    }
+
+    /// Blocks the client of the running command. A client that blocks again after a retry keeps its position in the
+    /// queues.
+    pub(crate) fn block(
+        &mut self,
+        ctx: &mut ServerCtx<'_>,
+        on: BlockedOn,
+        deadline: Option<Micros>,
+        command: CommandId,
+        args: &Args<'_>,
+    ) {
+        if self.waiting.contains_key(&ctx.conn) {
+            return self.wait_on(ctx.conn, on);
+        }
+        debug_assert!(
+            deadline.is_none_or(|deadline| deadline > ctx.now.monotonic),
+            "the client would time out before it waits"
+        );
+        ctx.server.clients.block(ctx.conn, deadline.is_some());
+        let (db, args) = (ctx.db, OwnedArgs::copy_of(args));
+        let session = ctx.session();
+        session.blocked_args_bytes = args.memory();
+        let on = match on {
+            BlockedOn::SlotChange { arrived, .. } => BlockedOn::SlotChange {
+                offset: session.last_write_offset,
+                arrived,
+            },
+            on => on,
+        };
+        let waiting = BlockedClient {
+            on,
+            deadline: deadline.unwrap_or(NEVER),
+            ticket: 0,
+            db,
+            command,
+            args,
+        };
+        ctx.server.clients.update_memory(ctx.conn);
+        self.add(ctx.conn, waiting, ctx.keyspace);
+    }
+
+    /// The kinds of key changes that wake `conn`; `None` if it is not blocked on keys.
+    pub(crate) fn wake_of(&self, conn: ConnId) -> Option<WakeOn> {
+        self.waiting.get(&conn)?.wake()
+    }
+
+    /// The command that `conn` is blocked in.
+    pub(crate) fn request_of(&self, conn: ConnId) -> Option<(CommandId, OwnedArgs)> {
+        let waiting = self.waiting.get(&conn)?;
+        Some((waiting.command, waiting.args.clone()))
+    }
+
+    /// Whether a client waits for entries of a consumer group.
+    pub(crate) const fn has_group_waits(&self) -> bool {
+        self.group_waits > 0
+    }
+
+    /// Lets the next requests of an unblocked client run at the end of this turn. The client has its reply already.
+    pub(crate) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
+        clients.unblock(conn, now.monotonic);
+        self.to_resume.push(conn);
+    }
+
+    /// Takes the clients whose next requests may run.
+    pub(crate) fn take_resumed(&mut self) -> Vec<ConnId> {
+        std::mem::take(&mut self.to_resume)
+    }
+
+    /// Gives an error to the clients that have called SHUTDOWN, because the shutdown has failed.
+    pub(crate) fn fail_shutdown_callers(&mut self) {
+        for conn in self.waiting_for(&|on| *on == BlockedOn::Shutdown) {
+            self.unblock(conn, UnblockReason::Satisfied);
+        }
+    }
+
+    fn add(&mut self, conn: ConnId, mut waiting: BlockedClient, keyspace: &mut Keyspace) {
+        debug_assert!(
+            waiting.wake().is_none() || waiting.keys().next().is_some(),
+            "{conn:?} waits for keys but names none: it would wait forever"
+        );
+        self.tickets += 1;
+        waiting.ticket = self.tickets;
+        for key in waiting.keys() {
+            keyspace
+                .db(waiting.db)
+                .wait_for(key, waiting.ticket, conn, waiting.waits_for_group());
+        }
+        self.deadlines
+            .insert((waiting.deadline, waiting.ticket, conn));
+        self.retry_at
+            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
+        self.ack_waits += usize::from(waiting.waits_for_acks());
+        self.group_waits += usize::from(waiting.waits_for_group());
+        let former = self.waiting.insert(conn, waiting);
+        debug_assert!(
+            former.is_none(),
+            "{conn:?} was blocked already: it would stay in the queues of its first command"
+        );
+    }
+
+    /// Removes `conn` from the blocked clients.
+    pub(crate) fn remove(
+        &mut self,
+        conn: ConnId,
+        keyspace: &mut Keyspace,
+    ) -> Option<BlockedClient> {
+        let waiting = self.waiting.remove(&conn)?;
+        self.ack_waits -= usize::from(waiting.waits_for_acks());
+        self.group_waits -= usize::from(waiting.waits_for_group());
+        let had_ttl = self
+            .deadlines
+            .remove(&(waiting.deadline, waiting.ticket, conn));
+        debug_assert!(had_ttl, "{conn:?} would time out again");
+        if let Some(at) = waiting.retry_at() {
+            self.retry_at.remove(&(at, waiting.ticket, conn));
+        }
+        for key in waiting.keys() {
+            keyspace
+                .db(waiting.db)
+                .stop_waiting_for(key, waiting.ticket);
+        }
+        Some(waiting)
+    }
+
+    /// Takes the clients whose retry time is reached, earliest first. A command that blocks again sets its next
+    /// retry time itself.
+    pub(crate) fn take_due(&mut self, now: Now) -> Vec<ConnId> {
+        let mut due = Vec::new();
+        while let Some((at, _, conn)) = self.retry_at.first().copied()
+            && at <= now.monotonic
+        {
+            self.retry_at.pop_first();
+            let waiting = self.waiting.get_mut(&conn);
+            if let Some(BlockedOn::Keys { wake, .. }) = waiting.map(|waiting| &mut waiting.on)
+                && let WakeOn::Group { retry_at, .. } = wake
+            {
+                *retry_at = None;
+            }
+            due.push(conn);
+        }
+        due
+    }
+
+    /// Updates what `conn` waits for, after its command has run again and still waits.
+    fn wait_on(&mut self, conn: ConnId, on: BlockedOn) {
+        let Some(waiting) = self.waiting.get_mut(&conn) else {
+            return;
+        };
+        if waiting.on == on {
+            return;
+        }
+        if let Some(at) = waiting.retry_at() {
+            self.retry_at.remove(&(at, waiting.ticket, conn));
+        }
+        waiting.on = on;
+        self.retry_at
+            .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
+    }
+
+    /// Unblocks `conn` at the end of this turn.
+    pub(crate) fn unblock(&mut self, conn: ConnId, how: UnblockReason) {
+        self.to_unblock.push((conn, how));
+    }
+
+    /// The blocked clients that wait for something that passes `is_wanted`, in the order of arrival.
+    pub(crate) fn waiting_for(&self, is_wanted: &dyn Fn(&BlockedOn) -> bool) -> Vec<ConnId> {
+        let waiting = self.waiting.iter().filter(|(_, it)| is_wanted(&it.on));
+        let mut found: Vec<_> = waiting.map(|(conn, it)| (it.ticket, *conn)).collect();
+        found.sort_unstable();
+        found.into_iter().map(|(_, conn)| conn).collect()
+    }
+
+    /// Whether a client waits until replicas or the disk have its writes.
+    pub(super) const fn has_ack_waits(&self) -> bool {
+        self.ack_waits > 0
+    }
+
+    /// What the blocked command of `conn` waits for.
+    pub(crate) fn awaited_by(&self, conn: ConnId) -> Option<&BlockedOn> {
+        self.waiting.get(&conn).map(|waiting| &waiting.on)
+    }
+
+    /// Whether `conn` was blocked, and its next requests have not run yet.
+    pub(crate) fn is_resuming(&self, conn: ConnId) -> bool {
+        self.to_resume.contains(&conn)
+    }
+
+    /// Forgets a client that has disconnected. Returns what it has waited for.
+    pub(crate) fn forget(&mut self, conn: ConnId, keyspace: &mut Keyspace) -> Option<BlockedOn> {
+        let waiting = self.remove(conn, keyspace);
+        self.to_unblock.retain(|(released, _)| *released != conn);
+        self.to_resume.retain(|served| *served != conn);
+
+        waiting.map(|waiting| waiting.on)
+    }
+
+    /// Whether a client must be unblocked or resumed now.
+    pub(crate) fn has_work(&self, now: Now) -> bool {
+        !self.to_unblock.is_empty()
+            || !self.to_resume.is_empty()
+            || self.deadline() <= now.monotonic
+    }
+
+    /// When the first blocked client times out.
+    pub(crate) fn deadline(&self) -> Micros {
+        self.deadlines.first().map_or(NEVER, |first| first.0)
+    }
+
+    /// The earliest time at which a blocked command is retried although no key has changed.
+    pub(crate) fn next_retry(&self) -> Micros {
+        self.retry_at.first().map_or(NEVER, |first| first.0)
+    }
+
+    /// The number of blocked clients. Clients that wait for the end of a pause do not count.
+    pub(crate) fn len(&self) -> usize {
+        self.waiting.len()
+    }
+
+    /// One entry for each pair of a blocked client and a key that it waits for.
+    pub(crate) fn waiters(&self) -> BTreeSet<Waiter<'_>> {
+        let waiting = self.waiting.iter();
+        let places = waiting.flat_map(|(conn, client)| {
+            client.keys().map(|key| Waiter {
+                db: client.db,
+                key,
+                ticket: client.ticket,
+                conn: *conn,
+            })
+        });
+        places.collect()
+    }
+
+    /// Asserts that the tables and the flags of the clients agree.
+    pub(crate) fn check(&self, clients: &Clients) {
+        for (deadline, ticket, conn) in &self.deadlines {
+            let client = self.waiting.get(conn);
+            assert_eq!(
+                client.map(|client| (client.deadline, client.ticket)),
+                Some((*deadline, *ticket)),
+                "{conn:?} would time out although it is not blocked, or at the wrong time"
+            );
+            assert!(
+                clients.has_flag(*conn, SessionFlags::BLOCKED),
+                "{conn:?} is blocked but runs requests"
+            );
+        }
+        assert_eq!(
+            self.deadlines.len(),
+            self.waiting.len(),
+            "a blocked client has no deadline"
+        );
+        let retry_at = self.waiting.iter().filter_map(|(conn, client)| {
+            let at = client.retry_at()?;
+            Some((at, client.ticket, *conn))
+        });
+        assert_eq!(
+            self.retry_at,
+            retry_at.collect::<BTreeSet<_>>(),
+            "the times when commands run again"
+        );
+        let ack_waits = (self.waiting.values()).filter(|client| client.waits_for_acks());
+        assert_eq!(
+            self.ack_waits,
+            ack_waits.count(),
+            "the number of clients that wait until replicas or the disk have their writes"
+        );
+        let group_waits = (self.waiting.values()).filter(|client| client.waits_for_group());
+        assert_eq!(
+            self.group_waits,
+            group_waits.count(),
+            "the number of clients that wait for entries of a group"
+        );
+    }
+
+    /// Asserts that no client is still blocked on a key that could serve it. Streams are an exception: the client
+    /// may have read their entries already.
+    pub(crate) fn check_served(&self, clients: &Clients, keyspace: &Keyspace) {
+        for waiter in self.waiters() {
+            let wake = self.waiting.get(&waiter.conn).and_then(BlockedClient::wake);
+            let wake = wake
+                .filter(|wake| !matches!(wake, WakeOn::Value(Kind::Stream) | WakeOn::Group { .. }));
+            let key = keyspace.key(waiter.key);
+            // A lookup through the database would note expired keys, and so change it.
+            let entry = keyspace
+                .peek_db(waiter.db)
+                .store()
+                .find(key.hash, key.bytes);
+            let is_alive = |at: Option<u64>| at.is_none_or(|at| !keyspace.is_past(at));
+            let found = entry.filter(|entry| is_alive(entry.expire_time()));
+            let is_uncounted = |wake: &WakeOn| {
+                matches!(wake, WakeOn::Elements(..)) && found.is_some_and(|it| it.is_cold())
+            };
+            let is_served = wake.is_some_and(|wake| !is_uncounted(&wake) && wake.accepts(found));
+            let flags = clients.get(waiter.conn).map(|conn| conn.session.flags);
+            let over = SessionFlags::UNBLOCKED | SessionFlags::CLOSING;
+            assert!(
+                !is_served || flags.is_none_or(|flags| flags.intersects(over)),
+                "{:?} waits for a key that has enough elements: {}",
+                waiter.conn,
+                waiter.key.escape_ascii()
+            );
+        }
+    }
+
+    /// Removes the clients that must be unblocked now: first those passed to [`Self::unblock`], then those
+    /// that have timed out.
+    pub(super) fn take_unblocked(
+        &mut self,
+        now: Now,
+        keyspace: &mut Keyspace,
+    ) -> Vec<(ConnId, BlockedClient, UnblockReason)> {
+        let mut over = Vec::new();
+        for (conn, how) in std::mem::take(&mut self.to_unblock) {
+            over.extend(
+                self.remove(conn, keyspace)
+                    .map(|waiting| (conn, waiting, how)),
+            );
+        }
+        while let Some((deadline, _, conn)) = self.deadlines.first().copied()
+            && deadline <= now.monotonic
+        {
+            let waiting = self.remove(conn, keyspace);
+            debug_assert!(waiting.is_some(), "this loop would find {conn:?} forever");
+            over.extend(waiting.map(|waiting| (conn, waiting, UnblockReason::Timeout)));
+        }
+        over
+    }
+}

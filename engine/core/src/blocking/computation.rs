@@ -1,0 +1,89 @@
+//! Long computations on strings, in slices between the requests of other clients; see `crate::client::computation`.
+
+use crate::client::SessionFlags;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
+use dovetail_base::ConnId;
+use dovetail_base::ids::PRIMARY;
+
+/// How long a computation runs in a turn, in nanoseconds.
+const SLICE_NANOS: u64 = 200_000;
+/// The maximum number of steps that a long computation takes in one turn.
+const STEPS_MAX: u32 = 32;
+
+/// Runs a slice of the running computation. If it is complete, its client continues in this turn.
+pub(crate) fn continue_computation(server: &mut ServerState) {
+    if is_computing_for(server, PRIMARY)
+        && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(server))
+    {
+        // Cancel the computation for the primary's command: its result cannot be used, because writes are paused or
+        // the connection was lost.
+        cancel_computation(server, PRIMARY);
+    }
+    if server
+        .clients
+        .continue_computation()
+        .is_none_or(|it| it.is_complete)
+    {
+        return;
+    }
+    let mut slice = TimeSlice::begin(server, Job::Computation).limited(SLICE_NANOS, STEPS_MAX);
+    let begun = slice.reading();
+    if let Some(computation) = server.clients.continue_computation() {
+        while !computation.advance() && slice.goes_on() {}
+        computation.nanos += (server.stopwatch)().saturating_sub(begun);
+        let client = computation.client;
+        if computation.is_complete && client != PRIMARY {
+            server.clients.postponed.wake_first(client);
+        }
+    }
+    slice.finish(server);
+}
+
+/// Whether a command from the primary waits for the result of a long computation, such as a large BITOP.
+fn has_postponed_change(server: &ServerState) -> bool {
+    let stream = server.replication.received();
+    stream.is_some_and(|stream| stream.postponed.is_some())
+}
+
+/// Whether a client waits for the result of the running computation.
+fn is_computing_for(server: &ServerState, client: ConnId) -> bool {
+    let running = server.clients.computation();
+    running.is_some_and(|computation| computation.client == client)
+}
+
+/// Ends the computation of a client that has disconnected.
+pub(crate) fn cancel_computation(server: &mut ServerState, client: ConnId) {
+    if is_computing_for(server, client) {
+        drop(server.clients.end_computation());
+        server.clients.postponed.wake();
+    }
+}
+
+/// Discards the result of a long computation that a resumed client has not used, because its request was refused or
+/// must wait for a pause.
+pub(crate) fn drop_unused_result(server: &mut ServerState, client: ConnId) {
+    if server.clients.has_result_for(client) {
+        drop(server.clients.end_computation());
+    }
+}
+
+/// Asserts that the client of the running computation waits for it.
+pub(crate) fn check_computation(server: &ServerState) {
+    let Some(computation) = server.clients.computation() else {
+        return;
+    };
+    if computation.client == PRIMARY {
+        return;
+    }
+    let client = server.clients.get(computation.client);
+    assert!(
+        client.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::PAUSED)),
+        "no client waits for the result that is being computed"
+    );
+    assert!(
+        !computation.is_complete || server.scripts.busy.is_some(),
+        "{:?} does not get its result",
+        computation.client
+    );
+}

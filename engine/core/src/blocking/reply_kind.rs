@@ -1,0 +1,118 @@
+//! Notes for each reply whether it confirms a write, shows data, or does neither. That decides how long the reply is delayed.
+
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::ACCESSES_KEYS;
+use crate::pubsub::send_own_messages;
+use dovetail_command::spec::Traits;
+use dovetail_command::table::Row;
+use dovetail_command::{CommandId, Group};
+use dovetail_resp::Mark;
+
+/// The state before a command's reply is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyStart {
+    /// The offset of the client's last write.
+    pub(crate) last_write: u64,
+    /// The length of the connection's replies, in bytes.
+    pub(crate) reply_bytes: usize,
+    /// The command is EXEC, and none of the queued commands shows data.
+    pub(crate) is_exec_without_data: bool,
+}
+
+/// Call before a command's reply is written. Returns what [`classify_reply`] needs, or `None` if
+/// replies wait neither for the log nor for replicas.
+#[inline]
+pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
+    // Check even on a replica: if it is promoted in this turn, its earlier replies of the turn wait as well.
+    let may_wait = ctx.server.persistence.has_log() || ctx.server.replication.would_wait_for_acks();
+    may_wait.then(|| ReplyStart {
+        last_write: ctx.session().last_write_offset,
+        reply_bytes: ctx.reply.buf.len(),
+        is_exec_without_data: false,
+    })
+}
+
+/// Notes the kind of a reply; call it after the reply is written. A reply that confirms a change becomes an error if
+/// the log cannot store the change or too few replicas acknowledge it. A reply that shows no data need not wait.
+#[inline]
+pub(crate) fn classify_reply(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    start: Option<ReplyStart>,
+) {
+    if let Some(start) = start {
+        classify_noted_reply(ctx, command, start);
+    }
+}
+
+fn classify_noted_reply(ctx: &mut ServerCtx<'_>, command: CommandId, start: ReplyStart) {
+    if ctx
+        .server
+        .clients
+        .has_flag(ctx.conn, SessionFlags::EXECUTING)
+    {
+        // The command's script is suspended. The reply is classified when it is complete.
+        return;
+    }
+    let end = ctx.reply.buf.len();
+    let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::SILENT) {
+        // Nothing to classify: this client's reply is suppressed.
+        return;
+    }
+    debug_assert!(
+        start.reply_bytes <= end,
+        "replies before this one were taken back"
+    );
+    debug_assert!(
+        start.last_write <= conn.session.last_write_offset,
+        "the client's last write has moved back"
+    );
+    if conn.session.last_write_offset != start.last_write {
+        let place = start.reply_bytes..end;
+        ctx.server.clients.note_write_reply(ctx.conn, place);
+        return;
+    }
+    if ctx.server.replication.would_wait_for_acks()
+        && (start.is_exec_without_data || shows_nothing(ctx.commands.row(command)))
+    {
+        conn.delayed.note_unrelated(end - start.reply_bytes);
+    }
+}
+
+/// Whether the reply to EXEC shows no data: no queued command shows any, and no key is watched. Sentinel promotes a
+/// replica with such a transaction, so its reply must not be delayed.
+pub(crate) fn queue_shows_nothing(ctx: &ServerCtx<'_>) -> bool {
+    let watches = (ctx.server.clients.session(ctx.conn)).is_some_and(|it| !it.watched.is_empty());
+    ctx.multi().filter(|_| !watches).is_some_and(|multi| {
+        let mut rows = (multi.queue.iter()).map(|it| ctx.commands.row(it.command));
+        rows.all(shows_nothing)
+    })
+}
+
+/// Whether the reply to a command never depends on the data.
+fn shows_nothing(row: &Row) -> bool {
+    match row.spec.group {
+        Group::Connection | Group::Server => !row.flags.intersects(ACCESSES_KEYS),
+        Group::Transactions => !row.spec.traits.intersects(Traits::RUNS_QUEUE),
+        Group::Pubsub => true,
+        _ => false,
+    }
+}
+
+/// Finishes a reply that is written after a wait, not while the request runs. The reply begins at `mark`.
+pub(crate) fn end_late_reply(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    mark: Mark,
+    start: Option<ReplyStart>,
+) {
+    classify_reply(ctx, command, start);
+    if ctx.server.clients.has_flag(ctx.conn, SessionFlags::SILENT) {
+        ctx.reply.buf.truncate(mark);
+    }
+    send_own_messages(ctx);
+}

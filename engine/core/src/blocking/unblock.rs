@@ -1,0 +1,217 @@
+//! Replies to blocked clients whose wait ends without running their command again, such as by a timeout.
+
+use super::blocked::BlockedClient;
+use super::reply_kind::{end_late_reply, note_reply_start};
+use crate::cluster::cluster_state;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::{SHUTDOWN_FAILED, UnblockReason, WAITAOF_NEEDS_LOG};
+use crate::server_state::ServerState;
+use crate::stats::{CommandStart, finish_command};
+use dovetail_base::ConnId;
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::{CmdError, Outcome};
+
+/// Why a client is unblocked.
+#[derive(Debug)]
+enum WaitEnd {
+    /// The client did not get what it waited for.
+    Unblocked(UnblockReason),
+    /// The command has finished.
+    Finished {
+        outcome: Outcome,
+        /// The offset where the changes of the command end, if it has made any.
+        written_to: Option<u64>,
+    },
+}
+
+/// Unblocks `id` because its command has finished, and replies OK or the error. `written_to` is the offset
+/// where its changes end, if it has made any. Requests that the client sent meanwhile run at the end of this
+/// turn.
+pub(crate) fn finish_blocked_command(
+    server: &mut ServerState,
+    id: ConnId,
+    outcome: Outcome,
+    written_to: Option<u64>,
+) {
+    let Some(waiting) = server.blocked.remove(id, &mut server.keyspace) else {
+        return;
+    };
+    let how = WaitEnd::Finished {
+        outcome,
+        written_to,
+    };
+    answer_blocked_command(server, id, &waiting, how);
+}
+
+/// Replies to the clients that have timed out or were unblocked. Returns whether one of them was blocked in MIGRATE.
+pub(crate) fn answer_unblocked_clients(server: &mut ServerState) -> bool {
+    let mut ends_migration = false;
+    for (conn, waiting, how) in server
+        .blocked
+        .take_unblocked(server.now, &mut server.keyspace)
+    {
+        answer_blocked_command(server, conn, &waiting, WaitEnd::Unblocked(how));
+        ends_migration |= waiting.on == BlockedOn::Migration;
+    }
+    ends_migration
+}
+
+fn answer_blocked_command(
+    server: &mut ServerState,
+    id: ConnId,
+    waiting: &BlockedClient,
+    how: WaitEnd,
+) {
+    if server.clients.conn_to_write_to(id).is_some() {
+        server.as_client(id, |dispatcher| {
+            end_blocked_command(&mut dispatcher.ctx, waiting, how)
+        });
+    }
+    server
+        .blocked
+        .resume_later(id, &mut server.clients, server.now);
+}
+
+/// Unblocks the clients whose WAIT or WAITAOF is satisfied.
+pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
+    if !server.blocked.has_ack_waits() {
+        return;
+    }
+    let (persistence, replication) = (&server.persistence, &server.replication);
+    let replicas = replication.replicas();
+    let has = |count: usize, wanted: u64| count as u64 >= wanted;
+    let done = server.blocked.waiting_for(&|on| match *on {
+        BlockedOn::Replicas { offset, wanted } => has(replicas.count_acked(offset), wanted),
+        BlockedOn::SlotChange { offset, .. } => {
+            let there = replication.stream_offset(offset);
+            replication.lagging(there).next().is_none()
+        }
+        BlockedOn::Durability {
+            offset,
+            local,
+            replicas: wanted,
+        } => {
+            // If the log was turned off meanwhile, waiting for it would never end.
+            let is_here = local == 0
+                || !persistence.keeps_log()
+                || persistence.progress().durable_offset >= offset;
+            is_here
+                && has(
+                    replicas.count_durable(replication.stream_offset(offset)),
+                    wanted,
+                )
+        }
+        _ => false,
+    });
+    for conn in done {
+        server.blocked.unblock(conn, UnblockReason::Satisfied);
+    }
+}
+
+/// Replies to a command that was blocked, and counts it in the statistics.
+fn end_blocked_command(ctx: &mut ServerCtx<'_>, waiting: &BlockedClient, how: WaitEnd) {
+    let mark = ctx.reply.buf.mark();
+    let start = CommandStart::now(ctx);
+    ctx.command = waiting.command;
+    let reply_start = note_reply_start(ctx);
+    if let WaitEnd::Finished {
+        written_to: Some(end),
+        ..
+    } = how
+    {
+        ctx.session().last_write_offset = end;
+    }
+    let outcome = reply_to_waiting(ctx, &waiting.on, how);
+    let args = waiting.args.args();
+    finish_command(ctx, waiting.command, &args, outcome, start);
+    debug_assert!(
+        ctx.reply.buf.len() > start.reply_bytes,
+        "a client that was blocked gets no reply"
+    );
+    end_late_reply(ctx, waiting.command, mark, reply_start);
+}
+
+/// Writes the reply of a command that was blocked.
+///
+/// # Errors
+/// With the error that the client gets instead.
+fn reply_to_waiting(ctx: &mut ServerCtx<'_>, on: &BlockedOn, how: WaitEnd) -> Outcome {
+    let reply = &mut ctx.reply;
+    let mut outcome = Ok(());
+    let is_satisfied = matches!(how, WaitEnd::Unblocked(UnblockReason::Satisfied));
+    ctx.server.migrations.has_misled_replicas |= on.completes_import() && !is_satisfied;
+    match (how, on) {
+        (
+            WaitEnd::Finished {
+                outcome: Ok(()), ..
+            },
+            _,
+        ) => reply.ok(),
+        (WaitEnd::Finished { outcome: error, .. }, _) => outcome = error,
+        (
+            WaitEnd::Unblocked(UnblockReason::Satisfied),
+            BlockedOn::SlotChange {
+                arrived: Some(slot),
+                ..
+            },
+        ) => return complete_import(ctx, *slot),
+        // A role change is no error here: a node that gives away its last slot becomes a replica of the new owner.
+        (
+            WaitEnd::Unblocked(UnblockReason::Satisfied | UnblockReason::RoleChange),
+            BlockedOn::SlotChange { arrived: None, .. },
+        ) => reply.ok(),
+        (WaitEnd::Unblocked(UnblockReason::Error), _) => {
+            let text = "UNBLOCKED client unblocked via CLIENT UNBLOCK";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (WaitEnd::Unblocked(UnblockReason::RoleChange), _) => {
+            let text = "UNBLOCKED force unblock from blocking operation, instance state changed \
+                            (master -> replica?)";
+            outcome = Err(CmdError::fixed(text));
+            // Close the connection, so that a client with a connection pool searches for the new primary.
+            ctx.server.clients.close_after_reply(ctx.conn);
+        }
+        (_, BlockedOn::Keys { .. }) => reply.null_array(),
+        (_, BlockedOn::Shutdown) => outcome = Err(CmdError::fixed(SHUTDOWN_FAILED)),
+        (_, BlockedOn::Replicas { offset, .. }) => {
+            reply.count(ctx.server.replication.replicas().count_acked(*offset));
+        }
+        (_, BlockedOn::SlotChange { .. }) => {
+            outcome = Err(CmdError::fixed(
+                "NOREPLICAS Not enough good replicas to write.",
+            ));
+        }
+        (_, BlockedOn::Durability { local: 1.., .. }) if !ctx.server.persistence.keeps_log() => {
+            outcome = Err(CmdError::fixed(WAITAOF_NEEDS_LOG));
+        }
+        (_, BlockedOn::SlotFlush { .. }) => {
+            let text =
+                "ERR CLUSTER FLUSHSLOT goes on, but this client does not wait for it any more";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (_, BlockedOn::Migration) => {
+            let text = "IOERR MIGRATE was interrupted before the target instance had replied";
+            outcome = Err(CmdError::fixed(text));
+        }
+        (_, BlockedOn::Durability { offset, .. }) => {
+            let progress = ctx.server.persistence.progress();
+            let is_durable =
+                ctx.server.persistence.keeps_log() && progress.durable_offset >= *offset;
+            let there = ctx.server.replication.stream_offset(*offset);
+            reply.array(2);
+            reply.integer(i64::from(is_durable));
+            reply.count(ctx.server.replication.replicas().count_durable(there));
+        }
+    }
+    outcome
+}
+
+/// Makes this node the owner of an imported slot, now that all its replicas know of the change.
+fn complete_import(ctx: &mut ServerCtx<'_>, slot: u16) -> Outcome {
+    if let Some(bus) = cluster_state(ctx) {
+        let done = bus.complete_import(slot);
+        done.map_err(|why| CmdError::text(format!("ERR {why}")))?;
+    }
+    ctx.reply.ok();
+    Ok(())
+}

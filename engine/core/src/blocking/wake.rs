@@ -1,0 +1,169 @@
+//! Runs the command of a blocked client again, when one of its keys has changed or its retry time is reached.
+
+use super::reply_kind::{end_late_reply, note_reply_start};
+use crate::client::SessionFlags;
+use crate::dispatch::{Dispatcher, Flow, Source};
+use crate::persistence::PersistenceRestriction;
+use crate::pubsub::pass_on_changes;
+use crate::replication::ReplicationRestriction;
+use crate::server_state::ServerState;
+use crate::stats::reply_with_error;
+use crate::tracking::send_broadcasts;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_command::CommandId;
+use dovetail_command::ctx::WakeOn;
+use dovetail_dataset::value::unblocks_clients;
+use dovetail_resp::{Args, Reply};
+
+impl Dispatcher<'_> {
+    /// Serves the clients that are blocked on keys that have changed, in the order of arrival.
+    pub(crate) fn serve_ready_keys(&mut self) {
+        // A command that is served may change keys that other clients wait for.
+        while self.ctx.keyspace.has_ready() {
+            for (db, key) in self.ctx.keyspace.take_ready() {
+                self.serve_clients_blocked_on(db, &key);
+            }
+        }
+    }
+
+    fn serve_clients_blocked_on(&mut self, db: DbIndex, key: &[u8]) {
+        let mut from = 0;
+        // The consumer groups that have turned out to have no entries left for their consumers.
+        let mut idle_groups: Vec<u64> = Vec::new();
+        loop {
+            let (key, keyspace) = (self.ctx.keyspace.key(key), &*self.ctx.keyspace);
+            let entry = keyspace.peek_db(db).peek(&key);
+            let is_useful = entry.is_some_and(unblocks_clients);
+            if !is_useful && !self.blocked.has_group_waits() {
+                return;
+            }
+            let Some((ticket, conn)) = keyspace.peek_db(db).next_waiter(key.bytes, from) else {
+                return;
+            };
+            from = ticket + 1;
+            debug_assert!(
+                self.blocked.wake_of(conn).is_some(),
+                "{conn:?} stands in the queue of a key but is not blocked"
+            );
+            let group = match self.blocked.wake_of(conn) {
+                Some(WakeOn::Group { readers, .. }) if idle_groups.contains(&readers) => continue,
+                Some(WakeOn::Group { readers, .. }) => Some(readers),
+                Some(wake) if wake.accepts(entry) => None,
+                _ => continue,
+            };
+            if self.retry(conn) && self.blocked.wake_of(conn).is_some() {
+                idle_groups.extend(group);
+            }
+        }
+    }
+
+    /// Runs the command of a blocked client again. If the command does not block this time, the client has its reply and resumes
+    /// at the end of this turn. Returns false if the client is being unblocked or closed: its command would remove an element
+    /// and never deliver it.
+    fn retry(&mut self, conn: ConnId) -> bool {
+        debug_assert!(
+            conn != self.ctx.conn,
+            "a running client cannot be blocked: its replies would change their order"
+        );
+        let clients = &mut *self.ctx.server.clients;
+        if clients.is_closing(conn) || clients.has_flag(conn, SessionFlags::UNBLOCKED) {
+            return false;
+        }
+        let (Some((command, args)), Some(other)) = (
+            self.blocked.request_of(conn),
+            clients.conn_to_write_to(conn),
+        ) else {
+            return false;
+        };
+        let mut output = std::mem::take(&mut other.output);
+        let (db, protocol) = (other.session.db, other.session.protocol);
+        let mut nested = self.nested(
+            conn,
+            db,
+            Reply {
+                buf: &mut output,
+                protocol,
+            },
+        );
+        nested.run_again(command, &args.args());
+        let measured_ns = nested.ctx.measured_ns;
+        drop(nested);
+        self.ctx.measured_ns = measured_ns;
+        if let Some(other) = self.ctx.server.clients.get_mut(conn) {
+            // Messages that the client has got meanwhile follow its reply.
+            output.append(&mut other.output);
+            other.output = output;
+        }
+        true
+    }
+
+    /// Runs the command of the blocked client that this runner belongs to.
+    fn run_again(&mut self, command: CommandId, args: &Args<'_>) {
+        let (mark, reply_start) = (self.ctx.reply.buf.mark(), note_reply_start(&mut self.ctx));
+        let flow = self.run(Source::Blocked, command, args);
+        let ctx = &mut self.ctx;
+        if let Err(error) = &flow {
+            ctx.server.stats.commands[usize::from(command)].rejected += 1;
+            reply_with_error(ctx, error);
+        }
+        end_late_reply(ctx, command, mark, reply_start);
+        if flow != Ok(Flow::Blocked) {
+            self.blocked.remove(ctx.conn, ctx.keyspace);
+            self.blocked
+                .resume_later(ctx.conn, ctx.server.clients, ctx.now);
+        }
+    }
+}
+
+/// Whether a blocked command that may write can be retried now: there is no pause, and writes are not refused.
+fn may_retry(server: &ServerState) -> bool {
+    !server.clients.is_paused()
+        && server.clients.held_slots().is_none()
+        && server.persistence.restriction() == PersistenceRestriction::None
+        && server.replication.restriction() == ReplicationRestriction::None
+}
+
+/// Runs again the blocked commands whose retry time is reached.
+pub(crate) fn retry_due_clients(server: &mut ServerState) {
+    if server.blocked.next_retry() > server.now.monotonic || !may_retry(server) {
+        return;
+    }
+    let due = server.blocked.take_due(server.now);
+    let mut dispatcher = server.own_dispatcher();
+    for conn in due {
+        dispatcher.retry(conn);
+    }
+}
+
+/// When the blocked clients must be checked next, if no event comes before.
+pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
+    let clients = &server.clients;
+    if server.blocked.has_work(server.now)
+        || clients.computation().is_some()
+        || clients.postponed.is_woken()
+    {
+        return AT_ONCE;
+    }
+    let retry = Some(server.blocked.next_retry()).filter(|at| *at != NEVER && may_retry(server));
+    let pause = clients.pause.map_or(NEVER, |pause| pause.until);
+    server
+        .blocked
+        .deadline()
+        .min(pause)
+        .min(retry.unwrap_or(NEVER))
+}
+
+/// Sends invalidation messages for the keys that the server itself has changed in this turn, by expiry or a full
+/// resync. Tracking clients in BCAST mode get the messages for all changes of the turn.
+pub(crate) fn announce_own_changes(server: &mut ServerState) {
+    if !server.keyspace.has_changes() {
+        return;
+    }
+    let mut dispatcher = server.own_dispatcher();
+    if dispatcher.ctx.server.scripts.busy.is_none() {
+        pass_on_changes(&mut dispatcher.ctx);
+        dispatcher.serve_ready_keys();
+    }
+    send_broadcasts(&mut dispatcher.ctx);
+}

@@ -1,0 +1,151 @@
+//! Accepts or refuses new client connections.
+
+use super::close::close_abandoned;
+use super::connection::Conn;
+use super::session::SessionFlags;
+use crate::acl::log_denial;
+use crate::server_state::ServerState;
+use dovetail_acl::{Denied, DeniedFor, DeniedIn};
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::Reply;
+use dovetail_seam::log_event;
+use dovetail_seam::poller::{CertificateUsers, SocketInfo, SystemError};
+
+/// The error for a client from another machine in protected mode.
+const PROTECTED_MODE_ERROR: &str = "DENIED Redis is running in protected mode because protected mode is \
+    enabled and no password is set for the default user. In this mode connections are only accepted \
+    from the loopback interface. If you want to connect from external computers, either set a \
+    password with 'requirepass', or turn this protection off with 'protected-mode no'.";
+/// The minimum time between two warnings in the server's log that `maxclients` is reached.
+const FULL_WARNING_INTERVAL: Micros = Micros::from_secs(60);
+
+/// Accepts clients.
+#[derive(Debug, Default)]
+pub(crate) struct Acceptor {
+    /// The earliest time for the next warning that `maxclients` is reached. It keeps clients from flooding the
+    /// server's log.
+    next_warning: Micros,
+}
+
+impl Acceptor {
+    /// Handles a new client connection.
+    pub(crate) fn on_accepted(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        socket_info: SocketInfo,
+        is_encrypted: bool,
+        certificate_users: Option<&CertificateUsers>,
+    ) {
+        let client_id = server.clients.take_client_id();
+        let mut conn = Box::new(Conn::new(id, client_id, socket_info, server.now.monotonic));
+        conn.session.log_out(server.acl.default_user());
+        conn.session
+            .flags
+            .put(SessionFlags::ENCRYPTED, is_encrypted);
+        conn.session
+            .flags
+            .put(SessionFlags::IN_CLUSTER, server.cluster.is_some());
+        let most = server.clients.places(server.config.limits.maxclients);
+        close_abandoned(server, most);
+        let mut is_full = server.clients.counted() >= most;
+        if is_full {
+            self.warn_of_maxclients(server);
+            let with_operators = most + server.config.limits.maxclients_reserved as usize;
+            if conn.session.is_local() && server.clients.counted() < with_operators {
+                conn.session.flags.set(SessionFlags::OPERATOR);
+                is_full = false;
+            }
+        }
+        let is_stranger = is_refused_by_protected_mode(server, &conn);
+        server.clients.add(conn);
+        if is_full || is_stranger {
+            let text = if is_full {
+                "ERR max number of clients reached"
+            } else {
+                PROTECTED_MODE_ERROR
+            };
+            server.stats.counters.rejected_connections += 1;
+            refuse_connection(server, id, text);
+        } else {
+            server.stats.counters.connections += 1;
+            if let Some(users) = certificate_users {
+                log_in_by_certificate(server, id, users);
+            }
+        }
+    }
+
+    /// Logs that new clients are refused, once a minute at most.
+    fn warn_of_maxclients(&mut self, server: &mut ServerState) {
+        if server.now.monotonic < self.next_warning {
+            return;
+        }
+        self.next_warning = server.now.monotonic.plus(FULL_WARNING_INTERVAL);
+        let (clients, reserved) = (
+            server.clients.counted(),
+            server.config.limits.maxclients_reserved,
+        );
+        let line = format!(
+            "{clients} clients are connected, as many as maxclients allows. New ones are refused, except for \
+             {reserved} of this machine that may use commands such as INFO, CLIENT and CONFIG \
+             (maxclients-reserved)"
+        );
+        server.host.log(log_event::CLIENTS_LIMIT, &line);
+    }
+}
+
+/// Authenticates the client as the first user named in its TLS certificate who may log in. If there is none, the
+/// client stays the default user, and may send AUTH.
+fn log_in_by_certificate(server: &mut ServerState, id: ConnId, users: &CertificateUsers) {
+    let known = users.names.iter().filter_map(|name| server.acl.find(name));
+    let user = known.into_iter().find(|user| user.is_on()).cloned();
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    if let Some(user) = user {
+        return conn.session.log_in(&user);
+    }
+    let peer = conn.session.peer_text();
+    let reason = match users.names.last() {
+        None => "has no field with a user name",
+        Some(name) => {
+            let denied = Denied {
+                reason: DeniedFor::Certificate,
+                context: DeniedIn::Request,
+                object: Box::default(),
+                user: name.clone(),
+            };
+            log_denial(&mut server.lend(id, None, 0).ctx, denied);
+            "names no user who may log in: see ACL LOG"
+        }
+    };
+    let line = format!("The TLS certificate of client addr={peer} {reason}");
+    server.host.log(log_event::CERTIFICATE_WITHOUT_USER, &line);
+}
+
+/// Whether `protected-mode` refuses this client: without a required login, only local clients may connect.
+fn is_refused_by_protected_mode(server: &ServerState, conn: &Conn) -> bool {
+    server.config.network.protected_mode
+        && !server.acl.default_user().needs_login()
+        && !conn.session.is_local()
+}
+
+/// Replies with an error and closes the connection.
+fn refuse_connection(server: &mut ServerState, id: ConnId, text: &str) {
+    server.stats.counters.count_error(text);
+    if let Some(conn) = server.clients.conn_to_write_to(id) {
+        let protocol = conn.session.protocol;
+        Reply {
+            buf: &mut conn.output,
+            protocol,
+        }
+        .error(text.as_bytes());
+    }
+    server.clients.close_after_reply(id);
+}
+
+/// Logs that a listener could not accept a connection.
+pub(crate) fn on_accept_failed(server: &mut ServerState, error: SystemError) {
+    let line = format!("Error accepting a client connection: {error}");
+    server.host.log(log_event::ACCEPT_FAILED, &line);
+}

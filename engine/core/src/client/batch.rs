@@ -1,0 +1,299 @@
+//! A batch of requests: they are parsed, their keys are prefetched together, and then they run in order.
+
+use super::session::SessionFlags;
+use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
+use crate::server_state::ServerState;
+use crate::tiering::fetch_ahead;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_command::CommandId;
+use dovetail_command::table::LookupError;
+use dovetail_dataset::keyspace::Db;
+use dovetail_dataset::value::Value;
+use dovetail_resp::{Args, Limits, Parser, Stop};
+use std::ops::Range;
+
+/// The maximum number of requests that are parsed and prefetched together.
+const BATCH_MAX: usize = 32;
+
+/// A parsed request. The positions of its words are stored in the parser.
+#[derive(Debug)]
+pub(super) struct Frame {
+    /// Offsets in the buffer at which this request and the next one begin.
+    start: usize,
+    end: usize,
+    /// Indexes of its words in the parser's list.
+    words: Range<usize>,
+    command: Result<CommandId, LookupError>,
+    /// Address and hash of its first key.
+    hashed: Option<(*const u8, u64)>,
+}
+
+impl Frame {
+    #[inline]
+    fn key_hash(&self) -> Option<u64> {
+        self.hashed.map(|(_, hash)| hash)
+    }
+
+    #[inline]
+    fn args_in<'a>(&self, parser: &'a Parser, bytes: &'a [u8]) -> Args<'a> {
+        let (spans, large) = parser.words();
+        Args::new(bytes, &spans[self.words.clone()], large)
+    }
+}
+
+/// An argument of an unfinished request that is so large that it is received into a buffer of its own.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LargeWord {
+    /// The offset at which the request of this word begins.
+    pub(super) request: usize,
+    /// The offset at which the word begins.
+    pub(super) start: usize,
+    /// The length of the word in bytes.
+    pub(super) len: usize,
+}
+
+/// Why running the requests of a buffer has stopped.
+pub(super) enum RunEnd {
+    /// All complete requests were run. At this offset the buffer ends or an unfinished request begins.
+    Continuations(usize),
+    /// The poller must receive a large word into a buffer of its own.
+    Large(LargeWord),
+    /// The connection is blocked; everything from this offset on was not run.
+    Halted(usize),
+    /// The complete request from `start` to `end` is postponed. Its parsed words are kept because it cannot be
+    /// parsed again: a large word is in another buffer, and an inline request was unquoted in place.
+    Postponed {
+        words: Range<usize>,
+        start: usize,
+        end: usize,
+    },
+    /// The connection is being closed; no further request is run.
+    Over,
+}
+
+/// Parses up to [`BATCH_MAX`] requests. Stops earlier if a request could change how the next is parsed: AUTH, for
+/// example, raises the client's limits on the size of requests.
+pub(super) fn frame_batch(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &mut [u8],
+    parser: &mut Parser,
+    begun: &mut usize,
+    frames: &mut Vec<Frame>,
+) -> Stop {
+    let session = server.clients.session(id);
+    let authenticated =
+        session.is_some_and(|it| !it.flags.intersects(SessionFlags::UNAUTHENTICATED));
+    let limits = Limits {
+        word_bytes_max: server.config.limits.proto_max_bulk_len,
+        authenticated,
+    };
+    let most = if authenticated { BATCH_MAX } else { 1 };
+    if parser.is_complete() {
+        frames.push(finish_frame(parser, begun));
+        return Stop::Request;
+    }
+    loop {
+        match parser.advance(bytes, &limits) {
+            Stop::Request => {
+                frames.push(finish_frame(parser, begun));
+                let may_continue = bytes.get(*begun) == Some(&b'*');
+                if frames.len() == most || !may_continue || parser.has_large() {
+                    return Stop::Request;
+                }
+            }
+            stop => {
+                if parser.is_idle() {
+                    *begun = parser.position();
+                }
+                return stop;
+            }
+        }
+    }
+}
+
+/// Looks up the commands of a batch and prefetches their first keys.
+pub(super) fn prefetch_keys(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &mut [Frame],
+) {
+    let many = frames.len() > 1;
+    hash_keys(server, id, bytes, parser, frames, many);
+    if many && prefetch_records(server, id, frames) {
+        prefetch_elements(server, id, bytes, parser, frames);
+    }
+}
+
+/// The database that a client has selected.
+pub(super) fn db_index(server: &ServerState, id: ConnId) -> DbIndex {
+    let conn = server.clients.get(id);
+    conn.map(|conn| conn.session.db).unwrap_or_default()
+}
+
+fn db_of(server: &ServerState, id: ConnId) -> &Db {
+    server.keyspace.peek_db(db_index(server, id))
+}
+
+/// Looks up commands and hashes their first keys. If there are `many`, prefetches the hash table's
+/// buckets as well.
+#[inline]
+pub(super) fn hash_keys(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &mut [Frame],
+    many: bool,
+) {
+    let db = db_of(server, id);
+    let mut last = None;
+    for frame in frames {
+        let args = frame.args_in(parser, bytes);
+        frame.command = server.commands.resolve(&args);
+        let Ok(command) = frame.command else { continue };
+        let first_key = usize::from(server.commands.row(command).first_key);
+        if first_key > 0 && first_key < args.len() {
+            let key = args.get(first_key);
+            let hash = server.keyspace.key(key).hash;
+            frame.hashed = Some((key.as_ptr(), hash));
+            if many && last.replace(hash) != Some(hash) {
+                db.prefetch_bucket(hash);
+            }
+        }
+    }
+}
+
+/// Prefetches the records of the keys, whose buckets were prefetched before. Returns whether two consecutive requests
+/// have the same key.
+#[inline]
+pub(super) fn prefetch_records(server: &ServerState, id: ConnId, frames: &[Frame]) -> bool {
+    let db = db_of(server, id);
+    let (mut last, mut repeats_key) = (None, false);
+    for hash in frames.iter().filter_map(Frame::key_hash) {
+        if last.replace(hash) == Some(hash) {
+            repeats_key = true
+        } else {
+            db.prefetch_record(hash)
+        }
+    }
+    repeats_key
+}
+
+/// Prefetches elements of large collections, such as fields of a hash, where consecutive requests are
+/// about the same key: the collection is looked up once for all of them.
+#[inline]
+pub(super) fn prefetch_elements(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &[Frame],
+) {
+    for run in frames.chunk_by(|a, b| a.hashed.is_some() && a.key_hash() == b.key_hash()) {
+        if run.len() > 1 {
+            prefetch_elements_of_one_key(server, id, bytes, parser, run);
+        }
+    }
+}
+
+/// Prefetches elements for requests that are all about one key.
+fn prefetch_elements_of_one_key(
+    server: &ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &[Frame],
+) {
+    let elements = frames.iter().filter_map(|frame| {
+        let row = server.commands.row(frame.command.ok()?);
+        let (first_key, element) = (usize::from(row.first_key), usize::from(row.element_word));
+        let args = frame.args_in(parser, bytes);
+        let names_one = element > 0 && element < args.len();
+        names_one.then(|| (args.get(first_key), args.get(element)))
+    });
+    let mut elements = elements.peekable();
+    let Some(&(key, _)) = elements.peek() else {
+        return;
+    };
+    let Some(value) = db_of(server, id).large(&server.keyspace.key(key)) else {
+        return;
+    };
+    let mut hashes = [0; BATCH_MAX];
+    let mut count = 0;
+    let found = elements.filter_map(|(_, element)| value.element_hash(element));
+    for (to, hash) in hashes.iter_mut().zip(found) {
+        *to = hash;
+        count += 1;
+    }
+    for step in 0..Value::PREFETCH_STEPS {
+        for &hash in &hashes[..count] {
+            value.prefetch_element(hash, step);
+        }
+    }
+}
+
+/// Takes the request that the parser has just completed. `begun` is the offset at which it began, and
+/// becomes that of the next one.
+#[inline]
+pub(super) fn finish_frame(parser: &mut Parser, begun: &mut usize) -> Frame {
+    let words = parser.finish();
+    let (start, end) = (*begun, parser.position());
+    debug_assert!(
+        start < end,
+        "a request has no bytes: it would run again and again"
+    );
+    *begun = end;
+    Frame {
+        start,
+        end,
+        words,
+        command: Err(LookupError::Command),
+        hashed: None,
+    }
+}
+
+/// Runs a batch in order. Returns `None` if all were run and the next batch may follow.
+pub(super) fn run_batch(
+    dispatcher: &mut Dispatcher<'_>,
+    bytes: &[u8],
+    parser: &Parser,
+    frames: &[Frame],
+) -> Option<RunEnd> {
+    let mut frames = frames.iter();
+    while let Some(frame) = frames.next() {
+        let args = frame.args_in(parser, bytes);
+        dispatcher.ctx.first_key_hash = frame.hashed;
+        let before = dispatcher.ctx.reply.buf.len();
+        match dispatcher.handle_request(frame.command, &args) {
+            Flow::Continue => debug_assert!(
+                are_replies_whole(dispatcher.ctx.reply.buf, before),
+                "a reply to '{}' announces another number of elements than it has",
+                args.get(0).escape_ascii()
+            ),
+            Flow::Postponed => {
+                let has_tier = dispatcher.ctx.keyspace.tier().is_some();
+                for later in frames.filter(|_| has_tier) {
+                    if let Ok(command) = later.command {
+                        fetch_ahead(&mut dispatcher.ctx, command, &later.args_in(parser, bytes));
+                    }
+                }
+                let (words, start, end) = (frame.words.clone(), frame.start, frame.end);
+                return Some(RunEnd::Postponed { words, start, end });
+            }
+            Flow::Blocked | Flow::Halt
+                if dispatcher
+                    .ctx
+                    .server
+                    .clients
+                    .is_closing(dispatcher.ctx.conn) =>
+            {
+                return Some(RunEnd::Over);
+            }
+            Flow::Blocked | Flow::Halt => return Some(RunEnd::Halted(frame.end)),
+        }
+    }
+    None
+}

@@ -1,0 +1,166 @@
+//! Removes clients that have disconnected, or that the server disconnects.
+//!
+//! Invariant: the requests that a client has delivered are executed, whatever they wait for and however the client ends
+//! its connection. There are two exceptions. A command such as BLPOP takes no data for a client that may never read them,
+//! and the requests behind it are dropped with it. And a client that the server disconnects runs no further request.
+
+use super::reply::is_close_delayed;
+use super::session::SessionFlags;
+use crate::blocking::cancel_computation;
+use crate::dispatch::UnblockReason;
+use crate::pubsub::drop_subscriptions;
+use crate::scripting::end_debug_child;
+use crate::server_state::ServerState;
+use crate::tracking::forget_caching_client;
+use dovetail_base::ConnId;
+use dovetail_command::ctx::BlockedOn;
+use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Close;
+
+/// Removes a client that has disconnected, and returns its flags. `None` if it is no client, or cannot be removed yet.
+pub(crate) fn remove_client(server: &mut ServerState, id: ConnId) -> Option<SessionFlags> {
+    let runs_script = (server.suspended_script.as_ref()).is_some_and(|it| it.conn == id);
+    let is_server = id.is_link() || server.clients.has_flag(id, SessionFlags::REPLICA);
+    let goes_on = !is_server && !server.clients.is_closing(id) && has_requests_left(server, id);
+    if runs_script || goes_on {
+        server.clients.detach(id);
+        end_wait_for_acks(server, id);
+        return None;
+    }
+    cancel_waits_and_subscriptions(server, id);
+    let conn = server.clients.remove(id)?;
+    debug_assert!(
+        !conn.session.flags.intersects(SessionFlags::EXECUTING),
+        "{id:?} is removed in the middle of its transaction or script"
+    );
+    for watched in &conn.session.watched {
+        server.keyspace.db(watched.db).unwatch(&watched.key, id);
+    }
+    if conn.session.flags.intersects(SessionFlags::TRACKING) {
+        forget_caching_client(&mut server.ctx(), id);
+    }
+    if server.is_level_logged(LogLevel::Verbose) {
+        let peer = &conn.session.socket_info.peer;
+        server.host.log(
+            log_event::CLIENT_CLOSED,
+            &format!("Client closed connection addr={peer}"),
+        );
+    }
+    Some(conn.session.flags)
+}
+
+/// Cancels the subscriptions of a connection, its MONITOR, and its blocked command, which gets no reply.
+fn cancel_waits_and_subscriptions(server: &mut ServerState, id: ConnId) {
+    drop_subscriptions(&mut server.clients, &mut server.pubsub, id);
+    let waited = server.blocked.forget(id, &mut server.keyspace);
+    server.migrations.has_misled_replicas |= waited.is_some_and(|on| on.completes_import());
+    cancel_computation(server, id);
+    end_debug_child(server, id);
+    server.clients.cancel_wait(id);
+    let conn = server.clients.get_mut(id);
+    if conn.is_some_and(|conn| conn.session.flags.take(SessionFlags::MONITOR)) {
+        server.clients.monitors.retain(|monitor| *monitor != id);
+    }
+}
+
+/// Whether a client has requests that must still run, although it sends no more. A blocked command alone does not count.
+fn has_requests_left(server: &ServerState, id: ConnId) -> bool {
+    let Some(conn) = server.clients.get(id) else {
+        return false;
+    };
+    let is_blocked = conn.session.flags.intersects(SessionFlags::BLOCKED);
+    let has_input = !conn.input.is_empty();
+    match server.blocked.awaited_by(id) {
+        Some(BlockedOn::Keys { .. }) => false,
+        Some(BlockedOn::Migration) => true,
+        Some(_) => has_input,
+        // The client waits for its script, or for DEBUG RELOAD.
+        None if is_blocked => !server.debug_children.contains(&id),
+        None => conn.session.awaited.is_some() || (has_input && server.blocked.is_resuming(id)),
+    }
+}
+
+/// Ends WAIT or WAITAOF like a timeout, because it might hold back the requests behind it forever.
+fn end_wait_for_acks(server: &mut ServerState, id: ConnId) {
+    if let Some(BlockedOn::Replicas { .. } | BlockedOn::Durability { .. }) =
+        server.blocked.awaited_by(id)
+    {
+        server.blocked.unblock(id, UnblockReason::Timeout);
+    }
+}
+
+/// Handles the end of a client's input.
+pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
+    server.clients.half_close(id);
+    // Do not wait for the end of the turn: another client might push an element before.
+    close_if_peer_finished(server, id);
+}
+
+/// If the client has closed its sending side and all its requests have run, closes the connection after the replies.
+fn close_if_peer_finished(server: &mut ServerState, id: ConnId) {
+    if !server.clients.has_flag(id, SessionFlags::HALF_CLOSED)
+        || server.clients.has_flag(id, SessionFlags::CLOSING)
+        || server.debug_children.contains(&id)
+    {
+        return;
+    }
+    if !has_requests_left(server, id) {
+        cancel_waits_and_subscriptions(server, id);
+        if let Some(conn) = server.clients.get_mut(id) {
+            conn.session.flags.set(SessionFlags::CLOSE_AFTER_REPLY);
+        }
+    } else if server.clients.may_delay() || server.clients.has_flag(id, SessionFlags::BLOCKED) {
+        // A half-close looks like a close. During a long wait, it is more likely a client that has timed out.
+        end_wait_for_acks(server, id);
+        server.clients.abandon(id);
+    }
+}
+
+/// Closes the sockets of abandoned clients until fewer than `most` connections count towards `maxclients`. Their requests
+/// still run.
+pub(super) fn close_abandoned(server: &mut ServerState, most: usize) {
+    while server.clients.counted() >= most
+        && let Some(id) = server.clients.oldest_abandoned()
+    {
+        server.clients.detach(id);
+        server.out.actions.push(Action::Close(id, Close::Now));
+    }
+}
+
+/// Closes the connections that were marked for closing in this turn. Returns the clients whose connection has ended
+/// before: the poller has no further event for them.
+pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> {
+    let mut gone = Vec::new();
+    for id in std::mem::take(&mut server.clients.to_close) {
+        close_if_peer_finished(server, id);
+        let Some(conn) = server.clients.get(id) else {
+            continue;
+        };
+        let how = if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+            Close::Now
+        } else if conn
+            .session
+            .flags
+            .intersects(SessionFlags::CLOSE_AFTER_REPLY)
+        {
+            if is_close_delayed(server, id) {
+                // The connection will be marked for closing again once its last delayed reply has been sent.
+                continue;
+            }
+            Close::Graceful
+        } else {
+            continue;
+        };
+        let Some(conn) = server.clients.get_mut(id) else {
+            continue;
+        };
+        if conn.session.flags.intersects(SessionFlags::GONE) {
+            gone.push(id);
+        } else if !conn.closing || how == Close::Now {
+            conn.closing = true;
+            server.out.actions.push(Action::Close(id, how));
+        }
+    }
+    gone
+}

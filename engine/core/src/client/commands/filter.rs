@@ -1,0 +1,229 @@
+//! The filters that select the connections for CLIENT LIST and CLIENT KILL.
+
+use crate::client::connection::Conn;
+use crate::client::session::SessionFlags;
+use crate::ctx::ServerCtx;
+use dovetail_base::number::parse_i64;
+use dovetail_base::{ConnId, DbIndex, Endpoint, Micros};
+use dovetail_command::options::{choice, existing_db, is, parse_as};
+use dovetail_command::{CmdError, Options, Outcome};
+use dovetail_resp::Args;
+
+/// The client types of the option TYPE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Normal,
+    Primary,
+    Replica,
+    Pubsub,
+}
+
+const KINDS: &[(&str, Kind)] = &[
+    ("normal", Kind::Normal),
+    ("master", Kind::Primary),
+    ("primary", Kind::Primary),
+    ("slave", Kind::Replica),
+    ("replica", Kind::Replica),
+    ("pubsub", Kind::Pubsub),
+];
+
+#[derive(Clone, Debug)]
+enum Test<'a> {
+    Kind(Kind),
+    Ids(Vec<u64>),
+    User(&'a [u8]),
+    Peer(&'a [u8]),
+    Local(&'a [u8]),
+    AgeAtLeast(u64),
+    Name(&'a [u8]),
+    IdleAtLeast(u64),
+    Flags(&'a [u8]),
+    LibName(&'a [u8]),
+    LibVer(&'a [u8]),
+    Db(DbIndex),
+    Capa(&'a [u8]),
+    Ip(&'a [u8]),
+}
+
+/// Conditions that must all hold.
+#[derive(Clone, Debug)]
+pub(super) struct Filter<'a> {
+    /// Each condition, and whether the prefix `NOT-` negates it.
+    tests: Vec<(Test<'a>, bool)>,
+    /// SKIPME: whether the filter skips the connection that sent the command.
+    skip_me: bool,
+}
+
+impl<'a> Filter<'a> {
+    /// Parses the `name value` pairs of CLIENT KILL (`kills`) or CLIENT LIST. ID takes several values.
+    pub(super) fn parse(
+        ctx: &ServerCtx<'_>,
+        args: &Args<'a>,
+        kills: bool,
+    ) -> Result<Self, CmdError> {
+        let (mut tests, mut skip_me) = (Vec::new(), kills);
+        let mut options = Options::from(args, 2);
+        let bad_id = if kills {
+            "ERR client-id should be greater than 0"
+        } else {
+            "ERR Invalid client ID"
+        };
+        let client_id = |word| parse_as::<u64>(word).filter(|id| *id > 0).ok_or(bad_id);
+        while let Some(word) = options.next() {
+            let (name, negated) = match word {
+                [b'n' | b'N', b'o' | b'O', b't' | b'T', b'-', rest @ ..] => (rest, true),
+                _ => (word, false),
+            };
+            if is(word, "skipme") {
+                let answer = choice(options.value()?, &[("yes", true), ("no", false)]);
+                skip_me = answer.ok_or(CmdError::Syntax)?;
+            } else if is(name, "id") {
+                let mut ids = vec![client_id(options.value()?)?];
+                while let Some(next) = options.peek()
+                    && next.iter().all(u8::is_ascii_digit)
+                {
+                    ids.push(client_id(next)?);
+                    options.next();
+                }
+                ids.sort_unstable();
+                tests.push((Test::Ids(ids), negated));
+            } else {
+                let value = options.value()?;
+                let is_odd = !options.left().is_multiple_of(2);
+                let test = parse_condition(ctx, (name, negated), value)
+                    .map_err(|error| if is_odd { CmdError::Syntax } else { error })?;
+                tests.push((test, negated));
+            }
+        }
+        Ok(Self { tests, skip_me })
+    }
+
+    /// Whether `conn` matches the filter. `me` is the connection that sent the command.
+    pub(super) fn matches(&self, conn: &Conn, me: ConnId, now: Micros) -> bool {
+        // A connection that is being closed is not visible any more.
+        let is_gone = conn.session.flags.intersects(SessionFlags::CLOSE_ASAP);
+        if is_gone || (self.skip_me && conn.id == me) {
+            return false;
+        }
+        let mut tests = self.tests.iter();
+        tests.all(|(test, negated)| test.holds(conn, now) != *negated)
+    }
+}
+
+/// The letters that the filter FLAGS accepts: all client flags of Redis and Valkey.
+const FLAG_LETTERS: &[u8] = b"bcdeirtuxABEIMNOPRSTU";
+
+/// Parses a condition with one value.
+fn parse_condition<'a>(
+    ctx: &ServerCtx<'_>,
+    (name, negated): (&[u8], bool),
+    value: &'a [u8],
+) -> Result<Test<'a>, CmdError> {
+    Ok(match name {
+        // There are no filters NOT-IDLE and NOT-MAXAGE.
+        _ if negated && (is(name, "idle") || is(name, "maxage")) => return Err(CmdError::Syntax),
+        name if is(name, "type") => match choice(value, KINDS) {
+            Some(kind) => Test::Kind(kind),
+            None => return Err(CmdError::quoting("ERR Unknown client type '", value, "'")),
+        },
+        name if is(name, "user") => match ctx.acl.find(value) {
+            Some(_) => Test::User(value),
+            None => return Err(CmdError::quoting("ERR No such user '", value, "'")),
+        },
+        name if is(name, "addr") => Test::Peer(value),
+        name if is(name, "laddr") => Test::Local(value),
+        name if is(name, "maxage") => Test::AgeAtLeast(seconds("maxage", value)?),
+        name if is(name, "name") => Test::Name(value),
+        name if is(name, "idle") => Test::IdleAtLeast(seconds("idle", value)?),
+        name if is(name, "flags") => {
+            known_letters("flags", negated, FLAG_LETTERS, value)?;
+            Test::Flags(value)
+        }
+        name if is(name, "lib-name") => Test::LibName(value),
+        name if is(name, "lib-ver") => Test::LibVer(value),
+        name if is(name, "db") => Test::Db(database(ctx, negated, value)?),
+        name if is(name, "capa") => {
+            known_letters("capa", negated, b"r", value)?;
+            Test::Capa(value)
+        }
+        name if is(name, "ip") => Test::Ip(value),
+        _ => return Err(CmdError::Syntax),
+    })
+}
+
+/// Parses the value of the filter MAXAGE or IDLE: a positive number of seconds.
+fn seconds(name: &str, value: &[u8]) -> Result<u64, CmdError> {
+    let secs = parse_i64(value)
+        .ok_or_else(|| CmdError::text(format!("ERR {name} is not an integer or out of range")))?;
+    let secs = u64::try_from(secs).ok().filter(|secs| *secs > 0);
+    secs.ok_or_else(|| CmdError::text(format!("ERR {name} should be greater than 0")))
+}
+
+/// Parses the value of the filter DB or NOT-DB: the number of an existing database.
+fn database(ctx: &ServerCtx<'_>, negated: bool, value: &[u8]) -> Result<DbIndex, CmdError> {
+    let name = if negated { "NOT-DB" } else { "DB" };
+    let number: i32 = parse_as(value)
+        .ok_or_else(|| CmdError::text(format!("ERR {name} is not an integer or out of range")))?;
+    existing_db(ctx, number.into()).ok_or_else(|| {
+        let last = ctx.keyspace.count() - 1;
+        CmdError::text(format!("ERR {name} number should be between 0 and {last}"))
+    })
+}
+
+/// Returns an error if `value`, the argument of a filter such as FLAGS, has a letter that is not in `known`.
+fn known_letters(name: &str, negated: bool, known: &[u8], value: &[u8]) -> Outcome {
+    if value.iter().all(|letter| known.contains(letter)) {
+        return Ok(());
+    }
+    let filter = if negated {
+        format!("NOT-{}", name.to_uppercase())
+    } else {
+        "provided".to_owned()
+    };
+    let before = format!("ERR Unknown {name} found in the {filter} filter: ");
+    Err(CmdError::quoting(&before, value, ""))
+}
+
+fn kind_of(flags: SessionFlags) -> Kind {
+    let table = [
+        (SessionFlags::PRIMARY, Kind::Primary),
+        (SessionFlags::REPLICA, Kind::Replica),
+        (SessionFlags::PUBSUB, Kind::Pubsub),
+    ];
+    let known = table.iter().find(|(flag, _)| flags.intersects(*flag));
+    known.map_or(Kind::Normal, |(_, kind)| *kind)
+}
+
+impl Test<'_> {
+    fn holds(&self, conn: &Conn, now: Micros) -> bool {
+        let session = &conn.session;
+        match self {
+            Self::Kind(kind) => *kind == kind_of(session.flags),
+            Self::Ids(ids) => {
+                debug_assert!(ids.is_sorted(), "the search would miss clients");
+                ids.binary_search(&session.client_id).is_ok()
+            }
+            Self::User(user) => session.user_name() == *user,
+            Self::Peer(addr) => session.peer_text().as_bytes() == *addr,
+            Self::Local(addr) => session.socket_info.local.to_string().as_bytes() == *addr,
+            Self::AgeAtLeast(secs) => now.minus(session.created).as_secs() >= *secs,
+            Self::Name(name) => session.name == *name,
+            Self::IdleAtLeast(secs) => now.minus(session.last_active).as_secs() >= *secs,
+            Self::Flags(wanted) => {
+                let letters = session.flag_letters();
+                wanted.iter().all(|it| letters.as_bytes().contains(it))
+            }
+            Self::LibName(name) => session.lib_name == *name,
+            Self::LibVer(version) => session.lib_ver == *version,
+            Self::Db(db) => session.db == *db,
+            // `r` (redirect) is the only capability that a client can have.
+            Self::Capa(capa) => {
+                capa.is_empty() || session.flags.intersects(SessionFlags::CAPA_REDIRECT)
+            }
+            Self::Ip(ip) => match &session.socket_info.peer {
+                Endpoint::Ip(addr) => addr.ip().to_string().as_bytes() == *ip,
+                Endpoint::Unix(_) => false,
+            },
+        }
+    }
+}

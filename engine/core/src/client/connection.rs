@@ -1,0 +1,108 @@
+//! Client connections: their input, output and session state.
+//!
+//! Shape: [`Clients`] is a table indexed by the poller's slots. A row is a boxed [`Conn`], with frequently
+//! used fields first. An idle connection has no buffers.
+
+use super::delayed_replies::DelayedReplies;
+use super::input::Input;
+use super::memory::ClientMemory;
+use super::session::Session;
+
+use dovetail_base::{ConnId, Endpoint, Micros};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::poller::SocketInfo;
+
+/// Output shorter than this is checked against `client-output-buffer-limit` only if it cannot be sent at once.
+pub(crate) const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
+
+/// One client connection. The field order matters: those that every request uses, from the end of `delayed` to the
+/// start of `session`, fit in three cache lines, which [`Clients::prefetch`] loads together.
+#[derive(Debug)]
+#[repr(C)]
+pub(crate) struct Conn {
+    /// Replies that wait for the append-only file or for replicas.
+    pub(crate) delayed: DelayedReplies,
+    /// The poller's identifier of the connection.
+    pub(crate) id: ConnId,
+    /// Bytes of an incomplete request.
+    pub(crate) input: Input,
+    /// The bytes of output that were passed to the poller, but are not written to the socket yet.
+    pub(crate) unsent: usize,
+    /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this turn.
+    pub(super) has_replies: bool,
+    /// Whether the poller was told to close it.
+    pub(crate) closing: bool,
+    /// Replies that were not passed to the poller yet.
+    pub(crate) output: ReplyBuf,
+    /// The settings and statistics of the client.
+    pub(crate) session: Session,
+    /// The part of `unsent` that may be shared with the dataset.
+    pub(super) unsent_shared: usize,
+    /// Since when the output has exceeded the soft limit of `client-output-buffer-limit`; `NEVER` if it does not.
+    pub(super) over_soft_limit_since: Micros,
+    /// The memory of this connection as it is currently included in `MemoryTotals`.
+    pub(super) counted_memory: ClientMemory,
+}
+
+impl Conn {
+    /// A new connection with the given CLIENT ID.
+    #[must_use]
+    pub(crate) fn new(id: ConnId, client_id: u64, socket_info: SocketInfo, now: Micros) -> Self {
+        Self {
+            id,
+            session: Session::new(client_id, socket_info, now),
+            input: Input::default(),
+            output: ReplyBuf::new(),
+            delayed: DelayedReplies::default(),
+            unsent: 0,
+            unsent_shared: 0,
+            over_soft_limit_since: Micros::NEVER,
+            has_replies: false,
+            closing: false,
+            counted_memory: ClientMemory::default(),
+        }
+    }
+
+    /// Creates an internal connection without a socket, on which the server replays changes.
+    #[must_use]
+    pub(crate) fn internal(id: ConnId, now: Micros) -> Box<Self> {
+        Box::new(Self::new(id, 0, no_socket(""), now))
+    }
+
+    /// Length of all output that was not sent: new, delayed, or held by the poller.
+    #[must_use]
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.output.len() + self.delayed.bytes() + self.unsent
+    }
+}
+
+/// Placeholder addresses for an internal connection, which has no socket. CLIENT LIST shows `name` as the address.
+#[must_use]
+pub(crate) fn no_socket(name: &str) -> SocketInfo {
+    let here = Endpoint::Unix(name.to_owned());
+    SocketInfo {
+        peer: here.clone(),
+        local: here,
+        descriptor: -1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::mem::offset_of;
+
+    /// A request costs the executor one cache miss for each further line.
+    #[test]
+    fn fields_of_every_request_share_three_cache_lines() {
+        let first = offset_of!(Conn, id);
+        let last = offset_of!(Conn, session) + offset_of!(Session, multi);
+        assert_eq!(last / 64 - first / 64, 2);
+        // `Clients::prefetch` names a field in each of them.
+        let output = offset_of!(Conn, output);
+        assert_eq!(
+            [first, output, offset_of!(Conn, session)].map(|at| at / 64),
+            [1, 2, 3]
+        );
+    }
+}

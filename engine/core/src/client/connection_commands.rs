@@ -1,0 +1,287 @@
+//! Commands on the connection itself: AUTH, HELLO, PING, SELECT, QUIT, RESET and ECHO.
+//!
+//! Not here: CLIENT (`client`).
+
+use super::modes::{stop_tracking, unsubscribe_all, unwatch_all};
+use super::session::SessionFlags;
+use crate::acl::log_denial;
+use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
+use bytes::Bytes;
+use dovetail_acl::{DEFAULT_USER, Denied, DeniedFor, DeniedIn};
+use dovetail_base::DbIndex;
+use dovetail_base::number::parse_i64;
+use dovetail_command::options::{db_in_cluster, is};
+use dovetail_command::rows::{ALL_SHARDS, FAST_ANY_STATE};
+use dovetail_command::spec::{Databases, Traits};
+use dovetail_command::{CmdError, Flags, Group, Options, Outcome, module, refuse};
+use dovetail_resp::{Args, Protocol};
+use std::rc::Rc;
+
+/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: ServerHandler,
+) -> ServerSpec {
+    let spec = server_spec(name, arity, run).flags(flags);
+    spec.of(Group::Connection, since, "O(1)")
+}
+
+const FIRST: Flags = FAST_ANY_STATE
+    .union(Flags::NOSCRIPT)
+    .union(Flags::NO_AUTH)
+    .union(Flags::ALLOW_BUSY);
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    row("auth", -2, "1.0.0", FIRST, auth)
+        .cost("O(N) where N is the number of passwords of the user")
+        .doc("[username] password", "Authenticates the connection.")
+        .history(&[("6.0.0", "`username`.")]),
+    row("echo", 2, "1.0.0", FAST_ANY_STATE, echo).doc("message", "Returns the message."),
+    row("hello", -1, "6.0.0", FIRST, hello)
+        .doc(
+            "[protover [AUTH username password] [SETNAME clientname]]",
+            "Selects the protocol version and returns facts about the server.",
+        )
+        .history(&[("6.2.0", "`protover` may be left out.")]),
+    row("ping", -1, "1.0.0", Flags::FAST, ping)
+        .traits(Traits::FOR_SUBSCRIBERS.union(Traits::REPORTS_DISK_ERRORS))
+        .tips(ALL_SHARDS)
+        .doc("[message]", "Returns PONG, or the message."),
+    row("quit", -1, "1.0.0", FIRST, quit)
+        .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::FOR_SUBSCRIBERS))
+        .deprecated("7.2.0", "just closing the connection")
+        .doc(
+            "",
+            "Closes the connection after its replies have been sent.",
+        ),
+    row("reset", 1, "6.2.0", FIRST, reset)
+        .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::FOR_SUBSCRIBERS))
+        .doc("", "Resets the connection to the state of a new one."),
+    server_spec("select", 2, select)
+        .traits(Traits::SELECTS_DATABASE)
+        .of(Group::Connection, "1.0.0", "O(1)")
+        .flags(FAST_ANY_STATE.union(Flags::ALLOW_BUSY))
+        .databases(Databases::Named(1, 1))
+        .doc("index", "Selects another database."),
+];
+
+fn auth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let (user, password) = match args.len() {
+        2 => (DEFAULT_USER, args.get(1)),
+        3 => (args.get(1), args.get(2)),
+        _ => return Err(CmdError::Syntax),
+    };
+    if args.len() == 2 && ctx.acl.default_user().has_no_password() {
+        return refuse(
+            "ERR AUTH <password> called without any password configured for the default user. Are \
+             you sure your configuration is correct?",
+        );
+    }
+    authenticate(ctx, user, password, args)?;
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Logs the client in, or replies with an error that does not say whether the user exists.
+fn authenticate(ctx: &mut ServerCtx<'_>, user: &[u8], password: &[u8], args: &Args<'_>) -> Outcome {
+    if let Some(user) = ctx.acl.authenticate(user, password).cloned() {
+        ctx.session().log_in(&user);
+        let conn = ctx.server.clients.get(ctx.conn);
+        if conn.is_some_and(|conn| !conn.session.may_go_on(ctx.acl)) {
+            // Close the connection: the new user may not receive what the previous user has subscribed to.
+            ctx.server.clients.close_after_reply(ctx.conn);
+            ctx.server.effects();
+        }
+        return Ok(());
+    }
+    let is_queued = ctx.session().flags.intersects(SessionFlags::EXECUTING);
+    log_denial(
+        ctx,
+        Denied {
+            reason: DeniedFor::Login,
+            context: if is_queued {
+                DeniedIn::Transaction
+            } else {
+                DeniedIn::Request
+            },
+            object: args.get(0).into(),
+            user: user.into(),
+        },
+    );
+    refuse("WRONGPASS invalid username-password pair or user is disabled.")
+}
+
+fn echo(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    ctx.reply.bulk(args.get(1));
+    Ok(())
+}
+
+/// Runs HELLO. If one option is invalid, none of them takes effect.
+fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let protocol = match args.try_get(1).map(parse_i64) {
+        None => None,
+        Some(None) => return refuse("ERR Protocol version is not an integer or out of range"),
+        Some(Some(2)) => Some(Protocol::Resp2),
+        Some(Some(3)) => Some(Protocol::Resp3),
+        Some(Some(_)) => return refuse("NOPROTO unsupported protocol version"),
+    };
+    let (mut login, mut name) = (None, None);
+    let mut options = Options::from(args, 2);
+    while let Some(word) = options.next() {
+        if is(word, "auth") && options.left() >= 2 {
+            login = Some((options.value()?, options.value()?));
+        } else if is(word, "setname") && options.left() >= 1 {
+            name = Some(client_name(options.value()?)?);
+        } else {
+            let before = "ERR Syntax error in HELLO option '";
+            return Err(CmdError::quoting(before, word, "'"));
+        }
+    }
+    if let Some((user, password)) = login {
+        authenticate(ctx, user, password, args)?;
+    }
+    let flags = ctx.session().flags;
+    if flags.intersects(SessionFlags::UNAUTHENTICATED) {
+        return refuse(
+            "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO \
+             <proto> AUTH <user> <pass> option can be used to authenticate the client and select \
+             the RESP protocol version at the same time",
+        );
+    }
+    if let Some(name) = name {
+        ctx.session().name = name;
+        ctx.server.clients.update_memory(ctx.conn);
+    }
+    if let Some(protocol) = protocol {
+        ctx.session().protocol = protocol;
+        ctx.reply.protocol = protocol;
+    }
+    describe_server(ctx);
+    Ok(())
+}
+
+fn describe_server(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    let (id, next_protocol) = (session.client_id, session.protocol);
+    debug_assert_eq!(
+        ctx.reply.protocol, next_protocol,
+        "the next reply would have another protocol"
+    );
+
+    let protocol = if ctx.reply.is_resp3() { 3 } else { 2 };
+    let zone = &ctx.config.network.availability_zone;
+    let is_sentinel = ctx.host.sentinel().is_some();
+    let reply = &mut ctx.reply;
+    reply.map(6 + usize::from(!is_sentinel) + usize::from(!zone.is_empty()));
+    reply.field("server").bulk(b"redis");
+    let version = ctx.config.process.redis_version.to_string();
+    reply.field("version").bulk(version.as_bytes());
+    reply.field("proto").integer(protocol);
+    reply.field("id").unsigned(id);
+    reply
+        .field("mode")
+        .bulk(match ctx.server.cluster.is_some() {
+            true => b"cluster".as_slice(),
+            false if is_sentinel => b"sentinel",
+            false => b"standalone",
+        });
+    if !is_sentinel {
+        let is_replica = ctx.server.replication.is_replica();
+        let role = if is_replica { "replica" } else { "master" };
+        reply.field("role").bulk(role.as_bytes());
+    }
+    module::reply_list(reply.field("modules"), ctx.commands.modules());
+    if !zone.is_empty() {
+        reply.field("availability_zone").bulk(zone.as_bytes());
+    }
+}
+
+fn ping(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() > 2 {
+        return Err(CmdError::Arity("ping".into()));
+    }
+    let message = args.try_get(1);
+    let is_subscribed = ctx.session().flags.intersects(SessionFlags::PUBSUB);
+    if is_subscribed && !ctx.reply.is_resp3() {
+        ctx.reply.bulks([b"pong", message.unwrap_or_default()]);
+        return Ok(());
+    }
+    match message {
+        None => ctx.reply.raw(b"+PONG\r\n"),
+        Some(message) => ctx.reply.bulk(message),
+    }
+    Ok(())
+}
+
+fn quit(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    ctx.reply.ok();
+    ctx.server.clients.close_after_reply(ctx.conn);
+    ctx.server.effects();
+    Ok(())
+}
+
+fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let conn = ctx.conn;
+    let session = ctx.session();
+    session.multi = None;
+    session.flags.clear(SessionFlags::MULTI);
+    session.flags.clear(SessionFlags::NO_TOUCH);
+    session.flags.clear(SessionFlags::NO_EVICT);
+    // CLIENT REPLY SKIP still applies to the reply of RESET, so its flag stays.
+    session.flags.clear(SessionFlags::REPLY_OFF);
+    session.flags.clear(SessionFlags::DEBUGGER);
+    session.flags.clear(SessionFlags::READS_REPLICA);
+    session.flags.clear(SessionFlags::ASKING_STATE);
+    session.name = Bytes::new();
+    session.protocol = Protocol::Resp2;
+    if session.flags.intersects(SessionFlags::MONITOR) {
+        session.flags.clear(SessionFlags::MONITOR);
+        ctx.server
+            .clients
+            .monitors
+            .retain(|monitor| *monitor != conn);
+    }
+    unwatch_all(ctx);
+    unsubscribe_all(ctx);
+    stop_tracking(ctx, conn);
+    ctx.server.clients.update_memory(conn);
+    ctx.keyspace.set_touching(true);
+    ctx.reply.protocol = Protocol::Resp2;
+    ctx.select(DbIndex(0));
+    let default = Rc::clone(ctx.acl.default_user());
+    let session = ctx.session();
+    session.log_out(&default);
+    debug_assert!(
+        session.subscriptions.is_none() && session.watched.is_empty(),
+        "the connection is not like a new one"
+    );
+    ctx.reply.simple("RESET");
+    Ok(())
+}
+
+fn select(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let refusal = "ERR SELECT is not allowed in cluster mode";
+    let db = db_in_cluster(ctx, args.get(1), refusal)?;
+    if db != DbIndex(0) {
+        ctx.server.stats.count_incompatible();
+    }
+    ctx.select(db);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Whether the text has only printable ASCII characters and no spaces.
+pub(crate) fn is_plain(text: &[u8]) -> bool {
+    text.iter().all(u8::is_ascii_graphic)
+}
+
+/// Checks that `word` is a valid client name, and copies it.
+pub(crate) fn client_name(word: &[u8]) -> Result<Bytes, CmdError> {
+    if !is_plain(word) {
+        return refuse("ERR Client names cannot contain spaces, newlines or special characters.");
+    }
+    Ok(Bytes::copy_from_slice(word))
+}

@@ -1,0 +1,199 @@
+//! Coalescing small requests of several connections, so that their keys can be prefetched together.
+//!
+//! A client without pipelining sends one request at a time. Its key is not in the CPU's cache, so running
+//! it at once would wait for memory twice: for the bucket and for the record. Instead, small complete
+//! requests are collected until another kind of event arrives or the turn ends. Then all keys are
+//! prefetched, and the requests run in the order of their arrival.
+//! Invariants: 1. At most one chunk of each connection is collected. 2. The collected requests run before
+//! any other request or event is handled.
+
+use super::batch::{
+    Frame, RunEnd, db_index, finish_frame, hash_keys, prefetch_elements, prefetch_records,
+    run_batch,
+};
+use super::limits::{check_input_limit, keep_input};
+use super::session::SessionFlags;
+use crate::server_state::ServerState;
+use dovetail_base::ConnId;
+use dovetail_resp::{Limits, Parser, Stop};
+use std::ops::Range;
+
+/// Received chunks longer than this are not coalesced with those of other connections; they run as their own batch.
+const CHUNK_BYTES_MAX: usize = 256;
+/// The maximum number of chunks that are run together.
+const CHUNKS_MAX: usize = 16;
+
+/// Requests that were received and will run later in this turn.
+#[derive(Debug, Default)]
+pub(super) struct CrossClientBatch {
+    bytes: Vec<u8>,
+    parser: Parser,
+    frames: Vec<Frame>,
+    chunks: Vec<Chunk>,
+}
+
+/// The requests of one connection.
+#[derive(Debug)]
+struct Chunk {
+    conn: ConnId,
+    /// The offset at which this connection's requests end in the buffer that all chunks share.
+    end: usize,
+    frames: Range<usize>,
+}
+
+impl CrossClientBatch {
+    /// Whether no requests have been collected.
+    pub(super) fn has_no_chunk(&self) -> bool {
+        self.chunks.is_empty()
+    }
+
+    fn has_chunk_of(&self, conn: ConnId) -> bool {
+        self.chunks.iter().any(|chunk| chunk.conn == conn)
+    }
+
+    /// Adds `bytes` if they are complete requests in RESP; returns whether they are.
+    fn try_add(&mut self, conn: ConnId, bytes: &[u8], limits: &Limits) -> bool {
+        debug_assert!(
+            !self.has_chunk_of(conn),
+            "requests of {conn:?} could run in the wrong order"
+        );
+        let first = self.frames.len();
+        let mut begun = self.bytes.len();
+        self.bytes.extend_from_slice(bytes);
+        while begun < self.bytes.len() {
+            let is_array =
+                self.bytes[begun] == b'*' && matches!(self.bytes.get(begun + 1), Some(b'1'..=b'9'));
+            if !is_array || self.parser.advance(&mut self.bytes, limits) != Stop::Request {
+                self.frames.truncate(first);
+                return false;
+            }
+            self.frames.push(finish_frame(&mut self.parser, &mut begun));
+        }
+        debug_assert!(first < self.frames.len(), "{conn:?} has sent no request");
+        self.chunks.push(Chunk {
+            conn,
+            end: begun,
+            frames: first..self.frames.len(),
+        });
+        true
+    }
+
+    fn forget_all(&mut self) {
+        self.bytes.clear();
+        self.parser.reset();
+        self.frames.clear();
+        self.chunks.clear();
+    }
+
+    /// Whether the bytes received from `id` may be put aside, to run later in this turn together with other clients'
+    /// requests.
+    pub(super) fn may_take(&self, server: &ServerState, id: ConnId, bytes: &[u8]) -> bool {
+        let unfit = SessionFlags::WAITING
+            | SessionFlags::CLOSING
+            | SessionFlags::UNAUTHENTICATED
+            | SessionFlags::SLOT_SOURCE;
+        let conn = server.clients.get(id);
+        bytes.len() <= CHUNK_BYTES_MAX
+            && conn.is_some_and(|conn| {
+                conn.input.is_empty() && !conn.closing && !conn.session.flags.intersects(unfit)
+            })
+            && !self.has_chunk_of(id)
+    }
+
+    /// Collects the bytes to run later in this turn; returns false if they are not complete requests.
+    pub(super) fn collect_chunk(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        bytes: &[u8],
+    ) -> bool {
+        let limits = Limits {
+            word_bytes_max: server.config.limits.proto_max_bulk_len,
+            authenticated: true,
+        };
+        let is_kept = self.try_add(id, bytes, &limits);
+        if !is_kept || self.chunks.len() == CHUNKS_MAX {
+            self.run_all(server);
+        }
+        is_kept
+    }
+
+    /// Runs all collected requests.
+    #[inline]
+    pub(super) fn run_all(&mut self, server: &mut ServerState) {
+        if self.bytes.is_empty() {
+            return;
+        }
+        let many = self.frames.len() > 1;
+        let Self {
+            bytes,
+            parser,
+            frames,
+            chunks,
+        } = self;
+        for chunk in &*chunks {
+            hash_keys(
+                server,
+                chunk.conn,
+                bytes,
+                parser,
+                &mut frames[chunk.frames.clone()],
+                many,
+            );
+        }
+        if many {
+            for chunk in &*chunks {
+                prefetch_records(server, chunk.conn, &frames[chunk.frames.clone()]);
+            }
+            let dbs = chunks.chunk_by(|a, b| db_index(server, a.conn) == db_index(server, b.conn));
+            for chunks in dbs {
+                let [first, .., last] = chunks else { continue };
+                let frames = &frames[first.frames.start..last.frames.end];
+                prefetch_elements(server, first.conn, bytes, parser, frames);
+            }
+        }
+        let mut measured_ns = (server.stopwatch)();
+        for chunk in &self.chunks {
+            measured_ns = run_chunk(server, self, chunk, measured_ns);
+        }
+        self.forget_all();
+    }
+}
+
+/// Runs the collected requests of one connection. If one blocks, the rest is kept as the connection's input. Takes
+/// the stopwatch reading from before the requests, and returns the one after them.
+fn run_chunk(
+    server: &mut ServerState,
+    coalesced: &CrossClientBatch,
+    chunk: &Chunk,
+    measured_ns: u64,
+) -> u64 {
+    let id = chunk.conn;
+    if server.clients.is_closing(id) || server.is_shutting_down() {
+        return measured_ns;
+    }
+    debug_assert!(
+        server
+            .clients
+            .get(id)
+            .is_some_and(|conn| conn.input.is_empty()),
+        "{id:?} has sent other requests before these"
+    );
+    let mut output = server.take_output(id);
+    let mut dispatcher = server.lend(id, Some(&mut output), measured_ns);
+    let frames = &coalesced.frames[chunk.frames.clone()];
+    let end = run_batch(&mut dispatcher, &coalesced.bytes, &coalesced.parser, frames);
+    let measured_ns = dispatcher.ctx.measured_ns;
+    drop(dispatcher);
+    server.return_output(id, output);
+    let from = match end {
+        Some(RunEnd::Halted(from)) => from,
+        Some(RunEnd::Postponed { start, .. }) => start,
+        _ => chunk.end,
+    };
+    if from < chunk.end {
+        keep_input(server, id, &coalesced.bytes[from..chunk.end]);
+    }
+    check_input_limit(server, id);
+    measured_ns
+}

@@ -1,0 +1,144 @@
+//! Limits the memory of all clients together (`maxmemory-clients`), and the size of the replies of a turn.
+
+use super::describe::describe;
+use super::table::Clients;
+use crate::server_state::ServerState;
+use dovetail_base::ConnId;
+use dovetail_config::{ClientClass, Config, MemoryOrPercent};
+use dovetail_seam::log_event::{self, LogLevel};
+
+/// The minimum for `maxmemory-clients`. A smaller limit would even disconnect the client that tries to raise it.
+const LIMIT_MIN: u64 = 128 << 10;
+/// Replies up to this many bytes are always written, without a check against a limit.
+const REPLIES_MIN: usize = 1 << 20;
+
+/// Keeps the memory of clients below its limit.
+#[derive(Debug)]
+pub(crate) struct ClientLimit {
+    /// How many bytes all clients together may use in this turn.
+    bytes: usize,
+    /// Whether the server has already logged that clients use too much memory and none can be evicted.
+    has_warned: bool,
+}
+
+impl Default for ClientLimit {
+    /// Starts without a limit; the limit is first computed at the end of the first turn.
+    fn default() -> Self {
+        Self {
+            bytes: usize::MAX,
+            has_warned: false,
+        }
+    }
+}
+
+impl ClientLimit {
+    /// How many bytes of replies a connection may get in this turn, and the directive that sets this limit: the
+    /// tighter of `client-output-buffer-limit` and the room that all clients leave under `maxmemory-clients`.
+    pub(crate) fn output_room(
+        &self,
+        id: ConnId,
+        clients: &Clients,
+        config: &Config,
+    ) -> (usize, &'static str) {
+        let conn = clients.get(id);
+        let class = conn.map_or(ClientClass::Normal, |conn| conn.session.class());
+        let own = match config.limits.output_limit(class).hard_bytes {
+            0 => usize::MAX,
+            bytes => usize::try_from(bytes).unwrap_or(usize::MAX),
+        };
+        let used = limited_memory(clients, config) + clients.replies();
+        let of_all = self.bytes.saturating_sub(used);
+        let of_all = if is_chosen(config) {
+            // Allow only half: while a buffer grows, its contents are in memory twice.
+            of_all / 2
+        } else {
+            of_all
+        };
+        if own <= of_all {
+            (own.max(REPLIES_MIN), "client-output-buffer-limit")
+        } else {
+            (of_all.max(REPLIES_MIN), "maxmemory-clients")
+        }
+    }
+
+    /// Whether the next turn must evict a client because of `maxmemory-clients`.
+    pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
+        limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
+    }
+}
+
+/// Closes the clients that use the most memory until all together are below the limit.
+#[inline]
+pub(crate) fn limit_clients(server: &mut ServerState) {
+    server.outputs.limit.bytes = present_limit(server);
+    if is_exceeded(server) {
+        evict_clients(server)
+    } else {
+        server.outputs.limit.has_warned = false
+    }
+}
+
+#[inline]
+fn is_exceeded(server: &ServerState) -> bool {
+    limited_memory(&server.clients, &server.config) > server.outputs.limit.bytes
+}
+
+#[cold]
+fn evict_clients(server: &mut ServerState) {
+    for id in server.clients.heaviest(is_chosen(&server.config)) {
+        if let Some(conn) = server.clients.get(id)
+            && LogLevel::Notice.is_logged_at(server.config.logging.loglevel)
+        {
+            let text = format!(
+                "Evicting client: {}",
+                describe(conn, &server.tracking, &server.commands, server.now)
+            );
+            server.host.log(log_event::CLIENT_EVICTED, &text);
+        }
+        server.stats.counters.evicted_clients += 1;
+        server.clients.close_now(id);
+        if !is_exceeded(server) {
+            return;
+        }
+    }
+    if !std::mem::replace(&mut server.outputs.limit.has_warned, true) {
+        let line = "Over client maxmemory after evicting all evictable clients";
+        server.host.log(log_event::CLIENTS_MEMORY_LIMIT, line);
+    }
+}
+
+/// How much memory all clients together may use now.
+fn present_limit(server: &mut ServerState) -> usize {
+    let maxmemory = server.config.memory.maxmemory.bytes;
+    let bytes = server.config.limits.maxmemory_clients.bytes(maxmemory);
+    if bytes == 0 {
+        return usize::MAX;
+    }
+    let mut limit = bytes.max(LIMIT_MIN);
+    if is_chosen(&server.config) {
+        // While the dataset is small, clients may also use the memory that is meant for the dataset.
+        let most = match maxmemory {
+            0 => bytes.saturating_mul(3),
+            _ => maxmemory.saturating_add(bytes),
+        };
+        let clients = server.clients.memory_beyond_data() as u64;
+        let others = server.host.used_memory().saturating_sub(clients);
+        limit = limit.max(most.saturating_sub(others));
+    }
+    usize::try_from(limit).unwrap_or(usize::MAX)
+}
+
+/// Whether `maxmemory-clients` is automatic: the server computes the limit, because the operator has set none.
+fn is_chosen(config: &Config) -> bool {
+    matches!(config.limits.maxmemory_clients, MemoryOrPercent::Auto(_))
+}
+
+/// The bytes that count towards `maxmemory-clients`.
+#[inline]
+fn limited_memory(clients: &Clients, config: &Config) -> usize {
+    if is_chosen(config) {
+        clients.memory_beyond_data()
+    } else {
+        clients.limited_memory()
+    }
+}

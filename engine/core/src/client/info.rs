@@ -1,0 +1,60 @@
+//! The `clients` section of INFO.
+
+use super::pause::PauseScope;
+use crate::admin::{InfoFields, View};
+use dovetail_cluster::ClusterBus;
+
+pub(crate) fn clients(view: &View<'_, '_>, out: &mut InfoFields) {
+    counts(view, out);
+    let all = view.ctx.server.clients.all();
+    let watching = all.filter(|conn| !conn.session.watched.is_empty()).count();
+    out.put("watching_clients", watching);
+}
+
+/// Writes the client counters that are available without iterating over the connections.
+pub(crate) fn counts(view: &View<'_, '_>, out: &mut InfoFields) {
+    let ctx = view.ctx;
+    let stats = &ctx.server.stats.counters;
+    let watched: usize = ctx.keyspace.iter().map(|db| db.watched_keys()).sum();
+    let waited: usize = ctx.keyspace.iter().map(|db| db.blocking_keys()).sum();
+    let replicas = ctx.server.replication.replicas().count();
+    out.put("connected_clients", ctx.server.clients.len() - replicas);
+    let bus = ctx.server.cluster.as_deref();
+    let connections = bus.map_or(0, ClusterBus::connections);
+    out.put("cluster_connections", connections);
+    out.put("maxclients", ctx.config.limits.maxclients);
+    out.put("client_recent_max_input_buffer", stats.recent_max_input);
+    out.put("client_recent_max_output_buffer", stats.recent_max_output);
+    out.put("blocked_clients", view.blocked_clients());
+    out.put("tracking_clients", ctx.server.tracking.clients());
+    out.put("pubsub_clients", ctx.server.pubsub.subscribers);
+    out.put("clients_in_timeout_table", ctx.server.clients.with_timeout);
+    out.put("total_watched_keys", watched);
+    out.put("total_blocking_keys", waited);
+    let dbs = ctx.keyspace.iter();
+    let of_groups: usize = dbs.map(|db| db.keys_watched_for_removal()).sum();
+    out.put("total_blocking_keys_on_nokey", of_groups);
+    pause(view, out);
+}
+
+/// Writes the `paused_*` fields of INFO, which describe the current CLIENT PAUSE.
+fn pause(view: &View<'_, '_>, out: &mut InfoFields) {
+    let now = view.ctx.now.monotonic;
+    let running = view
+        .ctx
+        .server
+        .clients
+        .pause
+        .filter(|pause| pause.until > now);
+    let (reason, actions, left) = match running {
+        None => ("none", "none", 0),
+        Some(pause) => {
+            let is_all = pause.scope == PauseScope::All;
+            let actions = if is_all { "all" } else { "write" };
+            ("client_pause", actions, pause.until.minus(now).as_millis())
+        }
+    };
+    out.put("paused_reason", reason);
+    out.put("paused_actions", actions);
+    out.put("paused_timeout_milliseconds", left);
+}

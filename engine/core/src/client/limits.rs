@@ -1,0 +1,152 @@
+//! The limits on the input, the output and the idle time of one connection.
+
+use super::input::Partial;
+use super::postponed::Awaited;
+use super::session::SessionFlags;
+use crate::replication::note_overrun;
+use crate::server_state::ServerState;
+use dovetail_base::{ConnId, Micros};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Reading;
+
+/// A hard cap on `client-query-buffer-limit`, because the parser counts offsets in 32 bits.
+const INPUT_BYTES_MAX: u64 = 2 << 30;
+/// The poller stops reading from a client that waits for cold values when it has more input than this. It goes on at
+/// half of it.
+const WAITING_INPUT_BYTES_MAX: usize = 128 << 10;
+/// Unsent output that an unauthenticated client may have.
+const UNAUTHENTICATED_OUTPUT_BYTES: u64 = 1024;
+
+/// Notes that the poller could not send `unsent` bytes of a connection's output, and checks the output limit.
+pub(crate) fn on_stalled(server: &mut ServerState, id: ConnId, unsent: usize) {
+    debug_assert!(unsent > 0, "all output of {id:?} was sent");
+    if let Some(conn) = server.clients.get_mut(id) {
+        conn.unsent = unsent;
+    }
+    server.clients.update_memory(id);
+    check_output_limit(server, id);
+}
+
+/// Notes that the poller has sent the remaining output of a connection.
+pub(crate) fn on_drained(server: &mut ServerState, id: ConnId) {
+    if let Some(conn) = server.clients.get_mut(id) {
+        conn.unsent = 0;
+        conn.session.last_active = server.now.monotonic;
+        conn.over_soft_limit_since = Micros::NEVER;
+    }
+    server.clients.update_memory(id);
+}
+
+/// Closes a connection whose unfinished requests, with those queued by MULTI, are larger than
+/// `client-query-buffer-limit`.
+pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
+    let limit = server
+        .config
+        .limits
+        .client_query_buffer_limit
+        .min(INPUT_BYTES_MAX);
+    let Some(conn) = server.clients.get(id) else {
+        return;
+    };
+    let multi = conn.session.multi.as_ref();
+    let held = conn.input.len() + multi.map_or(0, |multi| multi.memory());
+    if held as u64 > limit {
+        server.stats.counters.query_limit_closes += 1;
+        let reason =
+            format!("unfinished requests of {held} bytes are over client-query-buffer-limit");
+        server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+    }
+}
+
+/// Stops reading from a client whose requests pile up while it waits for the store for cold values, and resumes when they
+/// have run. Otherwise a client that sends faster than the disk works would fill the memory, and then be disconnected.
+pub(super) fn pace_input(server: &mut ServerState, id: ConnId) {
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::GONE) {
+        return;
+    }
+    let waits = conn.session.awaited == Some(Awaited::Store);
+    let (held, flags) = (conn.input.len(), &mut conn.session.flags);
+    let reading = match flags.intersects(SessionFlags::INPUT_STOPPED) {
+        false if waits && held > WAITING_INPUT_BYTES_MAX => Reading::Off,
+        true if !waits || held <= WAITING_INPUT_BYTES_MAX / 2 => Reading::On,
+        _ => return,
+    };
+    flags.put(SessionFlags::INPUT_STOPPED, reading == Reading::Off);
+    server.out.actions.push(Action::Pause(id, reading));
+}
+
+/// Closes a connection whose unsent output is over its `client-output-buffer-limit`.
+pub(crate) fn check_output_limit(server: &mut ServerState, id: ConnId) {
+    let unsent = server.clients.get(id).map_or(0, |conn| conn.output_bytes());
+    let used = server
+        .replication
+        .unshared_output_bytes(id, unsent as u64, &server.config);
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    if conn.session.flags.intersects(SessionFlags::CLOSE_ASAP) {
+        return;
+    }
+    let unknown = conn.session.flags.intersects(SessionFlags::UNAUTHENTICATED);
+    if unknown && used > UNAUTHENTICATED_OUTPUT_BYTES {
+        let reason = "an unauthenticated client does not read its output";
+        server.log_and_close(id, log_event::CLIENT_DROPPED, reason);
+        return;
+    }
+    let limit = server.config.limits.output_limit(conn.session.class());
+    let over_hard = limit.hard_bytes > 0 && used >= limit.hard_bytes;
+    let over_soft = limit.soft_bytes > 0 && used >= limit.soft_bytes;
+    conn.over_soft_limit_since = if over_soft {
+        conn.over_soft_limit_since.min(server.now.monotonic)
+    } else {
+        Micros::NEVER
+    };
+    let soft_time = Micros::from_secs(limit.soft_secs);
+    let too_long = server.now.monotonic.minus(conn.over_soft_limit_since) > soft_time;
+    if over_hard || too_long {
+        server.stats.counters.output_limit_closes += 1;
+        let reason = format!("output of {used} bytes is over client-output-buffer-limit");
+        server.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+        note_overrun(server, id);
+    }
+}
+
+/// Whether a client has sent nothing for longer than `timeout`, and waits for nothing.
+pub(crate) fn is_idle(server: &ServerState, id: ConnId) -> bool {
+    let timeout = u64::from(server.config.network.timeout_secs);
+    let Some(conn) = server.clients.get(id) else {
+        return false;
+    };
+    let exempt = SessionFlags::WAITING
+        | SessionFlags::PUBSUB
+        | SessionFlags::MONITOR
+        | SessionFlags::REPLICA
+        | SessionFlags::CLOSE_ASAP;
+    timeout > 0
+        && !conn.session.flags.intersects(exempt)
+        && server.now.monotonic.minus(conn.session.last_active) > Micros::from_secs(timeout)
+}
+
+/// Stores bytes received from a blocked connection, to run later. The connection must have no stored input yet.
+pub(super) fn keep_input(server: &mut ServerState, id: ConnId, bytes: &[u8]) {
+    let partial = Partial {
+        bytes: bytes.to_vec(),
+        ..Partial::default()
+    };
+    store_partial(server, id, Box::new(partial));
+}
+
+/// Stores input that has not run yet in its connection.
+pub(super) fn store_partial(server: &mut ServerState, id: ConnId, partial: Box<Partial>) {
+    let stats = &mut server.stats.counters;
+    stats.recent_max_input = stats.recent_max_input.max(partial.bytes.len());
+    if let Some(conn) = server.clients.get_mut(id) {
+        debug_assert!(conn.input.is_empty(), "other input of {id:?} would be lost");
+        conn.input.partial = Some(partial);
+        server.clients.update_memory(id);
+    }
+}

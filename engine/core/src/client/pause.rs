@@ -1,0 +1,69 @@
+//! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that move to another node.
+
+use crate::ctx::ServerCtx;
+use dovetail_base::Micros;
+use dovetail_cluster::SlotSet;
+
+/// Which commands CLIENT PAUSE delays.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PauseScope {
+    /// All commands.
+    All,
+    /// Commands that may write.
+    Writes,
+}
+
+/// A running CLIENT PAUSE.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Pause {
+    /// When the pause ends.
+    pub(crate) until: Micros,
+    /// Which commands are delayed.
+    pub(crate) scope: PauseScope,
+}
+
+/// Hash slots whose writes are held back, because they move to another node or are emptied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct HeldSlots {
+    /// The slots.
+    pub(crate) slots: SlotSet,
+    /// Whether scripts and writes without key arguments are postponed too. Set at the end of a slot move, when the
+    /// slots must not change any more.
+    pub(crate) with_unnamed_keys: bool,
+}
+
+/// An operation that pauses all writes while it runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WritePause {
+    /// MIGRATE sends keys to another server.
+    Migration,
+    /// FAILOVER waits for its target.
+    Failover,
+    /// A shutdown waits for the replicas.
+    Shutdown,
+    /// A replica takes over from this node of a cluster.
+    Takeover,
+    /// This server has restarted, and may lack data that a replica has.
+    RestartCheck,
+}
+
+impl WritePause {
+    pub(super) const fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+/// Pauses all commands that may write, until [`resume_writes`].
+pub(crate) fn pause_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
+    ctx.server.clients.pause_writes(by);
+    ctx.keyspace.keeps_expired = true;
+}
+
+/// Ends the pause of write commands that the operation `by` has requested.
+pub(crate) fn resume_writes(ctx: &mut ServerCtx<'_>, by: WritePause) {
+    ctx.server.clients.resume_writes(by);
+    if !ctx.server.clients.are_writes_paused() {
+        ctx.server.replication.unseal();
+    }
+    ctx.keyspace.keeps_expired = ctx.keeps_expired();
+}

@@ -1,0 +1,227 @@
+//! Clients whose next requests may not run yet, and what each of them waits for.
+//!
+//! A *postponed* request has no reply yet. It waits for one [`Awaited`] thing, and then runs again from its start. A
+//! *blocked* client has a command such as BLPOP that has run, and that gets its reply later.
+
+use super::connection::Conn;
+use super::session::SessionFlags;
+use super::table::Clients;
+use dovetail_base::{ConnId, Micros};
+use std::collections::VecDeque;
+
+/// What a postponed request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Awaited {
+    /// The end of a pause: CLIENT PAUSE, a pause of writes or of hash slots, a long computation, or the script debugger.
+    EndOfPause,
+    /// The store for cold values: it must read values for the request, or write others to make room.
+    Store,
+    /// The answers of other nodes of the cluster.
+    Nodes,
+    /// The time for the next slice of its own long work.
+    Slice,
+    /// The changes that this replica has received, because the request may make it leave its primary.
+    Changes,
+}
+
+/// The queues of postponed requests. The store and the inquiries to other nodes list their waiting clients themselves.
+#[derive(Debug, Default)]
+pub(crate) struct Postponed {
+    /// The clients that wait for [`Awaited::EndOfPause`], in the order of arrival. When any pause ends, all their
+    /// requests run again, and those that another pause still holds back are postponed again.
+    paused: Vec<ConnId>,
+    is_woken: bool,
+    /// The clients that wait for [`Awaited::Slice`], the next one first.
+    slices: VecDeque<ConnId>,
+    /// The clients that wait for [`Awaited::Changes`].
+    after_changes: Vec<ConnId>,
+}
+
+impl Postponed {
+    /// Makes the paused requests run again at the end of this turn. Call it when a pause has ended.
+    pub(crate) const fn wake(&mut self) {
+        self.is_woken = true;
+    }
+
+    /// Like [`Self::wake`], but moves `conn` to the front, so that its request runs first.
+    pub(crate) fn wake_first(&mut self, conn: ConnId) {
+        self.paused.retain(|other| *other != conn);
+        self.paused.insert(0, conn);
+        self.wake();
+    }
+
+    /// Moves `conn` behind the other paused clients, if it is one of them.
+    pub(crate) fn move_to_end(&mut self, conn: ConnId) {
+        if let Some(at) = self.paused.iter().position(|other| *other == conn) {
+            self.paused[at..].rotate_left(1);
+        }
+    }
+
+    /// Whether [`Self::wake`] was called, so that the paused requests must run again.
+    #[must_use]
+    pub(crate) const fn is_woken(&self) -> bool {
+        self.is_woken
+    }
+
+    /// Removes and returns all paused clients, so that the caller can run their requests again.
+    pub(crate) fn take_paused(&mut self) -> Vec<ConnId> {
+        self.is_woken = false;
+        std::mem::take(&mut self.paused)
+    }
+
+    /// Whether a request waits for its next slice.
+    #[must_use]
+    pub(crate) fn wants_slice(&self) -> bool {
+        !self.slices.is_empty()
+    }
+
+    /// Removes and returns the client whose request gets the next slice.
+    pub(crate) fn take_next_slice(&mut self) -> Option<ConnId> {
+        self.slices.pop_front()
+    }
+
+    /// Whether a request waits for the changes of the primary.
+    #[must_use]
+    pub(crate) const fn awaits_changes(&self) -> bool {
+        !self.after_changes.is_empty()
+    }
+
+    /// Removes and returns the clients that wait for the changes of the primary.
+    pub(crate) fn take_after_changes(&mut self) -> Vec<ConnId> {
+        std::mem::take(&mut self.after_changes)
+    }
+}
+
+impl Clients {
+    /// Stops the requests of a client, because its present request must wait for `awaited`.
+    pub(crate) fn postpone(&mut self, id: ConnId, awaited: Awaited) {
+        self.begin_wait(id, SessionFlags::PAUSED, Some(awaited));
+        match awaited {
+            Awaited::EndOfPause => self.postponed.paused.push(id),
+            Awaited::Slice => self.postponed.slices.push_back(id),
+            Awaited::Changes => self.postponed.after_changes.push(id),
+            Awaited::Store | Awaited::Nodes => {}
+        }
+    }
+
+    /// Stops the requests of a client until its present command has a reply.
+    pub(crate) fn block(&mut self, id: ConnId, has_timeout: bool) {
+        let mut flags = SessionFlags::BLOCKED;
+        flags.put(SessionFlags::HAS_TIMEOUT, has_timeout);
+        self.begin_wait(id, flags, None);
+    }
+
+    fn begin_wait(&mut self, id: ConnId, flags: SessionFlags, awaited: Option<Awaited>) {
+        let Some(conn) = self.get_mut(id) else {
+            return;
+        };
+        debug_assert!(
+            !conn.session.flags.intersects(SessionFlags::WAITING),
+            "a client that waits already would be counted as blocked twice"
+        );
+        conn.session.flags.set(flags);
+        conn.session.awaited = awaited;
+        self.blocked += 1;
+        self.with_timeout += usize::from(flags.intersects(SessionFlags::HAS_TIMEOUT));
+        self.awaiting_store += usize::from(awaited == Some(Awaited::Store));
+    }
+
+    /// Whether the client has a postponed request that waits for `awaited`.
+    #[must_use]
+    pub(crate) fn awaits(&self, id: ConnId, awaited: Awaited) -> bool {
+        self.get(id)
+            .is_some_and(|conn| conn.session.awaited == Some(awaited))
+    }
+
+    /// Lets a request that waits for [`Awaited::Nodes`] go on in the next slice. Returns false if there is none.
+    pub(crate) fn end_wait_for_nodes(&mut self, id: ConnId) -> bool {
+        let is_waiting = self.awaits(id, Awaited::Nodes);
+        if is_waiting {
+            self.end_wait(id);
+            self.postpone(id, Awaited::Slice);
+        }
+        is_waiting
+    }
+
+    /// Removes the flags of a waiting client, and takes it out of the counters. Returns whether it was waiting.
+    pub(crate) fn end_wait(&mut self, id: ConnId) -> bool {
+        let Some(Conn { session, .. }) = self.get_mut(id) else {
+            return false;
+        };
+        let was_waiting = session.flags.take(SessionFlags::WAITING);
+        let had_timeout = session.flags.take(SessionFlags::HAS_TIMEOUT);
+        let awaited = session.awaited.take();
+        self.blocked -= usize::from(was_waiting);
+        self.with_timeout -= usize::from(had_timeout);
+        self.awaiting_store -= usize::from(awaited == Some(Awaited::Store));
+        was_waiting
+    }
+
+    /// Ends the wait of a blocked or postponed client, whose requests then go on.
+    pub(crate) fn unblock(&mut self, id: ConnId, now: Micros) {
+        let Some(Conn { session, .. }) = self.get_mut(id) else {
+            return;
+        };
+        // A blocked command has ended now, which uses up CLIENT REPLY SKIP. A postponed command has not run yet, so it
+        // keeps the flag.
+        if session.flags.intersects(SessionFlags::BLOCKED) {
+            session.flags.clear(SessionFlags::REPLY_SKIP);
+        }
+        session.flags.clear(SessionFlags::UNBLOCKED);
+        session.last_active = now;
+        session.blocked_args_bytes = 0;
+        let was_waiting = self.end_wait(id);
+        debug_assert!(was_waiting, "{id:?} is unblocked, but was not waiting");
+        self.update_memory(id);
+        self.close_if_half_closed(id);
+    }
+
+    /// Ends the wait of a client that disconnects, and drops the progress of its request.
+    pub(crate) fn cancel_wait(&mut self, id: ConnId) {
+        self.postponed.paused.retain(|other| *other != id);
+        self.postponed.slices.retain(|other| *other != id);
+        self.postponed.after_changes.retain(|other| *other != id);
+        self.continuations.drop_ended(id, u64::MAX);
+        self.end_wait(id);
+    }
+
+    /// The clients whose postponed request waits for `awaited`. Cost: a pass over all connections.
+    pub(crate) fn awaiting(&self, awaited: Awaited) -> impl Iterator<Item = ConnId> {
+        let waiting = self.all();
+        let waiting = waiting.filter(move |conn| conn.session.awaited == Some(awaited));
+        waiting.map(|conn| conn.id)
+    }
+
+    /// Asserts that the counters and the queues agree with the connections.
+    pub(super) fn check_waits(&self) {
+        let counted = [self.blocked, self.with_timeout, self.awaiting_store];
+        let found = [
+            self.count_flagged(SessionFlags::WAITING),
+            self.count_flagged(SessionFlags::HAS_TIMEOUT),
+            self.awaiting(Awaited::Store).count(),
+        ];
+        assert_eq!(counted, found, "the numbers of waiting clients");
+        for conn in self.all() {
+            let is_postponed = conn.session.flags.intersects(SessionFlags::PAUSED);
+            assert_eq!(is_postponed, conn.session.awaited.is_some(), "{conn:?}");
+        }
+        let Postponed { paused, slices, .. } = &self.postponed;
+        let slices = Vec::from(slices.clone());
+        for (awaited, queue) in [
+            (Awaited::EndOfPause, paused),
+            (Awaited::Slice, &slices),
+            (Awaited::Changes, &self.postponed.after_changes),
+        ] {
+            assert!(
+                queue.iter().all(|id| self.awaits(*id, awaited))
+                    && queue.len() == self.awaiting(awaited).count(),
+                "{queue:?} are not the clients that wait for {awaited:?}"
+            );
+        }
+        let waits_or_ends = |id| self.has_flag(id, SessionFlags::PAUSED) || self.is_closing(id);
+        assert!(
+            self.continuations.clients().all(waits_or_ends),
+            "the progress of a request that has ended is kept"
+        );
+    }
+}

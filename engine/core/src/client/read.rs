@@ -1,0 +1,492 @@
+//! From received bytes to commands: finds the complete requests of a client, and runs them in batches.
+//!
+//! Shape: the requests are parsed in the poller's buffer, without a copy. An unfinished request at the end is copied into the
+//! connection and continued with the next bytes. So is all input of a client that waits.
+
+use super::activity::Activity;
+use super::batch::{Frame, LargeWord, RunEnd, frame_batch, prefetch_keys, run_batch};
+use super::cross_client_batch::CrossClientBatch;
+use super::input::Partial;
+use super::limits::{check_input_limit, keep_input, pace_input, store_partial};
+use super::postponed::Awaited;
+use super::session::SessionFlags;
+use crate::blocking::drop_unused_result;
+use crate::server_state::{ServerState, Shutdown, TimeSlice};
+use crate::stats::{Job, begin_fetched_requests, begin_late_requests, end_late_requests};
+use crate::tiering::Fetching;
+use bytes::Bytes;
+use dovetail_base::{ConnId, Micros};
+use dovetail_config::Config;
+use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+
+/// No further slice of an unfinished request begins in a turn after this many nanoseconds.
+const UNFINISHED_NANOS: u64 = 200_000;
+/// The maximum number of slices that all unfinished requests get in one turn.
+const UNFINISHED_SLICES_MAX: u32 = 4;
+
+/// A buffer of requests.
+enum Chunk<'a> {
+    /// The buffer belongs to the poller.
+    Lent(&'a [u8]),
+    /// The buffer belongs to the connection.
+    Owned(Vec<u8>),
+}
+
+impl Chunk<'_> {
+    fn contents(&self) -> &[u8] {
+        match self {
+            Self::Lent(bytes) => bytes,
+            Self::Owned(bytes) => bytes,
+        }
+    }
+
+    /// The bytes from offset `from` on, to be kept with the connection.
+    fn rest(self, from: usize) -> Vec<u8> {
+        match self {
+            Self::Lent(bytes) => bytes[from..].to_vec(),
+            Self::Owned(mut bytes) => {
+                bytes.drain(..from);
+                bytes
+            }
+        }
+    }
+}
+
+/// The sender of received bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Origin {
+    /// The sender is a client, and its requests were handled.
+    Client,
+    /// The source node of a move of hash slots to this node.
+    SlotSource,
+    /// A visitor, or a server that the engine has connected to.
+    Other,
+}
+
+/// Runs the requests of clients.
+#[derive(Debug, Default)]
+pub(crate) struct Requests {
+    /// The parsed requests of the current batch. A field only so that its memory is reused.
+    frames: Vec<Frame>,
+    /// An idle parser. A field only so that its memory is reused.
+    parser: Parser,
+    /// Small requests of several connections, which run together later in this turn.
+    coalesced: CrossClientBatch,
+    activity: Activity,
+    /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
+    next_tls_warning: Micros,
+}
+
+impl Requests {
+    /// Handles received bytes, if they are requests of a client.
+    pub(crate) fn on_received(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        bytes: &mut [u8],
+    ) -> Origin {
+        let now = server.now;
+        server.stats.counters.bytes_in += bytes.len() as u64;
+        server.stats.counters.reads += 1;
+        let may_coalesce = self.coalesced.may_take(server, id, bytes);
+        if !may_coalesce {
+            self.run_coalesced(server);
+        }
+        let Some(conn) = server.clients.get_mut(id) else {
+            return Origin::Other;
+        };
+        let session = &mut conn.session;
+        session.last_active = now.monotonic;
+        session.bytes_in += bytes.len() as u64;
+        self.activity.note_activity(&mut session.last_turn);
+        let sends_none = session.flags.intersects(SessionFlags::NO_REQUESTS) || conn.closing;
+        if sends_none || matches!(server.pending.shutdown, Shutdown::Requested(_)) {
+            let is_over = session.flags.intersects(SessionFlags::CLOSING) || conn.closing;
+            return if is_over || server.is_shutting_down() {
+                Origin::Client
+            } else {
+                Origin::SlotSource
+            };
+        }
+        let waits = session.flags.intersects(SessionFlags::WAITING);
+        match conn.input.partial.take() {
+            None if waits => {
+                keep_input(server, id, bytes);
+                check_input_limit(server, id);
+            }
+            None if may_coalesce && self.coalesced.collect_chunk(server, id, bytes) => {}
+            None => {
+                let mut parser = std::mem::take(&mut self.parser);
+                debug_assert_eq!(parser.position(), 0, "a parser is kept between buffers");
+                let end = self.run_requests(server, id, bytes, &mut parser);
+                self.keep_unfinished(server, id, end, Chunk::Lent(bytes), parser);
+                check_input_limit(server, id);
+            }
+            Some(mut partial) => {
+                debug_assert_eq!(
+                    partial.filling, 0,
+                    "the poller has not put these bytes into the buffer of the large word"
+                );
+                partial.bytes.extend_from_slice(bytes);
+                if waits {
+                    store_partial(server, id, partial);
+                    check_input_limit(server, id);
+                    pace_input(server, id);
+                } else {
+                    self.run_partial(server, id, *partial);
+                }
+            }
+        }
+        Origin::Client
+    }
+
+    /// Runs the collected requests of several connections.
+    #[inline]
+    pub(crate) fn run_coalesced(&mut self, server: &mut ServerState) {
+        self.coalesced.run_all(server);
+    }
+
+    /// Counts a turn of the event loop, for [`Self::gather_options`].
+    pub(crate) fn count_turn(&mut self, now: Micros) {
+        self.activity.end_turn(now);
+    }
+
+    /// How many events the event loop should collect after the first one, and how long it may wait for them.
+    pub(crate) fn gather_options(&self, config: &Config) -> (u32, Micros) {
+        self.activity.gather_options(config)
+    }
+
+    /// Asserts that no request of this turn is left for the next one.
+    pub(crate) fn check(&self) {
+        assert!(
+            self.coalesced.has_no_chunk(),
+            "requests were collected and not run"
+        );
+    }
+
+    /// Runs the next requests of the clients that were blocked and have their reply.
+    pub(crate) fn resume_unblocked(&mut self, server: &mut ServerState) {
+        // Requests that run now may serve other blocked clients, which resume as well.
+        while let resumed = server.blocked.take_resumed()
+            && !resumed.is_empty()
+        {
+            for conn in resumed {
+                self.resume_client(server, conn);
+            }
+        }
+    }
+
+    /// Retries the postponed requests if CLIENT PAUSE has timed out, or if another reason for their wait has ended.
+    pub(crate) fn resume_postponed(&mut self, server: &mut ServerState) {
+        let now = server.now.monotonic;
+        let has_timed_out = server
+            .clients
+            .pause
+            .take_if(|pause| pause.until <= now)
+            .is_some();
+        if !has_timed_out && !server.clients.postponed.is_woken() {
+            return;
+        }
+        server.keyspace.keeps_expired = server.ctx().keeps_expired();
+        server.clients.clear_computation_queue();
+        let computation = server.clients.computation();
+        let served = computation.filter(|it| it.is_complete).map(|it| it.client);
+        for conn in server.clients.postponed.take_paused() {
+            begin_late_requests(server, conn);
+            self.retry(server, conn);
+            drop_unused_result(server, conn);
+        }
+        if let Some(served) = served {
+            // Be fair: otherwise one client could start every long computation while the others wait.
+            server.clients.postponed.move_to_end(served);
+        }
+    }
+
+    /// Runs the requests again that have waited for the store for cold values.
+    pub(crate) fn resume_fetched(&mut self, server: &mut ServerState) {
+        for conn in Fetching::take_ready(server) {
+            if server.clients.awaits(conn, Awaited::Store) {
+                begin_fetched_requests(server, conn);
+                self.retry(server, conn);
+                pace_input(server, conn);
+            }
+        }
+    }
+
+    /// Runs the requests again that have waited for the changes of the primary.
+    pub(crate) fn resume_after_changes(&mut self, server: &mut ServerState) {
+        for conn in server.clients.postponed.take_after_changes() {
+            self.retry(server, conn);
+        }
+    }
+
+    /// Runs the next slices of requests that do long work, one client after the other.
+    pub(crate) fn resume_unfinished(&mut self, server: &mut ServerState) {
+        if !server.clients.postponed.wants_slice() {
+            return;
+        }
+        let slice = TimeSlice::begin(server, Job::Computation);
+        let mut slice = slice.limited(UNFINISHED_NANOS, UNFINISHED_SLICES_MAX);
+        // The requests behind a finished one run too, and may leave a script suspended.
+        while server.scripts.busy.is_none()
+            && let Some(conn) = server.clients.postponed.take_next_slice()
+        {
+            self.retry(server, conn);
+            if !slice.goes_on() {
+                break;
+            }
+        }
+        slice.finish(server);
+    }
+
+    /// Ends the wait of a client whose request was postponed, and runs its requests.
+    fn retry(&mut self, server: &mut ServerState, conn: ConnId) {
+        server.clients.unblock(conn, server.now.monotonic);
+        self.resume_client(server, conn);
+        end_late_requests(server, conn);
+        let ended = server.clients.get(conn).map(|it| it.session.commands);
+        let unfinished = &mut server.clients.continuations;
+        unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
+    }
+
+    /// Continues a request whose large word has been received completely.
+    pub(crate) fn on_filled(&mut self, server: &mut ServerState, id: ConnId, buffer: Vec<u8>) {
+        server.stats.counters.reads += 1;
+        let Some(conn) = server.clients.get_mut(id) else {
+            return;
+        };
+        conn.session.last_active = server.now.monotonic;
+        let Some(mut partial) = conn.input.partial.take() else {
+            return;
+        };
+        let new_bytes = buffer.len().saturating_sub(partial.early) as u64;
+        server.stats.counters.bytes_in += new_bytes;
+        conn.session.bytes_in += new_bytes;
+        let len = std::mem::take(&mut partial.filling);
+        debug_assert_eq!(
+            buffer.len(),
+            len + 2,
+            "the poller has received another number of bytes than it was asked for"
+        );
+        let mut word = buffer;
+        word.truncate(len);
+        partial.parser.supply(Bytes::from(word));
+        self.run_partial(server, id, *partial);
+    }
+
+    /// Runs the requests that a connection sent while it was blocked.
+    pub(crate) fn resume_client(&mut self, server: &mut ServerState, id: ConnId) {
+        server.clients.close_if_half_closed(id);
+        let Some(conn) = server.clients.get_mut(id) else {
+            return;
+        };
+        if conn.closing {
+            return;
+        }
+        if let Some(partial) = conn.input.partial.take() {
+            self.run_partial(server, id, *partial);
+        }
+    }
+
+    fn run_partial(&mut self, server: &mut ServerState, id: ConnId, partial: Partial) {
+        if server.is_shutting_down() {
+            return;
+        }
+        debug_assert_eq!(partial.filling, 0, "a large word is still being received");
+        let Partial {
+            mut bytes,
+            mut parser,
+            ..
+        } = partial;
+        let end = self.run_requests(server, id, &mut bytes, &mut parser);
+        self.keep_unfinished(server, id, end, Chunk::Owned(bytes), parser);
+        // The stored input was consumed: update the connection's memory usage.
+        server.clients.update_memory(id);
+        check_input_limit(server, id);
+    }
+
+    /// Stores the part of a buffer that has not run yet in the connection.
+    fn keep_unfinished(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        end: RunEnd,
+        chunk: Chunk<'_>,
+        mut parser: Parser,
+    ) {
+        let len = chunk.contents().len();
+        let (from, parser) = match end {
+            RunEnd::Continuations(from) => {
+                parser.cut(from);
+                if from == len {
+                    debug_assert!(
+                        parser.is_idle(),
+                        "the next client would continue this request"
+                    );
+                    self.parser = parser;
+                    return;
+                }
+                (from, parser)
+            }
+            RunEnd::Postponed { words, start, end } => {
+                parser.hold(words, start, end);
+                (start, parser)
+            }
+            RunEnd::Halted(from) if from < len => (from, Parser::default()),
+            // The rest of the word will never arrive.
+            RunEnd::Large(_) if server.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
+            RunEnd::Large(word) => {
+                return receive_large_word(server, id, chunk.contents(), word, parser);
+            }
+            RunEnd::Halted(_) | RunEnd::Over => return,
+        };
+        let bytes = chunk.rest(from);
+        let partial = Partial {
+            bytes,
+            parser,
+            ..Partial::default()
+        };
+        store_partial(server, id, Box::new(partial));
+    }
+
+    /// Runs every complete request of `bytes`.
+    fn run_requests(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        bytes: &mut [u8],
+        parser: &mut Parser,
+    ) -> RunEnd {
+        let mut output = server.take_output(id);
+        let mut frames = std::mem::take(&mut self.frames);
+        // If the parser is in the middle of a request, that request begins at offset 0 of the stored input.
+        let mut begun = if parser.is_idle() {
+            parser.position()
+        } else {
+            0
+        };
+        let end = loop {
+            frames.clear();
+            let stop = frame_batch(server, id, bytes, parser, &mut begun, &mut frames);
+            if !frames.is_empty() {
+                prefetch_keys(server, id, bytes, parser, &mut frames);
+                if let Some(end) = run_batch(
+                    &mut server.dispatcher(id, &mut output),
+                    bytes,
+                    parser,
+                    &frames,
+                ) {
+                    break end;
+                }
+                if output.is_cut() {
+                    break RunEnd::Over;
+                }
+                parser.forget();
+            }
+            match stop {
+                Stop::Request | Stop::Inline => {}
+                Stop::NeedMore => break RunEnd::Continuations(begun),
+                Stop::Large { start, len } => {
+                    break RunEnd::Large(LargeWord {
+                        request: begun,
+                        start,
+                        len,
+                    });
+                }
+                Stop::Bad(error) => {
+                    self.refuse_bytes(server, id, error, &mut output);
+                    break RunEnd::Over;
+                }
+            }
+        };
+        self.frames = frames;
+        server.return_output(id, output);
+        end
+    }
+
+    /// Replies with a protocol error and closes the connection.
+    fn refuse_bytes(
+        &mut self,
+        server: &mut ServerState,
+        id: ConnId,
+        error: ProtocolError,
+        output: &mut ReplyBuf,
+    ) {
+        if !server.clients.has_flag(id, SessionFlags::REPLY_OFF) {
+            let mut reply = dovetail_resp::Reply {
+                buf: output,
+                protocol: Default::default(),
+            };
+            reply.error(&error.line());
+        }
+        server.stats.counters.count_error("ERR");
+        if error == ProtocolError::Encrypted {
+            self.log_tls_client(server, id);
+        }
+        server.clients.close_after_reply(id);
+    }
+
+    /// Logs that a client speaks TLS to a plain-text port. At most once a second, because clients retry.
+    fn log_tls_client(&mut self, server: &mut ServerState, id: ConnId) {
+        let Some(conn) = server.clients.get(id) else {
+            return;
+        };
+        let now = conn.session.last_active;
+        if now >= self.next_tls_warning {
+            self.next_tls_warning = now.plus(Micros::from_secs(1));
+            let peer = conn.session.peer_text();
+            let line = format!(
+                "Client {peer} uses TLS on a port without it. Let it connect to tls-port, or without TLS"
+            );
+            server.host.log(log_event::CLIENT_USES_TLS, &line);
+        }
+    }
+}
+
+/// Asks the poller to receive a large word directly into its final buffer.
+fn receive_large_word(
+    server: &mut ServerState,
+    id: ConnId,
+    bytes: &[u8],
+    word: LargeWord,
+    mut parser: Parser,
+) {
+    let LargeWord {
+        request,
+        start,
+        len,
+    } = word;
+    let mut buffer = Vec::new();
+    if buffer.try_reserve_exact(len + 2).is_err() {
+        server.log_and_close(
+            id,
+            log_event::CLIENT_DROPPED,
+            "there is not enough memory for a large argument",
+        );
+        return;
+    }
+    buffer.extend_from_slice(&bytes[start..]);
+    debug_assert!(
+        buffer.len() < len + 2,
+        "the word is complete: what follows it would become a part of it"
+    );
+    let (kept, early) = (bytes[request..start].to_vec(), buffer.len());
+    parser.cut(request);
+    server.out.actions.push(Action::Fill {
+        conn: id,
+        buffer,
+        wanted: len + 2,
+    });
+    store_partial(
+        server,
+        id,
+        Box::new(Partial {
+            bytes: kept,
+            parser,
+            filling: len,
+            early,
+        }),
+    );
+}

@@ -1,0 +1,504 @@
+//! The settings, modes and statistics of a connection.
+
+use super::postponed::Awaited;
+use crate::transaction::Multi;
+use bytes::Bytes;
+use dovetail_acl::User;
+use dovetail_base::map::Set;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_config::ClientClass;
+use dovetail_dataset::keyspace::Watched;
+use dovetail_resp::Protocol;
+use dovetail_seam::poller::{Endpoint, SocketInfo};
+use std::net::IpAddr;
+use std::rc::Rc;
+
+/// Modes of a connection, one bit each. If no flag of [`Self::SLOW_PATH`] is set, a command skips most
+/// checks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SessionFlags(pub u64);
+
+impl SessionFlags {
+    /// The client must authenticate first.
+    pub(crate) const UNAUTHENTICATED: Self = Self(1);
+    /// The client is between MULTI and EXEC.
+    pub(crate) const MULTI: Self = Self(1 << 1);
+    /// A watched key has changed.
+    pub(crate) const DIRTY_WATCH: Self = Self(1 << 2);
+    /// The client has at least one subscription.
+    pub(crate) const PUBSUB: Self = Self(1 << 3);
+    /// The client uses MONITOR.
+    pub(crate) const MONITOR: Self = Self(1 << 4);
+    /// The client runs a blocking command.
+    pub(crate) const BLOCKED: Self = Self(1 << 5);
+    /// CLIENT REPLY OFF.
+    pub(crate) const REPLY_OFF: Self = Self(1 << 6);
+    /// The next command gets no reply.
+    pub(crate) const REPLY_SKIP_NEXT: Self = Self(1 << 7);
+    /// This command gets no reply.
+    pub(crate) const REPLY_SKIP: Self = Self(1 << 8);
+    /// The connection is not closed because of `maxmemory-clients`.
+    pub(crate) const NO_EVICT: Self = Self(1 << 9);
+    /// CLIENT NO-TOUCH ON: the client's commands do not update the LRU or LFU data of keys.
+    pub(crate) const NO_TOUCH: Self = Self(1 << 10);
+    /// The connection is closed after its replies are sent.
+    pub(crate) const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
+    /// The connection is closed at the end of the turn, without sending its replies.
+    pub(crate) const CLOSE_ASAP: Self = Self(1 << 12);
+    /// The request of the client is postponed. [`Session::awaited`] says what it waits for.
+    pub(crate) const PAUSED: Self = Self(1 << 13);
+    /// The client runs a transaction or a script.
+    pub(crate) const EXECUTING: Self = Self(1 << 14);
+    /// CLIENT IMPORT-SOURCE ON.
+    pub(crate) const IMPORT_SOURCE: Self = Self(1 << 15);
+    /// The client was unblocked and has buffered requests to run.
+    pub(crate) const UNBLOCKED: Self = Self(1 << 16);
+    /// CLIENT CAPA REDIRECT: the client understands redirections.
+    pub(crate) const CAPA_REDIRECT: Self = Self(1 << 17);
+    /// The blocking command has a timeout.
+    pub(crate) const HAS_TIMEOUT: Self = Self(1 << 18);
+    /// The client has closed its sending side. The connection is closed after all its requests are answered.
+    pub(crate) const HALF_CLOSED: Self = Self(1 << 19);
+
+    /// The client is a replica of this server.
+    pub(crate) const REPLICA: Self = Self(1 << 20);
+    /// The internal connection that runs the changes from this server's primary.
+    pub(crate) const PRIMARY: Self = Self(1 << 21);
+    /// The running transaction or script has been allowed to write: its later writes are not refused, whatever
+    /// happens meanwhile.
+    pub(crate) const MAY_WRITE: Self = Self(1 << 22);
+    /// The running transaction or script began while this server refused reads because its data were stale.
+    pub(crate) const DATA_IS_STALE: Self = Self(1 << 23);
+
+    /// The client has connected although `maxclients` was reached: it may only use commands for operators.
+    pub(crate) const OPERATOR: Self = Self(1 << 24);
+    /// CLIENT TRACKING ON: the client caches keys.
+    pub(crate) const TRACKING: Self = Self(1 << 25);
+    /// CLIENT TRACKING BCAST: the client gets invalidations for all keys with its prefixes.
+    pub(crate) const TRACKING_BROADCAST: Self = Self(1 << 26);
+    /// The connection to which this client redirects its invalidation messages is closed.
+    pub(crate) const TRACKING_REDIRECT_LOST: Self = Self(1 << 27);
+    /// Everything that CLIENT TRACKING sets.
+    pub(crate) const TRACKING_STATE: Self =
+        Self(Self::TRACKING.0 | Self::TRACKING_BROADCAST.0 | Self::TRACKING_REDIRECT_LOST.0);
+    /// The rules of the client's user forbid something, so each request is checked.
+    pub(crate) const RESTRICTED: Self = Self(1 << 28);
+
+    /// SCRIPT DEBUG YES: the client debugs its scripts in a forked copy of the server.
+    pub(crate) const DEBUGS_COPY: Self = Self(1 << 29);
+    /// SCRIPT DEBUG SYNC: the client debugs its scripts in the server's own process, which blocks all other clients.
+    pub(crate) const DEBUGS_SYNC: Self = Self(1 << 30);
+    /// The client debugs its scripts.
+    pub(crate) const DEBUGGER: Self = Self(Self::DEBUGS_COPY.0 | Self::DEBUGS_SYNC.0);
+
+    /// This server is a cluster node, so each request is checked for keys that need a redirection.
+    pub(crate) const IN_CLUSTER: Self = Self(1 << 31);
+    /// READONLY: a replica answers the client's reads of its primary's keys.
+    pub(crate) const READS_REPLICA: Self = Self(1 << 32);
+    /// ASKING: the next command, or the next transaction, may use keys of a slot that is arriving here.
+    pub(crate) const ASKING: Self = Self(1 << 33);
+    /// The current command or transaction was preceded by ASKING.
+    pub(crate) const ASKED: Self = Self(1 << 34);
+    /// Everything that ASKING sets.
+    pub(crate) const ASKING_STATE: Self = Self(Self::ASKING.0 | Self::ASKED.0);
+    /// The connection is encrypted.
+    pub(crate) const ENCRYPTED: Self = Self(1 << 35);
+
+    /// The peer is a cluster node that moves hash slots here. `cluster::slot_migration` reads its input.
+    pub(crate) const SLOT_SOURCE: Self = Self(1 << 36);
+    /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
+    /// computation.
+    pub(crate) const LONE_CHANGE: Self = Self(1 << 37);
+    /// The poller does not read from the client, because many of its requests wait for the store for cold values.
+    pub(crate) const INPUT_STOPPED: Self = Self(1 << 38);
+    /// The connection has ended, but requests that it has delivered still wait. Their replies are dropped.
+    pub(crate) const GONE: Self = Self(1 << 45);
+    /// The client may have given up waiting for its replies, so a command such as BLPOP must not take data for it.
+    pub(crate) const ABANDONED: Self = Self(1 << 46);
+
+    /// The connection's requests are not run for now.
+    pub(crate) const WAITING: Self = Self(Self::BLOCKED.0 | Self::PAUSED.0);
+    /// The connection runs no further requests.
+    pub(crate) const CLOSING: Self = Self(Self::CLOSE_AFTER_REPLY.0 | Self::CLOSE_ASAP.0);
+    /// The input of the connection is not run as client requests.
+    pub(crate) const NO_REQUESTS: Self = Self(Self::CLOSING.0 | Self::SLOT_SOURCE.0);
+    /// The flags that stay fixed from the start to the end of a transaction or script. Otherwise some of its
+    /// commands could run and others be refused.
+    pub(crate) const UNIT: Self =
+        Self(Self::EXECUTING.0 | Self::MAY_WRITE.0 | Self::DATA_IS_STALE.0);
+    /// The current command gets no reply.
+    pub(crate) const SILENT: Self = Self(Self::REPLY_OFF.0 | Self::REPLY_SKIP.0);
+
+    /// The modes in which a command cannot take the fast path, and goes through all checks before it runs.
+    pub(crate) const MODES: Self = Self(
+        Self::UNAUTHENTICATED.0
+            | Self::MULTI.0
+            | Self::PUBSUB.0
+            | Self::MONITOR.0
+            | Self::BLOCKED.0
+            | Self::REPLY_OFF.0
+            | Self::REPLY_SKIP_NEXT.0
+            | Self::REPLY_SKIP.0
+            | Self::CLOSE_AFTER_REPLY.0
+            | Self::CLOSE_ASAP.0
+            | Self::REPLICA.0
+            | Self::OPERATOR.0
+            | Self::ABANDONED.0,
+    );
+    /// If any of these flags is set, a command needs an extra check, or its keys must be remembered for CLIENT
+    /// TRACKING.
+    pub(crate) const SLOW_PATH: Self =
+        Self(Self::MODES.0 | Self::RESTRICTED.0 | Self::IN_CLUSTER.0 | Self::TRACKING.0);
+
+    /// Whether any of `flags` is set.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn intersects(self, flags: Self) -> bool {
+        self.0 & flags.0 != 0
+    }
+
+    /// Sets `flags`.
+    #[inline]
+    pub(crate) const fn set(&mut self, flags: Self) {
+        self.0 |= flags.0;
+    }
+
+    /// Clears `flags`.
+    #[inline]
+    pub(crate) const fn clear(&mut self, flags: Self) {
+        self.0 &= !flags.0;
+    }
+
+    /// Clears `flags`, and returns whether any of them was set.
+    pub(crate) const fn take(&mut self, flags: Self) -> bool {
+        let was_set = self.intersects(flags);
+        self.clear(flags);
+        was_set
+    }
+
+    /// Sets or clears `flags`.
+    pub(crate) const fn put(&mut self, flags: Self, on: bool) {
+        if on {
+            self.set(flags)
+        } else {
+            self.clear(flags)
+        }
+    }
+}
+
+impl std::ops::BitOr for SessionFlags {
+    type Output = Self;
+
+    #[inline]
+    fn bitor(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+}
+
+/// The modes of CLIENT REPLY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplyMode {
+    /// Replies are sent.
+    On,
+    /// No replies are sent.
+    Off,
+    /// The next reply is skipped.
+    Skip,
+}
+
+/// The subscriptions of a connection.
+#[derive(Debug)]
+pub(crate) struct Subscriptions {
+    /// Channels.
+    pub(crate) channels: Set<Bytes>,
+    /// Patterns.
+    pub(crate) patterns: Set<Bytes>,
+    /// Shard channels.
+    pub(crate) shard_channels: Set<Bytes>,
+    /// Length of all these names in bytes.
+    pub(crate) names_bytes: usize,
+}
+
+impl Subscriptions {
+    /// Memory of the subscriptions in bytes.
+    #[must_use]
+    pub(crate) fn memory(&self) -> usize {
+        let sets = [&self.channels, &self.patterns, &self.shard_channels];
+        let places: usize = sets.into_iter().map(Set::capacity).sum();
+        debug_assert!(
+            places > 0 || self.names_bytes == 0,
+            "the size of the names counts subscriptions that have ended"
+        );
+        // The hash set needs one more byte for each entry.
+        size_of::<Self>() + places * (size_of::<Bytes>() + 1) + self.names_bytes
+    }
+}
+
+/// The part of a connection that commands read and change. The first fields are those that every request uses: one cache
+/// line.
+#[derive(Debug)]
+#[repr(C)]
+pub(crate) struct Session {
+    /// The modes of the connection, such as MULTI or MONITOR.
+    pub(crate) flags: SessionFlags,
+    /// The selected database.
+    pub(crate) db: DbIndex,
+    /// The protocol of the replies.
+    pub(crate) protocol: Protocol,
+    /// What the postponed request of the client waits for.
+    pub(super) awaited: Option<Awaited>,
+    /// The command table index of the client's last command. `u16::MAX` before the first one.
+    pub(crate) last_command: u16,
+    /// When the client last sent something.
+    pub(crate) last_active: Micros,
+    /// Number of bytes received.
+    pub(crate) bytes_in: u64,
+    /// Number of bytes passed to the poller.
+    pub(super) bytes_out: u64,
+    /// Number of commands run.
+    pub(crate) commands: u64,
+    /// The last turn in which the client sent something. Used to count active connections.
+    pub(super) last_turn: u64,
+    /// The transaction between MULTI and EXEC.
+    pub(crate) multi: Option<Box<Multi>>,
+    /// The offset in `command::propagation` at which the client's last write ends.
+    pub(crate) last_write_offset: u64,
+    /// CLIENT ID, a counter that begins at 1.
+    pub(crate) client_id: u64,
+    /// The keys that the client watches.
+    pub(crate) watched: Vec<Watched>,
+    /// Length of the watched keys' names in bytes.
+    pub(crate) watched_bytes: usize,
+    /// Memory for the arguments of a blocking command.
+    pub(crate) blocked_args_bytes: usize,
+    /// The last request that has waited for cold values, as its value of `commands`, and how often it has waited.
+    cold_waits: (u64, u8),
+    /// Memory for the prefixes of CLIENT TRACKING.
+    pub(crate) prefixes_bytes: usize,
+    /// The subscriptions of the client.
+    pub(crate) subscriptions: Option<Box<Subscriptions>>,
+    /// When the connection was accepted.
+    pub(crate) created: Micros,
+    /// Both addresses and the file descriptor.
+    pub(crate) socket_info: SocketInfo,
+    /// CLIENT SETNAME. Empty if not set.
+    pub(crate) name: Bytes,
+    /// CLIENT SETINFO LIB-NAME.
+    pub(super) lib_name: Bytes,
+    /// CLIENT SETINFO LIB-VER.
+    pub(super) lib_ver: Bytes,
+    /// The user whose rules apply; `None` for the connections of the server itself.
+    pub(crate) user: Option<Rc<User>>,
+}
+
+impl Session {
+    /// The state of a new connection.
+    #[must_use]
+    pub(crate) fn new(client_id: u64, socket_info: SocketInfo, now: Micros) -> Self {
+        Self {
+            flags: SessionFlags::default(),
+            db: DbIndex(0),
+            protocol: Protocol::Resp2,
+            awaited: None,
+            last_command: u16::MAX,
+            client_id,
+            last_active: now,
+            bytes_in: 0,
+            bytes_out: 0,
+            commands: 0,
+            cold_waits: (0, 0),
+            last_turn: 0,
+            last_write_offset: 0,
+            multi: None,
+            watched: Vec::new(),
+            watched_bytes: 0,
+            blocked_args_bytes: 0,
+            prefixes_bytes: 0,
+            subscriptions: None,
+            created: now,
+            socket_info,
+            name: Bytes::new(),
+            lib_name: Bytes::new(),
+            lib_ver: Bytes::new(),
+            user: None,
+        }
+    }
+
+    /// Logs the client in as `user`. The caller has checked a password, a certificate or the like.
+    pub(crate) fn log_in(&mut self, user: &Rc<User>) {
+        self.flags.clear(SessionFlags::UNAUTHENTICATED);
+        self.follow_rules_of(user);
+    }
+
+    /// Resets the client to the default user, like a new connection. It may then have to log in.
+    pub(crate) fn log_out(&mut self, default: &Rc<User>) {
+        let needs_login = default.needs_login();
+        self.flags.put(SessionFlags::UNAUTHENTICATED, needs_login);
+        self.follow_rules_of(default);
+    }
+
+    /// Makes `user` the client's ACL user, and notes whether its requests need permission checks.
+    pub(super) fn follow_rules_of(&mut self, user: &Rc<User>) {
+        let is_restricted = !user.is_unrestricted();
+        self.flags.put(SessionFlags::RESTRICTED, is_restricted);
+        self.user = Some(Rc::clone(user));
+    }
+
+    /// The name of the user, as CLIENT LIST shows it.
+    #[must_use]
+    pub(crate) fn user_name(&self) -> &[u8] {
+        match &self.user {
+            Some(user) => user.name(),
+            None => b"(superuser)",
+        }
+    }
+
+    /// Memory in bytes: the transaction, subscriptions, watched keys, names, tracked prefixes, and arguments of a
+    /// blocking command.
+    #[must_use]
+    pub(crate) fn memory(&self) -> usize {
+        let multi = self.multi.as_ref().map_or(0, |multi| multi.memory());
+        let subscriptions = self.subscriptions.as_ref().map_or(0, |subs| subs.memory());
+        debug_assert!(
+            !self.watched.is_empty() || self.watched_bytes == 0,
+            "the size of the watched keys counts keys that are not watched any more"
+        );
+        let watched = self.watched.capacity() * size_of::<Watched>() + self.watched_bytes;
+        let names = self.name.len() + self.lib_name.len() + self.lib_ver.len();
+        multi + subscriptions + watched + names + self.blocked_args_bytes + self.prefixes_bytes
+    }
+
+    /// Whether this is the internal connection that runs the changes from this server's primary.
+    #[must_use]
+    pub(crate) const fn is_primary(&self) -> bool {
+        self.flags.intersects(SessionFlags::PRIMARY) && self.client_id > 0
+    }
+
+    /// Whether the client is a Sentinel, judging by its name, which then begins with `sentinel-`.
+    #[must_use]
+    pub(crate) fn is_sentinel(&self) -> bool {
+        self.name.starts_with(b"sentinel-")
+    }
+
+    /// Whether the client uses a unix socket.
+    #[must_use]
+    pub(crate) fn is_unix(&self) -> bool {
+        matches!(self.socket_info.local, Endpoint::Unix(_))
+    }
+
+    /// The address of the client. For a unix socket, this is the path of the listener.
+    #[must_use]
+    pub(crate) fn peer_text(&self) -> String {
+        let end = if self.is_unix() {
+            &self.socket_info.local
+        } else {
+            &self.socket_info.peer
+        };
+        end.to_string()
+    }
+
+    /// The IP address to which the client has connected; `None` for a unix socket.
+    #[must_use]
+    pub(crate) const fn local_ip(&self) -> Option<IpAddr> {
+        match &self.socket_info.local {
+            Endpoint::Ip(address) => Some(address.ip()),
+            Endpoint::Unix(_) => None,
+        }
+    }
+
+    /// Whether the client runs on the same machine.
+    #[must_use]
+    pub(crate) fn is_local(&self) -> bool {
+        self.socket_info.peer.is_local()
+    }
+
+    /// The client's class for `client-output-buffer-limit`.
+    #[must_use]
+    pub(crate) fn class(&self) -> ClientClass {
+        if self.flags.intersects(SessionFlags::REPLICA) {
+            ClientClass::Replica
+        } else if self.flags.intersects(SessionFlags::PUBSUB) {
+            ClientClass::PubSub
+        } else {
+            ClientClass::Normal
+        }
+    }
+
+    /// The number of channels, patterns and shard channels.
+    #[must_use]
+    pub(crate) fn subscription_counts(&self) -> (usize, usize, usize) {
+        self.subscriptions.as_ref().map_or((0, 0, 0), |subs| {
+            (
+                subs.channels.len(),
+                subs.patterns.len(),
+                subs.shard_channels.len(),
+            )
+        })
+    }
+
+    /// Applies CLIENT REPLY.
+    pub(crate) fn set_reply_mode(&mut self, mode: ReplyMode) {
+        self.flags.clear(
+            SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT | SessionFlags::REPLY_SKIP,
+        );
+        match mode {
+            ReplyMode::On => {}
+            ReplyMode::Off => self.flags.set(SessionFlags::REPLY_OFF),
+            ReplyMode::Skip => self.flags.set(SessionFlags::REPLY_SKIP_NEXT),
+        }
+    }
+
+    /// How often the current request has started to read cold values and has waited for them.
+    #[must_use]
+    pub(crate) const fn cold_waits(&self) -> u8 {
+        match self.cold_waits {
+            (request, waits) if request == self.commands => waits,
+            _ => 0,
+        }
+    }
+
+    /// Notes that the current request waits for cold values. A further wait counts only if it has started a read.
+    pub(crate) fn note_cold_wait(&mut self, has_started: bool) {
+        let waits = self.cold_waits() + u8::from(has_started);
+        self.cold_waits = (self.commands, waits.max(1));
+    }
+
+    /// The `flags` field of CLIENT LIST.
+    #[must_use]
+    pub(crate) fn flag_letters(&self) -> String {
+        let table = [
+            (SessionFlags::REPLICA, 'S'),
+            (SessionFlags::PRIMARY, 'M'),
+            (SessionFlags::MONITOR, 'O'),
+            (SessionFlags::PUBSUB, 'P'),
+            (SessionFlags::MULTI, 'x'),
+            (SessionFlags::WAITING, 'b'),
+            (SessionFlags::TRACKING, 't'),
+            (SessionFlags::TRACKING_REDIRECT_LOST, 'R'),
+            (SessionFlags::TRACKING_BROADCAST, 'B'),
+            (SessionFlags::DIRTY_WATCH, 'd'),
+            (SessionFlags::CLOSE_AFTER_REPLY, 'c'),
+            (SessionFlags::UNBLOCKED, 'u'),
+            (SessionFlags::CLOSE_ASAP, 'A'),
+        ];
+        let rest = [
+            (SessionFlags::READS_REPLICA, 'r'),
+            (SessionFlags::NO_EVICT, 'e'),
+            (SessionFlags::NO_TOUCH, 'T'),
+            (SessionFlags::IMPORT_SOURCE, 'I'),
+        ];
+        let unix = self.is_unix().then_some('U');
+        let mut flags = self.flags;
+        // A client that only waits for the disk is not shown as blocked.
+        if self.awaited == Some(Awaited::Store) {
+            flags.clear(SessionFlags::PAUSED);
+        }
+        let has = |(flag, letter): (SessionFlags, char)| flags.intersects(flag).then_some(letter);
+        let letters = table.into_iter().filter_map(has).chain(unix);
+        let mut letters: String = letters.chain(rest.into_iter().filter_map(has)).collect();
+        if letters.is_empty() {
+            letters.push('N');
+        }
+        letters
+    }
+}

@@ -1,0 +1,488 @@
+//! The table of all connections.
+
+use super::computation::Computations;
+use super::connection::Conn;
+use super::memory::{EXEMPT, MemoryTotals};
+use super::pause::{HeldSlots, Pause, WritePause};
+use super::postponed::Postponed;
+use super::session::{Session, SessionFlags};
+use dovetail_base::ConnId;
+use dovetail_base::map::{Map, map};
+use dovetail_command::continuation::Continuations;
+use dovetail_memory::prefetch;
+use std::collections::VecDeque;
+use std::ops::Range;
+
+/// The capacity that the list `write_replies` keeps between turns; more is freed.
+const WRITE_REPLIES_KEPT: usize = 4096;
+/// This many closed clients may wait for their requests to run without counting towards `maxclients`. Further ones
+/// count, so their memory is bounded although no request is dropped.
+const GONE_MAX: usize = 10_000;
+
+/// All client connections, indexed by the poller's slots.
+#[derive(Debug)]
+pub(crate) struct Clients {
+    pub(super) rows: Vec<Option<Box<Conn>>>,
+    by_client_id: Map<u64, ConnId>,
+    next_client_id: u64,
+    /// Connections with new replies, in the order of the first reply.
+    pub(super) with_replies: Vec<ConnId>,
+    /// For each reply to a write in this turn, in order: its connection and its byte range in the output. One list
+    /// serves all connections because it is rarely read: only when replies must be delayed.
+    write_replies: Vec<(ConnId, Range<usize>)>,
+    /// Connections to close at the end of the turn, after their replies were collected.
+    pub(crate) to_close: Vec<ConnId>,
+    /// Number of blocked connections, including those that wait for the end of a pause.
+    pub(crate) blocked: usize,
+    /// The number of blocked connections that only wait for the store for cold values.
+    pub(crate) awaiting_store: usize,
+    /// The number of blocked connections that have a timeout.
+    pub(super) with_timeout: usize,
+    /// The running CLIENT PAUSE.
+    pub(crate) pause: Option<Pause>,
+    /// The clients whose next request is postponed, for example by CLIENT PAUSE.
+    pub(crate) postponed: Postponed,
+    /// The requests that do long work in slices.
+    pub(crate) continuations: Continuations,
+    /// A bit for each running [`WritePause`].
+    write_pauses: u8,
+    /// How many running operations may postpone commands: each pause of writes counts, and so does a long
+    /// computation.
+    pub(super) delaying: u32,
+    held_slots: Option<HeldSlots>,
+    pub(super) computations: Computations,
+    /// Connections that use MONITOR.
+    pub(crate) monitors: Vec<ConnId>,
+    /// Connections without a slot in the poller: closed ones whose requests still wait, and the internal ones
+    /// on which the server runs commands itself.
+    #[expect(
+        clippy::vec_box,
+        reason = "a connection keeps the box of its former row"
+    )]
+    pub(super) detached: Vec<Box<Conn>>,
+    /// How many of `detached` are closed clients.
+    gone: usize,
+    /// The clients with [`SessionFlags::ABANDONED`] whose socket is still open, the oldest first.
+    abandoned: VecDeque<ConnId>,
+    /// Memory totals of all connections.
+    pub(super) totals: MemoryTotals,
+    /// The number of connections that the current poller supports.
+    pub(crate) supported: usize,
+}
+
+impl Clients {
+    /// An empty table.
+    #[must_use]
+    pub(crate) fn new(seed: u64) -> Self {
+        Self {
+            rows: Vec::new(),
+            by_client_id: map(seed),
+            next_client_id: 1,
+            with_replies: Vec::new(),
+            write_replies: Vec::new(),
+            to_close: Vec::new(),
+            blocked: 0,
+            awaiting_store: 0,
+            with_timeout: 0,
+            pause: None,
+            postponed: Postponed::default(),
+            continuations: Continuations::default(),
+            write_pauses: 0,
+            delaying: 0,
+            held_slots: None,
+            computations: Computations::default(),
+            monitors: Vec::new(),
+            detached: Vec::new(),
+            gone: 0,
+            abandoned: VecDeque::new(),
+            totals: MemoryTotals::default(),
+            supported: usize::MAX,
+        }
+    }
+
+    /// How many ordinary clients may be connected: `maxclients`, or fewer if the poller does not support that many.
+    #[must_use]
+    pub(crate) fn places(&self, maxclients: u32) -> usize {
+        self.supported.min(maxclients as usize)
+    }
+
+    /// The number of connections that count towards `maxclients`.
+    #[must_use]
+    pub(crate) fn counted(&self) -> usize {
+        self.len() - self.gone.min(GONE_MAX)
+    }
+
+    /// Notes that a client whose requests wait has probably stopped waiting for their replies.
+    pub(crate) fn abandon(&mut self, id: ConnId) {
+        if let Some(conn) = self.get_mut(id)
+            && !conn.session.flags.intersects(SessionFlags::ABANDONED)
+        {
+            conn.session.flags.set(SessionFlags::ABANDONED);
+            self.abandoned.push_back(id);
+        }
+    }
+
+    /// The oldest abandoned client with an open socket, if [`Self::detach`] would make room for a new client.
+    #[must_use]
+    pub(crate) fn oldest_abandoned(&self) -> Option<ConnId> {
+        self.abandoned
+            .front()
+            .copied()
+            .filter(|_| self.gone < GONE_MAX)
+    }
+
+    /// Notes that the byte range `place` of this turn's output of `conn` is the reply to a write command.
+    #[inline]
+    pub(crate) fn note_write_reply(&mut self, conn: ConnId, place: Range<usize>) {
+        debug_assert!(place.start <= place.end, "a reply ends before it begins");
+        self.write_replies.push((conn, place));
+    }
+
+    /// The first client that has run a write command in this turn.
+    #[must_use]
+    pub(crate) fn first_writer(&self) -> Option<ConnId> {
+        self.write_replies.first().map(|(conn, _)| *conn)
+    }
+
+    /// Hands each connection the positions of its replies to writes from this turn. Call it before replies are
+    /// delayed.
+    pub(crate) fn assign_write_replies(&mut self) {
+        for (conn, place) in std::mem::take(&mut self.write_replies) {
+            if let Some(conn) = self.get_mut(conn)
+                && !conn.session.flags.intersects(SessionFlags::GONE)
+            {
+                conn.delayed.note_write_reply(place);
+            }
+        }
+    }
+
+    /// Clears the positions of this turn's replies to writes, because none of these replies is delayed.
+    #[inline]
+    pub(crate) fn forget_write_replies(&mut self) {
+        self.write_replies.clear();
+        self.write_replies.shrink_to(WRITE_REPLIES_KEPT);
+    }
+
+    /// Returns the CLIENT ID for the next connection.
+    pub(crate) fn take_client_id(&mut self) -> u64 {
+        debug_assert!(
+            !self.by_client_id.contains_key(&self.next_client_id),
+            "a client already has the next CLIENT ID"
+        );
+        self.next_client_id += 1;
+        self.next_client_id - 1
+    }
+
+    /// Adds a connection.
+    ///
+    /// # Panics
+    /// When its slot is in use, which would violate the poller's contract.
+    pub(crate) fn add(&mut self, mut conn: Box<Conn>) {
+        let index = conn.id.index();
+        if self.rows.len() <= index {
+            self.rows.resize_with(index + 1, || None);
+        }
+        assert!(
+            self.rows[index].is_none(),
+            "a slot is free before it is used again"
+        );
+        let former = self.by_client_id.insert(conn.session.client_id, conn.id);
+        debug_assert!(
+            former.is_none(),
+            "{former:?} and {:?} have the same CLIENT ID",
+            conn.id
+        );
+        self.totals.add_conn(&mut conn);
+        self.rows[index] = Some(conn);
+    }
+
+    /// Frees the slot of a closed connection and drops its replies, but keeps the client until its requests have run.
+    pub(crate) fn detach(&mut self, id: ConnId) {
+        let row = self.rows.get_mut(id.index());
+        let gone = row.and_then(|row| row.take_if(|conn| conn.id == id));
+        self.gone += usize::from(gone.is_some());
+        self.detached.extend(gone);
+        self.abandoned.retain(|other| *other != id);
+        self.with_replies.retain(|other| *other != id);
+        let Some(conn) = self.get_mut(id) else {
+            return;
+        };
+        let flags = SessionFlags::GONE | SessionFlags::HALF_CLOSED | SessionFlags::ABANDONED;
+        conn.session.flags.set(flags);
+        (conn.output, conn.delayed) = Default::default();
+        (conn.has_replies, conn.unsent) = (false, 0);
+        self.update_memory(id);
+    }
+
+    /// Adds an internal connection. It has no slot in the poller, and cannot be found by CLIENT ID.
+    pub(crate) fn add_detached(&mut self, mut conn: Box<Conn>) {
+        debug_assert!(
+            self.get(conn.id).is_none(),
+            "{:?} exists already: only one of the two could be found",
+            conn.id
+        );
+        if !conn.session.flags.intersects(EXEMPT) {
+            conn.session.flags.set(SessionFlags::NO_EVICT);
+        }
+        self.totals.add_conn(&mut conn);
+        self.detached.push(conn);
+    }
+
+    /// Removes a connection.
+    pub(crate) fn remove(&mut self, id: ConnId) -> Option<Box<Conn>> {
+        if let Some(at) = self.detached.iter().position(|conn| conn.id == id) {
+            let conn = self.detached.remove(at);
+            self.gone -= usize::from(conn.session.flags.intersects(SessionFlags::GONE));
+            self.by_client_id.remove(&conn.session.client_id);
+            self.totals.remove_conn(&conn);
+            return Some(conn);
+        }
+        let row = self.rows.get_mut(id.index())?;
+        if row.as_ref().is_none_or(|conn| conn.id != id) {
+            return None;
+        }
+        let conn = row.take()?;
+        if conn.session.flags.intersects(SessionFlags::ABANDONED) {
+            self.abandoned.retain(|other| *other != id);
+        }
+        let indexed = self.by_client_id.remove(&conn.session.client_id);
+        debug_assert_eq!(
+            indexed,
+            Some(id),
+            "the CLIENT ID of a client has changed: the old one would stay in the index"
+        );
+        self.totals.remove_conn(&conn);
+        Some(conn)
+    }
+
+    /// The connection `id`, if it still exists.
+    #[inline]
+    pub(crate) fn get_mut(&mut self, id: ConnId) -> Option<&mut Conn> {
+        match self.rows.get_mut(id.index()) {
+            Some(Some(conn)) if conn.id == id => Some(conn),
+            _ => {
+                let mut detached = self.detached.iter_mut();
+                detached.find(|conn| conn.id == id).map(|conn| &mut **conn)
+            }
+        }
+    }
+
+    /// The connection `id`, if it still exists.
+    #[must_use]
+    #[inline]
+    pub(crate) fn get(&self, id: ConnId) -> Option<&Conn> {
+        match self.rows.get(id.index()) {
+            Some(Some(conn)) if conn.id == id => Some(conn),
+            _ => self
+                .detached
+                .iter()
+                .map(|conn| &**conn)
+                .find(|conn| conn.id == id),
+        }
+    }
+
+    /// Prefetches the fields of the connection that every request uses into the processor's cache.
+    #[inline]
+    pub(crate) fn prefetch(&self, id: ConnId) {
+        if let Some(Some(conn)) = self.rows.get(id.index()) {
+            prefetch(&conn.id);
+            prefetch(&conn.output);
+            prefetch(&conn.session);
+        }
+    }
+
+    /// The connection with this CLIENT ID.
+    #[must_use]
+    pub(crate) fn find(&self, client_id: u64) -> Option<ConnId> {
+        self.by_client_id.get(&client_id).copied()
+    }
+
+    /// Number of connections.
+    #[must_use]
+    pub(crate) fn len(&self) -> usize {
+        self.by_client_id.len()
+    }
+
+    /// The number of rows in the connection table, including free ones: the upper bound for iterating by index.
+    #[must_use]
+    pub(crate) fn slots(&self) -> usize {
+        self.rows.len()
+    }
+
+    /// The connection in a slot.
+    #[must_use]
+    pub(crate) fn at(&self, slot: usize) -> Option<&Conn> {
+        self.rows.get(slot)?.as_deref()
+    }
+
+    /// The session of the connection `id`, if it still exists.
+    #[must_use]
+    #[inline]
+    pub(crate) fn session(&self, id: ConnId) -> Option<&Session> {
+        self.get(id).map(|conn| &conn.session)
+    }
+
+    /// All client connections, by CLIENT ID. The connection to the primary is included, and so are closed ones whose
+    /// requests still wait.
+    #[must_use]
+    pub(crate) fn in_order(&self) -> Vec<&Conn> {
+        let mut all: Vec<&Conn> = self.rows.iter().filter_map(Option::as_deref).collect();
+        let detached = self.detached.iter().map(|conn| &**conn);
+        let is_gone = |conn: &Conn| conn.session.flags.intersects(SessionFlags::GONE);
+        all.extend(detached.filter(|conn| conn.session.is_primary() || is_gone(conn)));
+        all.sort_unstable_by_key(|conn| conn.session.client_id);
+        all
+    }
+
+    /// Whether CLIENT PAUSE is in effect, or an operation such as FAILOVER pauses writes.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn is_paused(&self) -> bool {
+        self.pause.is_some() || self.are_writes_paused()
+    }
+
+    /// Whether a command may have to be postponed now, because of a pause or a long computation.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn may_delay(&self) -> bool {
+        self.pause.is_some() || self.delaying > 0
+    }
+
+    /// Whether an internal operation, such as FAILOVER or MIGRATE, pauses writes. CLIENT PAUSE does not count.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn are_writes_paused(&self) -> bool {
+        self.write_pauses > 0
+    }
+
+    /// Whether the operation `by` is pausing write commands now.
+    #[must_use]
+    pub(crate) const fn has_write_pause(&self, by: WritePause) -> bool {
+        self.write_pauses & by.bit() != 0
+    }
+
+    /// Whether an operation other than `than` pauses writes.
+    #[must_use]
+    pub(crate) const fn has_other_write_pause(&self, than: WritePause) -> bool {
+        self.write_pauses & !than.bit() != 0
+    }
+
+    /// Pauses all writes until [`Self::resume_writes`].
+    pub(crate) const fn pause_writes(&mut self, by: WritePause) {
+        self.delaying += !self.has_write_pause(by) as u32;
+        self.write_pauses |= by.bit();
+    }
+
+    /// Ends the pause of write commands that the operation `by` has requested.
+    pub(crate) const fn resume_writes(&mut self, by: WritePause) {
+        self.delaying -= self.has_write_pause(by) as u32;
+        self.write_pauses &= !by.bit();
+        self.postponed.wake();
+    }
+
+    /// The hash slots whose writes are held back.
+    #[must_use]
+    pub(crate) const fn held_slots(&self) -> Option<&HeldSlots> {
+        self.held_slots.as_ref()
+    }
+
+    /// Replaces the set of hash slots whose writes are held back.
+    pub(crate) fn hold_slots(&mut self, slots: Option<HeldSlots>) {
+        if self.held_slots.is_some() && self.held_slots != slots {
+            self.postponed.wake();
+        }
+        self.delaying += u32::from(slots.is_some());
+        self.delaying -= u32::from(self.held_slots.is_some());
+        self.held_slots = slots;
+    }
+
+    /// Closes a connection after its replies are sent. It runs no further requests.
+    pub(crate) fn close_after_reply(&mut self, id: ConnId) {
+        self.mark_to_close(id, SessionFlags::CLOSE_AFTER_REPLY);
+    }
+
+    /// Closes a connection at the end of the turn without sending its replies.
+    pub(crate) fn close_now(&mut self, id: ConnId) {
+        self.mark_to_close(id, SessionFlags::CLOSE_ASAP);
+    }
+
+    /// Handles the end of a client's input: closes the connection once all its requests are answered.
+    pub(crate) fn half_close(&mut self, id: ConnId) {
+        self.mark_to_close(id, SessionFlags::HALF_CLOSED);
+    }
+
+    fn mark_to_close(&mut self, id: ConnId, flag: SessionFlags) {
+        if let Some(conn) = self.get_mut(id) {
+            conn.session.flags.set(flag);
+            self.to_close.push(id);
+            self.update_memory(id);
+        }
+    }
+
+    /// Whether the connection exists and has one of these flags.
+    #[must_use]
+    #[inline]
+    pub(crate) fn has_flag(&self, id: ConnId, flags: SessionFlags) -> bool {
+        self.get(id)
+            .is_some_and(|conn| conn.session.flags.intersects(flags))
+    }
+
+    /// Whether a connection is gone or being closed, and so runs no further request.
+    #[must_use]
+    #[inline]
+    pub(crate) fn is_closing(&self, id: ConnId) -> bool {
+        self.get(id)
+            .is_none_or(|conn| conn.closing || conn.session.flags.intersects(SessionFlags::CLOSING))
+    }
+
+    /// The address of a client for the server's log; empty if the connection is gone.
+    #[must_use]
+    pub(crate) fn peer_text(&self, id: ConnId) -> String {
+        self.get(id)
+            .map_or_else(String::new, |conn| conn.session.peer_text())
+    }
+
+    /// Closes a connection whose wait has ended, if the client has already closed its sending side.
+    pub(crate) fn close_if_half_closed(&mut self, id: ConnId) {
+        let conn = self.get(id);
+        if conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::HALF_CLOSED)) {
+            self.to_close.push(id);
+        }
+    }
+
+    /// Asserts that no work of the turn is left over, and that no CLIENT ID can be given out twice.
+    pub(super) fn check_turn_and_ids(&self) {
+        assert!(
+            self.write_replies.is_empty(),
+            "replies to writes would be looked for in the output of the next turn"
+        );
+        for conn in self.all() {
+            assert!(
+                conn.session.client_id < self.next_client_id,
+                "another client will get the CLIENT ID {}",
+                conn.session.client_id
+            );
+        }
+    }
+
+    /// Returns the connection `id` so that the caller can write a message to it, and schedules its output for
+    /// sending. `None` if the connection is closed or being closed.
+    #[inline]
+    pub(crate) fn conn_to_write_to(&mut self, id: ConnId) -> Option<&mut Conn> {
+        let conn = match self.rows.get_mut(id.index()) {
+            Some(row) => row.as_deref_mut(),
+            None if id.is_link() => self
+                .detached
+                .iter_mut()
+                .map(|conn| &mut **conn)
+                .find(|conn| conn.id == id),
+            None => None,
+        };
+        let conn = conn.filter(|conn| conn.id == id && !conn.closing)?;
+        if !conn.has_replies {
+            conn.has_replies = true;
+            self.with_replies.push(id);
+        }
+        Some(conn)
+    }
+}

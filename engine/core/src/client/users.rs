@@ -1,0 +1,106 @@
+//! Applies changed ACL users to their clients, and finds the clients that must be closed.
+//!
+//! Invariant: a connection receives messages, MONITOR output or the replication stream only if its current user may.
+
+use super::session::{Session, SessionFlags};
+use super::table::Clients;
+use dovetail_acl::Acl;
+use dovetail_base::{ConnId, DbIndex};
+use std::rc::Rc;
+
+impl Clients {
+    /// Applies changed ACL rules to all clients; call it after any change of the users. Returns the clients to
+    /// close: their user is gone, or may no longer receive their subscriptions, MONITOR output or replication
+    /// stream.
+    #[must_use]
+    pub(crate) fn update_users(&mut self, acl: &Acl) -> Vec<ConnId> {
+        let mut lost = Vec::new();
+        let needs_login = acl.default_user().needs_login();
+        let rows = self.rows.iter_mut().flatten().chain(&mut self.detached);
+        for conn in rows.filter(|conn| !conn.session.flags.intersects(SessionFlags::CLOSING)) {
+            let session = &mut conn.session;
+            if !needs_login {
+                session.flags.clear(SessionFlags::UNAUTHENTICATED);
+            }
+            let Some(before) = &session.user else {
+                continue;
+            };
+            match acl.find(before.name()) {
+                Some(now) if Rc::ptr_eq(before, now) => {}
+                Some(now) => {
+                    session.follow_rules_of(now);
+                    if !session.may_go_on(acl) {
+                        lost.push(conn.id);
+                    }
+                }
+                None => lost.push(conn.id),
+            }
+        }
+        lost
+    }
+
+    /// Asserts that each client has the current ACL rules of its user.
+    ///
+    /// # Panics
+    /// When a client has outdated rules.
+    pub(crate) fn check_users(&self, acl: &Acl) {
+        for conn in self.all() {
+            let Some(user) = &conn.session.user else {
+                continue;
+            };
+            let flags = conn.session.flags;
+            let is_closing = flags.intersects(SessionFlags::CLOSING);
+            assert!(
+                acl.find(user.name())
+                    .is_some_and(|now| Rc::ptr_eq(user, now))
+                    || is_closing,
+                "{:?} follows old rules",
+                conn.id
+            );
+            assert!(
+                conn.session.may_go_on(acl) || is_closing,
+                "{:?} gets messages that its user may not read",
+                conn.id
+            );
+            assert_eq!(
+                flags.intersects(SessionFlags::RESTRICTED),
+                !user.is_unrestricted(),
+                "whether the requests of {:?} are checked",
+                conn.id
+            );
+        }
+    }
+}
+
+impl Session {
+    /// Whether the user's rules still allow everything that is pushed to the connection: messages of its
+    /// subscriptions, MONITOR output, and the replication stream.
+    #[must_use]
+    pub(crate) fn may_go_on(&self, acl: &Acl) -> bool {
+        let Some(user) = self.user.as_ref().filter(|user| !user.is_unrestricted()) else {
+            return true;
+        };
+        let may_run = |name: &str| {
+            acl.command(name.as_bytes())
+                .is_some_and(|it| user.may_run(it))
+        };
+        let listens_to_allowed = self.subscriptions.as_ref().is_none_or(|subs| {
+            let channels = subs.channels.iter().chain(&subs.shard_channels);
+            user.may_listen(channels, subs.patterns.iter())
+        });
+        listens_to_allowed
+            && (!self.flags.intersects(SessionFlags::MONITOR) || may_run("monitor"))
+            && (!self.flags.intersects(SessionFlags::REPLICA)
+                || may_run("psync")
+                || may_run("sync"))
+    }
+
+    /// Whether the client's ACL rules let it read `key`, and so be notified of changes to it.
+    #[must_use]
+    #[inline]
+    pub(crate) fn may_read(&self, db: DbIndex, key: &[u8]) -> bool {
+        let user = self.user.as_ref();
+        !self.flags.intersects(SessionFlags::RESTRICTED)
+            || user.is_none_or(|it| it.may_read(db, key))
+    }
+}

@@ -1,0 +1,380 @@
+//! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands that move whole hash slots. The executor carries the
+//! moves out; see `cluster::slot_migration::state`.
+
+use super::topology::text_field;
+use super::{bus, replicas, valid_slot};
+use crate::client::SessionFlags;
+use crate::cluster::slot_migration::state::{Job, Operation, Stage};
+use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_base::ids::PRIMARY;
+use dovetail_base::number::parse_i64;
+use dovetail_cluster::{ClusterView, NodeId, SlotSet};
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_resp::{Args, Reply};
+use std::rc::Rc;
+
+const OUT_OF_RANGE: CmdError = CmdError::fixed("ERR Invalid or out of range slot");
+const OVERLAP: CmdError = CmdError::fixed("ERR Slot ranges in migrations overlap");
+
+/// The error for slots that CLUSTER SETSLOT has left migrating or importing: their keys may be split between two
+/// nodes.
+const HALF_MOVED: CmdError = CmdError::fixed(
+    "ERR A move of these slots by SETSLOT was not finished. redis-cli --cluster fix finishes it",
+);
+
+/// Returns this node's current view of the cluster. Like [`bus`], it delays the reply until `nodes.conf` is saved.
+pub(super) fn view(ctx: &mut ServerCtx<'_>) -> Result<Rc<ClusterView>, CmdError> {
+    Ok(bus(ctx)?.view())
+}
+
+/// Adds a move to the list of moves, which keeps only a limited number of those that have ended.
+pub(super) fn add_job(ctx: &mut ServerCtx<'_>, job: Job) {
+    let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
+    ctx.server.migrations.add(job, most);
+}
+
+/// Reads pairs of slots from word `at` on, up to the first word that is no number. Returns the slots and the index of that
+/// word.
+fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdError> {
+    let (mut slots, mut ranges) = (SlotSet::default(), Vec::new());
+    let number = |at| args.try_get(at).and_then(parse_i64);
+    while let Some(first) = number(at) {
+        if args.try_get(at + 1).is_none() {
+            return refuse("ERR No end slot for final slot range");
+        }
+        let last = number(at + 1).ok_or(OUT_OF_RANGE)?;
+        let (Some(from), Some(to)) = (valid_slot(first), valid_slot(last)) else {
+            return Err(OUT_OF_RANGE);
+        };
+        if from > to {
+            return Err(CmdError::text(format!(
+                "ERR Start slot number {from} is greater than end slot number {to}."
+            )));
+        }
+        let overlaps = |(first, last): &&(u16, u16)| from <= *last && *first <= to;
+        if let Some((first, last)) = ranges.iter().find(overlaps) {
+            return Err(CmdError::text(format!(
+                "ERR Slot range {from}-{to} overlaps with previous range {first}-{last}."
+            )));
+        }
+        ranges.push((from, to));
+        slots.extend(from..=to);
+        at += 2;
+    }
+    if slots.is_empty() {
+        refuse("ERR No slot ranges specified")
+    } else {
+        Ok((slots, at))
+    }
+}
+
+/// Whether word `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
+/// `SLOTSRANGE`.
+pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
+    let word = args.try_get(at);
+    word.is_some_and(|word| is(word.strip_suffix(b"\0").unwrap_or(word), wanted))
+}
+
+pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let view = view(ctx)?;
+    let mut moves: Vec<(SlotSet, NodeId)> = Vec::new();
+    let mut at = 2;
+    while at < args.len() {
+        if !is_option(args, at, "slotsrange") {
+            return Err(CmdError::Syntax);
+        }
+        let (slots, next) = slot_ranges(args, at + 1)?;
+        let name = args
+            .try_get(next + 1)
+            .filter(|_| is_option(args, next, "node"));
+        let target = known_primary(&view, name.ok_or(CmdError::Syntax)?)?;
+        if target == view.me().id {
+            return refuse("ERR Target node can not be this node.");
+        }
+        if !slots.iter().all(|slot| view.is_mine(slot)) {
+            return refuse("ERR Slots are not served by this node.");
+        }
+        let is_twice = |(other, _): &(SlotSet, NodeId)| slots.iter().any(|slot| other.has(slot));
+        if moves.iter().any(is_twice) {
+            return Err(OVERLAP);
+        }
+        if slots.iter().any(|slot| view.migrating.contains_key(&slot)) {
+            return Err(HALF_MOVED);
+        }
+        if ctx.server.migrations.overlapping(&slots).is_some() {
+            return refuse(
+                "ERR Slots are already being migrated. CLUSTER GETSLOTMIGRATIONS shows by which job",
+            );
+        }
+        moves.push((slots, target));
+        at = next + 2;
+    }
+    for (slots, target) in moves {
+        let name = NodeId::random(ctx.rng);
+        let nodes = [view.me().id, target];
+        let job = Job::new(name, Operation::Export, slots, nodes, ctx.now.unix_ms());
+        add_job(ctx, job);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn known_primary(view: &ClusterView, name: &[u8]) -> Result<NodeId, CmdError> {
+    let id = NodeId::parse(name);
+    let id = id.ok_or_else(|| CmdError::quoting("ERR Invalid node name: ", name, ""))?;
+    let mut nodes = view.nodes.iter();
+    if nodes.any(|node| node.id == id && node.primary.is_none()) {
+        Ok(id)
+    } else {
+        Err(CmdError::quoting("ERR Unknown node name: ", name, ""))
+    }
+}
+
+pub(super) fn list_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    view(ctx)?;
+    let reply = &mut ctx.reply;
+    reply.array(ctx.server.migrations.iter().count());
+    for job in ctx.server.migrations.iter() {
+        reply.map(if job.is_inherited { 10 } else { 12 });
+        text_field(reply, "name", job.name);
+        text_field(reply, "operation", job.operation.name());
+        text_field(reply, "slot_ranges", ranges_text(&job.slots));
+        if !job.is_inherited {
+            text_field(reply, "target_node", job.target);
+            text_field(reply, "source_node", job.source);
+        }
+        let times = [
+            ("create_time", job.created_ms),
+            ("last_update_time", job.updated_ms),
+            ("last_ack_time", job.acked_ms),
+        ];
+        for (name, at_ms) in times {
+            reply.field(name).unsigned(at_ms / 1000);
+        }
+        text_field(reply, "state", job.stage.name(job.operation));
+        text_field(reply, "message", &job.message);
+        reply.field("cow_size").count(0);
+        reply
+            .field("remaining_repl_size")
+            .unsigned(job.unsent_bytes);
+    }
+    Ok(())
+}
+
+/// The slots as a text such as `0-99 200-299`.
+fn ranges_text(slots: &SlotSet) -> String {
+    let text = |(first, last)| format!("{first}-{last}");
+    let ranges: Vec<String> = slots.ranges().into_iter().map(text).collect();
+    ranges.join(" ")
+}
+
+pub(super) fn cancel_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    view(ctx)?;
+    if cancel(ctx, None) == 0 {
+        return refuse("ERR No migrations ongoing");
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Cancels the move `id`, or all moves. Returns how many it cancelled. A move cannot be cancelled once its target may
+/// have begun to take over the slots.
+fn cancel(ctx: &mut ServerCtx<'_>, id: Option<NodeId>) -> usize {
+    let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
+    let running = ctx.server.migrations.running().filter(is_wanted);
+    let may_take_over = |job: &Job| match job.operation {
+        Operation::Export => job.stage == Stage::Granted,
+        Operation::Import => matches!(job.stage, Stage::Paused | Stage::Granted),
+    };
+    let running = running.filter(|job| !may_take_over(job));
+    let names: Vec<NodeId> = running.map(|job| job.name).collect();
+    let unix_ms = ctx.now.unix_ms();
+    for name in &names {
+        let why = "a client has cancelled it";
+        ctx.server
+            .migrations
+            .end(*name, Stage::Cancelled, why, unix_ms);
+    }
+    names.len()
+}
+
+/// Handles CLUSTER SYNCSLOTS ESTABLISH, which begins a slot move. The executor handles the later SYNCSLOTS messages.
+/// On a replica, this also handles the SYNCSLOTS messages from its primary.
+pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.conn == PRIMARY {
+        return replicas::hear(ctx, args);
+    }
+    let view = view(ctx)?;
+    if !is_option(args, 2, "establish") {
+        return Err(outside_of_job(args.get(2)));
+    }
+    let (source, name, slots) = establishment(args)?;
+    if !view.nodes.iter().any(|node| node.id == source) {
+        return refuse("ERR Target node does not know the source node");
+    }
+    if view.me().primary.is_some() {
+        return refuse("ERR Target node is a replica");
+    }
+    let is_owner = |slot| view.owner(slot).is_some_and(|owner| owner.id == source);
+    if !slots.iter().all(is_owner) {
+        return refuse("ERR Target node does not agree about current slot ownership");
+    }
+    let has_keys = |slot| ctx.keyspace.iter().any(|db| db.count_in_slot(slot) > 0);
+    let is_foreign = |slot| ctx.server.migrations.slots.is_foreign(slot);
+    let is_half_moved =
+        |slot| view.importing.contains_key(&slot) || (has_keys(slot) && !is_foreign(slot));
+    if slots.iter().any(is_half_moved) {
+        return Err(HALF_MOVED);
+    }
+    let (unix_ms, conn) = (ctx.now.unix_ms(), ctx.conn);
+    let is_asked = |job: &&mut Job| {
+        job.stage == Stage::Requested && job.source == source && job.slots == slots
+    };
+    if let Some(job) = ctx.server.migrations.running_mut().find(is_asked) {
+        job.name = name;
+        job.conn = Some(conn);
+        job.enter(Stage::Connecting, unix_ms);
+    } else if ctx.server.migrations.overlapping(&slots).is_some() {
+        return refuse("ERR Slot is already being imported on the target by a different migration");
+    } else {
+        let nodes = [source, view.me().id];
+        let mut job = Job::new(name, Operation::Import, slots, nodes, unix_ms);
+        job.conn = Some(conn);
+        job.enter(Stage::Connecting, unix_ms);
+        add_job(ctx, job);
+    }
+    ctx.server.migrations.has_news = true;
+    let flags = SessionFlags(SessionFlags::SLOT_SOURCE.0 | SessionFlags::NO_EVICT.0);
+    ctx.session().flags.set(flags);
+    ctx.server.clients.update_memory(conn);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot move.
+fn outside_of_job(step: &[u8]) -> CmdError {
+    let step = step.to_ascii_uppercase();
+    let known = [
+        "ACK",
+        "SNAPSHOT-EOF",
+        "REQUEST-PAUSE",
+        "PAUSED",
+        "REQUEST-FAILOVER",
+        "FAILOVER-GRANTED",
+        "FINISH",
+    ];
+    if !known.iter().any(|name| is(&step, name)) {
+        return CmdError::Syntax;
+    }
+    let why = " should only be used by slot migration clients";
+    CmdError::quoting("ERR CLUSTER SYNCSLOTS ", &step, why)
+}
+
+/// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the move, and the slots.
+pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet), CmdError> {
+    let (mut source, mut name, mut slots) = (None, None, None);
+    let mut at = 3;
+    while at < args.len() {
+        if is_option(args, at, "slotsrange") {
+            let (found, next) = slot_ranges(args, at + 1)?;
+            (slots, at) = (Some(found), next);
+            continue;
+        }
+        let id = args.try_get(at + 1).and_then(NodeId::parse);
+        match id {
+            Some(_) if is_option(args, at, "source") => source = id,
+            Some(_) if is_option(args, at, "name") => name = id,
+            _ => return Err(CmdError::Syntax),
+        }
+        at += 2;
+    }
+    match (source, name, slots) {
+        (Some(source), Some(name), Some(slots)) => Ok((source, name, slots)),
+        _ => Err(CmdError::Syntax),
+    }
+}
+
+pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let view = view(ctx)?;
+    if is_option(args, 2, "import") {
+        return import(ctx, &view, args);
+    }
+    let id = match args.len() {
+        3 if is_option(args, 2, "status") => None,
+        4 if is_option(args, 3, "all") => None,
+        5 if is_option(args, 3, "id") => Some(args.get(4)),
+        _ => return Err(CmdError::Syntax),
+    };
+    // Replace a malformed id by a random one, which matches no move.
+    let id = id.map(|id| NodeId::parse(id).unwrap_or_else(|| NodeId::random(ctx.rng)));
+    if is_option(args, 2, "cancel") {
+        let cancelled = cancel(ctx, id);
+        ctx.reply.count(cancelled);
+        return Ok(());
+    }
+    if !is_option(args, 2, "status") {
+        return Err(CmdError::Syntax);
+    }
+    let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id);
+    let jobs: Vec<&Job> = ctx.server.migrations.iter().filter(is_wanted).collect();
+    ctx.reply.array(jobs.len());
+    for job in jobs {
+        write_status(&mut ctx.reply, job);
+    }
+    Ok(())
+}
+
+/// Writes a move for the reply of CLUSTER MIGRATION STATUS.
+fn write_status(reply: &mut Reply<'_>, job: &Job) {
+    let operation = match job.operation {
+        Operation::Export => "migrate",
+        Operation::Import => "import",
+    };
+    let state = match job.stage {
+        Stage::Succeeded => "completed",
+        stage => stage.name(job.operation),
+    };
+    let ended_ms = job.stage.is_over().then_some(job.updated_ms);
+    reply.map(12);
+    text_field(reply, "id", job.id);
+    text_field(reply, "slots", ranges_text(&job.slots));
+    text_field(reply, "source", job.source);
+    text_field(reply, "dest", job.target);
+    text_field(reply, "operation", operation);
+    text_field(reply, "state", state);
+    text_field(reply, "last_error", &job.message);
+    text_field(reply, "retries", 0);
+    reply.field("create_time").unsigned(job.created_ms);
+    reply.field("start_time").unsigned(job.created_ms);
+    reply.field("end_time").unsigned(ended_ms.unwrap_or(0));
+    reply
+        .field("write_pause_ms")
+        .unsigned(job.pause.as_millis());
+}
+
+fn import(ctx: &mut ServerCtx<'_>, view: &ClusterView, args: &Args<'_>) -> Outcome {
+    let (slots, end) = slot_ranges(args, 3)?;
+    if end < args.len() {
+        return Err(OUT_OF_RANGE);
+    }
+    let me = view.me();
+    if me.primary.is_some() {
+        return refuse("ERR Only a master can import slots");
+    }
+    let owner = |slot| view.owner(slot).map(|owner| owner.id);
+    let source = slots.iter().next().and_then(owner);
+    let source = source.filter(|source| slots.iter().all(|slot| owner(slot) == Some(*source)));
+    let source = source.ok_or("ERR All slots must belong to the same node")?;
+    if source == me.id {
+        return refuse("ERR This node already owns the slots");
+    }
+    if ctx.server.migrations.overlapping(&slots).is_some() {
+        return Err(OVERLAP);
+    }
+    let id = NodeId::random(ctx.rng);
+    let (nodes, unix_ms) = ([source, me.id], ctx.now.unix_ms());
+    add_job(ctx, Job::new(id, Operation::Import, slots, nodes, unix_ms));
+    ctx.reply.bulk(&id.digits());
+    Ok(())
+}

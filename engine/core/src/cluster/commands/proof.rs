@@ -1,0 +1,67 @@
+//! NODEAUTH, by which this node proves to another one that it knows the password that the other one would send.
+
+use crate::acl::log_denial;
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_acl::{Challenge, Denied, DeniedFor, DeniedIn};
+use dovetail_cluster::ClusterBus;
+use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_resp::Args;
+use std::net::{IpAddr, SocketAddr};
+use std::rc::Rc;
+
+/// Replies: this node's proof. The command logs nobody in.
+pub(super) fn nodeauth(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let Some(view) = ctx.server.cluster.as_deref().map(ClusterBus::view) else {
+        return refuse("ERR This instance has cluster support disabled");
+    };
+    let challenge = Challenge {
+        user: args.get(1),
+        initiator: args.get(2),
+        responder: args.get(3),
+        address: args.get(4),
+        nonce: args.get(5),
+    };
+    let user = ctx.acl.find(challenge.user).map(Rc::as_ref);
+    let own_password = ctx.config.replication.masterauth.expose();
+    // The other node proves itself first. Otherwise any client would get a MAC against which it can test guesses.
+    let Some(response) = challenge.respond(args.get(6), user, own_password) else {
+        log_denial(
+            ctx,
+            Denied {
+                reason: DeniedFor::Login,
+                context: DeniedIn::Request,
+                object: args.get(0).into(),
+                user: challenge.user.into(),
+            },
+        );
+        return refuse("WRONGPASS invalid username-password pair or user is disabled.");
+    };
+    let is_encrypted = ctx.session().flags.intersects(SessionFlags::ENCRYPTED);
+    let address = own_ip(ctx).map(|ip| SocketAddr::new(ip, view.me().port(is_encrypted)));
+    let (id, address) = (
+        view.me().id,
+        address.map(|it| it.to_string()).unwrap_or_default(),
+    );
+    // Refuse a challenge that was sent to another node or address: the server there may have relayed it.
+    if challenge.responder != id.digits() || challenge.address != address.as_bytes() {
+        return Err(CmdError::text(format!(
+            "WRONGNODE this is node {id} at {address}; behind NAT, set cluster-announce-ip and cluster-announce-port"
+        )));
+    }
+    ctx.reply.bulk(&response);
+    Ok(())
+}
+
+/// The IP address at which other nodes reach this one. The bus has no say in it.
+fn own_ip(ctx: &mut ServerCtx<'_>) -> Option<IpAddr> {
+    let announced = ctx
+        .config
+        .cluster
+        .cluster_announce_ip
+        .to_text()
+        .parse()
+        .ok();
+    let ip: IpAddr = announced.or_else(|| ctx.session().local_ip())?;
+    Some(ip.to_canonical())
+}

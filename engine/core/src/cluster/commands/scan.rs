@@ -1,0 +1,120 @@
+//! CLUSTERSCAN: a scan of the keys of all nodes, slot by slot.
+//!
+//! Shape: a cursor is `node-{tag}-position`. The tag hashes to the slot that comes next, so clients route the cursor
+//! to the right node like a key. The position is valid only on the node that the cursor names. Any other node, such
+//! as a promoted replica, scans the slot again from its start.
+
+use super::{bus, slot};
+use crate::ctx::ServerCtx;
+use dovetail_base::hash_slot::{slot_of, tag_of};
+use dovetail_cluster::{ClusterView, SLOTS};
+use dovetail_command::options::is;
+use dovetail_command::scan::{ScanCommand, ScanOptions, reply_scan_at};
+use dovetail_command::{CmdError, Outcome, refuse};
+use dovetail_dataset::value::type_name_of;
+use dovetail_resp::Args;
+
+/// How many characters of the server's `run_id` go into the `node` part of a CLUSTERSCAN cursor.
+const NAME_LETTERS: usize = 8;
+
+/// A parsed CLUSTERSCAN cursor: the node, the slot, and the position in the slot at which the scan continues.
+struct Place<'a> {
+    node: &'a str,
+    slot: u16,
+    position: u64,
+}
+
+impl<'a> Place<'a> {
+    fn parse(word: &'a [u8]) -> Option<Self> {
+        let (node, rest) = std::str::from_utf8(word).ok()?.split_once("-{")?;
+        let (tag, position) = rest.rsplit_once("}-")?;
+        let is_whole = !node.contains('-') && !tag.is_empty() && !tag.contains('}');
+        let position = position.parse().ok().filter(|_| is_whole)?;
+        Some(Self {
+            node,
+            slot: slot_of(tag.as_bytes()),
+            position,
+        })
+    }
+
+    fn write(&self) -> String {
+        let tag = tag_of(self.slot).map(char::from);
+        let tag = String::from_iter(tag);
+        match self.position {
+            0 => format!("0-{{{tag}}}-0"),
+            position => format!("{}-{{{tag}}}-{position}", self.node),
+        }
+    }
+}
+
+/// The first slot from `from` on that has an owner.
+fn next_slot(view: &ClusterView, from: u16) -> Option<u16> {
+    (from..SLOTS).find(|slot| view.owner(*slot).is_some())
+}
+
+/// Replies: the next cursor, "0" at the end, and an array of keys.
+pub(super) fn cluster_scan(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let view = bus(ctx)?.newest_view();
+    let options = ScanOptions::read(args, 2, ScanCommand::Slots)?;
+    let budget = ctx.budget(args);
+    let filter = options.filter(&budget);
+    let only = options.slot.map(slot).transpose()?;
+    let start = ctx.reply.position();
+    let name = ctx
+        .server
+        .identity
+        .run_id
+        .get(..NAME_LETTERS)
+        .unwrap_or("here");
+    if args.get(1) == b"0" {
+        // For cursor 0, return no keys, only a cursor for the first slot. The client sends that to the slot's owner.
+        let slot = only.or_else(|| next_slot(&view, 0)).unwrap_or(0);
+        let place = Place {
+            node: name,
+            slot,
+            position: 0,
+        };
+        reply_scan_at(&mut ctx.reply, start, place.write().as_bytes(), 0);
+        return Ok(());
+    }
+    let mut place = Place::parse(args.get(1)).ok_or(CmdError::InvalidCursor)?;
+    if only.is_some_and(|only| only != place.slot) {
+        return refuse("ERR Cursor slot mismatch with SLOT argument");
+    }
+    if place.node != name {
+        (place.node, place.position) = (name, 0);
+    }
+    let owner = |slot| view.owner(slot).map(|owner| owner.id);
+    let served = owner(place.slot);
+    let db = ctx.keyspace.peek_db(ctx.db);
+    let (mut seen, mut shown) = (0, 0);
+    let is_at_end = loop {
+        let most = usize::try_from(options.count - seen).unwrap_or(usize::MAX);
+        place.position = db.scan_slot(place.slot, place.position, most, &mut |entry| {
+            seen += 1;
+            let has_type = |kind| is(kind, type_name_of(entry).as_str());
+            let is_wanted = filter.accepts(entry.key()) && options.kind.is_none_or(has_type);
+            // The index of the slot still lists expired keys; `peek` filters them out.
+            if is_wanted && db.peek(&ctx.keyspace.key(entry.key())).is_some() {
+                ctx.reply.bulk(entry.key());
+                shown += 1;
+            }
+        });
+        if place.position == 0 {
+            let next = next_slot(&view, place.slot + 1).filter(|_| only.is_none());
+            let Some(next) = next else { break true };
+            place.slot = next;
+        }
+        if seen >= options.count || owner(place.slot) != served {
+            break false;
+        }
+    };
+    let cursor = if is_at_end {
+        "0".to_owned()
+    } else {
+        place.write()
+    };
+    filter.finish()?;
+    reply_scan_at(&mut ctx.reply, start, cursor.as_bytes(), shown);
+    Ok(())
+}

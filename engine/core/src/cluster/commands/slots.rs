@@ -1,0 +1,198 @@
+//! CLUSTER subcommands about hash slots: their owners, and their keys.
+
+use super::{bus, finish, has_keys, node_id, refusal, require_cluster, slot, valid_slot};
+use crate::ctx::ServerCtx;
+use dovetail_base::Micros;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_cluster::{SlotChange, SlotSet};
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::options::{db_indexes, integer, is, is_flush_mode, timeout_millis};
+use dovetail_command::{CmdError, Options, Outcome, Server as _, Wait, refuse};
+use dovetail_dataset::keyspace::Db;
+use dovetail_resp::Args;
+
+pub(super) fn add(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let slots = listed(ctx, args)?;
+    let result = bus(ctx)?.add_slots(&slots);
+    finish(ctx, result)
+}
+
+pub(super) fn remove(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let slots = listed(ctx, args)?;
+    let result = bus(ctx)?.remove_slots(&slots);
+    finish(ctx, result)
+}
+
+/// Parses the slots of CLUSTER ADDSLOTS or DELSLOTS, or the ranges of slots of ADDSLOTSRANGE or DELSLOTSRANGE.
+fn listed(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Result<SlotSet, CmdError> {
+    bus(ctx)?;
+    let has_ranges = ctx.command_name().ends_with("range");
+    if has_ranges && !args.len().is_multiple_of(2) {
+        return Err(ctx.arity_error());
+    }
+    let mut slots = SlotSet::default();
+    let distance = usize::from(has_ranges);
+    for index in (2..args.len()).step_by(1 + distance) {
+        let (first, last) = (slot(args.get(index))?, slot(args.get(index + distance))?);
+        if first > last {
+            return Err(CmdError::text(format!(
+                "ERR start slot number {first} is greater than end slot number {last}"
+            )));
+        }
+        if let Some(slot) = (first..=last).find(|slot| !slots.insert(*slot)) {
+            let text = format!("ERR Slot {slot} specified multiple times");
+            return Err(CmdError::text(text));
+        }
+    }
+    Ok(slots)
+}
+
+pub(super) fn count_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    require_cluster(ctx)?;
+    let slot = valid_slot(integer(args.get(2))?).ok_or("ERR Invalid slot")?;
+    let count = ctx.keyspace.peek_db(ctx.db).count_in_slot(slot);
+    ctx.reply.count(count);
+    Ok(())
+}
+
+/// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several turns.
+const REMOVED_AT_ONCE: usize = 1000;
+
+/// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
+pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    require_cluster(ctx)?;
+    match (args.try_get(3), args.len()) {
+        (_, 5..) => return Err(ctx.usage_error(args)),
+        // ASYNC and SYNC are both accepted, and make no difference: large values are always freed in the background.
+        (Some(word), _) if !is_flush_mode(word) => return Err(CmdError::Syntax),
+        _ => {}
+    }
+    let slot = slot(args.get(2))?;
+    let counts = ctx.keyspace.iter().map(|db| db.count_in_slot(slot));
+    let is_large = counts.sum::<usize>() > REMOVED_AT_ONCE;
+    if is_large && ctx.may_block() && !ctx.server.replication.is_replica() {
+        ctx.server.migrations.flushes.push_back(slot);
+        ctx.server
+            .wait(Wait::Event(BlockedOn::SlotFlush { slot }, None));
+        return Ok(());
+    }
+    for index in db_indexes(ctx.keyspace) {
+        while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
+    }
+    // Do not propagate FLUSHSLOT, which not all servers know. The log and the replicas get the removal of each key.
+    ctx.propagation.leave_out();
+    ctx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn flush(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let has_keys = has_keys(ctx);
+    let bus = bus(ctx)?;
+    if has_keys {
+        return refuse("ERR DB must be empty to perform CLUSTER FLUSHSLOTS.");
+    }
+    bus.remove_own_slots();
+    ctx.reply.ok();
+    Ok(())
+}
+
+pub(super) fn get_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    require_cluster(ctx)?;
+    let (slot, most) = (integer(args.get(2))?, integer(args.get(3))?);
+    let (Some(slot), Ok(most)) = (valid_slot(slot), usize::try_from(most)) else {
+        return refuse("ERR Invalid slot or number of keys");
+    };
+    let keys = ctx.keyspace.peek_db(ctx.db).keys_in_slot(slot, most);
+    ctx.reply.bulks(keys);
+    Ok(())
+}
+
+pub(super) fn of_key(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    require_cluster(ctx)?;
+    ctx.reply.integer(slot_of(args.get(2)).into());
+    Ok(())
+}
+
+const WRONG_ACTION: CmdError =
+    CmdError::fixed("ERR Invalid CLUSTER SETSLOT action or number of arguments. Try CLUSTER HELP");
+
+pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    bus(ctx)?;
+    let slot = slot(args.get(2))?;
+    let mut options = Options::from(args, 3);
+    let change = if options.take("stable") {
+        SlotChange::Stable
+    } else {
+        let action = options.next().unwrap_or_default();
+        let id = options.next().ok_or(WRONG_ACTION)?;
+        let unknown = |_| CmdError::quoting("ERR I don't know about node ", id, "");
+        if is(action, "migrating") {
+            SlotChange::Migrating(node_id(id).map_err(unknown)?)
+        } else if is(action, "importing") {
+            SlotChange::Importing(node_id(id).map_err(unknown)?)
+        } else if is(action, "node") {
+            SlotChange::Owner(node_id(id)?)
+        } else {
+            return Err(WRONG_ACTION);
+        }
+    };
+    let words = options.position();
+    let deadline = read_timeout(ctx, &mut options)?;
+    if ctx.replays_records() {
+        // A replica records its primary's change, so that it can continue the move if it is promoted.
+        bus(ctx)?.follow_slot_change(slot, change);
+        if matches!(change, SlotChange::Importing(_)) {
+            ctx.server.migrations.expect_keys(slot);
+        }
+        ctx.reply.ok();
+        return Ok(());
+    }
+    let can_follow =
+        (ctx.server.replication.replicas().servers()).all(|it| it.follows_slot_changes);
+    let waits = can_follow && ctx.server.replication.has_followers() && ctx.may_block();
+    // Complete an import only after the replicas know of it. Otherwise a failure of this node could leave the slot
+    // without an owner.
+    let is_late = waits && bus(ctx)?.completes_import(slot, change);
+    if !is_late {
+        let is_here = |db: &Db| db.count_in_slot(slot) > 0;
+        let has_keys = matches!(change, SlotChange::Owner(_)) && ctx.keyspace.iter().any(is_here);
+        let result = bus(ctx)?.set_slot(slot, change, has_keys);
+        result.map_err(refusal)?;
+    }
+    if can_follow && !ctx.server.replication.is_replica() {
+        let words: Vec<&[u8]> = (0..words).map(|index| args.get(index)).collect();
+        ctx.propagation.force_for_replicas(&words);
+        if waits {
+            ctx.server.replication.request_acks();
+            let arrived = is_late.then_some(slot);
+            let on = BlockedOn::SlotChange { offset: 0, arrived };
+            ctx.server.wait(Wait::Event(on, deadline));
+            return Ok(());
+        }
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// How long SETSLOT waits for the replicas.
+const REPLICA_WAIT: Micros = Micros::from_secs(2);
+
+/// Reads the option TIMEOUT of SETSLOT, and returns the deadline. The option says how many milliseconds to wait
+/// until the replicas know of the change; 0 means no limit.
+fn read_timeout(
+    ctx: &ServerCtx<'_>,
+    options: &mut Options<'_>,
+) -> Result<Option<Micros>, CmdError> {
+    let mut wait = REPLICA_WAIT;
+    if options.left() > 0 {
+        if !options.take("timeout") {
+            return Err(WRONG_ACTION);
+        }
+        let millis = timeout_millis(options.next().ok_or("ERR Missing timeout value")?)?;
+        if options.left() > 0 {
+            return Err(WRONG_ACTION);
+        }
+        wait = Micros(millis.saturating_mul(1_000));
+    }
+    Ok((wait.0 > 0).then(|| Micros(ctx.now.monotonic.0.saturating_add(wait.0))))
+}

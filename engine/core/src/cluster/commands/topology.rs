@@ -1,0 +1,182 @@
+//! CLUSTER subcommands that describe the cluster, for operators and for clients that look for the node of a key.
+
+use super::{bus, node_id, refusal};
+use crate::cluster::redirect::client_side;
+use crate::ctx::ServerCtx;
+use dovetail_cluster::{ClientSide, NodeId, NodeView, ShardNode};
+use dovetail_command::Outcome;
+use dovetail_config::EndpointType;
+use dovetail_resp::{Args, Reply};
+use std::collections::BTreeMap;
+use std::fmt::{Display, Write as _};
+
+pub(super) fn info(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let mut text = String::new();
+    for (name, value) in bus(ctx)?.info_fields() {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{name}:{value}\r\n");
+    }
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+pub(super) fn links(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let links = bus(ctx)?.links();
+    let reply = &mut ctx.reply;
+    reply.array(links.len());
+    for link in links {
+        reply.map(6);
+        text_field(reply, "direction", if link.is_own { "to" } else { "from" });
+        text_field(reply, "node", link.node);
+        reply.field("create-time").unsigned(link.since_ms);
+        text_field(reply, "events", if link.unsent > 0 { "rw" } else { "r" });
+        // The send buffer has no spare capacity, so `send-buffer-allocated` equals `send-buffer-used`.
+        reply.field("send-buffer-allocated").count(link.unsent);
+        reply.field("send-buffer-used").count(link.unsent);
+    }
+    Ok(())
+}
+
+pub(super) fn my_id(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let id = bus(ctx)?.my_id();
+    ctx.reply.bulk(&id.digits());
+    Ok(())
+}
+
+pub(super) fn my_shard_id(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let id = bus(ctx)?.my_shard();
+    ctx.reply.bulk(&id.digits());
+    Ok(())
+}
+
+pub(super) fn nodes(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let client = client_side(ctx);
+    let text = bus(ctx)?.describe_nodes(client);
+    ctx.reply.verbatim("txt", text.as_bytes());
+    Ok(())
+}
+
+pub(super) fn replicas(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let client = client_side(ctx);
+    let lines = bus(ctx)?.describe_replicas(node_id(args.get(2))?, client);
+    let lines = lines.map_err(refusal)?;
+    ctx.reply.bulks(lines);
+    Ok(())
+}
+
+/// Replies: for each shard its slots, and all its nodes, also those that have failed.
+pub(super) fn shards(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let client = client_side(ctx);
+    let shards = bus(ctx)?.shards();
+    let version = ctx.config.process.redis_version;
+    let reply = &mut ctx.reply;
+    reply.array(shards.len());
+    for shard in shards {
+        let id = shard.id.filter(|_| version.has(9, 0));
+        reply.map(2 + usize::from(id.is_some()));
+        reply.field("slots").array(2 * shard.slots.len());
+        for slot in shard.slots.iter().flat_map(|(first, last)| [first, last]) {
+            reply.integer((*slot).into());
+        }
+        reply.field("nodes").array(shard.nodes.len());
+        for node in &shard.nodes {
+            write_shard_node(reply, node, client);
+        }
+        if let Some(id) = id {
+            text_field(reply, "id", id);
+        }
+    }
+    Ok(())
+}
+
+fn write_shard_node(reply: &mut Reply<'_>, member: &ShardNode, client: ClientSide) {
+    let ShardNode { node, offset } = member;
+    let with_tls = |uses_tls| node.client_port(ClientSide { uses_tls, ..client });
+    let has_both = node.address.secondary_port != 0;
+    let announced = &node.announced;
+    let optional = [
+        ("hostname", &announced.hostname),
+        ("availability-zone", &announced.zone),
+    ];
+    let optional = optional.iter().filter(|(_, text)| !text.is_empty());
+    reply.map(7 + usize::from(has_both) + optional.clone().count());
+    text_field(reply, "id", node.id);
+    for (name, uses_tls) in [("port", false), ("tls-port", true)] {
+        if has_both || uses_tls == node.has_tls_first {
+            reply.field(name).unsigned(with_tls(uses_tls).into());
+        }
+    }
+    text_field(reply, "ip", node.client_ip(client));
+    reply
+        .field("endpoint")
+        .bulk_or_null(node.client_host(client));
+    for (name, text) in optional {
+        text_field(reply, name, text);
+    }
+    let is_replica = node.primary.is_some();
+    text_field(reply, "role", if is_replica { "replica" } else { "master" });
+    reply.field("replication-offset").unsigned(*offset);
+    let health = match node.has_failed {
+        true => "fail",
+        false if is_replica && *offset == 0 => "loading",
+        false => "online",
+    };
+    text_field(reply, "health", health);
+}
+
+/// Replies: for each range its first and last slot, the primary, and the replicas that can answer reads.
+pub(super) fn slots(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let client = client_side(ctx);
+    let bus = bus(ctx)?;
+    let view = bus.newest_view();
+    let mut replicas: BTreeMap<NodeId, Vec<&NodeView>> = BTreeMap::new();
+    for node in &view.nodes {
+        if let Some(primary) = node.primary
+            && !node.has_failed
+            && bus.has_data(node.id)
+        {
+            replicas.entry(primary).or_default().push(node);
+        }
+    }
+    let reply = &mut ctx.reply;
+    let (start, mut count) = (reply.position(), 0);
+    for (first, last, primary) in view.ranges() {
+        let replicas = replicas.get(&primary.id).map_or(&[][..], Vec::as_slice);
+        reply.array(3 + replicas.len());
+        reply.integer(first.into());
+        reply.integer(last.into());
+        for node in [&primary].into_iter().chain(replicas) {
+            write_slot_node(reply, node, client);
+        }
+        count += 1;
+    }
+    reply.array_since(start, count);
+    Ok(())
+}
+
+/// Writes a node for CLUSTER SLOTS: the address that the client should use, and then the node's other addresses.
+/// Null stands for the address that the client has connected to.
+fn write_slot_node(reply: &mut Reply<'_>, node: &NodeView, client: ClientSide) {
+    reply.array(4);
+    reply.bulk_or_null(node.client_host(client));
+    reply.integer(node.client_port(client).into());
+    reply.bulk(&node.id.digits());
+    let (ip, hostname) = (node.client_ip(client), &node.announced.hostname);
+    let zone = &node.announced.zone;
+    let has_ip = client.preferred != EndpointType::Ip;
+    let has_name = client.preferred != EndpointType::Hostname && !hostname.is_empty();
+    reply.map(usize::from(has_ip) + usize::from(has_name) + usize::from(!zone.is_empty()));
+    if has_ip {
+        text_field(reply, "ip", ip);
+    }
+    if has_name {
+        text_field(reply, "hostname", hostname);
+    }
+    if !zone.is_empty() {
+        text_field(reply, "availability-zone", zone);
+    }
+}
+
+pub(super) fn text_field(reply: &mut Reply<'_>, name: &str, value: impl Display) {
+    reply.field(name).bulk(value.to_string().as_bytes());
+}

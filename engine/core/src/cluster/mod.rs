@@ -1,0 +1,290 @@
+//! This server as a node of a cluster.
+//!
+//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its turn
+//! ends before the replies of this turn are sent. When the bus has a new view of the cluster, the engine applies it:
+//! it changes its role, holds back writes for a replica that takes over, and redirects clients.
+//! Invariant: only INFO can show cluster state that `nodes.conf` does not have yet. The exception is what other
+//! nodes announce about themselves, because they repeat it. While another thread writes the file, replies to CLUSTER
+//! commands wait, and the engine serves all other clients.
+
+pub(crate) mod commands;
+mod fanout;
+mod redirect;
+pub(crate) mod shards;
+mod slot_cleanup;
+pub(crate) mod slot_migration;
+
+pub(crate) use commands::{await_cluster, cluster_state};
+pub(crate) use fanout::Fanouts;
+pub(crate) use redirect::client_side;
+pub(crate) use slot_migration::import::on_slot_source_closed;
+pub(crate) use slot_migration::state::SlotMigrations;
+
+use crate::client::WritePause;
+use crate::dispatch::{Publication, as_server};
+use crate::pubsub::{Topic, deliver};
+use crate::replication::{DataLossPolicy, execute_received, primary_in_cluster, roles};
+use crate::server_state::{ServerState, Shutdown};
+use crate::shutdown::shut_down_now;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::Micros;
+use dovetail_cluster::{ClusterView, NodeId, PublishedText, ReplicationStatus};
+use dovetail_config::ShutdownOptions;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Machine as _;
+use dovetail_seam::poller::Event;
+use slot_cleanup::{SlotCleanup, continue_slot_flush, next_slot_flush};
+use slot_migration::export::Exports;
+use slot_migration::import::Imports;
+use slot_migration::requests::SlotRequests;
+use slot_migration::{fail_overtaken_imports, show_adopted_slots};
+use std::rc::Rc;
+
+/// This server as a node of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Node {
+    /// The view of the cluster that the engine has applied last. `None` until the dataset is loaded.
+    view: Option<Rc<ClusterView>>,
+    /// The primary of this node, if this node is a replica.
+    primary: Option<NodeId>,
+    exports: Exports,
+    imports: Imports,
+    requests: SlotRequests,
+    /// When the timers of the moves are checked next.
+    next_tick: Micros,
+    slot_cleanup: SlotCleanup,
+}
+
+impl Node {
+    /// Deletes some keys of the slots that this node has lost, and of a slot that CLUSTER FLUSHSLOT empties.
+    pub(crate) fn delete_keys(&mut self, server: &mut ServerState) {
+        let is_view_current = self.next_view(server) == NEVER;
+        self.slot_cleanup.delete_lost_keys(server, is_view_current);
+        if next_slot_flush(server) != NEVER {
+            continue_slot_flush(server);
+            self.hold_slots(server);
+        }
+    }
+
+    /// When [`Self::delete_keys`] must run next.
+    pub(crate) fn next_deletion(&self, server: &ServerState) -> Micros {
+        let is_view_current = self.next_view(server) == NEVER;
+        (self.slot_cleanup.due(server, is_view_current)).min(next_slot_flush(server))
+    }
+
+    /// Lets the cluster bus do its work at the end of a turn.
+    pub(crate) fn run_bus(&mut self, server: &mut ServerState) {
+        let status = replication_status(server);
+        if let Some(bus) = &mut server.cluster {
+            bus.set_replication(status);
+            let saved = bus.saved_version();
+            bus.end_turn(server.now, &mut server.out);
+            if bus.saved_version() != saved {
+                // Moves of slots may have been waiting for `nodes.conf` to be saved.
+                self.next_tick = AT_ONCE;
+            }
+            if let Some(why) = bus.failure()
+                && !matches!(server.pending.shutdown, Shutdown::Failed(_))
+            {
+                end_without_bus(server, why);
+            }
+        }
+    }
+
+    /// When a view of the cluster must be applied next: at once if the bus has a new one and no dataset is loading,
+    /// otherwise never.
+    pub(crate) fn next_view(&self, server: &ServerState) -> Micros {
+        let Some(bus) = server.cluster.as_deref().filter(|_| !server.is_loading()) else {
+            return NEVER;
+        };
+        let is_followed = self.view.as_deref();
+        if is_followed.is_some_and(|view| std::ptr::eq(view, bus.present_view())) {
+            NEVER
+        } else {
+            AT_ONCE
+        }
+    }
+
+    /// Delivers the Pub/Sub messages from other nodes, and applies the newest view of the cluster.
+    pub(crate) fn follow_cluster(&mut self, server: &mut ServerState) {
+        let Some(bus) = &mut server.cluster else {
+            return;
+        };
+        let texts = bus.take_texts();
+        let view = bus.view();
+        for text in texts {
+            pass_on(server, text);
+        }
+        show_adopted_slots(server, &view);
+        if self.next_view(server) == NEVER {
+            return self.slot_cleanup.release_superseded(server);
+        }
+        let before = self.view.replace(Rc::clone(&view));
+        if let Some(before) = &before {
+            server
+                .pending
+                .migration_targets
+                .extend(new_shards(before, &view));
+        }
+        self.follow_slot_owners(server);
+        self.follow_role(server, before.as_deref(), &view);
+        server.set_write_pause(WritePause::Takeover, view.must_pause_writes);
+        fail_overtaken_imports(server, &view);
+        self.slot_cleanup
+            .leave_slots(server, before.as_deref(), &view);
+    }
+
+    /// Gives this server the role that the view shows: a primary, or the replica of another node.
+    fn follow_role(
+        &mut self,
+        server: &mut ServerState,
+        before: Option<&ClusterView>,
+        view: &ClusterView,
+    ) {
+        let primary = primary_in_cluster(server);
+        let present = server.replication.primary();
+        let was_online = present.is_some_and(|present| present.was_online);
+        let id = view.me().primary;
+        let is_successor = before.is_some_and(|before| {
+            (before.nodes.iter())
+                .any(|node| Some(node.id) == id && node.primary == before.me().primary)
+        });
+        let contact = present.filter(|_| is_successor || self.primary == id);
+        let contact = contact.and_then(|present| present.last_contact(server.now.monotonic));
+        let is_known = self.primary.is_none_or(|known| id == Some(known));
+        let line = match (&primary, present) {
+            (Some((host, port)), Some(present)) if is_known && present.is_at(host, *port) => {
+                self.primary = id;
+                return;
+            }
+            (Some((host, port)), _) => {
+                let host = String::from_utf8_lossy(host.as_bytes());
+                format!("The cluster makes this node a replica of {host}:{port}")
+            }
+            // The address of the primary is not known yet.
+            (None, _) if view.me().primary.is_some() => return,
+            (None, None) => return,
+            (None, Some(_)) => "The cluster makes this node a primary".to_owned(),
+        };
+        execute_received(server);
+        server.host.log(log_event::ROLE_CHANGED, &line);
+        let has_moved = std::mem::replace(&mut self.primary, id) == id;
+        let had_data = has_moved && was_online;
+        if !has_moved && id.is_some() {
+            server.migrations.leave_imports(server.now.unix_ms());
+        }
+        as_server(server, |ctx| match primary {
+            Some((host, port)) => {
+                // A primary with a new address may have restarted and lost data, so do not discard data to follow
+                // it.
+                let data_loss_policy = if has_moved {
+                    DataLossPolicy::Nothing
+                } else {
+                    DataLossPolicy::Everything
+                };
+                roles::become_replica_of(ctx, host, port, data_loss_policy);
+            }
+            None => roles::become_primary(ctx),
+        });
+        server.replication.inherit_primary(had_data, contact);
+    }
+}
+
+/// The nodes that had no slot `before`, and now have one that this node has sent them key by key. Ordered by id.
+fn new_shards(before: &ClusterView, view: &ClusterView) -> Vec<NodeId> {
+    let is_shard = |view: &ClusterView, id| view.owners().any(|(node, _)| node.id == id);
+    let mut shards = Vec::new();
+    for &id in before.migrating.values() {
+        if let Err(at) = shards.binary_search(&id)
+            && is_shard(view, id)
+            && !is_shard(before, id)
+        {
+            shards.insert(at, id);
+        }
+    }
+    shards
+}
+
+/// When the cluster bus must run next.
+pub(crate) fn next_bus_turn(server: &ServerState) -> Micros {
+    server.cluster.as_ref().map_or(NEVER, |bus| bus.next_turn())
+}
+
+/// Whether an event concerns a connection between nodes.
+pub(crate) fn is_for_bus(server: &ServerState, event: &Event<'_>) -> bool {
+    let Some(bus) = &server.cluster else {
+        return false;
+    };
+    match event {
+        Event::Accepted { listener, .. } | Event::AcceptFailed { listener, .. } => {
+            listener.purpose.is_for_nodes()
+        }
+        Event::Received { conn, .. }
+        | Event::Filled { conn, .. }
+        | Event::EndOfInput { conn }
+        | Event::Stalled { conn, .. }
+        | Event::Drained { conn }
+        | Event::Closed { conn, .. }
+        | Event::Connected { conn, .. } => {
+            server.clients.get(*conn).is_none() && bus.has_connection(*conn)
+        }
+        Event::Woken => false,
+    }
+}
+
+/// Ends the process, because the bus cannot write `nodes.conf`. Saves the data first, if the configuration asks for
+/// that and the disk allows it.
+fn end_without_bus(server: &mut ServerState, why: String) {
+    let options = ShutdownOptions {
+        now: true,
+        force: true,
+        // Do not save while a script is suspended: it has made only some of its changes.
+        nosave: server.scripts.busy.is_some(),
+        ..ShutdownOptions::default()
+    };
+    shut_down_now(server, options);
+    server.pending.shutdown = Shutdown::Failed(why);
+}
+
+/// The replication state of this node, which the bus reports to the other nodes.
+fn replication_status(server: &mut ServerState) -> ReplicationStatus {
+    let is_loading = server.is_loading_any();
+    let replication = &mut server.replication;
+    let is_complete = !server.clients.has_write_pause(WritePause::Migration)
+        && server.scripts.busy.is_none()
+        && !replication.has_commands_for_replicas();
+    if server.clients.has_write_pause(WritePause::Takeover) && is_complete {
+        replication.seal();
+    }
+    let primary = replication.primary();
+    let last_contact = primary.and_then(|primary| primary.last_contact(server.now.monotonic));
+
+    ReplicationStatus {
+        // A primary that has lost data reports offset 0, so that any replica can take over.
+        offset: if replication.gives_way() {
+            0
+        } else {
+            replication.backlog().end()
+        },
+        last_contact,
+        has_keys: !is_loading && server.keyspace.iter().any(|db| !db.is_empty()),
+        may_lack_data: replication.may_lack_data(),
+        has_paused_writes: server.clients.has_write_pause(WritePause::Takeover)
+            && replication.sealed_offset().is_some(),
+    }
+}
+
+/// Delivers a message that another node has published to the subscribers on this node.
+fn pass_on(server: &mut ServerState, text: PublishedText) {
+    let topic = if text.is_sharded {
+        Topic::Shard
+    } else {
+        Topic::Channel
+    };
+    let publication = Publication {
+        topic,
+        channel: text.channel.into(),
+        message: text.message.into(),
+    };
+    deliver(&mut server.ctx(), &publication);
+}

@@ -1,0 +1,161 @@
+//! Reads the recorded changes, and forwards to the target of each move the changes to keys that it already has.
+
+use super::export::Exports;
+use super::jobs::fail_move;
+use super::transfer::{ChangedKey, Place};
+use crate::dispatch::{flush_propagation, update_recording};
+use crate::server_state::ServerState;
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::DbIndex;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::number::parse_u64;
+use dovetail_command::Flags;
+use dovetail_command::keys::keys_of;
+use dovetail_command::spec::{KeyFlags, Traits};
+use dovetail_dataset::value::module::linked_keys;
+use dovetail_resp::Args;
+
+/// Parses this node's recorded changes, so that they can be forwarded to the targets of moves.
+#[derive(Debug)]
+pub(super) struct ChangeFeed {
+    reader: Reader,
+    /// The database of the next change.
+    db: DbIndex,
+}
+
+impl Default for ChangeFeed {
+    fn default() -> Self {
+        Self {
+            reader: Reader::for_stream(0),
+            db: DbIndex(0),
+        }
+    }
+}
+
+impl Exports {
+    /// Begins to collect this node's changes, so that they can be forwarded to the targets of moves.
+    pub(super) fn begin_slot_feed(&mut self, server: &mut ServerState) {
+        if server.replication.slot_feed().is_some() {
+            return;
+        }
+        self.feed = ChangeFeed::default();
+        flush_propagation(&mut server.ctx());
+        server.replication.begin_slot_feed();
+        update_recording(&mut server.ctx());
+        // Make sure that a SELECT precedes the first change.
+        server.propagation.force_select();
+    }
+
+    /// Forwards the changes made since the last call to the targets of moves.
+    pub(super) fn pass_on_slot_changes(&mut self, server: &mut ServerState) {
+        let Some(changes) = server.replication.slot_feed() else {
+            return;
+        };
+        if changes.is_empty() {
+            return;
+        }
+        let mut feed = std::mem::take(&mut self.feed);
+        feed.reader.push(changes);
+        changes.clear();
+        let mut failure = None;
+        loop {
+            match feed.reader.next_item() {
+                Ok(Some(LogItem::Command { args, .. })) => {
+                    if let Err(why) = self.pass_on_slot_change(server, &mut feed.db, &args) {
+                        failure = Some(why.to_owned());
+                    }
+                }
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                Err(error) => {
+                    debug_assert!(false, "this server cannot read its own changes: {error}");
+                    failure = Some(format!("a change cannot be read: {error}"));
+                    break;
+                }
+            }
+        }
+        self.feed = feed;
+        if let Some(why) = failure {
+            // Skip the exports that have sent their last change: their targets need no more.
+            for export in self.all.iter().filter(|it| !it.is_final()) {
+                fail_move(server, export.name, &why);
+            }
+        }
+    }
+
+    /// Forwards one change to the targets of the moves that need it.
+    ///
+    /// # Errors
+    /// If the change affects all keys (such as FLUSHALL), or its command is unknown.
+    fn pass_on_slot_change(
+        &mut self,
+        server: &mut ServerState,
+        db: &mut DbIndex,
+        args: &Args<'_>,
+    ) -> Result<(), &'static str> {
+        let Ok(command) = server.commands.resolve_record(args) else {
+            debug_assert!(false, "a change is an unknown command");
+            return Err("a change has an unknown command");
+        };
+        let row = server.commands.row(command);
+        if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
+            let index = args.try_get(1).and_then(parse_u64);
+            *db = DbIndex(index.and_then(|it| u32::try_from(it).ok()).unwrap_or(0));
+            return Ok(());
+        }
+        let words = keys_of(row.spec, args).unwrap_or_default();
+        let named = (words.iter()).filter(|word| !word.flags.intersects(KeyFlags::NOT_KEY));
+        let named = named.map(|word| args.get(word.index));
+        // The command may also have changed the keys that are linked with those that it names.
+        let linked = if self.all.iter().all(|it| it.transfer.is_complete()) {
+            Vec::new()
+        } else {
+            keys_linked_with(server, *db, named.clone())
+        };
+        let keys = named.chain(linked.iter().map(|name| &**name)).map(|name| {
+            let key = server.keyspace.key(name);
+            let place = Place {
+                slot: key.slot(),
+                db: *db,
+                cursor: key.place_in_slot(),
+            };
+            ChangedKey {
+                name: key.bytes,
+                place,
+            }
+        });
+        let keys: Vec<ChangedKey<'_>> = keys.collect();
+        let is_about_all =
+            keys.is_empty() && matches!(row.spec.name, "flushall" | "flushdb" | "swapdb");
+        if is_about_all && row.flags.intersects(Flags::WRITE) {
+            return Err("a client has removed all keys");
+        }
+        for export in &mut self.all {
+            export.on_change(*db, &keys, args, row.is_newer);
+        }
+        Ok(())
+    }
+}
+
+/// The keys that a write to one of the keys `names` can change too, such as the destination of a time series. Only
+/// those in the same hash slot are returned.
+fn keys_linked_with<'n>(
+    server: &ServerState,
+    db: DbIndex,
+    names: impl Iterator<Item = &'n [u8]>,
+) -> Vec<Box<[u8]>> {
+    let (store, mut all) = (server.keyspace.peek_db(db).store(), Vec::new());
+    for key in names.map(|name| server.keyspace.key(name)) {
+        let linked = store.find(key.hash, key.bytes).map(linked_keys);
+        let linked = linked.into_iter().flatten();
+        all.extend(linked.filter(|name| slot_of(name) == key.slot()));
+    }
+    all
+}
+
+/// Stops collecting changes when no slots leave this node any more.
+pub(super) fn end_slot_feed(server: &mut ServerState) {
+    if server.replication.end_slot_feed() {
+        update_recording(&mut server.ctx());
+    }
+}

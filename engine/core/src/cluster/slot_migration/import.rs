@@ -1,0 +1,411 @@
+//! Gets hash slots from another node.
+//!
+//! Shape: after `ESTABLISH`, the bytes of the connection are a stream of changes like that of a primary, and the commands in
+//! it run like those of a primary: without the checks for clients, and without replies. Clients cannot see their keys until
+//! this node owns the slots.
+//! Invariant: this node takes over only if it has executed every change, and if the replicas have got them as well. After
+//! any error it takes nothing, and removes what has arrived.
+
+use super::jobs::{enter_stage, fail_move, hide_arriving_keys, note_ack, write_sync};
+use super::replicas::{announce_end, announce_import};
+use super::state::{GRANT_VALID_FOR, Stage};
+use super::table::SlotEvent;
+use crate::NEVER;
+use crate::client::{Conn, SessionFlags};
+use crate::cluster::slot_cleanup::empty_slot_now;
+use crate::dispatch::{
+    Dispatcher, ReplayError, Source, check_maxmemory, find_command, replay_change,
+};
+use crate::replication::has_word;
+use crate::server_state::{Pace, ServerState, TimeSlice};
+use crate::stats::{Job, error_text};
+use crate::tiering::ReadAhead;
+use dovetail_aof::{LogItem, Reader};
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::ids::IMPORTER;
+use dovetail_base::{ConnId, DbIndex, Micros, Now};
+use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_command::keys::keys_of;
+use dovetail_dataset::keyspace::EventClasses;
+use dovetail_resp::{Args, ReplyBuf};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::Action;
+use dovetail_seam::poller::Reading;
+
+/// Reading from the source stops when this many received bytes are waiting to be executed.
+const WAITING_BYTES_MAX: u64 = 1 << 20;
+/// How long imported commands are executed per turn, in nanoseconds; clients wait that long. The target has more
+/// work than the source, so its speed decides how long a move takes.
+const SLICE_NANOS: u64 = 500_000;
+/// The number of commands that are executed in a step.
+const COMMANDS_PER_STEP: usize = 16;
+/// The maximum number of steps (batches of commands) that an import takes in one turn.
+const STEPS_MAX: u32 = 64;
+/// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
+const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
+
+/// The next message to the source. It is sent once this node's replicas have all changes imported before it.
+#[derive(Clone, Copy, Debug)]
+struct Answer {
+    word: &'static [u8],
+    /// The offset that the replicas must reach first. `None` until the changes of this turn are in the replication
+    /// stream.
+    offset: Option<u64>,
+}
+
+/// One move of hash slots from another node to this node.
+#[derive(Debug)]
+pub(super) struct Import {
+    pub(super) name: NodeId,
+    conn: ConnId,
+    slots: SlotSet,
+    reader: Reader,
+    /// Fetches the cold values for the received commands.
+    ahead: ReadAhead,
+    /// How many bytes have arrived.
+    received: u64,
+    /// Some received commands may not have been executed yet.
+    has_more: bool,
+    /// Reading from the source is paused.
+    is_paused: bool,
+    db: DbIndex,
+    heard_at: Micros,
+    answer: Option<Answer>,
+    /// When the source reported that it has paused writes to the slots.
+    paused_at: Option<Micros>,
+    /// When this node asked the source for permission to take over the slots.
+    requested_at: Option<Micros>,
+    /// The source has given permission to take over the slots.
+    is_granted: bool,
+    /// The number of `ACK` messages from the source that still need an answer.
+    acks: usize,
+    pace: Pace,
+}
+
+/// All running moves of hash slots to this node.
+#[derive(Debug, Default)]
+pub(crate) struct Imports {
+    pub(super) all: Vec<Import>,
+}
+
+impl Imports {
+    /// Begins the import `name`, whose keys arrive on `conn`.
+    pub(super) fn begin_import(&mut self, server: &mut ServerState, name: NodeId, conn: ConnId) {
+        let now = server.now;
+        let Some(job) = server.migrations.find_running(name) else {
+            return;
+        };
+        job.enter(Stage::Copying, now.unix_ms());
+        let slots = job.slots.clone();
+        announce_import(server, name);
+        // Delete old keys in these slots. They may be left from an earlier export or from an interrupted move.
+        for slot in slots.iter() {
+            empty_slot_now(server, slot);
+        }
+        if server.clients.get(IMPORTER).is_none() {
+            let mut importer = Conn::internal(IMPORTER, now.monotonic);
+            // Imported commands must never block, just like those inside a transaction.
+            importer.session.flags.set(SessionFlags::EXECUTING);
+            server.clients.add_detached(importer);
+        }
+        self.all.push(Import {
+            name,
+            conn,
+            slots,
+            reader: Reader::for_stream(0),
+            ahead: ReadAhead::default(),
+            received: 0,
+            has_more: false,
+            is_paused: false,
+            db: DbIndex(0),
+            heard_at: now.monotonic,
+            answer: None,
+            paused_at: None,
+            requested_at: None,
+            is_granted: false,
+            acks: 0,
+            pace: Pace::default(),
+        });
+    }
+
+    /// Forgets the imports whose jobs have ended, and removes the keys of failed imports. A successful import ends
+    /// when `nodes.conf` records that this node owns the slots.
+    pub(super) fn end_imports(&mut self, server: &mut ServerState) {
+        let ended = self.all.extract_if(.., |import| {
+            let is_running = server.migrations.find_running(import.name).is_some();
+            let adopted = server.migrations.slots.adopted();
+            !is_running && !import.slots.iter().any(|slot| adopted.has(slot))
+        });
+        for import in ended.collect::<Vec<_>>() {
+            let job = server.migrations.find(import.name);
+            let stage = job.map_or(Stage::Failed, |job| job.stage);
+            let why = job.map_or_else(String::new, |job| job.message.clone());
+            announce_end(server, import.name, stage, &why);
+            if stage == Stage::Succeeded {
+                server.clients.close_after_reply(import.conn);
+            } else {
+                server.clients.close_now(import.conn);
+            }
+        }
+        if self.all.is_empty() && server.clients.get(IMPORTER).is_some() {
+            drop(server.clients.remove(IMPORTER));
+        }
+    }
+
+    /// Buffers bytes received from a source; they are executed at the end of the turn.
+    pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
+        if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
+            import.heard_at = now.monotonic;
+            import.reader.push(bytes);
+            import.received += bytes.len() as u64;
+            import.has_more = true;
+        }
+    }
+
+    /// Executes the commands that the sources have sent.
+    pub(super) fn execute_streams(&mut self, server: &mut ServerState) {
+        for import in &mut self.all {
+            if import.has_more && import.pace.is_due(server.now) {
+                execute_stream(server, import);
+            }
+        }
+    }
+
+    /// When more commands can be executed without a new event.
+    pub(super) fn next_import_slice(&self, server: &ServerState) -> Micros {
+        let imports = self.all.iter();
+        let imports = imports.filter(|import| !import.ahead.is_waiting(&server.keyspace));
+        let waiting = imports.filter(|import| import.has_more && !import.is_granted);
+        match waiting.map(|import| import.pace.next()).min() {
+            Some(next) if !server.must_stream_wait() => next,
+            _ => NEVER,
+        }
+    }
+
+    /// Answers the sources, and takes over the slots that they have given away.
+    pub(super) fn continue_imports(&mut self, server: &mut ServerState) {
+        for import in &mut self.all {
+            if server.migrations.find_running(import.name).is_some()
+                && let Err(why) = continue_import(server, import)
+            {
+                fail_move(server, import.name, &why);
+            }
+        }
+    }
+}
+
+/// Handles the end of the connection to a source.
+pub(crate) fn on_slot_source_closed(server: &mut ServerState, conn: ConnId) {
+    let job = (server.migrations.running()).find(|job| job.conn == Some(conn));
+    if let Some(name) = job.map(|job| job.name) {
+        fail_move(server, name, "the connection was lost");
+    }
+}
+
+/// Executes a slice of the received commands, unless they must wait for other work.
+fn execute_stream(server: &mut ServerState, import: &mut Import) {
+    if server.migrations.find_running(import.name).is_none() {
+        return;
+    }
+    if !server.must_stream_wait()
+        && let Err(why) = execute_slice(server, import)
+    {
+        return fail_move(server, import.name, &why);
+    }
+    let waiting = import.received - import.reader.offset();
+    let is_paused = import.has_more && (import.is_paused || waiting > WAITING_BYTES_MAX);
+    if is_paused != import.is_paused {
+        import.is_paused = is_paused;
+        let reading = if is_paused { Reading::Off } else { Reading::On };
+        server.out.actions.push(Action::Pause(import.conn, reading));
+    }
+}
+
+fn execute_slice(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
+    server.keyspace.suspend_expiry(true);
+    let notify = server.keyspace.set_notify(EventClasses::NONE);
+    if let Some(conn) = server.clients.get_mut(IMPORTER) {
+        conn.session.db = import.db;
+    }
+    let mut slice = TimeSlice::begin(server, Job::SlotImport).limited(SLICE_NANOS, STEPS_MAX);
+    let mut replies = ReplyBuf::new();
+    let mut dispatcher = server.dispatcher(IMPORTER, &mut replies);
+    let mut done = execute_imported(&mut dispatcher, import);
+    while done.is_ok() && import.has_more && !import.ahead.has_stopped() && slice.goes_on() {
+        done = execute_imported(&mut dispatcher, import);
+    }
+    drop(dispatcher);
+    let taken = slice.finish(server);
+    if import.has_more {
+        import.pace.rest(server.now, taken);
+    }
+    server.keyspace.suspend_expiry(false);
+    server.keyspace.set_notify(notify);
+    if let Some(conn) = server.clients.get(IMPORTER) {
+        import.db = conn.session.db;
+    }
+    done
+}
+
+/// Executes the next complete commands.
+///
+/// # Errors
+/// When one of them fails: the keys here would differ from those of the source.
+fn execute_imported(dispatcher: &mut Dispatcher<'_>, import: &mut Import) -> Result<(), String> {
+    for _ in 0..COMMANDS_PER_STEP {
+        if import.ahead.must_wait(&mut dispatcher.ctx, &import.reader) {
+            return Ok(());
+        }
+        let item = import.reader.next_item();
+        let item = item.map_err(|error| format!("the source has sent invalid data: {error}"))?;
+        let Some(item) = item else {
+            import.has_more = false;
+            return Ok(());
+        };
+        let LogItem::Command { args, .. } = item else {
+            continue;
+        };
+        let is = |index: usize, word: &[u8]| has_word(&args, index, word);
+        // Skip MULTI and EXEC: clients cannot see the imported keys yet, so atomicity does not matter.
+        if is(0, b"multi") || is(0, b"exec") || is(0, b"ping") {
+            continue;
+        }
+        if !is(0, b"cluster") {
+            execute_one(dispatcher, &import.slots, &args)?;
+            continue;
+        }
+        let answer = |word| Some(Answer { word, offset: None });
+        if is(2, b"ack") {
+            import.acks += 1;
+        } else if is(2, b"snapshot-eof") {
+            import.answer = answer(b"REQUEST-PAUSE".as_slice());
+        } else if is(2, b"paused") {
+            import.paused_at = Some(dispatcher.ctx.now.monotonic);
+            import.answer = answer(b"REQUEST-FAILOVER".as_slice());
+        } else if is(2, b"failover-granted") && import.requested_at.is_some() {
+            import.is_granted = true;
+        } else {
+            let word = args.try_get(2).unwrap_or_default().escape_ascii();
+            return Err(format!("the source has sent an unexpected message: {word}"));
+        }
+    }
+    Ok(())
+}
+
+fn execute_one(
+    dispatcher: &mut Dispatcher<'_>,
+    slots: &SlotSet,
+    args: &Args<'_>,
+) -> Result<(), String> {
+    let shown = || args.get(0).escape_ascii().to_string();
+    let command = find_command(&dispatcher.ctx, args);
+    let command =
+        command.map_err(|_| format!("this node does not know the command {}", shown()))?;
+    let row = dispatcher.ctx.commands.row(command);
+    // Most commands have one key. Its hash is computed once, with its slot.
+    let index = usize::from(row.only_key);
+    let only = args.try_get(index).filter(|_| index > 0);
+    let only = only.map(|word| dispatcher.ctx.keyspace.key(word));
+    dispatcher.ctx.first_key_hash = only.map(|key| (key.bytes.as_ptr(), key.hash));
+    let are_arriving = match only {
+        Some(key) => slots.has(key.slot()),
+        None => {
+            let keys = keys_of(row.spec, args).unwrap_or_default();
+            let mut keys = keys.iter().map(|key| slot_of(args.get(key.index)));
+            keys.all(|slot| slots.has(slot))
+        }
+    };
+    if !are_arriving {
+        return Err(format!(
+            "the source has sent a key of another slot with {}",
+            shown()
+        ));
+    }
+    if check_maxmemory(&mut dispatcher.ctx, dispatcher.eviction, command, args).is_err() {
+        return Err("this node has no memory for them (see maxmemory)".to_owned());
+    }
+    replay_change(dispatcher, Source::Import, command, args).map_err(|error| match error {
+        ReplayError::Refused(error) => format!("{} is refused here: {error}", shown()),
+        ReplayError::Failed(error) | ReplayError::Unreadable(error) => {
+            format!("{} fails here: {}", shown(), error_text(&error.line()))
+        }
+    })
+}
+
+fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), String> {
+    let now = server.now;
+    if now.monotonic.minus(import.heard_at) > server.repl_timeout() {
+        return Err("the source does not answer".to_owned());
+    }
+    for _ in 0..std::mem::take(&mut import.acks) {
+        answer_source(server, import.conn, b"ACK");
+        note_ack(server, import.name);
+    }
+    if import.is_granted {
+        return take_slots_over(server, import);
+    }
+    let Some(answer) = &mut import.answer else {
+        return Ok(());
+    };
+    let end = server.replication.backlog().end();
+    let offset = *answer.offset.get_or_insert_with(|| {
+        server.replication.request_acks();
+        end
+    });
+    if let Some(replica) = server.replication.lagging(offset).next() {
+        if (import.paused_at).is_none_or(|since| now.monotonic.minus(since) <= COPY_TIME_MAX) {
+            return Ok(());
+        }
+        let name = server.clients.peer_text(replica.conn);
+        return Err(format!(
+            "the replica {name} of this node has not got all keys in time"
+        ));
+    }
+    let word = answer.word;
+    import.answer = None;
+    let stage = match import.paused_at {
+        Some(_) => {
+            import.requested_at = Some(now.monotonic);
+            Stage::Paused
+        }
+        None => Stage::Following,
+    };
+    // If replies to writes wait for the log, the answer to the source must wait for it too.
+    let end = server.propagation.last_record_end();
+    if let Some(conn) = server.clients.get_mut(import.conn) {
+        conn.session.last_write_offset = end;
+    }
+    answer_source(server, import.conn, word);
+    enter_stage(server, import.name, stage);
+    Ok(())
+}
+
+fn answer_source(server: &mut ServerState, conn: ConnId, word: &[u8]) {
+    let mut bytes = Vec::new();
+    write_sync(&mut bytes, &[word]);
+    server.append_output(conn, &bytes);
+}
+
+/// Makes this node the owner of the imported slots. The bus first saves `nodes.conf` and then tells all nodes. After
+/// that, clients can use the keys.
+fn take_slots_over(server: &mut ServerState, import: &Import) -> Result<(), String> {
+    let requested_at = import.requested_at.unwrap_or_default();
+    if server.now.monotonic.minus(requested_at) > GRANT_VALID_FOR {
+        return Err("the permission of the source has come too late".to_owned());
+    }
+    let Some(bus) = server.cluster.as_deref_mut() else {
+        return Err("this node is in no cluster".to_owned());
+    };
+    (bus.adopt_slots(&import.slots)).map_err(|why| why.to_string())?;
+    (server.migrations.slots).apply(SlotEvent::Granted, import.slots.iter());
+    let source = (server.migrations.find(import.name)).map(|job| job.source.to_string());
+    let line = format!(
+        "{} slots have arrived from node {}",
+        import.slots.len(),
+        source.unwrap_or_default()
+    );
+    server.host.log(log_event::SLOTS_MOVED, &line);
+    (server.migrations).end(import.name, Stage::Succeeded, "", server.now.unix_ms());
+    hide_arriving_keys(server);
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! Helpers that the exports, imports and import requests of hash slots share.
+
+use super::state::{Operation, Stage};
+use crate::server_state::ServerState;
+use dovetail_aof::write::command;
+use dovetail_base::Micros;
+use dovetail_cluster::{NodeId, SlotSet};
+use dovetail_seam::log_event;
+
+/// The time between two checks of the timers of all moves.
+pub(crate) const TICK: Micros = Micros::from_millis(100);
+/// The time between two `ACK` messages to the other node of a move.
+pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
+
+/// Ends the move `name` as failed, for the reason `why`.
+pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
+    let Some(job) = server.migrations.find_running(name) else {
+        return;
+    };
+    let other = match job.operation {
+        Operation::Export => format!("to node {}", job.target),
+        Operation::Import => format!("from node {}", job.source),
+    };
+    let line = format!("{} slots did not move {other}: {why}", job.slots.len());
+    server.host.log(log_event::SLOTS_NOT_MOVED, &line);
+    (server.migrations).end(name, Stage::Failed, why, server.now.unix_ms());
+}
+
+/// Sets the stage of the move `name`, if that move is still running.
+pub(super) fn enter_stage(server: &mut ServerState, name: NodeId, stage: Stage) {
+    if let Some(job) = server.migrations.find_running(name) {
+        job.enter(stage, server.now.unix_ms());
+    }
+}
+
+/// Records the current time as that of the last `ACK` from the other node of the move `name`.
+pub(super) fn note_ack(server: &mut ServerState, name: NodeId) {
+    if let Some(job) = server.migrations.find_running(name) {
+        job.acked_ms = server.now.unix_ms();
+    }
+}
+
+/// Hides from clients the keys in other nodes' slots. These keys do not expire here: their source sends the
+/// deletion.
+pub(crate) fn hide_arriving_keys(server: &mut ServerState) {
+    let mut copied = server.migrations.slots.emptying().clone();
+    let arriving = server.migrations.running();
+    let arriving = arriving.filter(|job| job.operation == Operation::Import);
+    arriving.for_each(|job| copied.extend(job.slots.iter()));
+    let mut hidden = copied.clone();
+    hidden.extend(server.migrations.slots.orphaned().iter());
+    hidden.extend(server.migrations.slots.adopted().iter());
+    let bits = (!hidden.is_empty()).then_some(hidden.bits());
+    server.keyspace.hide_slots(bits);
+    note_copied_slots(server, copied);
+    server.keyspace.keeps_expired = server.ctx().keeps_expired();
+}
+
+/// Records in `nodes.conf` the slots whose keys are only copies, which this node may delete after a crash: those in
+/// `copied`, and those that it is about to give away. The latter are recorded before writes are paused, because
+/// saving the file takes time. Orphaned slots are left out: their keys may exist on no other node.
+fn note_copied_slots(server: &mut ServerState, mut copied: SlotSet) {
+    let leaving = server.migrations.running().filter(|job| {
+        let has_all = matches!(job.stage, Stage::Following | Stage::Paused | Stage::Granted);
+        job.operation == Operation::Export && has_all
+    });
+    leaving.for_each(|job| copied.extend(job.slots.iter()));
+    if let Some(bus) = server.cluster.as_deref_mut() {
+        bus.set_copied_slots(copied);
+    }
+}
+
+/// Writes `CLUSTER SYNCSLOTS` with these words.
+pub(super) fn write_sync(out: &mut Vec<u8>, words: &[&[u8]]) {
+    let name: [&[u8]; 2] = [b"CLUSTER", b"SYNCSLOTS"];
+    command(out, [&name, words].concat());
+}
+
+/// The first and the last slot of each range, as words of a command.
+pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
+    let ends = slots.ranges().into_iter().flat_map(<[u16; 2]>::from);
+    ends.map(|slot| slot.to_string()).collect()
+}
+
+/// Writes the message that begins a move.
+pub(super) fn write_establish(out: &mut Vec<u8>, job: &super::state::Job) {
+    let (source, name) = (job.source.to_string(), job.name.to_string());
+    let mut words = vec!["CLUSTER", "SYNCSLOTS", "ESTABLISH"];
+    words.extend(["SOURCE", &source, "NAME", &name, "SLOTSRANGE"]);
+    let ranges = range_words(&job.slots);
+    words.extend(ranges.iter().map(String::as_str));
+    command(out, words);
+}

@@ -1,0 +1,245 @@
+//! Moves whole hash slots between this node and others. The jobs and the protocol are in `cluster::slot_migration::state`.
+//!
+//! Shape: a duty continues all moves at the end of each turn. By then every change of the turn is recorded, so a
+//! target gets a consistent state of the dataset. [`export`] sends slots, and [`import`] receives them. `slot_cleanup`
+//! deletes the keys that remain.
+
+mod changes;
+pub(crate) mod export;
+pub(crate) mod import;
+pub(crate) mod jobs;
+mod replicas;
+pub(crate) mod requests;
+pub(crate) mod state;
+pub(crate) mod table;
+mod target;
+mod transfer;
+
+use jobs::{TICK, hide_arriving_keys};
+
+use super::Node;
+use crate::client::HeldSlots;
+use crate::outbound::ConnectionEvent;
+use crate::server_state::ServerState;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{ConnId, Micros};
+use dovetail_cluster::{ClusterView, SlotSet};
+use dovetail_seam::machine::ConnectTicket;
+use jobs::fail_move;
+use replicas::announce_end;
+use state::{Operation, Stage};
+use table::SlotEvent;
+use target::on_target_event;
+
+impl Node {
+    fn has_no_move(&self) -> bool {
+        self.exports.all.is_empty() && self.imports.all.is_empty() && self.requests.all.is_empty()
+    }
+
+    /// Handles an event of the connection to a target, or to an owner that is asked for its slots.
+    pub(crate) fn on_event(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        match self.exports.all.iter_mut().find(|it| it.ticket == ticket) {
+            Some(export) => on_target_event(server, export, event),
+            None => self.requests.on_slot_owner_event(server, ticket, event),
+        }
+    }
+
+    /// Keeps the bytes that a source has sent. They are executed at the end of the turn.
+    pub(crate) fn on_slot_source_received(
+        &mut self,
+        server: &mut ServerState,
+        conn: ConnId,
+        bytes: &[u8],
+    ) {
+        if server.migrations.has_news {
+            self.begin_and_end_moves(server);
+        }
+        self.imports.add_input(server.now, conn, bytes);
+    }
+
+    /// Tells the replicas about all moves again, because a replica begins to follow this node.
+    pub(crate) fn announce_moves_again(&mut self, server: &mut ServerState) {
+        self.imports.announce_again(server);
+    }
+
+    /// Begins new moves, cleans up after finished ones, and stores the keys that have arrived. The resulting changes
+    /// of the dataset reach the log and the replicas in this turn.
+    pub(crate) fn prepare_moves(&mut self, server: &mut ServerState) {
+        if server.is_loading() {
+            return;
+        }
+        if !server.migrations.is_idle() && !server.replication.is_replica() {
+            self.end_inherited_jobs(server);
+        }
+        if server.migrations.has_news {
+            self.begin_and_end_moves(server);
+        }
+        if std::mem::take(&mut server.migrations.has_misled_replicas)
+            && !server.replication.is_replica()
+        {
+            self.imports.announce_again(server);
+        }
+        self.imports.execute_streams(server);
+    }
+
+    /// Continues all moves. Call it after the last change of this turn has reached the log and the replicas.
+    pub(crate) fn continue_moves(&mut self, server: &mut ServerState) {
+        if self.has_no_move() || server.is_loading() {
+            return;
+        }
+        self.next_tick = server.now.monotonic.plus(TICK);
+        self.exports.pass_on_slot_changes(server);
+        self.exports.continue_exports(server);
+        self.imports.continue_imports(server);
+        self.requests.check_requests(server);
+        self.hold_slots(server);
+        if server.migrations.has_news {
+            hide_arriving_keys(server);
+        }
+    }
+
+    /// Applies a new view of the cluster, and releases the clients that were waiting for slots that have now moved.
+    pub(super) fn follow_slot_owners(&mut self, server: &mut ServerState) {
+        if !self.exports.all.is_empty() {
+            self.exports.complete_exports(server);
+            self.hold_slots(server);
+        }
+    }
+
+    /// When [`Self::prepare_moves`] must run next, if no event comes before.
+    pub(crate) fn next_move(&self, server: &ServerState) -> Micros {
+        if server.is_loading() {
+            return NEVER;
+        }
+        if server.migrations.has_news || server.migrations.has_misled_replicas {
+            return AT_ONCE;
+        }
+        if self.has_no_move() {
+            return NEVER;
+        }
+        let exports = self.exports.next_export_slice(server);
+        let imports = self.imports.next_import_slice(server);
+        exports.min(imports).min(self.next_tick)
+    }
+
+    /// Begins the jobs that commands have added, and cleans up after those that have ended.
+    fn begin_and_end_moves(&mut self, server: &mut ServerState) {
+        while std::mem::take(&mut server.migrations.has_news) {
+            self.exports.end_exports(server);
+            self.imports.end_imports(server);
+            self.requests.end_requests(server);
+            let new = server.migrations.running().filter(|job| !job.is_inherited);
+            let new = new.map(|job| (job.name, job.operation, job.stage, job.conn));
+            for (name, operation, stage, conn) in new.collect::<Vec<_>>() {
+                match (operation, stage, conn) {
+                    (Operation::Export, Stage::Requested, _) => {
+                        self.exports.begin_export(server, name)
+                    }
+                    (Operation::Import, Stage::Requested, None) => {
+                        self.requests.begin_request(server, name);
+                    }
+                    (Operation::Import, Stage::Connecting, Some(conn)) => {
+                        self.imports.begin_import(server, name, conn);
+                    }
+                    _ => {}
+                }
+            }
+            hide_arriving_keys(server);
+        }
+        self.hold_slots(server);
+    }
+
+    /// Ends the imports that were running on the former primary when this node replaced it.
+    fn end_inherited_jobs(&mut self, server: &mut ServerState) {
+        let copied = server.migrations.running().filter(|job| job.is_inherited);
+        let copied = copied.map(|job| (job.name, job.slots.clone()));
+        let copied: Vec<_> = copied.collect();
+        if copied.is_empty() {
+            return;
+        }
+        for (name, slots) in copied {
+            let view = server.cluster.as_deref().map(|bus| bus.view());
+            let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
+            // Tell the replicas of the end, whether success or failure: this node may have told them that the move
+            // had begun.
+            if slots.iter().all(is_mine) {
+                (server.migrations).end(name, Stage::Succeeded, "", server.now.unix_ms());
+                announce_end(server, name, Stage::Succeeded, "");
+            } else {
+                let why = "the primary of this node has failed";
+                fail_move(server, name, why);
+                announce_end(server, name, Stage::Failed, why);
+            }
+        }
+        // Replicas take the end of a move to mean that its keys are deleted. This node may still keep the keys, so
+        // tell the replicas about them again.
+        self.imports.announce_again(server);
+    }
+
+    /// Pauses writes to the slots whose exports need a pause, and resumes writes to all other slots.
+    pub(super) fn hold_slots(&mut self, server: &mut ServerState) {
+        let mut held = HeldSlots::default();
+        for export in &self.exports.all {
+            if export.holds_writes() {
+                if held.slots.is_empty() {
+                    held.slots = export.slots().clone()
+                } else {
+                    held.slots.extend(export.slots().iter())
+                }
+                held.with_unnamed_keys |= export.is_final();
+            } else {
+                held.slots.extend(export.transfer.begun_slot());
+                held.slots.extend(export.transfer.half_linked_slot());
+            }
+        }
+        let flushed = server.migrations.flushes.front().copied();
+        held.slots.extend(flushed);
+        let held = Some(held).filter(|held| !held.slots.is_empty());
+        server.clients.hold_slots(held);
+    }
+}
+
+/// Makes the keys of imported slots visible as soon as `nodes.conf` records the takeover, and tells the replicas.
+/// Deletes the keys of slots that this node has lost again meanwhile.
+pub(super) fn show_adopted_slots(server: &mut ServerState, view: &ClusterView) {
+    let adopted = server.migrations.slots.adopted();
+    let Some(bus) = server.cluster.as_deref().filter(|_| !adopted.is_empty()) else {
+        return;
+    };
+    let hidden = || adopted.iter().filter(|slot| !view.is_mine(*slot));
+    let waiting: SlotSet = hidden().filter(|slot| bus.owns(*slot)).collect();
+    if waiting == *adopted {
+        return;
+    }
+    let lost: Vec<u16> = hidden().filter(|slot| bus.has_other_owner(*slot)).collect();
+    let decided = adopted.without(&waiting);
+    (server.migrations.slots).apply(SlotEvent::Owned, decided.iter());
+    server.migrations.slots.apply(SlotEvent::Lost, lost);
+    server.migrations.has_news = true;
+    hide_arriving_keys(server);
+}
+
+/// Fails the imports that cannot succeed in the new view: this node owns the slots without the source's permission,
+/// or the source was replaced by its replica. Waiting for the connection to close could take long after a power
+/// loss.
+pub(super) fn fail_overtaken_imports(server: &mut ServerState, view: &ClusterView) {
+    let is_replica = |id| (view.nodes.iter()).any(|it| it.id == id && it.primary.is_some());
+    let arriving = server.migrations.running().filter(|job| job.conn.is_some());
+    let overtaken = arriving.filter_map(|job| {
+        if job.slots.iter().any(|slot| view.is_mine(slot)) {
+            Some((job.name, "this node owns some of them already"))
+        } else if is_replica(job.source) {
+            Some((job.name, "the source was replaced"))
+        } else {
+            None
+        }
+    });
+    for (name, why) in overtaken.collect::<Vec<_>>() {
+        fail_move(server, name, why);
+    }
+}

@@ -1,0 +1,118 @@
+//! Tells the replicas which keys of this node belong to other nodes. Clients must not see these keys, and a promoted
+//! replica must know that they are only copies.
+//!
+//! Shape: each change is announced when it happens, with Valkey's commands. A new replica gets `MOVES`, which only
+//! Dovetail knows: it lists the migrating and importing slots, and the leftover keys, at that moment.
+
+use super::import::Imports;
+use super::jobs::{write_establish, write_sync};
+use super::state::Stage;
+use crate::replication::Replica;
+use crate::server_state::ServerState;
+use dovetail_aof::write::command;
+use dovetail_cluster::{NodeId, OpenSlot};
+
+impl Imports {
+    /// Announces all moves again for replicas that begin to follow this node: they have missed or forgotten earlier
+    /// announcements.
+    pub(super) fn announce_again(&self, server: &mut ServerState) {
+        if (server.replication.replicas().servers()).all(|it| it.reads_element_expire_times) {
+            announce_former_moves(server);
+        } else {
+            announce_open_slots(server);
+        }
+        // Go on only if each replica runs Dovetail or is getting a snapshot: other servers do not tolerate a
+        // repeated announcement.
+        let may_hear =
+            |row: &Replica| row.reads_element_expire_times || row.stage.save_number().is_some();
+        if !server.replication.replicas().servers().all(may_hear) {
+            return;
+        }
+        for import in &self.all {
+            announce_import(server, import.name);
+        }
+    }
+}
+
+fn tell_replicas(server: &mut ServerState, words: &[&[u8]]) {
+    if server.replication.streams() {
+        write_sync(server.replication.for_replicas_only(), words);
+    }
+}
+
+/// Tells the replicas that the slots of the job `name` begin to arrive.
+pub(super) fn announce_import(server: &mut ServerState, name: NodeId) {
+    if let Some(job) = server.migrations.find(name)
+        && server.replication.streams()
+    {
+        write_establish(server.replication.for_replicas_only(), job);
+    }
+}
+
+/// Tells the replicas that the import `name` has ended in `stage`.
+pub(super) fn announce_end(server: &mut ServerState, name: NodeId, stage: Stage, why: &str) {
+    let state = match stage {
+        Stage::Succeeded => b"SUCCESS".as_slice(),
+        Stage::Cancelled => b"CANCELLED",
+        _ => b"FAILED",
+    };
+    let (id, why) = (name.digits(), why.as_bytes());
+    let head: [&[u8]; 3] = [b"FINISH", b"STATE", state];
+    let rest: [&[u8]; 4] = [b"NAME", &id, b"MESSAGE", why];
+    tell_replicas(server, &[&head[..], &rest].concat());
+}
+
+/// Tells the replicas that run Dovetail which slots are migrating or importing, and which keys of other nodes are
+/// left here. This replaces all earlier announcements.
+fn announce_former_moves(server: &mut ServerState) {
+    let Some(bus) = server.cluster.as_deref() else {
+        return;
+    };
+    let mut words = vec![b"MOVES".to_vec()];
+    for open in bus.open_slots() {
+        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        words.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
+    }
+    let migrations = &server.migrations;
+    let left: [(&[u8], _); 2] = [
+        (b"DELETED", migrations.slots.emptying()),
+        (b"COPIED", migrations.slots.orphaned()),
+    ];
+    for (word, slots) in left {
+        for (first, last) in slots.ranges() {
+            let range = [first, last].map(|slot| slot.to_string().into_bytes());
+            words.push(word.to_vec());
+            words.extend(range);
+        }
+    }
+    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+    tell_replicas(server, &words);
+}
+
+/// Tells the replicas which slots move key by key. If a replica replaces this node, it must redirect clients to the
+/// keys that the other node has.
+fn announce_open_slots(server: &mut ServerState) {
+    let Some(bus) = server.cluster.as_deref() else {
+        return;
+    };
+    let can_follow = (server.replication.replicas().servers()).all(|it| it.follows_slot_changes);
+    if !can_follow || !server.replication.streams() {
+        return;
+    }
+    for open in bus.open_slots() {
+        let (slot, other) = (open.slot.to_string(), open.other.digits());
+        let head: [&[u8]; 3] = [b"CLUSTER", b"SETSLOT", slot.as_bytes()];
+        let rest: [&[u8]; 2] = [open_word(&open), &other];
+        let words = [&head[..], &rest].concat();
+        command(server.replication.for_replicas_only(), words);
+    }
+}
+
+/// The argument of CLUSTER SETSLOT for the state of this slot: MIGRATING or IMPORTING.
+const fn open_word(open: &OpenSlot) -> &'static [u8] {
+    if open.is_importing {
+        b"IMPORTING"
+    } else {
+        b"MIGRATING"
+    }
+}

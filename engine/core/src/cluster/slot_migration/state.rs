@@ -1,0 +1,315 @@
+//! Hash slots that move between nodes of a cluster as a whole: what moves, and how far it has come.
+//!
+//! Shape: a [`Job`] is one move of some slots. Commands add jobs and cancel them, and `jobs` carries
+//! them out. The source keeps a [`Transfer`], which knows the keys that the target has.
+//!
+//! The conversation is that of Valkey 9, on a connection from the source to the target. Each line is a command; those of
+//! the cluster are `CLUSTER SYNCSLOTS` with the word in the table.
+//!
+//! | from | what | afterwards |
+//! | --- | --- | --- |
+//! | source | `ESTABLISH`: its own name, that of the job, and the slots | the target hides the keys that arrive |
+//! | source | the keys as commands, and changes of keys that were sent | |
+//! | source | `SNAPSHOT-EOF`, when the target has all keys | |
+//! | target | `REQUEST-PAUSE` | the source holds back writes to these slots |
+//! | source | the last changes, `PAUSED` | the data are complete |
+//! | target | `REQUEST-FAILOVER`, when they are as safe as other writes | |
+//! | source | `FAILOVER-GRANTED` | the target owns the slots, and tells all nodes |
+//!
+//! Both send `ACK` at least every second.
+//!
+//! Invariant: at any time only one of the two nodes accepts writes to the slots. The target ignores a permission that
+//! comes later than [`GRANT_VALID_FOR`] after it has asked, and the source waits longer than that before it accepts writes
+//! again.
+
+use super::table::{SlotEvent, SlotTable};
+
+use dovetail_base::{ConnId, Micros};
+use dovetail_cluster::{NodeId, SlotSet};
+use std::collections::VecDeque;
+
+/// How long FAILOVER-GRANTED permits the target to take over the slots, counted from its REQUEST-FAILOVER.
+pub(crate) const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
+
+/// Whether this node is the source or the target of a slot move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Operation {
+    /// This node is the source: it gives the slots away.
+    Export,
+    /// This node is the target: it receives the slots.
+    Import,
+}
+
+impl Operation {
+    /// The name of the operation in CLUSTER GETSLOTMIGRATIONS.
+    #[must_use]
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Export => "EXPORT",
+            Self::Import => "IMPORT",
+        }
+    }
+}
+
+/// The progress of a slot move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    /// The source must still be asked for the slots, or has not begun yet.
+    Requested,
+    /// The connection from the source to the target is being set up.
+    Connecting,
+    /// The source is sending the keys, and the changes of keys that it has sent.
+    Copying,
+    /// The target has all keys, and gets their changes.
+    Following,
+    /// The source postpones writes to the slots.
+    Paused,
+    /// The source has permitted the target to take over the slots.
+    Granted,
+    /// The target owns the slots.
+    Succeeded,
+    /// The move has failed, and the source keeps the slots.
+    Failed,
+    /// A client has cancelled the move, and the source keeps the slots.
+    Cancelled,
+}
+
+impl Stage {
+    /// Whether the job has ended.
+    #[must_use]
+    pub(crate) const fn is_over(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
+    }
+
+    /// The name of the stage as Valkey reports it, which differs between source and target.
+    #[must_use]
+    pub(crate) const fn name(self, operation: Operation) -> &'static str {
+        match (self, operation) {
+            (Self::Requested, Operation::Export) => "waiting-to-connect",
+            (Self::Requested, Operation::Import) => "waiting-for-source",
+            (Self::Connecting, Operation::Export) => "connecting",
+            (Self::Connecting, Operation::Import) => "waiting-for-ack",
+            (Self::Copying, Operation::Export) => "snapshotting",
+            (Self::Copying, Operation::Import) => "receiving-snapshot",
+            (Self::Following, Operation::Export) => "replicating",
+            (Self::Following, Operation::Import) => "waiting-for-paused",
+            (Self::Paused, Operation::Export) => "failover-paused",
+            (Self::Paused, Operation::Import) => "failover-requested",
+            (Self::Granted, _) => "failover-granted",
+            (Self::Succeeded, _) => "success",
+            (Self::Failed, _) => "failed",
+            (Self::Cancelled, _) => "cancelled",
+        }
+    }
+}
+
+/// A move of slots from one node to another.
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    /// The id by which clients of this node refer to the job.
+    pub(in crate::cluster) id: NodeId,
+    /// The name by which the source and the target identify the move to each other.
+    pub(in crate::cluster) name: NodeId,
+    /// Whether this node exports or imports the slots.
+    pub(in crate::cluster) operation: Operation,
+    /// The slots.
+    pub(in crate::cluster) slots: SlotSet,
+    /// The node that gives the slots away.
+    pub(in crate::cluster) source: NodeId,
+    /// The node that receives the slots.
+    pub(in crate::cluster) target: NodeId,
+    /// The progress of the move.
+    pub(in crate::cluster) stage: Stage,
+    /// Why the move has failed; empty otherwise.
+    pub(in crate::cluster) message: String,
+    /// When it was requested, in unix milliseconds.
+    pub(in crate::cluster) created_ms: u64,
+    /// When `stage` last changed, in unix milliseconds.
+    pub(in crate::cluster) updated_ms: u64,
+    /// When this node last heard from the other node, in unix milliseconds.
+    pub(in crate::cluster) acked_ms: u64,
+    /// The changes that the source has not sent yet, in bytes.
+    pub(in crate::cluster) unsent_bytes: u64,
+    /// How long the source has held back writes.
+    pub(in crate::cluster) pause: Micros,
+    /// The connection of the source, if this node is the target.
+    pub(in crate::cluster) conn: Option<ConnId>,
+    /// This node is a replica of the target, and only copies the keys that its primary receives.
+    pub(in crate::cluster) is_inherited: bool,
+}
+
+impl Job {
+    /// A new job.
+    #[must_use]
+    pub(crate) fn new(
+        name: NodeId,
+        operation: Operation,
+        slots: SlotSet,
+        [source, target]: [NodeId; 2],
+        unix_ms: u64,
+    ) -> Self {
+        Self {
+            id: name,
+            name,
+            operation,
+            slots,
+            source,
+            target,
+            stage: Stage::Requested,
+            message: String::new(),
+            created_ms: unix_ms,
+            updated_ms: unix_ms,
+            acked_ms: 0,
+            unsent_bytes: 0,
+            pause: Micros(0),
+            conn: None,
+            is_inherited: false,
+        }
+    }
+
+    /// Whether this node may hold keys of this move: it is the target and the source has connected, or it is the
+    /// target's replica.
+    const fn has_keys(&self) -> bool {
+        matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
+    }
+
+    /// Sets the stage of the move, and the time of that change.
+    pub(crate) fn enter(&mut self, stage: Stage, unix_ms: u64) {
+        debug_assert!(!self.stage.is_over(), "a job ends only once");
+        (self.stage, self.updated_ms) = (stage, unix_ms);
+    }
+}
+
+/// All jobs of this node, those that have ended included.
+#[derive(Debug, Default)]
+pub(crate) struct SlotMigrations {
+    jobs: VecDeque<Job>,
+    /// The number of jobs that have not ended.
+    running: usize,
+    /// Whether the executor has work to do here, for example because a job was added or has ended.
+    pub(in crate::cluster) has_news: bool,
+    /// Whether the running imports must be announced to the replicas again, because they were told that this node
+    /// takes over a slot, and that takeover failed.
+    pub(crate) has_misled_replicas: bool,
+    /// For each hash slot, whether a move has left keys on this node that it does not serve.
+    pub(in crate::cluster) slots: SlotTable,
+    /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
+    pub(in crate::cluster) flushes: VecDeque<u16>,
+}
+
+impl SlotMigrations {
+    /// All jobs, the latest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Job> {
+        self.jobs.iter()
+    }
+
+    /// Whether no slot move is running.
+    #[must_use]
+    pub(crate) const fn is_idle(&self) -> bool {
+        self.running == 0
+    }
+
+    /// The jobs that have not ended.
+    pub(crate) fn running(&self) -> impl Iterator<Item = &Job> {
+        self.jobs.iter().filter(|job| !job.stage.is_over())
+    }
+
+    /// The jobs that have not ended, for modification.
+    pub(crate) fn running_mut(&mut self) -> impl Iterator<Item = &mut Job> {
+        self.jobs.iter_mut().filter(|job| !job.stage.is_over())
+    }
+
+    /// The job with this name, if it has not ended.
+    pub(crate) fn find_running(&mut self, name: NodeId) -> Option<&mut Job> {
+        self.running_mut().find(|job| job.name == name)
+    }
+
+    /// The job with this name.
+    #[must_use]
+    pub(crate) fn find(&self, name: NodeId) -> Option<&Job> {
+        self.jobs.iter().find(|job| job.name == name)
+    }
+
+    /// Whether this node holds keys of a running import. The source node decides when those keys expire.
+    #[must_use]
+    pub(crate) fn has_arriving_keys(&self) -> bool {
+        let mut running = self.running();
+        running.any(|job| job.operation == Operation::Import && job.stage != Stage::Requested)
+    }
+
+    /// A running job that moves one of these slots.
+    #[must_use]
+    pub(crate) fn overlapping(&self, slots: &SlotSet) -> Option<&Job> {
+        let mut running = self.running();
+        running.find(|job| job.slots.iter().any(|slot| slots.has(slot)))
+    }
+
+    /// Adds a job. Of the jobs that have ended, keeps only the latest `most`.
+    pub(crate) fn add(&mut self, job: Job, most: u64) {
+        debug_assert!(!job.stage.is_over(), "a new job has not ended");
+        self.running += 1;
+        self.jobs.push_front(job);
+        self.has_news = true;
+        let most = usize::try_from(most).unwrap_or(usize::MAX);
+        let mut ended = 0;
+        self.jobs.retain(|job| {
+            ended += usize::from(job.stage.is_over());
+            !job.stage.is_over() || ended <= most
+        });
+    }
+
+    /// Ends all jobs that bring keys to this node.
+    pub(crate) fn fail_imports(&mut self, why: &str, unix_ms: u64) {
+        self.fail_where(|job| job.operation == Operation::Import, why, unix_ms);
+    }
+
+    fn fail_where(&mut self, fails: fn(&Job) -> bool, why: &str, unix_ms: u64) {
+        let failing = self.running().filter(|job| fails(job));
+        for name in failing.map(|job| job.name).collect::<Vec<_>>() {
+            self.end(name, Stage::Failed, why, unix_ms);
+        }
+    }
+
+    /// Ends the imports that this replica has inherited from its former primary, because a full resync has replaced
+    /// all keys.
+    pub(crate) fn forget_inherited(&mut self, unix_ms: u64) {
+        let why = "the keys were copied again";
+        self.fail_where(|job| job.is_inherited, why, unix_ms);
+        self.slots.forget_foreign();
+        self.has_news = true;
+    }
+
+    /// Ends all imports because this node now follows another primary. Keeps the imported keys until that primary
+    /// decides about them: the former primary may have taken the slots over, and then this node may have the only
+    /// copy.
+    pub(crate) fn leave_imports(&mut self, unix_ms: u64) {
+        let arriving = self.running().filter(|job| job.has_keys());
+        let arriving: SlotSet = arriving.flat_map(|job| job.slots.iter()).collect();
+        self.fail_imports("this node follows another primary now", unix_ms);
+        self.slots.apply(SlotEvent::Interrupted, arriving.iter());
+    }
+
+    /// Marks `slot` as empty before its keys arrive: no keys of an earlier move remain.
+    pub(crate) fn expect_keys(&mut self, slot: u16) {
+        self.has_news |= self.slots.apply(SlotEvent::Emptied, [slot]);
+    }
+
+    /// Ends a running job. Does nothing if it has ended already.
+    pub(crate) fn end(&mut self, name: NodeId, stage: Stage, message: &str, unix_ms: u64) {
+        debug_assert!(stage.is_over(), "{stage:?} is not the end");
+        let Some(job) = self.find_running(name) else {
+            return;
+        };
+        message.clone_into(&mut job.message);
+        job.enter(stage, unix_ms);
+        job.unsent_bytes = 0;
+        // Keys have arrived only if the source has connected.
+        let has_keys = job.operation == Operation::Import && job.conn.is_some();
+        let slots = job.slots.clone();
+        if has_keys && stage != Stage::Succeeded {
+            self.slots.apply(SlotEvent::Lost, slots.iter());
+        }
+        self.running -= 1;
+        self.has_news = true;
+    }
+}

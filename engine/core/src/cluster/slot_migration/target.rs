@@ -1,0 +1,105 @@
+//! The messages that the source of a move of hash slots exchanges with the target node.
+
+use super::export::{Export, Settling};
+use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
+use super::state::Stage;
+use crate::outbound::{ConnectionEvent, cause_text, server_login, write_login};
+use crate::server_state::ServerState;
+use dovetail_resp::Value;
+
+/// Handles an event of the connection to a target.
+pub(super) fn on_target_event(
+    server: &mut ServerState,
+    export: &mut Export,
+    event: ConnectionEvent<'_>,
+) {
+    export.heard_at = server.now.monotonic;
+    let name = export.name;
+    match event {
+        ConnectionEvent::Open => greet_target(server, export),
+        ConnectionEvent::Drained => {}
+        // The target has permission to take over, so it probably owns the slots. Ask it now instead of waiting for
+        // its next heartbeat.
+        ConnectionEvent::Ended(_) if export.granted_at.is_some() => {
+            if let Some(bus) = server.cluster.as_deref_mut() {
+                bus.ask(export.target);
+            }
+        }
+        ConnectionEvent::Ended(error) => {
+            let why = cause_text(error);
+            fail_move(server, name, &format!("the connection was lost{why}"));
+        }
+        ConnectionEvent::Received(bytes) => {
+            export.reader.push(bytes);
+            loop {
+                match export.reader.pull() {
+                    Ok(Some(value)) => on_target_value(server, export, value),
+                    Ok(None) => return,
+                    Err(_) => {
+                        let why = "the target has sent something that is no reply";
+                        return fail_move(server, name, why);
+                    }
+                }
+            }
+        }
+    }
+}
+
+/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the move.
+fn greet_target(server: &ServerState, export: &mut Export) {
+    if let Some(job) = server.migrations.find(export.name) {
+        let has_login = write_login(&mut export.queue, &server_login(&server.config));
+        export.missing_replies += 1 + usize::from(has_login);
+        write_establish(&mut export.queue, job);
+    }
+}
+
+fn on_target_value(server: &mut ServerState, export: &mut Export, value: Value) {
+    let name = export.name;
+    if export.missing_replies > 0 {
+        if let Value::Error(line) = value {
+            let line = String::from_utf8_lossy(&line);
+            return fail_move(
+                server,
+                name,
+                &format!("the target has refused them: {line}"),
+            );
+        }
+        export.missing_replies -= 1;
+        if export.missing_replies == 0 {
+            export.send(b"ACK");
+            enter_stage(server, name, Stage::Copying);
+        }
+        return;
+    }
+    match word_of(value).as_deref() {
+        Some(b"ACK") => {
+            if matches!(export.settling, Settling::Asked(_)) {
+                export.settling = Settling::Done;
+            }
+            note_ack(server, name);
+        }
+        Some(b"REQUEST-PAUSE") => export.pause_asked_at = Some(server.now.monotonic),
+        Some(b"REQUEST-FAILOVER") if export.is_final() && export.granted_at.is_none() => {
+            export.granted_at = Some(server.now.monotonic);
+            export.send(b"FAILOVER-GRANTED");
+            enter_stage(server, name, Stage::Granted);
+        }
+        _ => fail_move(server, name, "the target has sent an unexpected message"),
+    }
+}
+
+/// Extracts `WORD` from the target's message `CLUSTER SYNCSLOTS WORD`, in upper case. `None` for any other message.
+fn word_of(value: Value) -> Option<Vec<u8>> {
+    let Value::Array(words) = value else {
+        return None;
+    };
+    match <[Value; 3]>::try_from(words).ok()? {
+        [Value::Bulk(name), Value::Bulk(sub), Value::Bulk(word)]
+            if name.eq_ignore_ascii_case(b"cluster") && sub.eq_ignore_ascii_case(b"syncslots") =>
+        {
+            Some(word.to_ascii_uppercase())
+        }
+        _ => None,
+    }
+}

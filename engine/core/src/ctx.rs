@@ -1,0 +1,313 @@
+//! The context of the commands that need the whole server, and the answers to what data commands ask of it.
+//!
+//! [`ServerCtx`] is the [`Ctx`] of data commands with a concrete type in its last field. So it coerces to theirs for free.
+
+use crate::client::{Clients, Session, SessionFlags};
+use crate::cluster::shards;
+use crate::cluster::slot_migration::state::SlotMigrations;
+use crate::dispatch::Effects;
+use crate::memory::transient_bytes;
+use crate::persistence::{PersistenceRestriction, PersistenceState};
+use crate::pubsub::Pubsub;
+use crate::replication::{Replication, ReplicationRestriction};
+use crate::stats::Stats;
+use crate::tracking::Tracking;
+use crate::transaction::Multi;
+use dovetail_acl::User;
+use dovetail_base::{ConnId, DbIndex, Now};
+use dovetail_cluster::{ClusterBus, ClusterView};
+use dovetail_command::computation::Computation;
+use dovetail_command::continuation::Continuations;
+use dovetail_command::module::shards::{Shard, SlotSet};
+use dovetail_command::spec::Run;
+use dovetail_command::{CmdError, Ctx, Group, Outcome, Propagation, Server, Spec, Wait, rows};
+use dovetail_dataset::keyspace::{Key, Keyspace};
+use dovetail_dataset::rdb::VerifyChecksum;
+use dovetail_lua::Scripts;
+use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
+use dovetail_seam::host::ProcessInfo;
+use std::rc::Rc;
+
+/// What the handler of a server command gets.
+pub type ServerCtx<'a> = Ctx<'a, Subsystems<'a>>;
+/// The function that runs a server command.
+pub type ServerHandler = for<'c, 'a> fn(&mut ServerCtx<'c>, &Args<'a>) -> Outcome;
+/// The declaration of a server command.
+pub type ServerSpec = Spec<ServerHandler>;
+
+/// The features of the server, which data commands see only as a [`Server`].
+pub struct Subsystems<'a> {
+    pub(crate) clients: &'a mut Clients,
+    pub(crate) pubsub: &'a mut Pubsub,
+    pub(crate) tracking: &'a mut Tracking,
+    pub(crate) scripts: &'a mut Scripts,
+    /// `None` if this server is not a node of a cluster.
+    pub(crate) cluster: &'a mut Option<Box<ClusterBus>>,
+    pub(crate) migrations: &'a mut SlotMigrations,
+    pub(crate) stats: &'a mut Stats,
+    pub(crate) identity: &'a ProcessInfo,
+    /// What the dispatcher does after the handler has returned.
+    pub(crate) effects: &'a mut Effects,
+    pub(crate) persistence: &'a mut PersistenceState,
+    pub(crate) replication: &'a mut Replication,
+    /// Pub/sub and MONITOR messages for the connection that runs the command. They are sent after its reply, or after the
+    /// whole reply of EXEC.
+    pub(crate) own_messages: ReplyBuf,
+}
+
+impl std::fmt::Debug for Subsystems<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Subsystems").finish_non_exhaustive()
+    }
+}
+
+impl Subsystems<'_> {
+    /// Returns the effects for a handler to set, and notes that the dispatcher has work to do.
+    pub(crate) fn effects(&mut self) -> &mut Effects {
+        self.effects.any = true;
+        self.effects
+    }
+
+    fn cluster_view(&self) -> Option<&ClusterView> {
+        self.cluster.as_deref().map(ClusterBus::present_view)
+    }
+}
+
+/// Declares a server command; see [`Spec::new`].
+#[must_use]
+pub const fn server_spec(name: &'static str, arity: i16, run: ServerHandler) -> ServerSpec {
+    Spec::with_handler(name, arity, run)
+}
+
+/// The row of a server command that only has subcommands.
+pub(crate) const fn container(name: &'static str, group: Group, since: &'static str) -> ServerSpec {
+    rows::container(name, group, since).replace_handler(|ctx, _| Err(ctx.arity_error()))
+}
+
+/// The row of the subcommand HELP of a server command.
+pub(crate) const fn help(group: Group, since: &'static str) -> ServerSpec {
+    rows::help(group, since).replace_handler(|ctx, args| rows::reply_help(ctx, args))
+}
+
+/// Calls the handler of a command.
+#[inline(always)]
+pub(crate) fn call_handler(ctx: &mut ServerCtx<'_>, run: Run, args: &Args<'_>) -> Outcome {
+    match run {
+        Run::Data(handler) => handler(ctx, args),
+        Run::Server(handler) => {
+            let handler = handler.downcast_ref::<ServerHandler>();
+            handler.expect("the table was made from server specs")(ctx, args)
+        }
+    }
+}
+
+/// Creates the context for a nested command: one that a script calls, or that of a blocked client which is woken.
+pub(crate) fn nested<'b>(
+    ctx: &'b mut ServerCtx<'_>,
+    conn: ConnId,
+    db: DbIndex,
+    reply: Reply<'b>,
+) -> ServerCtx<'b> {
+    let server = &mut ctx.server;
+    Ctx {
+        reply,
+        conn,
+        db,
+        first_key_hash: None,
+        keyspace: ctx.keyspace,
+        acl: ctx.acl,
+        config: ctx.config,
+        commands: ctx.commands,
+        modules: ctx.modules,
+        rng: ctx.rng,
+        host: ctx.host,
+        propagation: ctx.propagation,
+        now: ctx.now,
+        command: ctx.command,
+        stopwatch: ctx.stopwatch,
+        measured_ns: ctx.measured_ns,
+        server: Subsystems {
+            clients: server.clients,
+            pubsub: server.pubsub,
+            tracking: server.tracking,
+            scripts: server.scripts,
+            cluster: server.cluster,
+            migrations: server.migrations,
+            stats: server.stats,
+            identity: server.identity,
+            effects: server.effects,
+            persistence: server.persistence,
+            replication: server.replication,
+            own_messages: ReplyBuf::new(),
+        },
+    }
+}
+
+/// The connection that sent the running command.
+pub(crate) trait Caller {
+    /// Its session. Commands run only for connections that exist.
+    fn session(&mut self) -> &mut Session;
+    /// The transaction that it has begun with MULTI.
+    fn multi(&self) -> Option<&Multi>;
+    /// Selects another database for it.
+    fn select(&mut self, db: DbIndex);
+}
+
+impl Caller for ServerCtx<'_> {
+    fn session(&mut self) -> &mut Session {
+        let conn = self.server.clients.get_mut(self.conn);
+        &mut conn
+            .expect("a command runs for a connection that is there")
+            .session
+    }
+
+    fn multi(&self) -> Option<&Multi> {
+        self.server.clients.session(self.conn)?.multi.as_deref()
+    }
+
+    fn select(&mut self, db: DbIndex) {
+        debug_assert!(
+            db.index() < self.keyspace.count(),
+            "there is no database {}",
+            db.0
+        );
+        self.db = db;
+        self.session().db = db;
+    }
+}
+
+impl Server for Subsystems<'_> {
+    fn user(&self, conn: ConnId) -> Option<&Rc<User>> {
+        self.clients.session(conn)?.user.as_ref()
+    }
+
+    fn request_number(&self, conn: ConnId) -> u64 {
+        self.clients
+            .session(conn)
+            .map_or(0, |session| session.commands)
+    }
+
+    fn may_block(&self, conn: ConnId) -> bool {
+        !self.clients.has_flag(conn, SessionFlags::EXECUTING)
+    }
+
+    fn is_lone_change(&self, conn: ConnId) -> bool {
+        self.clients.has_flag(conn, SessionFlags::LONE_CHANGE)
+    }
+
+    fn is_in_script(&self) -> bool {
+        self.scripts.is_running
+    }
+
+    fn track_read(&mut self, conn: ConnId, db: DbIndex, key: &Key<'_>) {
+        if self
+            .tracking
+            .get(conn)
+            .is_some_and(|client| client.is_reading())
+        {
+            self.tracking.note_read(conn, db, key);
+        }
+    }
+
+    fn wait(&mut self, wait: Wait) {
+        let former = self.effects().wait.replace(wait);
+        debug_assert!(former.is_none(), "the command waits for {former:?} already");
+    }
+
+    fn retry_as(&mut self, request: OwnedArgs) {
+        self.effects().retry_as = Some(request);
+    }
+
+    fn earlier_ns(&self) -> u64 {
+        self.effects.computed_ns
+    }
+
+    fn set_earlier_ns(&mut self, nanos: u64) {
+        self.effects().computed_ns = nanos;
+    }
+
+    fn continuations(&self) -> &Continuations {
+        &self.clients.continuations
+    }
+
+    fn continuations_mut(&mut self) -> &mut Continuations {
+        &mut self.clients.continuations
+    }
+
+    fn take_computation(&mut self, conn: ConnId) -> Option<Box<Computation>> {
+        if !self.clients.has_result_for(conn) {
+            return None;
+        }
+        self.clients.end_computation()
+    }
+
+    fn cold_waits(&self, conn: ConnId) -> u8 {
+        self.clients.session(conn).map_or(0, Session::cold_waits)
+    }
+
+    fn note_cold_wait(&mut self, conn: ConnId, has_started: bool, now: Now) {
+        self.stats.tiered.readers.begin(now.monotonic);
+        if let Some(conn) = self.clients.get_mut(conn) {
+            conn.session.note_cold_wait(has_started);
+        }
+    }
+
+    fn is_replica(&self) -> bool {
+        self.replication.is_replica()
+    }
+
+    fn is_loading(&self) -> bool {
+        self.persistence.is_loading()
+    }
+
+    fn accepts_writes(&self) -> bool {
+        self.persistence.restriction() == PersistenceRestriction::None
+            && self.replication.restriction() == ReplicationRestriction::None
+    }
+
+    fn are_writes_paused(&self) -> bool {
+        self.clients.is_paused() || self.clients.are_writes_paused()
+    }
+
+    fn keeps_expired(&self) -> bool {
+        self.clients.is_paused()
+            || self.replication.is_replica()
+            || self.migrations.has_arriving_keys()
+    }
+
+    fn verify_checksums(&self) -> VerifyChecksum {
+        self.persistence.verify_checksums()
+    }
+
+    fn transient_memory(&self, propagation: &Propagation, keyspace: &Keyspace) -> u64 {
+        transient_bytes(
+            self.clients,
+            propagation,
+            self.persistence,
+            self.replication,
+            keyspace,
+        )
+    }
+
+    fn is_cluster_node(&self) -> bool {
+        self.cluster.is_some()
+    }
+
+    fn count_incompatible(&mut self) {
+        self.stats.count_incompatible();
+    }
+
+    fn shards(&self) -> Result<Vec<Shard>, CmdError> {
+        shards::list(self.cluster_view())
+    }
+
+    fn own_slots(&self) -> u64 {
+        self.cluster_view().map_or(0, shards::own_slots)
+    }
+
+    fn served_slots(&self) -> SlotSet {
+        self.cluster_view()
+            .map(shards::served_slots)
+            .unwrap_or_default()
+    }
+}

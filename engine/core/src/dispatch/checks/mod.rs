@@ -1,0 +1,569 @@
+//! Decides whether a command may run. All callers use this module.
+//!
+//! | check | client | transaction | script | primary | log |
+//! | --- | --- | --- | --- | --- | --- |
+//! | number of arguments | yes | when queued | yes | yes | yes |
+//! | login, MONITOR, subscriptions, a slow script | yes | at EXEC | | | |
+//! | connected in spite of `maxclients` | yes | | | | |
+//! | rules of the user | yes | when queued, at EXEC | yes | | |
+//! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
+//! | kind of command | | when queued | not `noscript` | on data, or a script | on data, or a script |
+//! | persistence | yes | at EXEC | first write | | |
+//! | role of the server, number of replicas | yes | at EXEC | first write | | |
+//! | stale data | yes | at EXEC | as at the start of the script | | |
+//! | pause, long computation | yes | at EXEC | | | |
+//! | a replica leaves its primary | yes | at EXEC | | | |
+//! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
+//!
+//! When the command of a blocked client runs again, only the rules of its user are checked. Imported keys are checked like the
+//! changes of a primary.
+//!
+//! A transaction or a script is one unit of work: whether it may write is decided once, before its first write.
+//! A later event, such as the loss of a replica, does not stop it halfway.
+//!
+//! A replica must repeat what its primary did, and a restart what the log contains. So their commands skip
+//! the checks that depend on the state of this server.
+//!
+//! The order of the checks is visible to clients: the first error is the reply.
+
+pub(crate) mod rules;
+pub(crate) mod slots;
+
+use crate::ctx::{Caller as _, ServerCtx};
+use rules::check_rules;
+use slots::{ScriptSlots, check_slots};
+
+use super::request_info::{
+    ACCESSES_KEYS, RequestFlags, commands_of_exec, each_key, effective_flags, request_flags,
+    runs_queue, runs_script,
+};
+use crate::client::{Awaited, PauseScope, SessionFlags};
+use crate::evict::{Eviction, OUT_OF_MEMORY};
+use crate::persistence::PersistenceRestriction;
+use crate::replication::{FailoverPhase, ReplicationId, ReplicationRestriction};
+use dovetail_acl::DeniedIn;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_base::number::parse_u64;
+use dovetail_command::keys::find_key;
+use dovetail_command::options::is;
+use dovetail_command::spec::{Flags, Traits};
+use dovetail_command::{CmdError, CommandId, Group};
+use dovetail_config::ShutdownOptions;
+use dovetail_resp::{Args, Protocol};
+use rules::{check_rules_at_exec, denial};
+use slots::check_slots_in_script;
+
+/// Commands with one of these flags concern the server or the connection, not the dataset.
+const NOT_ABOUT_DATA: Flags = Flags::ADMIN.union(Flags::NOSCRIPT);
+
+/// Where a command comes from.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Source<'a> {
+    /// A request of a client.
+    Client,
+    /// The queue of a transaction, at EXEC.
+    Transaction,
+    /// A script.
+    Script(ScriptLimits<'a>),
+    /// A blocked client, whose command runs again.
+    Blocked,
+    /// The primary that this server follows.
+    Primary,
+    /// The source node of a move of hash slots to this node.
+    Import,
+    /// The append-only log, while it is loaded.
+    Log,
+}
+
+/// The limits for the commands of a script.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScriptLimits<'a> {
+    /// The script may call only commands that read.
+    pub(crate) is_read_only: bool,
+    /// Memory is over `maxmemory`: the script's `denyoom` commands are refused.
+    pub(crate) lacks_memory: bool,
+    /// In a cluster: the hash slots that the script may use.
+    pub(crate) slots: &'a ScriptSlots,
+}
+
+/// Why the request of a client may not run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The client gets this error as its reply.
+    Error(CmdError),
+    /// The request must wait: for the end of a pause, of a long computation or of a SCRIPT DEBUG session, or for the
+    /// primary's changes.
+    Postponed(Awaited),
+    /// The connection is being closed: there is no reply.
+    Closing,
+}
+
+impl From<CmdError> for Refusal {
+    fn from(error: CmdError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// Checks that a command may run. For every source except a client's request, which `admit_client` checks.
+///
+/// # Errors
+///
+/// The reason why the command is refused.
+pub(crate) fn admit(
+    ctx: &mut ServerCtx<'_>,
+    source: Source<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    match source {
+        Source::Transaction => check_rules_at_exec(ctx, command, args),
+        Source::Script(limits) => admit_script(ctx, limits, command, args),
+        // The ACL rules may have changed since the client was blocked.
+        Source::Blocked => {
+            let flags = ctx.session().flags;
+            check_rules(ctx, flags, command, args)
+        }
+        Source::Client => Err(CmdError::fixed(
+            "ERR the request has not passed the checks for clients",
+        )),
+        Source::Primary | Source::Import => check_is_change(ctx, command, args, NOT_ABOUT_DATA),
+        // Logs of Redis 6 and older may contain EVAL.
+        Source::Log => check_is_change(ctx, command, args, Flags::ADMIN),
+    }
+}
+
+/// Whether the state of the server may forbid or postpone the command, so that it needs [`admit_client`].
+#[inline]
+pub(crate) fn has_special_mode(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let may_write = || {
+        let writes = Flags::WRITE.union(Flags::SKIP_MONITOR).union(Flags::ADMIN);
+        ctx.commands.row(command).flags.intersects(writes)
+    };
+    ctx.server.replication.may_restrict(may_write)
+        || ctx.server.clients.may_delay()
+        || !ctx.server.clients.monitors.is_empty()
+        || ctx.server.scripts.busy.is_some()
+        || ctx.server.persistence.restriction() != PersistenceRestriction::None
+}
+
+/// Evicts keys if `maxmemory` is set. Returns the OOM error if that does not free enough memory.
+#[inline]
+pub(crate) fn check_maxmemory(
+    ctx: &mut ServerCtx<'_>,
+    eviction: &mut Eviction,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if ctx.config.memory.maxmemory.bytes == 0 {
+        return Ok(());
+    }
+    let flags = effective_flags(ctx, command, args);
+    eviction.out_of_memory_error(ctx, flags).map_or(Ok(()), Err)
+}
+
+/// Runs all checks for a client's request; `flags` are those of its session. Evicts keys if the command needs
+/// memory.
+///
+/// # Errors
+/// Why the request may not run.
+pub(crate) fn admit_client(
+    ctx: &mut ServerCtx<'_>,
+    eviction: &mut Eviction,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), Refusal> {
+    if flags.intersects(SessionFlags::CLOSING) {
+        return Err(Refusal::Closing);
+    }
+    if flags.intersects(SessionFlags::ABANDONED) && takes_or_blocks(ctx, flags, command) {
+        ctx.server.clients.close_after_reply(ctx.conn);
+        return Err(Refusal::Closing);
+    }
+    let needs_login = !ctx.commands.row(command).flags.intersects(Flags::NO_AUTH);
+    if needs_login && flags.intersects(SessionFlags::UNAUTHENTICATED) {
+        return Err(CmdError::NoAuth.into());
+    }
+    if flags.intersects(SessionFlags::OPERATOR) {
+        check_operator(ctx, command)?;
+    }
+    check_rules(ctx, flags, command, args)?;
+    check_slots(ctx, flags, command, args)?;
+    check_modes(ctx, flags, command, args)?;
+    let request = request_flags(ctx, command, args);
+    check_persistence(ctx, command, request)?;
+    check_role(ctx, request)?;
+    // A replica's commands are postponed only if they write: it must still acknowledge earlier changes during a
+    // pause.
+    if (!flags.intersects(SessionFlags::REPLICA) || request.any.intersects(Flags::WRITE))
+        && (must_wait_for_pause(ctx, request)
+            || writes_held_slot(ctx, request, command, args)
+            || changes_computed_string(ctx, command, args))
+    {
+        return Err(Refusal::Postponed(Awaited::EndOfPause));
+    }
+    if overtakes_changes(ctx, command, args) {
+        return Err(Refusal::Postponed(Awaited::Changes));
+    }
+    // Check the memory last, because this evicts keys: a command that is refused must not cause
+    // that.
+    Ok(check_memory(ctx, eviction, request)?)
+}
+
+/// Whether a command takes data if there are some, and otherwise blocks: BLPOP outside of a transaction, for example.
+fn takes_or_blocks(ctx: &ServerCtx<'_>, session: SessionFlags, command: CommandId) -> bool {
+    let flags = ctx.commands.row(command).flags;
+    flags.intersects(Flags::BLOCKING)
+        && flags.intersects(Flags::WRITE)
+        && !session.intersects(SessionFlags::MULTI)
+}
+
+/// Checks a command of a client that was accepted beyond `maxclients`, which may run only server and connection
+/// commands. On any other command it becomes a normal client if there is room now, and is disconnected otherwise.
+fn check_operator(ctx: &mut ServerCtx<'_>, command: CommandId) -> Result<(), CmdError> {
+    let group = ctx.commands.row(command).spec.group;
+    if matches!(group, Group::Server | Group::Connection) {
+        return Ok(());
+    }
+    let places = ctx.server.clients.places(ctx.config.limits.maxclients);
+    if ctx.server.clients.counted() <= places {
+        ctx.session().flags.clear(SessionFlags::OPERATOR);
+        return Ok(());
+    }
+    ctx.server.clients.close_after_reply(ctx.conn);
+    Err(CmdError::fixed(
+        "ERR max number of clients reached. This connection is for operators: it can use commands such as INFO, \
+             CLIENT and CONFIG only",
+    ))
+}
+
+/// Refuses a command that the connection's mode (such as MONITOR or subscribed) or a busy script does not allow.
+fn check_modes(
+    ctx: &ServerCtx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), Refusal> {
+    let row = ctx.commands.row(command);
+    if flags.intersects(SessionFlags::MONITOR) && row.flags.intersects(ACCESSES_KEYS) {
+        let text = "ERR Replica can't interact with the keyspace";
+        return Err(CmdError::fixed(text).into());
+    }
+    if flags.intersects(SessionFlags::PUBSUB)
+        && ctx.reply.protocol == Protocol::Resp2
+        && !row.spec.traits.intersects(Traits::FOR_SUBSCRIBERS)
+    {
+        let text = format!(
+            "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / \
+                 RESET are allowed in this context",
+            row.full_name
+        );
+        return Err(CmdError::text(text).into());
+    }
+    match &ctx.server.scripts.busy {
+        Some(script) if !may_run_during_script(ctx, command, args) => Err(if script.is_debugged {
+            Refusal::Postponed(Awaited::EndOfPause)
+        } else {
+            CmdError::fixed(script.error()).into()
+        }),
+        _ => Ok(()),
+    }
+}
+
+/// Whether a command may run while a slow script is suspended. A script that has changed only a part of its
+/// keys must not be saved, so SHUTDOWN needs NOSAVE.
+fn may_run_during_script(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let row = ctx.commands.row(command);
+    let mut words = args.iter_from(1);
+    let saves = row.spec.traits.intersects(Traits::SAVES_UNLESS_NOSAVE)
+        && !words.any(|word| word.eq_ignore_ascii_case(b"nosave"));
+    row.flags.intersects(Flags::ALLOW_BUSY) && !saves
+}
+
+/// Refuses a command that may not run while the dataset is loading, or while the disk cannot store writes.
+fn check_persistence(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    let is_refused = match ctx.server.persistence.restriction() {
+        PersistenceRestriction::None => false,
+        PersistenceRestriction::Loading => !request.all.intersects(Flags::LOADING),
+        PersistenceRestriction::AsyncLoading => request.any.intersects(Flags::NO_ASYNC_LOADING),
+        PersistenceRestriction::ReadOnly => {
+            let traits = ctx.commands.row(command).spec.traits;
+            let reports = traits.intersects(Traits::REPORTS_DISK_ERRORS);
+            let may_help = traits.intersects(Traits::ONLY_DELETES)
+                && ctx.server.persistence.allows_deletions();
+            if reports || (request.any.intersects(Flags::WRITE) && !may_help) {
+                return Err(CmdError::text(ctx.server.persistence.restriction_error()));
+            }
+            false
+        }
+    };
+    if is_refused {
+        Err(CmdError::LOADING)
+    } else {
+        Ok(())
+    }
+}
+
+/// Refuses a command that the replication state forbids, such as a write on a read-only replica or with too few
+/// replicas.
+fn check_role(ctx: &ServerCtx<'_>, request: RequestFlags) -> Result<(), CmdError> {
+    let writes = request.any.intersects(Flags::WRITE);
+    let is_refused = match ctx.server.replication.restriction() {
+        ReplicationRestriction::None => false,
+        ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => {
+            !request.all.intersects(Flags::STALE)
+        }
+        _ => writes,
+    };
+    if is_refused {
+        let error = ctx.server.replication.restriction_error(writes);
+        Err(CmdError::fixed(error))
+    } else {
+        Ok(())
+    }
+}
+
+/// Evicts keys if memory is over `maxmemory`. Returns the OOM error if the command needs memory and none can be
+/// freed.
+fn check_memory(
+    ctx: &mut ServerCtx<'_>,
+    eviction: &mut Eviction,
+    request: RequestFlags,
+) -> Result<(), CmdError> {
+    if ctx.config.memory.maxmemory.bytes == 0 || ctx.server.scripts.busy.is_some() {
+        return Ok(());
+    }
+    eviction
+        .out_of_memory_error(ctx, request.any)
+        .map_or(Ok(()), Err)
+}
+
+/// Whether this command must wait for a pause (such as CLIENT PAUSE) to end, even if MULTI would only queue it.
+fn must_wait_for_pause(ctx: &ServerCtx<'_>, request: RequestFlags) -> bool {
+    let now = ctx.now.monotonic;
+    let pause = ctx.server.clients.pause.filter(|pause| pause.until > now);
+    if pause.is_some_and(|pause| pause.scope == PauseScope::All) {
+        return true;
+    }
+    if pause.is_none() && !ctx.server.clients.are_writes_paused() {
+        return false;
+    }
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    request.any.intersects(writes)
+}
+
+/// Whether a request may make this replica leave its primary while received changes are not executed yet.
+fn overtakes_changes(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    // The changes cannot run during a script, and SHUTDOWN NOSAVE must be able to end it.
+    if !ctx.server.replication.has_unexecuted_changes() || ctx.server.scripts.busy.is_some() {
+        return false;
+    }
+    let mut queue = commands_of_exec(ctx, command).iter();
+    match ctx.multi() {
+        None => leaves_primary(ctx, command, args),
+        Some(_) => queue.any(|it| leaves_primary(ctx, it.command, &it.args.args())),
+    }
+}
+
+/// Whether a command may make this replica leave its primary. One that will be refused, or has no effect, must not end
+/// a pause. In doubt the answer is yes, because received changes would be lost otherwise.
+fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let spec = ctx.commands.row(command).spec;
+    if !spec.traits.intersects(Traits::LEAVES_PRIMARY) {
+        return false;
+    }
+    let replication = &ctx.server.replication;
+    let (fence, primary) = (replication.fence(), replication.primary());
+    let word = |index| args.try_get(index).unwrap_or_default();
+    match spec.name {
+        "replicaof" | "slaveof" | "failover" if ctx.server.cluster.is_some() => false,
+        "replicaof" | "slaveof" => match parse_u64(word(2)).map(u16::try_from) {
+            Some(Ok(port)) => {
+                let is_same = primary.is_some_and(|it| {
+                    it.port == port && it.host.as_bytes().eq_ignore_ascii_case(word(1))
+                });
+                !is_same || fence.is_active
+            }
+            _ => is(word(1), "no") && is(word(2), "one"),
+        },
+        "failover" if args.len() == 3 && is(word(1), "fence") => {
+            parse_u64(word(2)).is_some_and(|epoch| epoch >= fence.epoch)
+        }
+        "failover" => is(word(1), "abort") && replication.failover() != FailoverPhase::None,
+        "psync" => {
+            is(word(3), "failover")
+                && ReplicationId::parse(word(1)) == Some(replication.history.id)
+                && !fence.is_active
+        }
+        "shutdown" => {
+            let mut options = ShutdownOptions::default();
+            for word in args.iter_from(1) {
+                // ABORT is no such option.
+                let Some(option) = options.named(word) else {
+                    return false;
+                };
+                *option = true;
+            }
+            !(options.save && options.nosave)
+        }
+        _ => true,
+    }
+}
+
+/// Whether a command may write to a hash slot whose writes are paused.
+fn writes_held_slot(
+    ctx: &ServerCtx<'_>,
+    request: RequestFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> bool {
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let held = ctx.server.clients.held_slots();
+    let Some(held) = held.filter(|_| request.any.intersects(writes)) else {
+        return false;
+    };
+    let (mut has_keys, mut is_held) = (false, false);
+    each_key(ctx, command, args, &mut |key| {
+        has_keys = true;
+        is_held |= held.slots.has(slot_of(key));
+    });
+    let writes_all = !has_keys && request.any.intersects(Flags::WRITE);
+    is_held || (held.with_unnamed_keys && (writes_all || runs_script(ctx, command)))
+}
+
+fn admit_script(
+    ctx: &mut ServerCtx<'_>,
+    script: ScriptLimits<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let row = ctx.commands.row(command);
+    if !row.spec.accepts(args) {
+        return Err(CmdError::fixed(
+            "ERR Wrong number of args calling Redis command from script",
+        ));
+    }
+    let flags = row.flags;
+    let is_debug = || ctx.server.scripts.may_call_debug && row.spec.name == "debug";
+    if flags.intersects(Flags::NOSCRIPT) && !is_debug() {
+        return Err(CmdError::fixed(
+            "ERR This Redis command is not allowed from script",
+        ));
+    }
+    let writes = flags.intersects(Flags::WRITE);
+    if (writes || flags.intersects(Flags::MAY_REPLICATE)) && script.is_read_only {
+        return Err(CmdError::fixed(
+            "ERR Write commands are not allowed from read-only scripts.",
+        ));
+    }
+    if ctx.replays_records() {
+        // The script is being replayed. This command was allowed in the original run, so it must run now too.
+        return Ok(());
+    }
+    let unit = ctx.session().flags;
+    debug_assert!(
+        unit.intersects(SessionFlags::EXECUTING),
+        "outside of a unit, each command of a script would be admitted on its own"
+    );
+    if let Some((request, denial, user)) = denial(ctx, unit, command, args, DeniedIn::Script) {
+        return Err(request.script_error(denial, &user));
+    }
+    check_slots_in_script(ctx, script.slots, command, args)?;
+    if writes && !unit.intersects(SessionFlags::MAY_WRITE) {
+        check_first_write(ctx)?;
+    }
+    if script.lacks_memory && flags.intersects(Flags::DENYOOM) {
+        return Err(OUT_OF_MEMORY);
+    }
+    if unit.intersects(SessionFlags::DATA_IS_STALE) && !flags.intersects(Flags::STALE) {
+        let error = if ctx.server.replication.is_replica() {
+            "ERR Can not execute the command on a stale replica"
+        } else {
+            ctx.server.replication.restriction_error(false)
+        };
+        return Err(CmdError::fixed(error));
+    }
+    if writes {
+        ctx.session().flags.set(SessionFlags::MAY_WRITE);
+    }
+    Ok(())
+}
+
+/// Refuses a script's first write if the disk or the replication state forbids writes. Stale data on a writable
+/// replica is not checked here, because that forbids reads too.
+fn check_first_write(ctx: &ServerCtx<'_>) -> Result<(), CmdError> {
+    if ctx.server.persistence.restriction() == PersistenceRestriction::ReadOnly {
+        return Err(CmdError::text(ctx.server.persistence.restriction_error()));
+    }
+    match ctx.server.replication.restriction() {
+        ReplicationRestriction::None
+        | ReplicationRestriction::Stale {
+            is_read_only: false,
+        } => Ok(()),
+        _ => {
+            let error = ctx.server.replication.restriction_error(true);
+            Err(CmdError::fixed(error))
+        }
+    }
+}
+
+/// Checks that a command from the primary or the log is of a kind that can change the dataset.
+fn check_is_change(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    refused: Flags,
+) -> Result<(), CmdError> {
+    let row = ctx.commands.row(command);
+    if !row.spec.accepts(args) {
+        return Err(CmdError::Arity(row.full_name.clone()));
+    }
+    // Allow admin commands that write or are replicated, such as PFDEBUG and CLUSTER SETSLOT.
+    let changes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let refused = if row.flags.intersects(changes) {
+        refused.without(Flags::ADMIN)
+    } else {
+        refused
+    };
+    // Old Redis versions replicate and log a script itself, not its changes.
+    let is_sent =
+        row.spec.group == Group::Scripting || row.spec.traits.intersects(Traits::CONCERNS_REPLICAS);
+    if row.flags.intersects(refused) && !is_sent {
+        return Err(CmdError::fixed("ERR this command does not change data"));
+    }
+    if runs_queue(ctx, command) {
+        return Err(CmdError::fixed("ERR EXEC without MULTI"));
+    }
+    Ok(())
+}
+
+/// Whether a request would change a string that another client's long computation (such as a large BITOP) is
+/// reading. Such a request waits: it would have to copy the string, and the computation would begin again.
+fn changes_computed_string(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> bool {
+    let Some(computation) = ctx.server.clients.computation() else {
+        return false;
+    };
+    if computation.client == ctx.conn {
+        return false;
+    }
+    let changes = |command, args: &Args<'_>| {
+        let spec = ctx.commands.row(command).spec;
+        let flags = effective_flags(ctx, command, args);
+        let is_used = |word: usize| {
+            let key = ctx.keyspace.key(args.get(word));
+            computation.reads(ctx.db, key.hash)
+        };
+        flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))
+            && find_key(spec, args, |key| is_used(key.index)).is_ok_and(|key| key.is_some())
+    };
+    // Inside MULTI only EXEC can change the string: other commands are just queued.
+    let mut queue = commands_of_exec(ctx, command).iter();
+    match ctx.multi() {
+        None => changes(command, args),
+        Some(_) => queue.any(|it| changes(it.command, &it.args.args())),
+    }
+}

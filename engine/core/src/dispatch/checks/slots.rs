@@ -1,0 +1,255 @@
+//! Whether this node of a cluster serves the keys of a request, or which other node does.
+//!
+//! Clients see the first error, so the checks have the order of Redis.
+
+use crate::client::SessionFlags;
+use crate::cluster::client_side;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::request_info::{each_key, each_word_with_slot, first_slot, request_flags};
+use crate::stats::count_if_incompatible;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_cluster::NodeView;
+use dovetail_command::spec::{Flags, Traits};
+use dovetail_command::{CmdError, CommandId, KeyFlags};
+use dovetail_dataset::keyspace::Key;
+use dovetail_resp::Args;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+const DOWN: CmdError = CmdError::fixed("CLUSTERDOWN The cluster is down");
+const READS_ONLY: CmdError =
+    CmdError::fixed("CLUSTERDOWN The cluster is down and only accepts read commands");
+const UNASSIGNED: CmdError = CmdError::fixed("CLUSTERDOWN Hash slot not served");
+const CROSSES_SLOTS: CmdError =
+    CmdError::fixed("CROSSSLOT Keys in request don't hash to the same slot");
+const TRY_AGAIN: CmdError =
+    CmdError::fixed("TRYAGAIN Multiple keys request during rehashing of slot");
+
+/// The hash slots that a script may use.
+#[derive(Debug)]
+pub(crate) enum ScriptSlots {
+    /// Any slot that this node serves.
+    Any,
+    /// Only the slot of the script's first key. `None` until the script uses a key.
+    One(Cell<Option<u16>>),
+}
+
+impl ScriptSlots {
+    /// Limits a script to one slot: that of its first declared key, or of the first key that it uses. `keys` is the
+    /// number of declared keys.
+    pub(crate) fn one_of(args: &Args<'_>, keys: usize) -> Self {
+        let first = args.try_get(3).filter(|_| keys > 0);
+        Self::One(Cell::new(first.map(slot_of)))
+    }
+
+    fn accept(&self, slot: u16) -> bool {
+        let Self::One(used) = self else {
+            return true;
+        };
+        let slot = Some(slot);
+        used.set(used.get().or(slot));
+        used.get() == slot
+    }
+}
+
+/// Counts how many distinct keys of a request exist on this node, and how many are missing.
+#[derive(Clone, Copy, Debug)]
+struct Presence {
+    here: usize,
+    missing: usize,
+}
+
+/// A shortcut for the cluster checks: true if the request has one key, this node serves its slot, and ASKING is not
+/// in effect. It reuses the slot that was computed when the key was prefetched.
+#[inline]
+pub(crate) fn serves_only_key(
+    ctx: &ServerCtx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+) -> bool {
+    let (Some(bus), Some((_, hash))) = (ctx.server.cluster.as_deref(), ctx.first_key_hash) else {
+        return false;
+    };
+    ctx.commands.row(command).only_key > 0
+        && !flags.intersects(SessionFlags::ASKING_STATE)
+        && bus.present_view().serves(Key::slot_in(hash))
+}
+
+/// Checks that this node serves the keys of a client's request.
+///
+/// # Errors
+/// A redirection to the node that serves them, or the reason why no node can.
+pub(crate) fn check_slots(
+    ctx: &mut ServerCtx<'_>,
+    flags: SessionFlags,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    if ctx.server.cluster.is_none() || serves_only_key(ctx, flags, command) {
+        return Ok(());
+    }
+    let is_asking = take_asking(ctx, flags);
+    judge_slots(ctx, flags, is_asking, command, args)
+}
+
+/// Checks the hash slots of a command that a script calls. Its keys may be ones that the script has not declared.
+pub(super) fn check_slots_in_script(
+    ctx: &mut ServerCtx<'_>,
+    slots: &ScriptSlots,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let Some(bus) = ctx.server.cluster.as_deref() else {
+        count_if_incompatible(ctx, command, args);
+        return Ok(());
+    };
+    let view = bus.present_view();
+    let (mut first, mut are_here) = (None, true);
+    each_key(ctx, command, args, &mut |key| {
+        let slot = slot_of(key);
+        are_here &= *first.get_or_insert(slot) == slot
+            && (view.is_in_my_shard(slot) || view.importing.contains_key(&slot));
+    });
+    if first.is_some_and(|slot| view.migrating.contains_key(&slot)) {
+        // If the slot is migrating, a key that is missing here may be on the target node already.
+        are_here &= presence(ctx, command, args).missing == 0;
+    }
+    match first {
+        _ if !are_here => Err(CmdError::fixed(
+            "ERR Script attempted to access a non local key in a cluster node",
+        )),
+        Some(slot) if !slots.accept(slot) => Err(CmdError::fixed(
+            "ERR Script attempted to access keys that do not hash to the same slot",
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Consumes the client's ASKING flag. Returns whether the client sent ASKING just before this request, or before its
+/// MULTI.
+fn take_asking(ctx: &mut ServerCtx<'_>, flags: SessionFlags) -> bool {
+    if !flags.intersects(SessionFlags::ASKING_STATE) {
+        return false;
+    }
+    let session = ctx.session();
+    let is_new = session.flags.take(SessionFlags::ASKING);
+    let applies = is_new || flags.intersects(SessionFlags::MULTI);
+    session.flags.put(SessionFlags::ASKED, applies);
+    applies
+}
+
+#[cold]
+pub(crate) fn judge_slots(
+    ctx: &ServerCtx<'_>,
+    flags: SessionFlags,
+    is_asking: bool,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    let Some(bus) = ctx.server.cluster.as_deref() else {
+        return Ok(());
+    };
+    let view = bus.present_view();
+    let (first, crosses) = first_slot(ctx, command, args);
+    let Some(slot) = first else {
+        return Ok(());
+    };
+    let owner = view.owner(slot).ok_or(UNASSIGNED)?;
+    if crosses {
+        return Err(CROSSES_SLOTS);
+    }
+    let row = ctx.commands.row(command);
+    let writes = request_flags(ctx, command, args)
+        .any
+        .intersects(Flags::WRITE);
+    if !view.is_ok {
+        check_when_down(ctx, row.flags, writes)?;
+    }
+    let presence = || presence(ctx, command, args);
+    let follows_owner = view.me().primary == Some(owner.id);
+    let may_read = flags.intersects(SessionFlags::READS_REPLICA) && !writes;
+    if row.flags.intersects(Flags::PUBSUB) {
+        // A slot's owner serves its shard channels until the whole slot has moved to another node.
+        return if view.is_in_my_shard(slot) {
+            Ok(())
+        } else {
+            Err(redirection(ctx, "MOVED", slot, owner))
+        };
+    }
+    let moves_keys = row.spec.traits.intersects(Traits::MOVES_KEYS);
+    if view.is_mine(slot) || follows_owner && may_read {
+        let target = view.migrating.get(&slot);
+        let target = target.and_then(|id| view.nodes.iter().find(|node| node.id == *id));
+        let Some(target) = target.filter(|_| !moves_keys) else {
+            return Ok(());
+        };
+        return match presence() {
+            Presence { missing: 0, .. } => Ok(()),
+            Presence { here: 0, .. } => Err(redirection(ctx, "ASK", slot, target)),
+            _ => Err(TRY_AGAIN),
+        };
+    }
+    let is_arriving = view.importing.contains_key(&slot);
+    if is_arriving && moves_keys {
+        // Allow MIGRATE on an importing slot: `redis-cli --cluster fix` uses it to return keys to the owner.
+        return Ok(());
+    }
+    if is_arriving && (is_asking || row.flags.intersects(Flags::ASKING)) {
+        return match presence() {
+            Presence { here, missing } if here + missing > 1 && missing > 0 => Err(TRY_AGAIN),
+            _ => Ok(()),
+        };
+    }
+    Err(redirection(ctx, "MOVED", slot, owner))
+}
+
+fn check_when_down(ctx: &ServerCtx<'_>, flags: Flags, writes: bool) -> Result<(), CmdError> {
+    let config = &ctx.config.cluster;
+    if flags.intersects(Flags::PUBSUB) {
+        return if config.cluster_allow_pubsubshard_when_down {
+            Ok(())
+        } else {
+            Err(DOWN)
+        };
+    }
+    match (config.cluster_allow_reads_when_down, writes) {
+        (false, _) => Err(DOWN),
+        (true, true) => Err(READS_ONLY),
+        (true, false) => Ok(()),
+    }
+}
+
+fn presence(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Presence {
+    let (mut here, mut missing) = (BTreeSet::new(), BTreeSet::new());
+    let db = ctx.keyspace.peek_db(ctx.db);
+    each_word_with_slot(ctx, command, args, &mut |word, flags| {
+        let key = ctx.keyspace.key(word);
+        let keys = if db.peek(&key).is_some() {
+            &mut here
+        } else {
+            &mut missing
+        };
+        if !flags.intersects(KeyFlags::NOT_KEY) {
+            keys.insert(word.to_vec());
+        }
+    });
+    Presence {
+        here: here.len(),
+        missing: missing.len(),
+    }
+}
+
+/// The error that sends a client to another node.
+fn redirection(ctx: &ServerCtx<'_>, kind: &str, slot: u16, node: &NodeView) -> CmdError {
+    let client = client_side(ctx);
+    let host = node.client_host(client).unwrap_or_default();
+    CmdError::text(format!("{kind} {slot} {host}:{}", node.client_port(client)))
+}
+
+/// Whether an error redirects the client to another node, or says that no node can serve its keys. Cluster clients
+/// recognize such an error by its first word.
+pub(crate) fn is_redirection(error: &CmdError) -> bool {
+    let line = error.line();
+    let codes = ["MOVED ", "ASK ", "CROSSSLOT ", "TRYAGAIN ", "CLUSTERDOWN "];
+    codes.iter().any(|code| line.starts_with(code.as_bytes()))
+}

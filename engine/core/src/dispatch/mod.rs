@@ -1,0 +1,237 @@
+//! Runs commands. [`Dispatcher::run`] asks `checks`, and then takes the steps of the table. `request` does the same for clients,
+//! whose requests may also be queued or postponed, and skips the steps that a usual client does not need.
+//!
+//! | step | client | transaction | script | blocked client | primary | import |
+//! | --- | --- | --- | --- | --- | --- | --- |
+//! | `checks` | yes | yes | yes | yes | yes | yes |
+//! | cold values | waits | at once | at once | at once | at once | at once |
+//! | the handler, statistics, the record for log and replicas | yes | yes | yes | yes | yes | yes |
+//! | effects | yes | yes | yes | yes | yes | yes |
+//! | serves blocked clients | yes | after EXEC | after its end | the caller does | yes | yes |
+//! | shown to MONITOR | yes | yes | as `lua` | | yes | |
+//!
+//! The commands of the append-only log have only `checks` and the handler (`replay`).
+//! Invariant: a command inside another one gets a [`Dispatcher`] of its own, so the outer one finds its context unchanged.
+
+mod apply_effects;
+mod checks;
+pub(crate) mod effects;
+mod postpone;
+mod propagate;
+pub(crate) mod refuse;
+mod replay;
+mod reply_limit;
+mod request;
+mod request_info;
+mod whole_replies;
+
+pub(crate) use checks::rules::is_allowed_by_rules;
+pub(crate) use checks::slots::{ScriptSlots, judge_slots};
+pub(crate) use checks::{ScriptLimits, Source, check_maxmemory};
+pub(crate) use effects::{
+    BackgroundSave, Effects, Publication, RESTART_FAILED, Reload, SHUTDOWN_FAILED, UnblockReason,
+    WAITAOF_NEEDS_LOG,
+};
+pub(crate) use propagate::{end_record, flush_propagation, flush_units, update_recording};
+pub(crate) use refuse::refuse;
+pub(crate) use replay::{ReplayError, find_command, replay_change, replay_logged, shown};
+pub(crate) use request_info::{
+    ACCESSES_KEYS, commands_of_exec, each_key, first_slot, flags_of_all, runs_queue,
+};
+pub(crate) use whole_replies::are_replies_whole;
+
+use crate::ctx::{ServerCtx, call_handler, nested};
+use crate::scripting::SuspendedScript;
+
+use crate::blocking::Blocked;
+use crate::client::SessionFlags;
+use crate::evict::Eviction;
+use crate::outbound::Outgoing;
+use crate::pubsub::pass_on_changes;
+use crate::scripting::ScriptEnd;
+use crate::server_state::{PendingWork, ServerState};
+use crate::stats::{CommandStart, feed_monitors, finish_command, show_script_to_monitors};
+use crate::tiering::{Fetching, fetch_now};
+use crate::tracking::{note_read_keys, prefetch_read_key};
+use checks::admit;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_command::{CmdError, CommandId};
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::machine::Outbox;
+use dovetail_seam::outbound::OutboundConnections;
+use propagate::{begin_record, expire_elements_before};
+use reply_limit::run_with_reply_limit;
+
+/// Whether the next request of the same connection may run now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Flow {
+    /// The next request may run.
+    Continue,
+    /// The command waits for a key, for replicas or for another server.
+    Blocked,
+    /// The next request may not run: the connection is being closed, or waits for its script or for a reload.
+    Halt,
+    /// The request has changed nothing, and runs again later.
+    Postponed,
+}
+
+/// Runs commands on behalf of one connection.
+pub(crate) struct Dispatcher<'a> {
+    pub(crate) ctx: ServerCtx<'a>,
+    pub(crate) blocked: &'a mut Blocked,
+    pub(crate) eviction: &'a mut Eviction,
+    pub(crate) fetching: &'a mut Fetching,
+    /// The suspended slow script, which runs one slice per turn. It is taken out of this field during a slice; then
+    /// only `Scripts::busy` shows that the server is busy.
+    pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
+    /// The clients that debug a script in a child process.
+    pub(crate) debug_children: &'a mut Vec<ConnId>,
+    /// The connections that the engine has opened to other servers.
+    pub(crate) outbound: &'a mut OutboundConnections<Outgoing>,
+    /// The actions that the event loop is asked to carry out.
+    pub(crate) out: &'a mut Outbox,
+    pub(crate) pending: &'a mut PendingWork,
+}
+
+impl Dispatcher<'_> {
+    /// A runner for a command that runs inside the present one.
+    pub(crate) fn nested<'b>(
+        &'b mut self,
+        conn: ConnId,
+        db: DbIndex,
+        reply: Reply<'b>,
+    ) -> Dispatcher<'b> {
+        Dispatcher {
+            ctx: nested(&mut self.ctx, conn, db, reply),
+            blocked: self.blocked,
+            eviction: self.eviction,
+            fetching: self.fetching,
+            suspended_script: self.suspended_script,
+            debug_children: self.debug_children,
+            outbound: self.outbound,
+            out: self.out,
+            pending: self.pending,
+        }
+    }
+
+    /// Runs a command if `source` may run it now.
+    ///
+    /// # Errors
+    /// Why it may not. No reply was written.
+    pub(crate) fn run(
+        &mut self,
+        source: Source<'_>,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Result<Flow, CmdError> {
+        if !matches!(source, Source::Import) {
+            // Forget the cached hash of the first key: it is matched by memory address, which another key may have
+            // by now.
+            self.ctx.first_key_hash = None;
+        }
+        admit(&mut self.ctx, source, command, args)?;
+        if self.ctx.keyspace.tier().is_some() {
+            fetch_now(&mut self.ctx, self.eviction, command, args)?;
+        }
+        Ok(self.run_admitted(source, command, args))
+    }
+
+    /// Runs a command that has passed `checks`.
+    fn run_admitted(&mut self, source: Source<'_>, command: CommandId, args: &Args<'_>) -> Flow {
+        let is_shown = !self.ctx.server.clients.monitors.is_empty()
+            && !matches!(source, Source::Blocked | Source::Import);
+        if is_shown {
+            show_script_to_monitors(&mut self.ctx, command, args);
+        }
+        let is_tracked = self.ctx.server.tracking.is_on()
+            && self
+                .ctx
+                .server
+                .clients
+                .has_flag(self.ctx.conn, SessionFlags::TRACKING);
+        if is_tracked {
+            prefetch_read_key(&self.ctx, command, args);
+        }
+        let mut flow = self.execute(command, args);
+        if is_tracked {
+            // Do this before the effects: they may run commands of blocked clients, which change the keys again.
+            note_read_keys(&mut self.ctx, command, args);
+        }
+        if self.ctx.server.effects.any {
+            flow = self.apply_effects(source, command, args);
+        }
+        if is_shown && flow != Flow::Postponed {
+            let origin = matches!(source, Source::Script(_)).then_some("lua");
+            feed_monitors(&mut self.ctx, command, args, origin);
+        }
+        flow
+    }
+
+    /// Runs the command's handler and any script that it starts, updates the statistics, and records the changes.
+    /// The caller applies the other effects. Returns `Halt` if the script was suspended.
+    #[inline(always)]
+    fn execute(&mut self, command: CommandId, args: &Args<'_>) -> Flow {
+        let ctx = &mut self.ctx;
+        let row = ctx.commands.row(command);
+        let spec = row.spec;
+        debug_assert!(
+            spec.accepts(args),
+            "{} reads words that the request does not have",
+            spec.name
+        );
+        debug_assert!(
+            !ctx.server.effects.any,
+            "{} would carry out the effects of the command before it",
+            spec.name
+        );
+        ctx.command = command;
+        let mut start = CommandStart::now(ctx);
+        let changes = begin_record(ctx);
+        if ctx.keyspace.has_expired_elements() {
+            expire_elements_before(ctx, command, args);
+        }
+        let mut result = if row.limits_reply {
+            run_with_reply_limit(ctx, row.run, args)
+        } else {
+            call_handler(ctx, row.run, args)
+        };
+        if ctx.server.effects.run_script {
+            match self.run_script(command, args, start.began_ns) {
+                ScriptEnd::Over(outcome) => result = outcome,
+                ScriptEnd::Suspended => return Flow::Halt,
+            }
+        }
+        let ctx = &mut self.ctx;
+        if ctx.server.effects.any && ctx.server.effects.wait.is_some() {
+            // A command that blocks is counted in the statistics only when it ends.
+            ctx.measured_ns = (ctx.stopwatch)();
+        } else {
+            if ctx.server.effects.any {
+                start.began_ns = start
+                    .began_ns
+                    .saturating_sub(ctx.server.effects.computed_ns);
+                ctx.server
+                    .stats
+                    .counters
+                    .count_earlier(ctx.server.effects.computed_ns);
+            }
+            finish_command(ctx, command, args, result, start);
+        }
+        if ctx.keyspace.has_changes() {
+            pass_on_changes(ctx);
+            // Blocked clients must wait until the whole transaction or script has ended.
+            ctx.server.effects.any |= ctx.keyspace.has_ready();
+        }
+        if let Some(changes) = changes {
+            end_record(ctx, command, args, changes, start.db);
+        }
+        Flow::Continue
+    }
+}
+
+/// Runs `act` as the server itself, without a client (to change the role, for example), and applies its effects.
+pub(crate) fn as_server(server: &mut ServerState, act: impl FnOnce(&mut ServerCtx<'_>)) {
+    let mut dispatcher = server.own_dispatcher();
+    act(&mut dispatcher.ctx);
+    dispatcher.apply_own_effects();
+}

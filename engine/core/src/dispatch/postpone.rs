@@ -1,0 +1,37 @@
+//! Postpones a request that cannot finish yet. Other clients are served meanwhile, and later it runs from the start.
+
+use super::Flow;
+use crate::client::{Awaited, SessionFlags};
+use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_base::ids::PRIMARY;
+use dovetail_command::computation::Computation;
+
+/// Makes the current request wait for `awaited`, and undoes what the start of the request has changed in the session.
+pub(super) fn postpone(ctx: &mut ServerCtx<'_>, awaited: Awaited) -> Flow {
+    ctx.server.clients.postpone(ctx.conn, awaited);
+    let session = ctx.session();
+    if session.flags.take(SessionFlags::ASKED) {
+        session.flags.set(SessionFlags::ASKING);
+    }
+    session.commands -= 1;
+    if let Some(client) = ctx.server.tracking.get_mut(ctx.conn) {
+        client.postpone_request();
+    }
+    Flow::Postponed
+}
+
+/// Begins the long computation that the running command needs, unless other computations come first. The client
+/// waits, and its request runs again later.
+pub(super) fn wait_for_computation(ctx: &mut ServerCtx<'_>, computation: Box<Computation>) -> Flow {
+    let has_begun = ctx.server.clients.begin_computation(computation);
+    if ctx.conn == PRIMARY {
+        // The primary's change is not postponed like a request: it stays in the stream and is executed later.
+        debug_assert!(has_begun, "the change would never be executed");
+        return Flow::Postponed;
+    }
+    if !has_begun && ctx.server.clients.computation().is_none() {
+        // Wake the client here: no other computation is running whose end would resume it.
+        ctx.server.clients.postponed.wake();
+    }
+    postpone(ctx, Awaited::EndOfPause)
+}

@@ -1,0 +1,148 @@
+//! Records the changes of a command for the log and the replicas.
+
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::persistence::PersistenceState;
+use crate::replication::Replication;
+use dovetail_base::{DbIndex, Now};
+use dovetail_command::keys::keys_of;
+use dovetail_command::spec::Flags;
+use dovetail_command::{CommandId, KeyFlags, Propagation};
+use dovetail_dataset::keyspace::ElementUse;
+use dovetail_resp::Args;
+
+/// Begins to record the changes of a command. Returns the number of changes before it, or `None` if
+/// neither the log nor a replica wants changes.
+#[inline]
+pub(super) fn begin_record(ctx: &mut ServerCtx<'_>) -> Option<u64> {
+    ctx.propagation.is_recording().then(|| {
+        ctx.propagation.begin_unit();
+        ctx.propagation.begin_command();
+        ctx.keyspace.change_count()
+    })
+}
+
+/// Records a command if it has changed something. `changes` is the number of changes before the command,
+/// `db` the database that was selected then.
+#[inline(never)]
+pub(crate) fn end_record(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    changes: u64,
+    db: DbIndex,
+) {
+    let commands = ctx.commands;
+    let row = commands.row(command);
+    let writes = row.flags.intersects(Flags::WRITE);
+    debug_assert!(
+        !row.flags.intersects(Flags::READONLY)
+            || ctx.propagation.is_forced()
+            || ctx.keyspace.change_count() == changes,
+        "{} has changed data, but neither the log nor a replica will know",
+        row.full_name
+    );
+    let has_changed = writes && ctx.keyspace.change_count() != changes;
+    let is_needed = has_changed || ctx.propagation.is_forced();
+    if is_needed && (row.is_renamed || row.is_newer) && ctx.propagation.is_as_sent() {
+        choose_record(ctx, command, args);
+    }
+    ctx.propagation.end_command(db, args, is_needed);
+    if is_needed {
+        let end = ctx.propagation.end_offset();
+        ctx.session().last_write_offset = end;
+    }
+    if !writes && row.spec.keys.is_empty() {
+        ctx.propagation.end_unit_of_removals();
+    } else {
+        ctx.propagation.end_unit();
+    }
+}
+
+/// Chooses how to record a command that replicas or readers of the log may not know. For a command newer than Redis
+/// 7.0, it records the values of its keys, unless the handler has recorded older commands in its place.
+#[cold]
+fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    let row = ctx.commands.row(command);
+    if !row.is_newer {
+        return ctx.propagation.rename_command(row.spec.name, args);
+    }
+    let words = keys_of(row.spec, args).unwrap_or_default();
+    for word in words
+        .iter()
+        .filter(|word| !word.flags.intersects(KeyFlags::RO))
+    {
+        let key = ctx.keyspace.key(args.get(word.index));
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&key);
+        // A value that the command has changed is hot.
+        if !entry.is_some_and(|entry| entry.is_cold()) {
+            ctx.propagation.replace_with_value(key.bytes, entry);
+        }
+    }
+}
+
+/// Removes expired elements from the keys of a command that writes.
+#[cold]
+pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    let row = ctx.commands.row(command);
+    if !row.flags.intersects(Flags::WRITE) {
+        return;
+    }
+    let Ok(keys) = keys_of(row.spec, args) else {
+        return;
+    };
+    for word in keys {
+        // A write command may copy any element of a key that it only reads, so remove all expired elements of that
+        // key.
+        let used = if word.flags.intersects(KeyFlags::RO) {
+            ElementUse::Any
+        } else {
+            ElementUse::Named
+        };
+        let key = ctx.keyspace.key(args.get(word.index));
+        let words = &mut args.iter_from(1);
+        ctx.keyspace
+            .expire_elements_before(ctx.db, &key, used, words);
+    }
+}
+
+/// Appends the changes recorded so far to the append-only file and the replication backlog.
+pub(crate) fn flush_propagation(ctx: &mut ServerCtx<'_>) {
+    flush_units(
+        ctx.propagation,
+        ctx.server.persistence,
+        ctx.server.replication,
+        ctx.now,
+    );
+}
+
+/// Switches the recording of changes on if the append-only file, replicas or other servers need them, and
+/// otherwise off.
+pub(crate) fn update_recording(ctx: &mut ServerCtx<'_>) {
+    let is_wanted = ctx.server.persistence.keeps_log() || ctx.server.replication.has_active_link();
+    ctx.propagation.set_recording(is_wanted);
+    ctx.keyspace.records_removed = is_wanted || ctx.server.tracking.is_on();
+}
+
+/// Passes the complete units to the AOF and to the replication links, if these are in use. An open unit stays buffered
+/// until it is complete.
+pub(crate) fn flush_units(
+    propagation: &mut Propagation,
+    persistence: &mut PersistenceState,
+    replication: &mut Replication,
+    now: Now,
+) {
+    let batch = propagation.complete_batch(replication.db());
+    let has_reader = persistence.keeps_log() || replication.has_active_link();
+    if batch.bytes.is_empty() || !has_reader {
+        return;
+    }
+    debug_assert!(
+        propagation.is_recording(),
+        "changes were recorded before a reader could get all of them"
+    );
+    if persistence.keeps_log() {
+        persistence.append(now, &propagation.for_log(batch.bytes), batch.end_offset);
+    }
+    replication.send_changes(batch);
+    propagation.clear();
+}

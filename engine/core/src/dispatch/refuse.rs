@@ -1,0 +1,184 @@
+//! Refuses a client's request: sends the error, and marks or aborts the client's transaction.
+
+use super::Flow;
+use super::checks::slots::is_redirection;
+use super::request_info::runs_queue;
+use crate::client::{SessionFlags, unwatch_all};
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::stats::{error_text, reply_with_error};
+use crate::tracking::begin_tracked_request;
+use dovetail_command::table::LookupError;
+use dovetail_command::{CmdError, CommandId, opaque};
+use dovetail_resp::{Args, HTTP_WARNING, is_http};
+use dovetail_seam::log_event;
+
+/// The error for an unknown command repeats at most this much of its arguments.
+const UNKNOWN_WORDS_BYTES: usize = 128;
+
+/// Disconnects a replica that sent a command with a reply. The reply would be mixed into the replica's stream of
+/// changes, and the replica would execute it as a change.
+pub(super) fn disconnect_replica(
+    ctx: &mut ServerCtx<'_>,
+    command: Option<CommandId>,
+    reply: &[u8],
+) -> Flow {
+    let name = command.map_or("<unknown>", |command| &*ctx.commands.row(command).full_name);
+    let replica = ctx.server.clients.peer_text(ctx.conn);
+    let line =
+        format!("Replica generated a reply to command '{name}', disconnecting it: {replica}");
+    ctx.host.log(log_event::REPLICA_REPLIED, &line);
+    if let Some(error) = reply.strip_prefix(b"-").map(error_text) {
+        let line = format!(
+            "== CRITICAL == This master is sending an error to its replica: '{error}' after processing \
+                 the command '{name}'"
+        );
+        ctx.host.log(log_event::REPLICA_REPLIED, &line);
+    }
+    ctx.server.clients.close_now(ctx.conn);
+    Flow::Halt
+}
+
+/// Replies with an error instead of running the command. Inside MULTI, EXEC will fail because of it.
+#[cold]
+pub(crate) fn refuse(ctx: &mut ServerCtx<'_>, command: CommandId, error: &CmdError) -> Flow {
+    ctx.server.stats.commands[usize::from(command)].rejected += 1;
+    if runs_queue(ctx, command) {
+        return refuse_exec(ctx, command, error);
+    }
+    mark_transaction_failed(ctx);
+    send_refusal(ctx, Some(command), error)
+}
+
+/// Refuses an EXEC, which ends the transaction if there is one.
+fn refuse_exec(ctx: &mut ServerCtx<'_>, command: CommandId, error: &CmdError) -> Flow {
+    let session = ctx.session();
+    session.multi = None;
+    session.flags.clear(SessionFlags::MULTI);
+    unwatch_all(ctx);
+    ctx.server.clients.update_memory(ctx.conn);
+    debug_assert!(
+        runs_queue(ctx, command),
+        "only EXEC ends a transaction that is refused"
+    );
+    if is_redirection(error) {
+        return send_refusal(ctx, Some(command), error);
+    }
+    let text = error.to_string();
+    let reason = text.strip_prefix("ERR ").unwrap_or(&text);
+    let text = format!("EXECABORT Transaction discarded because of: {reason}");
+    send_refusal(ctx, Some(command), &CmdError::text(text))
+}
+
+/// Sends the error for a refused request. `command` is `None` if the request names no known command.
+fn send_refusal(ctx: &mut ServerCtx<'_>, command: Option<CommandId>, error: &CmdError) -> Flow {
+    let mark = ctx.reply.buf.mark();
+    reply_with_error(ctx, error);
+    let session = ctx.session();
+    if session
+        .flags
+        .intersects(SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT)
+    {
+        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+        ctx.reply.buf.truncate(mark);
+    } else if session.flags.intersects(SessionFlags::REPLICA) {
+        return disconnect_replica(ctx, command, &[b"-", &*error.line()].concat());
+    }
+    Flow::Continue
+}
+
+fn mark_transaction_failed(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    if let Some(multi) = &mut session.multi {
+        multi.broken = true;
+    }
+}
+
+/// Refuses a request for an unknown command, or with the wrong number of arguments.
+#[cold]
+pub(super) fn refuse_malformed(
+    ctx: &mut ServerCtx<'_>,
+    command: Result<CommandId, LookupError>,
+    args: &Args<'_>,
+) -> Flow {
+    let flags = ctx.session().flags;
+    if flags.intersects(SessionFlags::CLOSING) {
+        return Flow::Halt;
+    }
+    if flags.intersects(SessionFlags::TRACKING) {
+        begin_tracked_request(ctx, None);
+    }
+    match command {
+        Ok(command) => {
+            let name = ctx.commands.row(command).full_name.clone();
+            refuse(ctx, command, &CmdError::Arity(name))
+        }
+        Err(LookupError::Subcommand(container)) => {
+            let container = ctx.commands.row(container).full_name.to_uppercase();
+            let hint = format!("'. Try {container} HELP.");
+            let sub = args.get(1);
+            let sub = &sub[..sub.len().min(UNKNOWN_WORDS_BYTES)];
+            mark_transaction_failed(ctx);
+            send_refusal(
+                ctx,
+                None,
+                &CmdError::quoting("ERR unknown subcommand '", sub, &hint),
+            )
+        }
+        Err(LookupError::Command) => {
+            let name = args.get(0);
+            if is_http(name) {
+                return close_http(ctx);
+            }
+            mark_transaction_failed(ctx);
+            // In Sentinel mode, give no hint: the command may be valid, but only on data servers.
+            let hint = ctx.host.sentinel().is_none().then(|| hint_for(ctx, args));
+            let error = unknown_command(args, hint.flatten());
+            send_refusal(ctx, None, &CmdError::Bytes(error))
+        }
+    }
+}
+
+/// Closes a connection that speaks HTTP, without a reply: a web page may abuse a user's browser to send
+/// commands.
+fn close_http(ctx: &mut ServerCtx<'_>) -> Flow {
+    ctx.host.log(log_event::HTTP_REFUSED, HTTP_WARNING);
+    ctx.server.clients.close_now(ctx.conn);
+    Flow::Halt
+}
+
+/// The hint for an unknown command: the module that it needs, or the command that the client probably meant.
+fn hint_for(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Option<String> {
+    let is_authenticated = !ctx
+        .server
+        .clients
+        .has_flag(ctx.conn, SessionFlags::UNAUTHENTICATED);
+    opaque::reason_for_unknown_command(ctx, args, is_authenticated).or_else(|| {
+        let known = ctx.commands.nearest(args.get(0))?;
+        Some(format!("did you mean '{known}'?"))
+    })
+}
+
+/// The error for an unknown command. It repeats the arguments up to a length, and ends with the `hint`.
+fn unknown_command(args: &Args<'_>, hint: Option<String>) -> Box<[u8]> {
+    let name = args.get(0);
+    let mut words = Vec::new();
+    for word in args.iter_from(1) {
+        if words.len() >= UNKNOWN_WORDS_BYTES {
+            break;
+        }
+        let room = UNKNOWN_WORDS_BYTES - words.len();
+        words.push(b'\'');
+        words.extend_from_slice(&word[..word.len().min(room)]);
+        words.extend_from_slice(b"' ");
+    }
+    let name = &name[..name.len().min(128)];
+    let hint = hint.map_or_else(String::new, |hint| format!("({hint})"));
+    let parts: [&[u8]; 5] = [
+        b"ERR unknown command '",
+        name,
+        b"', with args beginning with: ",
+        &words,
+        hint.as_bytes(),
+    ];
+    parts.concat().into()
+}

@@ -1,0 +1,213 @@
+//! Handles one request of a client: refuses, postpones, queues or runs it.
+//!
+//! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
+
+use super::checks::rules::check_rules;
+use super::checks::slots::{check_slots, serves_only_key};
+use super::checks::{Refusal, Source, admit_client, check_maxmemory, has_special_mode};
+use super::postpone::postpone;
+use super::refuse::{disconnect_replica, refuse, refuse_malformed};
+use super::request_info::runs_queue;
+use super::{Dispatcher, Flow};
+use crate::blocking::{classify_reply, note_reply_start, queue_shows_nothing};
+use crate::client::{Awaited, SessionFlags};
+use crate::ctx::Caller as _;
+use crate::pubsub::send_own_messages;
+use crate::tiering::Values;
+use crate::tracking::begin_tracked_request;
+use crate::transaction::queue_command;
+use dovetail_command::CommandId;
+use dovetail_command::spec::Traits;
+use dovetail_command::table::LookupError;
+use dovetail_resp::Args;
+
+impl Dispatcher<'_> {
+    /// Runs one request of a client, or refuses it, or postpones it.
+    #[inline]
+    pub(crate) fn handle_request(
+        &mut self,
+        command: Result<CommandId, LookupError>,
+        args: &Args<'_>,
+    ) -> Flow {
+        let Some(conn) = self.ctx.server.clients.get_mut(self.ctx.conn) else {
+            return Flow::Halt;
+        };
+        let flags = conn.session.flags;
+        debug_assert!(
+            !flags.intersects(SessionFlags::WAITING),
+            "a request overtakes the one before it"
+        );
+        conn.session.commands += 1;
+        let command = match command {
+            Ok(command) if self.ctx.commands.row(command).spec.accepts(args) => command,
+            faulty => return refuse_malformed(&mut self.ctx, faulty, args),
+        };
+        conn.session.last_command = command;
+        if flags.intersects(SessionFlags::MODES) || has_special_mode(&self.ctx, command) {
+            return self.handle_with_all_checks(flags, command, args);
+        }
+        if flags.intersects(SessionFlags::SLOW_PATH)
+            && (flags.intersects(SessionFlags::RESTRICTED)
+                || flags.intersects(SessionFlags::TRACKING)
+                || !serves_only_key(&self.ctx, flags, command))
+        {
+            return self.handle_with_few_checks(flags, command, args);
+        }
+        if let Some(flow) = self.make_room_and_fetch(command, args) {
+            return flow;
+        }
+        // This is `run_admitted` without the steps for MONITOR and for tracking.
+        let reply_start = note_reply_start(&mut self.ctx);
+        let mut flow = self.execute(command, args);
+        if self.ctx.server.effects.any {
+            flow = self.apply_effects(Source::Client, command, args);
+        }
+        classify_reply(&mut self.ctx, command, reply_start);
+        flow
+    }
+
+    /// Runs a request that needs few checks: its client caches keys, or only the ACL rules and the hash slots must
+    /// be checked.
+    fn handle_with_few_checks(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        if flags.intersects(SessionFlags::TRACKING) {
+            begin_tracked_request(ctx, Some(command));
+        }
+        let admitted = check_rules(ctx, flags, command, args);
+        let admitted = admitted.and_then(|()| check_slots(ctx, flags, command, args));
+        let flow = match admitted {
+            Ok(()) => self.make_room_and_fetch(command, args).unwrap_or_else(|| {
+                let reply_start = note_reply_start(&mut self.ctx);
+                let flow = self.run_admitted(Source::Client, command, args);
+                classify_reply(&mut self.ctx, command, reply_start);
+                flow
+            }),
+            Err(error) => refuse(ctx, command, &error),
+        };
+        send_own_messages(&mut self.ctx);
+        flow
+    }
+
+    /// Runs a request with all checks, because the connection or the server is in a special mode, such as MULTI or a
+    /// pause.
+    #[cold]
+    fn handle_with_all_checks(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        if flags.intersects(SessionFlags::TRACKING) {
+            begin_tracked_request(ctx, Some(command));
+        }
+        match admit_client(ctx, self.eviction, flags, command, args) {
+            Ok(()) => {}
+            Err(Refusal::Error(error)) => {
+                let flow = refuse(ctx, command, &error);
+                // The checks may have evicted keys: send the messages that this has caused for the client itself.
+                send_own_messages(ctx);
+                return flow;
+            }
+            Err(Refusal::Postponed(awaited)) => return postpone(ctx, awaited),
+            Err(Refusal::Closing) => return Flow::Halt,
+        }
+        let traits = ctx.commands.row(command).spec.traits;
+        if flags.intersects(SessionFlags::MULTI) && !traits.intersects(Traits::RUNS_INSIDE_MULTI) {
+            let before = ctx.reply.buf.len();
+            let flow = queue_command(ctx, command, args);
+            send_own_messages(ctx);
+            if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
+                conn.delayed.note_unrelated(ctx.reply.buf.len() - before);
+            }
+            return flow;
+        }
+        if let Some(flow) = self.wait_for_values(command, args) {
+            send_own_messages(&mut self.ctx);
+            return flow;
+        }
+        self.run_in_special_mode(flags, command, args)
+    }
+
+    /// Applies `maxmemory` to a request, and then [`Self::wait_for_values`]. `None` if the request can run now.
+    #[inline(always)]
+    fn make_room_and_fetch(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
+        if self.ctx.config.memory.maxmemory.bytes > 0
+            && let Err(error) = check_maxmemory(&mut self.ctx, self.eviction, command, args)
+        {
+            return Some(refuse(&mut self.ctx, command, &error));
+        }
+        self.ctx.keyspace.tier()?;
+        self.wait_for_values(command, args)
+    }
+
+    /// Postpones a request whose values are cold, or refuses it if they cannot be read. `None` if it can run now.
+    #[inline]
+    fn wait_for_values(&mut self, command: CommandId, args: &Args<'_>) -> Option<Flow> {
+        self.ctx.keyspace.tier()?;
+        match self
+            .fetching
+            .ask(&mut self.ctx, self.eviction, command, args)
+        {
+            Values::Hot => None,
+            Values::Awaited => Some(postpone(&mut self.ctx, Awaited::Store)),
+            Values::Unreadable(error) => Some(refuse(&mut self.ctx, command, &error)),
+        }
+    }
+
+    /// Runs a command that has passed all checks. Its reply may be suppressed (CLIENT REPLY) or replaced later.
+    fn run_in_special_mode(
+        &mut self,
+        flags: SessionFlags,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Flow {
+        let ctx = &mut self.ctx;
+        let (mark, before) = (ctx.reply.buf.mark(), ctx.reply.buf.len());
+        if flags.intersects(SessionFlags::REPLY_SKIP_NEXT) {
+            let session = ctx.session();
+            session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+            session.flags.set(SessionFlags::REPLY_SKIP);
+        }
+        let mut reply_start = note_reply_start(ctx);
+        if let Some(start) = &mut reply_start
+            && runs_queue(ctx, command)
+        {
+            // An EXEC with arguments has conditions on keys, so its reply reveals data.
+            start.is_exec_without_data = args.len() == 1 && queue_shows_nothing(ctx);
+        }
+        let flow = self.run_admitted(Source::Client, command, args);
+        let ctx = &mut self.ctx;
+        if flow == Flow::Postponed {
+            let session = ctx.session();
+            if session.flags.take(SessionFlags::REPLY_SKIP) {
+                session.flags.set(SessionFlags::REPLY_SKIP_NEXT);
+            }
+            send_own_messages(ctx);
+            return flow;
+        }
+        classify_reply(ctx, command, reply_start);
+        let flags = ctx.session().flags;
+        if flags.intersects(SessionFlags::SILENT) {
+            // Replies to SUBSCRIBE and the like are messages, which CLIENT REPLY OFF does not suppress.
+            let traits = ctx.commands.row(command).spec.traits;
+            if !traits.intersects(Traits::REPLIES_WITH_MESSAGES) {
+                ctx.reply.buf.truncate(mark);
+            }
+            if !flags.intersects(SessionFlags::BLOCKED) {
+                ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+            }
+        }
+        send_own_messages(ctx);
+        if flags.intersects(SessionFlags::REPLICA) && ctx.reply.buf.mark() != mark {
+            let reply = ctx.reply.buf.to_vec().split_off(before);
+            return disconnect_replica(ctx, Some(command), &reply);
+        }
+        flow
+    }
+}

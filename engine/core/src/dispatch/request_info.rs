@@ -1,0 +1,182 @@
+//! The flags and the keys of a request: those of its command, of the script that it runs, or of its whole transaction.
+
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::transaction::QueuedCommand;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_command::keys::keys_of;
+use dovetail_command::spec::{Flags, Traits};
+use dovetail_command::{CommandId, Group, KeyFlags};
+use dovetail_lua::shebang;
+use dovetail_resp::Args;
+
+/// Flags of commands on keys, which a MONITOR connection may not run.
+pub(crate) const ACCESSES_KEYS: Flags = Flags::READONLY
+    .union(Flags::WRITE)
+    .union(Flags::MAY_REPLICATE);
+/// The flags of EVAL that are decided by the script's `#!lua flags=` line.
+const DECLARED: Flags = Flags::WRITE
+    .union(Flags::MAY_REPLICATE)
+    .union(Flags::DENYOOM)
+    .union(Flags::STALE);
+
+/// The command flags of a request. For EXEC, they combine the flags of all queued commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestFlags {
+    /// The flags that at least one of the commands has.
+    pub(crate) any: Flags,
+    /// The flags that all commands have.
+    pub(super) all: Flags,
+}
+
+impl RequestFlags {
+    const fn of_one(flags: Flags) -> Self {
+        Self {
+            any: flags,
+            all: flags,
+        }
+    }
+
+    const fn join(self, other: Self) -> Self {
+        Self {
+            any: self.any.union(other.any),
+            all: self.all.common(other.all),
+        }
+    }
+}
+
+/// The flags of a request. For EXEC, they include those of the queued commands.
+pub(crate) fn request_flags(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> RequestFlags {
+    let own = RequestFlags::of_one(effective_flags(ctx, command, args));
+    own.join(flags_of_all(ctx, commands_of_exec(ctx, command)))
+}
+
+/// The combined flags of the queued commands.
+pub(crate) fn flags_of_all(ctx: &ServerCtx<'_>, queue: &[QueuedCommand]) -> RequestFlags {
+    let flags = queue.iter().map(|queued| {
+        let flags = effective_flags(ctx, queued.command, &queued.args.args());
+        RequestFlags::of_one(flags)
+    });
+    let neutral = RequestFlags {
+        any: Flags::none(),
+        all: Flags(u32::MAX),
+    };
+    flags.fold(neutral, RequestFlags::join)
+}
+
+/// Whether a request runs a script, itself or as a part of its transaction.
+pub(crate) fn runs_script(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let is_script = |id| ctx.commands.row(id).spec.group == Group::Scripting;
+    let queue = commands_of_exec(ctx, command);
+    is_script(command) || queue.iter().any(|it| is_script(it.command))
+}
+
+/// The queued commands that a request will run: those of the client's transaction if `command` is EXEC, otherwise none.
+pub(crate) fn commands_of_exec<'c>(
+    ctx: &'c ServerCtx<'_>,
+    command: CommandId,
+) -> &'c [QueuedCommand] {
+    let multi = runs_queue(ctx, command).then(|| ctx.multi()).flatten();
+    multi.map_or(&[], |multi| &multi.queue)
+}
+
+/// Whether the command is EXEC.
+pub(crate) fn runs_queue(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    let spec = ctx.commands.row(command).spec;
+    spec.traits.intersects(Traits::RUNS_QUEUE)
+}
+
+/// The flags that apply to a command. For EVAL, FCALL and their variants they depend on what the script
+/// declares.
+#[inline]
+pub(crate) fn effective_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
+    let flags = ctx.commands.row(command).flags;
+    // SKIP_MONITOR marks exactly the commands that run scripts.
+    if flags.intersects(Flags::SKIP_MONITOR) {
+        declared_flags(ctx, command, args)
+    } else {
+        flags
+    }
+}
+
+#[cold]
+fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
+    let row = ctx.commands.row(command);
+    let word = args.get(1);
+    let declared = if row.spec.traits.intersects(Traits::RUNS_FUNCTION) {
+        let Some(function) = ctx.server.scripts.functions.find(word) else {
+            // FCALL itself reports that there is no such function.
+            return row.flags;
+        };
+        Some(function.flags)
+    } else if row.spec.traits.intersects(Traits::RUNS_CACHED_SCRIPT) {
+        let script = ctx.server.scripts.find(word);
+        script.map(|script| ctx.server.scripts.declared(script))
+    } else {
+        // EVAL itself reports errors in the declaration.
+        shebang::read(word).ok().map(|(declared, _)| declared)
+    };
+    let Some(declared) = declared.filter(|declared| declared.any) else {
+        // A script without a `#!` line may call any command, so it must not run on stale data.
+        return row.flags.without(Flags::STALE);
+    };
+    let mut flags = row.flags.without(DECLARED);
+    if !declared.no_writes {
+        flags = flags | Flags::WRITE | Flags::MAY_REPLICATE;
+        if !declared.allow_oom {
+            flags = flags | Flags::DENYOOM;
+        }
+    }
+    if declared.allow_stale {
+        flags = flags | Flags::STALE;
+    }
+    flags
+}
+
+/// Returns the hash slot of a request's first key, and whether any other key is in a different slot.
+pub(crate) fn first_slot(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> (Option<u16>, bool) {
+    let (mut first, mut crosses) = (None, false);
+    each_key(ctx, command, args, &mut |key| {
+        let slot = slot_of(key);
+        crosses |= *first.get_or_insert(slot) != slot;
+    });
+    (first, crosses)
+}
+
+/// Calls `visit` with each key of a request; for EXEC, also with those of all queued commands. Shard channels count
+/// as keys.
+pub(crate) fn each_key(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(&[u8]),
+) {
+    each_word_with_slot(ctx, command, args, &mut |word, _| visit(word));
+}
+
+/// Like [`each_key`], but also passes the flags of each key. Shard channels have [`KeyFlags::NOT_KEY`].
+pub(crate) fn each_word_with_slot(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(&[u8], KeyFlags),
+) {
+    let mut visit_all = |command, args: &Args<'_>| {
+        // Ignore an invalid number of keys here: the command itself replies with the error.
+        let keys = keys_of(ctx.commands.row(command).spec, args).unwrap_or_default();
+        for key in keys {
+            visit(args.get(key.index), key.flags);
+        }
+    };
+    visit_all(command, args);
+    for queued in commands_of_exec(ctx, command) {
+        visit_all(queued.command, &queued.args.args());
+    }
+}

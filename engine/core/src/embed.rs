@@ -1,0 +1,370 @@
+//! The engine as a library: without sockets and a process, for one caller.
+
+use crate::commands::SERVER_FAMILIES;
+use crate::{Engine, EngineOptions};
+use dovetail_base::{ConnId, ListenerId, Now};
+use dovetail_command::Spec;
+use dovetail_config::{Config, Selector, UnknownBackend};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_memory::HeapPages;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::disk::NullDisk;
+use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
+use dovetail_seam::host::{Host, HostError, ProcessInfo, ProcessStats, StopSignal};
+use dovetail_seam::log_event::LogEvent;
+use dovetail_seam::machine::{Action, Machine, Outbox};
+use dovetail_seam::persistence::backend_names;
+use dovetail_seam::poller::{Endpoint, Event, SocketInfo, SystemError};
+use dovetail_seam::replication::replication_modes;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// A host without a process: it logs nothing, and refuses every operation that needs a process.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct NullHost;
+
+/// The system's error number for an operation that is not implemented (ENOSYS).
+const NOT_IMPLEMENTED: i32 = 38;
+/// The error for every call that [`NullHost`] refuses.
+const NO_PROCESS: &str = "this engine runs without a server process";
+
+impl Host for NullHost {
+    fn log(&mut self, _event: LogEvent, _line: &str) {}
+
+    fn take_signals(&mut self) -> Vec<StopSignal> {
+        Vec::new()
+    }
+
+    fn process_stats(&mut self) -> ProcessStats {
+        ProcessStats::default()
+    }
+
+    fn choose_poller(&mut self, _name: &str) -> Result<&'static str, HostError> {
+        Err(HostError(NO_PROCESS.to_owned()))
+    }
+
+    fn parse_endpoint(&mut self, _name: &str, _port: u16) -> Result<Endpoint, HostError> {
+        Err(HostError(NO_PROCESS.to_owned()))
+    }
+
+    fn update_listeners(&mut self, _config: &Config) -> Result<Vec<ListenerId>, HostError> {
+        Err(HostError(NO_PROCESS.to_owned()))
+    }
+
+    fn reconfigure(&mut self, _config: &mut Config) -> Result<(), HostError> {
+        Ok(())
+    }
+
+    fn rewrite_config(&mut self, _edit: &mut dyn FnMut(&[u8]) -> Vec<u8>) -> Result<(), HostError> {
+        Err(HostError(
+            "The server is running without a config file".to_owned(),
+        ))
+    }
+
+    fn sleep(&mut self, _micros: u64) {}
+
+    fn purge_memory(&mut self) {}
+
+    fn allocator_report(&mut self) -> String {
+        String::new()
+    }
+
+    fn crash(&mut self, _how: &str) {}
+}
+
+impl EngineOptions {
+    /// The minimal arguments for `Engine::new`: no disk, no process, and the default configuration.
+    #[must_use]
+    pub fn bare(families: &'static [&'static [Spec]], seed: u64) -> Self {
+        Self {
+            server_families: SERVER_FAMILIES,
+            families,
+            modules: &[],
+            indexes: &[],
+            http_endpoints: &[],
+            config: Config::default(),
+            seed,
+            pages: Rc::new(HeapPages),
+            host: Box::new(NullHost),
+            identity: ProcessInfo::default(),
+            disk: Rc::new(RefCell::new(NullDisk)),
+            persistence: &[],
+            policies: &[],
+            cold: None,
+            ack_policies: &[],
+            replication_links: Vec::new(),
+            cluster: None,
+            stopwatch: || 0,
+            open_debugger: None,
+        }
+    }
+
+    /// Limits the directives that select a backend of the engine to those that it has.
+    pub(crate) fn register_backends(&mut self) -> Result<(), UnknownBackend> {
+        let config = &mut self.config;
+        config.register_backends(Selector::Persistence, backend_names(self.persistence))?;
+        config.register_backends(Selector::MaxmemoryPolicy, maxmemory_policies(self.policies))?;
+        config.register_backends(Selector::TieredPolicy, tiered_policies(self.policies))?;
+        config.register_backends(Selector::AckPolicy, replication_modes(self.ack_policies))
+    }
+}
+
+/// An engine with one client: the caller. If the engine closes the connection, a new one is made.
+#[derive(Debug)]
+pub struct Embedded {
+    engine: Engine,
+    out: Outbox,
+    caller: ConnId,
+    /// The bytes received so far of a large argument, and its full length.
+    filling: Option<(Vec<u8>, usize)>,
+}
+
+impl Embedded {
+    /// Starts an engine for one caller.
+    ///
+    /// # Errors
+    /// As [`Engine::new`].
+    pub fn new(options: EngineOptions, now: Now) -> Result<Self, String> {
+        let mut engine = Engine::new(options)?;
+        let mut out = Outbox::default();
+        engine.start(now, "none", &mut out);
+        let caller = ConnId {
+            slot: 0,
+            generation: 0,
+        };
+        let mut embedded = Self {
+            engine,
+            out,
+            caller,
+            filling: None,
+        };
+        embedded.connect(now);
+        Ok(embedded)
+    }
+
+    fn connect(&mut self, now: Now) {
+        let here = Endpoint::Unix(String::new());
+        let socket_info = Box::new(SocketInfo {
+            peer: here.clone(),
+            local: here,
+            descriptor: -1,
+        });
+        let event = Event::Accepted {
+            conn: self.caller,
+            listener: ListenerId::clients(0),
+            socket_info,
+            certificate_users: None,
+        };
+        self.engine.on_event(now, event, &mut self.out);
+    }
+
+    /// The error that ended the engine, if there was one: the stored dataset cannot be loaded.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        self.engine.failure()
+    }
+
+    /// The databases, for reading values without a command. With a store for cold values, read them through
+    /// `Tier::with_value`.
+    #[must_use]
+    pub fn keyspace(&self) -> &Keyspace {
+        &self.engine.server.keyspace
+    }
+
+    /// Runs one request made of `words` and returns the bytes of its reply.
+    pub fn call(&mut self, now: Now, words: &[&[u8]]) -> Vec<u8> {
+        let mut wire = format!("*{}\r\n", words.len()).into_bytes();
+        for word in words {
+            wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
+            wire.extend_from_slice(word);
+            wire.extend_from_slice(b"\r\n");
+        }
+        self.raw(now, &mut wire)
+    }
+
+    /// Passes bytes to the engine as a client would send them, and returns all replies.
+    pub fn raw(&mut self, now: Now, wire: &mut [u8]) -> Vec<u8> {
+        let mut answer = Vec::new();
+        self.receive(now, wire);
+        loop {
+            self.engine.end_turn(now, &mut self.out);
+            self.refuse_to_connect();
+            if !self.engine.is_busy() {
+                break;
+            }
+        }
+        self.engine.drain_replies(&mut |_, reply: &mut ReplyBuf| {
+            answer.extend_from_slice(&reply.to_vec());
+            0
+        });
+        #[cfg(test)]
+        self.engine.check();
+        self.act(now);
+        answer
+    }
+
+    fn receive(&mut self, now: Now, wire: &mut [u8]) {
+        let mut rest = wire;
+        while !rest.is_empty() {
+            let Some((mut buffer, wanted)) = self.filling.take() else {
+                let event = Event::Received {
+                    conn: self.caller,
+                    bytes: rest,
+                };
+                self.engine.on_event(now, event, &mut self.out);
+                return self.act(now);
+            };
+            let (part, after) = rest.split_at_mut((wanted - buffer.len()).min(rest.len()));
+            buffer.extend_from_slice(part);
+            rest = after;
+            if buffer.len() < wanted {
+                self.filling = Some((buffer, wanted));
+            } else {
+                let event = Event::Filled {
+                    conn: self.caller,
+                    buffer,
+                };
+                self.engine.on_event(now, event, &mut self.out);
+                self.act(now);
+            }
+        }
+    }
+
+    /// Carries out the actions that the engine has requested, in place of a poller.
+    fn act(&mut self, now: Now) {
+        self.refuse_to_connect();
+        for action in std::mem::take(&mut self.out.actions) {
+            match action {
+                Action::Fill { buffer, wanted, .. } => {
+                    debug_assert!(self.filling.is_none(), "one word at a time is filled");
+                    self.filling = Some((buffer, wanted));
+                }
+                Action::Close(conn, _) => {
+                    debug_assert_eq!(conn, self.caller, "there is only one client");
+                    self.filling = None;
+                    let result = Ok(());
+                    self.engine
+                        .on_event(now, Event::Closed { conn, result }, &mut self.out);
+                    self.caller.generation = self.caller.generation.wrapping_add(1);
+                    self.connect(now);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Reports that connections to other servers cannot be opened: there is no poller.
+    fn refuse_to_connect(&mut self) {
+        let error = SystemError {
+            op: "connect",
+            errno: NOT_IMPLEMENTED,
+        };
+        self.out.actions.retain(|action| {
+            if let Action::Connect { ticket, .. } = action {
+                self.engine.on_connect_started(*ticket, Err(error));
+            }
+            !matches!(action, Action::Connect { .. })
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use dovetail_commands::FAMILIES;
+
+    fn at(millis: u64) -> Now {
+        Now {
+            monotonic: dovetail_base::Micros::from_millis(millis),
+            unix_us: millis * 1000,
+        }
+    }
+
+    fn text(bytes: Vec<u8>) -> String {
+        String::from_utf8(bytes).unwrap()
+    }
+
+    #[test]
+    fn a_request_is_answered() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        assert_eq!(text(engine.call(at(1), &[b"SET", b"k", b"v"])), "+OK\r\n");
+        assert_eq!(text(engine.call(at(1), &[b"GET", b"k"])), "$1\r\nv\r\n");
+        assert_eq!(text(engine.call(at(1), &[b"INCR", b"n"])), ":1\r\n");
+        let unknown = "-ERR unknown command 'nosuch', with args beginning with: 'a' \r\n";
+        assert_eq!(text(engine.call(at(1), &[b"nosuch", b"a"])), unknown);
+    }
+
+    #[test]
+    fn a_closed_connection_is_replaced_by_a_new_one() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        engine.call(at(1), &[b"SET", b"k", b"v"]);
+        engine.call(at(1), &[b"SELECT", b"5"]);
+        assert_eq!(text(engine.call(at(1), &[b"QUIT"])), "+OK\r\n");
+        assert_eq!(text(engine.call(at(1), &[b"GET", b"k"])), "$1\r\nv\r\n");
+        let bad = text(engine.raw(at(1), b"*1\r\n!\r\n".to_vec().as_mut_slice()));
+        assert!(bad.starts_with("-ERR Protocol error"), "{bad}");
+        assert_eq!(text(engine.call(at(1), &[b"PING"])), "+PONG\r\n");
+    }
+
+    #[test]
+    fn pipelined_requests_are_answered_in_order() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        let mut wire = Vec::new();
+        let mut expected = String::new();
+        for n in 0..100 {
+            wire.extend_from_slice(b"*2\r\n$4\r\nINCR\r\n$1\r\nn\r\n");
+            expected.push_str(&format!(":{}\r\n", n + 1));
+        }
+        assert_eq!(text(engine.raw(at(1), &mut wire)), expected);
+    }
+
+    #[test]
+    fn a_request_received_in_two_pieces_gets_one_reply() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        let wire = b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$5\r\nhello\r\n*2\r\n$3\r\nGET\r\n$1\r\nk\r\n";
+        for cut in 1..wire.len() {
+            let mut first = wire[..cut].to_vec();
+            let mut second = wire[cut..].to_vec();
+            let mut answer = engine.raw(at(1), &mut first);
+            answer.extend(engine.raw(at(1), &mut second));
+            assert_eq!(text(answer), "+OK\r\n$5\r\nhello\r\n", "cut at {cut}");
+        }
+    }
+
+    #[test]
+    fn exec_runs_all_queued_commands_or_none() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        let mut wire = b"MULTI\r\nSET a 1\r\nINCR a\r\nEXEC\r\n".to_vec();
+        let expected = "+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:2\r\n";
+        assert_eq!(text(engine.raw(at(1), &mut wire)), expected);
+        let mut wire = b"MULTI\r\nSET a 1 x y\r\nnosuch\r\nEXEC\r\nGET a\r\n".to_vec();
+        let answer = text(engine.raw(at(1), &mut wire));
+        assert!(
+            answer.ends_with(
+                "-EXECABORT Transaction discarded because of previous errors.\r\n$1\r\n2\r\n"
+            ),
+            "{answer}"
+        );
+    }
+
+    #[test]
+    fn get_does_not_return_an_expired_key() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1000)).unwrap();
+        engine.call(at(1000), &[b"SET", b"k", b"v", b"PX", b"10"]);
+        assert_eq!(text(engine.call(at(1005), &[b"GET", b"k"])), "$1\r\nv\r\n");
+        assert_eq!(text(engine.call(at(1011), &[b"GET", b"k"])), "$-1\r\n");
+    }
+
+    #[test]
+    fn a_subscriber_receives_the_messages_it_publishes() {
+        let mut engine = Embedded::new(EngineOptions::bare(FAMILIES, 1), at(1)).unwrap();
+        engine.raw(at(1), b"HELLO 3\r\n".to_vec().as_mut_slice());
+        engine.raw(at(1), b"SUBSCRIBE c\r\n".to_vec().as_mut_slice());
+        let answer = text(engine.raw(at(1), b"PUBLISH c hi\r\n".to_vec().as_mut_slice()));
+        assert!(
+            answer.contains(">3\r\n$7\r\nmessage\r\n$1\r\nc\r\n$2\r\nhi\r\n"),
+            "{answer}"
+        );
+        assert!(answer.contains(":1\r\n"), "{answer}");
+    }
+}

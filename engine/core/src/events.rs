@@ -1,0 +1,197 @@
+//! Gives each event to the part that it is for.
+
+use crate::Engine;
+use crate::client::{
+    Origin, SessionFlags, on_accept_failed, on_drained, on_end_of_input, on_stalled, remove_client,
+};
+use crate::cluster::{is_for_bus, on_slot_source_closed};
+use crate::outbound::{ConnectionEvent, Purpose, outbound_event};
+use crate::replication::forget_replica;
+use dovetail_base::{ConnId, ListenerPurpose};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::{Action, ConnectTicket, Machine as _};
+use dovetail_seam::poller::{CertificateUsers, Close, Event, SocketInfo};
+
+impl Engine {
+    /// Prepares the engine when an event loop starts: at startup, and again after a switch to another poller.
+    pub(crate) fn on_start(&mut self, poller: &'static str) {
+        let server = &mut self.server;
+        let before = std::mem::replace(&mut server.stats.counters.poller, poller);
+        let options = server.host.socket_options(&server.config);
+        server.out.actions.push(Action::Options(options));
+        let most = server.host.max_connections(poller);
+        server.clients.supported = most;
+        let wanted = server.config.limits.maxclients as usize;
+        if most < wanted {
+            let line =
+                format!("The poller {poller} supports only {most} clients; maxclients is {wanted}");
+            server.host.log(log_event::POLLER_LIMIT, &line);
+        }
+        if before.is_empty() {
+            server.stats.counters.started = server.now.monotonic;
+            server.stats.counters.started_unix_secs = server.now.unix_secs();
+            let facts = server.host.process_stats();
+            server.stats.counters.startup_memory = facts.used_memory;
+            server
+                .replication
+                .set_available_memory(facts.available_memory);
+            server.keyspace.set_now(server.now);
+            server.host.check_io_threads(&server.config);
+            if let Some(loaded) = self.loader.begin_loading(server) {
+                self.replicator.on_loaded(server, loaded);
+            }
+        } else if before != poller {
+            let line = format!("Now using the poller {poller}");
+            server.host.log(log_event::POLLER_CHOSEN, &line);
+        }
+    }
+
+    /// Handles an event of the poller or of a link.
+    pub(crate) fn handle_event(&mut self, event: Event<'_>) {
+        let server = &mut self.server;
+        if is_for_bus(server, &event) {
+            if let Some(bus) = &mut server.cluster {
+                bus.on_event(server.now, event, &mut server.out);
+            }
+            return;
+        }
+        self.replicator.detect_stall(server);
+        if server.scripts.busy.is_none() {
+            server.keyspace.set_now(server.now);
+        }
+        if let Event::Received { conn, bytes } = event {
+            return match self.requests.on_received(server, conn, bytes) {
+                Origin::Client => {}
+                Origin::SlotSource => self.node.on_slot_source_received(server, conn, bytes),
+                Origin::Other => self.pass_on(&Event::Received { conn, bytes }),
+            };
+        }
+        self.requests.run_coalesced(server);
+        match event {
+            Event::Filled { conn, buffer } => return self.requests.on_filled(server, conn, buffer),
+            Event::Accepted {
+                conn,
+                listener,
+                socket_info,
+                certificate_users,
+            } => {
+                return self.on_accepted(
+                    conn,
+                    listener.purpose,
+                    *socket_info,
+                    certificate_users.as_deref(),
+                );
+            }
+            Event::AcceptFailed { error, .. } => return on_accept_failed(server, error),
+            Event::Woken => return self.signals.on_woken(server),
+            Event::EndOfInput { conn } => on_end_of_input(server, conn),
+            Event::Stalled { conn, unsent } => on_stalled(server, conn, unsent),
+            Event::Drained { conn } => on_drained(server, conn),
+            Event::Closed { conn, .. } => self.on_closed(conn),
+            Event::Connected { .. } | Event::Received { .. } => {}
+        }
+        self.pass_on(&event);
+    }
+
+    fn on_accepted(
+        &mut self,
+        conn: ConnId,
+        purpose: ListenerPurpose,
+        socket_info: SocketInfo,
+        users: Option<&CertificateUsers>,
+    ) {
+        let server = &mut self.server;
+        match purpose {
+            ListenerPurpose::Clients | ListenerPurpose::TlsClients => {
+                self.acceptor
+                    .on_accepted(server, conn, socket_info, purpose.uses_tls(), users);
+            }
+            ListenerPurpose::Monitoring => {
+                self.http_clients.on_accepted(server, conn, &socket_info)
+            }
+            // Reached only if this server has no cluster bus: otherwise `is_for_bus` has routed the event to it.
+            ListenerPurpose::ClusterBus | ListenerPurpose::TlsClusterBus => {
+                server.out.actions.push(Action::Close(conn, Close::Now));
+            }
+        }
+    }
+
+    /// Tells all parts that a client has disconnected, so that they forget it.
+    pub(crate) fn on_closed(&mut self, conn: ConnId) {
+        let server = &mut self.server;
+        let Some(flags) = remove_client(server, conn) else {
+            return;
+        };
+        if !server.replication.replicas().is_empty() {
+            forget_replica(server, conn);
+        }
+        if flags.intersects(SessionFlags::SLOT_SOURCE) {
+            on_slot_source_closed(server, conn);
+        }
+    }
+
+    /// Passes on an event that may concern a visitor, or a connection to another server.
+    fn pass_on(&mut self, event: &Event<'_>) {
+        self.http_clients.on_event(&mut self.server, event);
+        if let Some((purpose, ticket, event)) = outbound_event(&mut self.server, event) {
+            self.on_outbound_event(purpose, ticket, event);
+        }
+    }
+
+    /// Reports connections that could not be opened, and closes those that are not wanted any more.
+    pub(crate) fn report_failed_connects(&mut self) {
+        if !self.server.outbound.has_work() {
+            return;
+        }
+        self.server
+            .outbound
+            .close_unwanted(&mut self.server.out.actions);
+        while let Some((ticket, failed, error)) = self.server.outbound.next_failed() {
+            let event = ConnectionEvent::Ended(Some(error.to_string()));
+            self.on_outbound_event(failed.purpose, ticket, event);
+        }
+    }
+
+    fn on_outbound_event(
+        &mut self,
+        purpose: Purpose,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        let server = &mut self.server;
+        match purpose {
+            Purpose::Migration => self.migrator.on_event(server, ticket, event),
+            Purpose::Primary => self
+                .replicator
+                .on_event(server, &mut self.loader, ticket, event),
+            Purpose::Fanout => self.fanouts.on_event(server, ticket, &event),
+            Purpose::SlotMove => self.node.on_event(server, ticket, event),
+        }
+    }
+
+    /// Handles the events of all links, before the other work at the end of a turn.
+    pub(crate) fn serve_links(&mut self) {
+        if !self.links.begin_turn(&mut self.server) {
+            return;
+        }
+        for conn in self.links.close_requested() {
+            self.handle_event(Event::Closed {
+                conn,
+                result: Ok(()),
+            });
+        }
+        self.links.accept_new(&mut self.server);
+        while let Some((conn, input)) = self.links.next_input() {
+            match input {
+                Some(mut bytes) => self.handle_event(Event::Received {
+                    conn,
+                    bytes: &mut bytes,
+                }),
+                None => self.handle_event(Event::Drained { conn }),
+            }
+        }
+        while let Some(event) = self.links.next_unsent() {
+            self.handle_event(event);
+        }
+    }
+}

@@ -1,0 +1,295 @@
+//! Active expiry: removes expired keys that no command accesses, and expired elements of values.
+//!
+//! With `expiry-cycle ordered`, an index by expire time knows which keys are due. Every turn removes some of
+//! them, for a limited time: short if turns are short, longer after a long turn or if many keys are due.
+//! While any key is due, the event loop does not sleep. With `sampled`, `hz` times a second, 20 random keys
+//! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
+//! the time.
+
+use crate::ctx::ServerCtx;
+use crate::pubsub::pass_on_changes;
+use crate::server_state::{ServerState, TimeSlice, cron_period};
+use crate::stats::Job;
+use dovetail_base::DbIndex;
+use dovetail_config::ExpiryCycle;
+use dovetail_dataset::keyspace::expire::Sampled;
+
+/// The budget of steps through the expiry index for each key that is to be removed.
+const STEPS_PER_KEY: u32 = 16;
+/// Keys that are removed between two readings of the stopwatch.
+const BATCH_KEYS: u32 = 16;
+/// The maximum number of batches per turn, for each point of `active-expire-effort`.
+const BATCHES_MAX: u32 = 16;
+/// The minimum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
+const SLICE_NS_MIN: u64 = 50_000;
+/// The maximum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
+const SLICE_NS_MAX: u64 = 200_000;
+/// Expiry may use this percentage of the time since its last slice; more if many keys are due.
+const SHARE_PERCENT: u64 = 10;
+/// For every this many keys that are due to expire, a slice may take one more percent of the time.
+const SHARE_KEYS: usize = 16_384;
+/// The maximum share of the time that a slice may take, in percent.
+const SHARE_PERCENT_MAX: u64 = 35;
+/// Random keys that are checked in one round of sampling.
+const DRAWN_KEYS: u32 = 20;
+/// Sampling does another round if more than one in this many sampled keys had expired.
+const STALE_SHARE: u32 = 4;
+/// The percentage of the time that sampling may take with `active-expire-effort 1`.
+const SAMPLING_PERCENT: u64 = 25;
+/// Each further point of `active-expire-effort` adds this many percent to the time that sampling may take.
+const EFFORT_PERCENT: u64 = 2;
+/// Random keys that are checked in a cycle to estimate the average time to live.
+const TTL_SAMPLES: u32 = 4;
+
+/// Active expiry, and what it remembers between turns.
+#[derive(Debug, Default)]
+pub(crate) struct Expiry {
+    /// The unix time in milliseconds when keys were last checked.
+    checked_ms: u64,
+    /// More keys are due than the last slice could remove.
+    has_more_due: bool,
+    /// The database that is checked first next time.
+    from: usize,
+    /// The stopwatch reading after the last full batch of removals. The next slice may take a percentage of the time
+    /// since then, so the first slice after a quiet period is long.
+    ended: u64,
+}
+
+impl Expiry {
+    /// Whether expired keys are left over from the last slice, so that another turn is needed at once.
+    pub(crate) fn has_work(&self) -> bool {
+        self.has_more_due
+    }
+
+    /// Removes some expired keys at the end of a turn, if `expiry-cycle` is `ordered`. A writable replica removes
+    /// only keys that its own clients have written.
+    #[inline]
+    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+        let now_ms = server.now.unix_ms();
+        if now_ms == self.checked_ms && !self.has_more_due {
+            return;
+        }
+        self.checked_ms = now_ms;
+        self.has_more_due = false;
+        if is_active_expiry_on(server) && server.config.memory.expiry_cycle == ExpiryCycle::Ordered
+        {
+            self.run_expiry(server);
+        } else if server.keyspace.active_expire
+            && server.replication.is_replica()
+            && !server.is_loading()
+            && !server.clients.is_paused()
+        {
+            server.keyspace.expire_own_keys();
+            tell_modules(server);
+        }
+    }
+
+    /// Removes some expired keys `hz` times a second, with either value of `expiry-cycle`.
+    pub(crate) fn on_cron(&mut self, server: &mut ServerState) {
+        report_slow_removals(server);
+        if server.is_loading() {
+            return;
+        }
+        for index in databases(server) {
+            for _ in 0..TTL_SAMPLES {
+                let random = server.rng.bits();
+                server.keyspace.sample_ttl(index, random);
+            }
+        }
+        if !is_active_expiry_on(server) {
+            return;
+        }
+        // With `ordered` this also removes index entries of deleted keys, even if no key is due.
+        self.run_expiry(server);
+    }
+
+    /// Runs a slice of the configured cycle and measures its time for the statistics and the latency monitor.
+    fn run_expiry(&mut self, server: &mut ServerState) {
+        debug_assert!(
+            !server.clients.is_paused(),
+            "a key expires that a paused client must still find"
+        );
+        let mut slice = TimeSlice::begin(server, Job::Expiry);
+        let begun = slice.reading();
+        match server.config.memory.expiry_cycle {
+            ExpiryCycle::Ordered => {
+                slice = slice.limited(
+                    self.slice_budget_ns(server, begun),
+                    BATCHES_MAX * effort(server),
+                );
+                self.expire_ordered(server, &mut slice);
+            }
+            ExpiryCycle::Sampled => self.expire_sampled(server, begun),
+        }
+        let taken = slice.finish(server);
+        server
+            .stats
+            .latency
+            .note("expire-cycle", taken / 1000, server.now.unix_secs());
+    }
+
+    /// All databases, beginning with the one that is next in turn.
+    fn in_turn(&self, server: &ServerState) -> impl Iterator<Item = DbIndex> + use<> {
+        let count = server.keyspace.count();
+        let first = self.from % count.max(1);
+        databases(server).cycle().skip(first).take(count)
+    }
+
+    fn expire_ordered(&mut self, server: &mut ServerState, slice: &mut TimeSlice) {
+        'slice: for index in self.in_turn(server) {
+            loop {
+                let mut steps = STEPS_PER_KEY * BATCH_KEYS;
+                server.keyspace.expire_due(index, &mut steps);
+                server.keyspace.expire_elements(index, &mut steps);
+                tell_modules(server);
+                if steps > 0 {
+                    break;
+                }
+                let goes_on = slice.goes_on();
+                self.ended = slice.reading();
+                if !goes_on {
+                    // Begin with the next database next time, so that this one does not starve the others.
+                    self.from = index.index() + 1;
+                    self.has_more_due = is_any_due(server);
+                    break 'slice;
+                }
+            }
+        }
+        server.stats.counters.expire_cut_short += u64::from(self.has_more_due);
+    }
+
+    /// How long a slice may take that begins at `begun`, in nanoseconds.
+    fn slice_budget_ns(&self, server: &ServerState, begun: u64) -> u64 {
+        if !is_any_due(server) {
+            return 0;
+        }
+        let effort = u64::from(effort(server));
+        let more = u64::try_from(server.keyspace.overdue().keys / SHARE_KEYS).unwrap_or(u64::MAX);
+        let percent = SHARE_PERCENT.saturating_add(more).min(SHARE_PERCENT_MAX);
+        let since_ns = begun.saturating_sub(self.ended);
+        let share_ns = since_ns.saturating_mul(percent) / 100;
+        debug_assert!(effort > 0, "no key would ever expire");
+        share_ns.clamp(SLICE_NS_MIN, SLICE_NS_MAX) * effort
+    }
+
+    fn expire_sampled(&mut self, server: &mut ServerState, begun: u64) {
+        let effort = u64::from(effort(server)) - 1;
+        let percent = SAMPLING_PERCENT + EFFORT_PERCENT * effort;
+        let period_ns = cron_period(&server.config).0 * 1000;
+        let budget_ns = period_ns * percent / 100;
+        // Expired elements get at most half of the time; the rest is for expired keys.
+        self.expire_elements_in_order(server, begun + budget_ns / 2);
+        let ends = begun + budget_ns;
+        let (mut looked, mut stale) = (0, 0);
+        for index in self.in_turn(server) {
+            loop {
+                let drawn = draw_keys(server, index);
+                (looked, stale) = (looked + drawn.0, stale + drawn.1);
+                if (server.stopwatch)() >= ends && drawn.1 > 0 {
+                    server.stats.counters.expire_cut_short += 1;
+                    self.from = index.index() + 1;
+                    end_sampling(server, looked, stale);
+                    return;
+                }
+                if drawn.1 * STALE_SHARE <= drawn.0 {
+                    break;
+                }
+            }
+        }
+        end_sampling(server, looked, stale);
+    }
+
+    /// Removes expired elements of values until none is left, or the stopwatch reaches `ends`. Elements expire in
+    /// the order of their expire times even if keys are sampled.
+    fn expire_elements_in_order(&mut self, server: &mut ServerState, ends: u64) {
+        for index in self.in_turn(server) {
+            loop {
+                let mut steps = STEPS_PER_KEY * BATCH_KEYS * BATCHES_MAX;
+                server.keyspace.expire_elements(index, &mut steps);
+                tell_modules(server);
+                if steps > 0 {
+                    break;
+                }
+                if (server.stopwatch)() >= ends {
+                    // Begin with the next database next time, so that this one does not starve the others.
+                    self.from = index.index() + 1;
+                    server.stats.counters.expire_cut_short += 1;
+                    return;
+                }
+            }
+        }
+    }
+}
+
+/// Passes removed keys on at once if the state of a module follows them: its work then counts for the slice.
+fn tell_modules(server: &mut ServerState) {
+    if server.keyspace.has_changes() && server.keyspace.is_followed() {
+        pass_on_changes(&mut server.ctx());
+    }
+}
+
+/// Tells the latency monitor how long it took to destroy the largest value of an expired or evicted key since
+/// the last cycle. While the monitor is off, nothing is measured.
+fn report_slow_removals(server: &mut ServerState) {
+    let latency = &mut server.stats.latency;
+    let stopwatch = (latency.threshold_ms() > 0).then_some(server.stopwatch);
+    let slowest = server.keyspace.time_removals(stopwatch);
+    let seconds = server.now.unix_secs();
+    latency.note("expire-del", slowest.expired_ns / 1000, seconds);
+    latency.note("eviction-del", slowest.evicted_ns / 1000, seconds);
+}
+
+/// Whether expired keys are removed actively. Not on a replica: its primary sends a DEL for each.
+fn is_active_expiry_on(server: &ServerState) -> bool {
+    server.keyspace.active_expire && !server.is_loading() && !server.keyspace.keeps_expired
+}
+
+fn databases(server: &ServerState) -> impl Iterator<Item = DbIndex> + Clone + use<> {
+    let count = u32::try_from(server.keyspace.count()).unwrap_or(u32::MAX);
+    (0..count).map(DbIndex)
+}
+
+fn effort(server: &ServerState) -> u32 {
+    server.config.memory.active_expire_effort.clamp(1, 10)
+}
+
+fn is_any_due(server: &ServerState) -> bool {
+    let mut databases = databases(server);
+    databases.any(|index| server.keyspace.may_be_due(index))
+}
+
+/// Checks some random keys of a database. Returns how many it has checked, and how many had expired.
+fn draw_keys(server: &mut ServerState, index: DbIndex) -> (u32, u32) {
+    let (mut looked, mut stale) = (0, 0);
+    while looked < DRAWN_KEYS {
+        let random = server.rng.bits();
+        match server.keyspace.expire_sampled(index, random) {
+            Sampled::Nothing => break,
+            Sampled::Alive => {}
+            Sampled::Expired => stale += 1,
+        }
+        looked += 1;
+    }
+    tell_modules(server);
+    debug_assert!(stale <= looked, "{stale} of {looked} keys were due");
+    (looked, stale)
+}
+
+fn end_sampling(server: &mut ServerState, looked: u32, stale: u32) {
+    let share = if looked == 0 {
+        0.0
+    } else {
+        f64::from(stale) / f64::from(looked)
+    };
+    let known = &mut server.stats.counters.expire_stale_share;
+    *known = *known * 0.95 + share * 0.05;
+}
+
+/// Tells the keyspace whether this server removes expired keys itself. Call it after a change of role or
+/// configuration.
+pub(crate) fn update_expiry(ctx: &mut ServerCtx<'_>) {
+    ctx.keyspace.keeps_expired = ctx.keeps_expired();
+    let has_own_keys =
+        ctx.server.replication.is_replica() && !ctx.config.replication.replica_read_only;
+    ctx.keyspace.note_own_expire_times(has_own_keys);
+}

@@ -1,0 +1,117 @@
+//! Responds to visitors that request a document over HTTP, one at a time.
+
+use super::endpoint::{Content, HttpEndpoint};
+use super::request::Request;
+use super::response::{Response, Status};
+use super::server::HttpServer;
+use crate::server_state::ServerState;
+use dovetail_base::{ConnId, Micros};
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::poller::{Event, SocketInfo};
+
+/// The visitors of `metrics-port`.
+#[derive(Debug)]
+pub(crate) struct HttpClients {
+    http: HttpServer,
+    documents: &'static [HttpEndpoint],
+}
+
+impl HttpClients {
+    /// Creates the state for serving `documents`, with no visitors yet.
+    pub(crate) fn new(documents: &'static [HttpEndpoint]) -> Self {
+        Self {
+            http: HttpServer::default(),
+            documents,
+        }
+    }
+
+    /// Handles a new connection to `metrics-port`.
+    pub(crate) fn on_accepted(
+        &mut self,
+        server: &mut ServerState,
+        conn: ConnId,
+        socket_info: &SocketInfo,
+    ) {
+        self.http.on_accepted(
+            server.now.monotonic,
+            conn,
+            socket_info.peer.is_local(),
+            &mut server.out.actions,
+        );
+    }
+
+    /// Handles an event, if it concerns a visitor.
+    pub(crate) fn on_event(&mut self, server: &mut ServerState, event: &Event<'_>) {
+        let (http, now) = (&mut self.http, server.now.monotonic);
+        match *event {
+            Event::Received { conn, ref bytes } if http.has(conn) => {
+                http.on_received(now, conn, bytes)
+            }
+            Event::EndOfInput { conn } => http.on_finished(now, conn, &mut server.out.actions),
+            Event::Stalled { conn, unsent } => http.on_unsent(now, conn, unsent),
+            Event::Drained { conn } => http.on_unsent(now, conn, 0),
+            Event::Closed { conn, .. } => http.on_closed(conn),
+            _ => {}
+        }
+    }
+
+    /// Gives the responses of this turn to the poller.
+    pub(crate) fn send_responses(
+        &mut self,
+        server: &mut ServerState,
+        send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize,
+    ) {
+        server.stats.counters.bytes_out += self.http.send_output(server.now.monotonic, send) as u64;
+    }
+
+    /// When [`Self::turn`] must run next.
+    pub(crate) fn due(&self) -> Micros {
+        self.http.due()
+    }
+
+    /// Asserts the invariants of the connections.
+    pub(crate) fn check(&self) {
+        self.http.check();
+    }
+
+    /// Responds to the next visitor, and disconnects those that take too long.
+    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+        let now = server.now;
+
+        self.http
+            .close_overdue(now.monotonic, &mut server.out.actions);
+        let Some((conn, request)) = self.http.next_request(now.monotonic) else {
+            return;
+        };
+        let begun = (server.stopwatch)();
+        let response = match &request {
+            Ok(request) => self.make_document(server, request),
+            Err(status) => Response::error(*status),
+        };
+        let cost = Micros((server.stopwatch)().saturating_sub(begun) / 1000);
+        self.http.rest(now.monotonic, cost);
+        self.http.respond(
+            now.monotonic,
+            conn,
+            &request,
+            response,
+            &mut server.out.actions,
+        );
+    }
+
+    fn make_document(&mut self, server: &mut ServerState, request: &Request) -> Response {
+        let mut documents = self.documents.iter();
+        let Some(document) = documents.find(|document| document.path == request.path) else {
+            return Response::error(Status::NotFound);
+        };
+        let (status, body) = match (document.make)(&mut server.ctx()) {
+            Content::Ok(body) => (Status::Ok, body),
+            Content::Unavailable(body) => (Status::Unavailable, body),
+        };
+        Response {
+            status,
+            media_type: document.media_type,
+            body,
+        }
+    }
+}

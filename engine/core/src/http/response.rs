@@ -1,0 +1,91 @@
+//! Writes HTTP responses.
+
+use bytes::Bytes;
+use dovetail_resp::ReplyBuf;
+
+/// The status of a response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Status {
+    /// 200
+    Ok,
+    /// 400
+    BadRequest,
+    /// 404
+    NotFound,
+    /// 405
+    MethodNotAllowed,
+    /// 421
+    Misdirected,
+    /// 431
+    HeadTooLarge,
+    /// 503
+    Unavailable,
+}
+
+impl Status {
+    const fn line(self) -> &'static str {
+        match self {
+            Self::Ok => "200 OK",
+            Self::BadRequest => "400 Bad Request",
+            Self::NotFound => "404 Not Found",
+            Self::MethodNotAllowed => "405 Method Not Allowed",
+            Self::Misdirected => "421 Misdirected Request",
+            Self::HeadTooLarge => "431 Request Header Fields Too Large",
+            Self::Unavailable => "503 Service Unavailable",
+        }
+    }
+}
+
+/// The headers of every response. They tell a browser to run only this server's scripts, not to show the page in
+/// another site's frame, and to send nothing to other servers.
+const HEADERS: &str = "Cache-Control: no-store\r\n\
+    Content-Security-Policy: default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
+    img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'\r\n\
+    Cross-Origin-Resource-Policy: same-origin\r\n\
+    Referrer-Policy: no-referrer\r\n\
+    X-Content-Type-Options: nosniff\r\n";
+
+/// A response to a visitor.
+#[derive(Clone, Debug)]
+pub(crate) struct Response {
+    pub(super) status: Status,
+    pub(super) media_type: &'static str,
+    pub(super) body: Bytes,
+}
+
+impl Response {
+    /// A response that only says why there is no document.
+    pub(crate) fn error(status: Status) -> Self {
+        let help = match status {
+            Status::Misdirected => {
+                "Only programs on this machine may connect here, and they use an IP address or localhost. A proxy has to send \
+                 such a name as Host.\n"
+            }
+            _ => "",
+        };
+        Self {
+            status,
+            media_type: "text/plain; charset=utf-8",
+            body: Bytes::from(format!("{}\n{help}", status.line())),
+        }
+    }
+
+    /// Writes the response to `out`. `closes` is whether the connection is closed afterwards.
+    pub(super) fn write(self, out: &mut ReplyBuf, wants_body: bool, closes: bool) {
+        let allow = match self.status {
+            Status::MethodNotAllowed => "Allow: GET, HEAD\r\n",
+            _ => "",
+        };
+        let connection = if closes { "Connection: close\r\n" } else { "" };
+        let head = format!(
+            "HTTP/1.1 {}\r\nContent-Type: {}\r\nContent-Length: {}\r\n{allow}{connection}{HEADERS}\r\n",
+            self.status.line(),
+            self.media_type,
+            self.body.len()
+        );
+        out.tail().extend_from_slice(head.as_bytes());
+        if wants_body {
+            out.splice(self.body);
+        }
+    }
+}

@@ -1,0 +1,526 @@
+//! `/metrics`: the figures of the server in the text format of Prometheus.
+//!
+//! Metrics with the prefix `redis_` have the names, types and labels of redis_exporter, so that dashboards for it show
+//! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
+//! Source: prometheus.io/docs/instrumenting/exposition_formats
+
+use super::{names, readiness, tiered};
+use crate::admin::{View, counters};
+use crate::alerts;
+use crate::ctx::ServerCtx;
+use crate::memory::Usage;
+use crate::replication::{Replica, replica_address};
+use crate::stats::{CommandStats, Histogram};
+use crate::tiering::{STATES, state};
+use dovetail_base::Micros;
+use std::fmt::{Display, Write as _};
+
+/// The text of `/metrics` while it is being written.
+#[derive(Debug, Default)]
+struct MetricText {
+    text: String,
+    /// The name of the metric that the next samples belong to.
+    name: String,
+}
+
+type Label<'a> = (&'a str, &'a str);
+
+impl MetricText {
+    /// Begins a metric. All its samples follow.
+    fn metric(&mut self, name: &str, kind: &str, help: &str) {
+        for (start, text) in [("# HELP ", help), ("# TYPE ", kind)] {
+            self.text.extend([start, name, " ", text, "\n"]);
+        }
+        name.clone_into(&mut self.name);
+    }
+
+    fn sample(&mut self, labels: &[Label<'_>], value: impl Display) {
+        self.part("", labels, value);
+    }
+
+    /// Writes one sample of a summary or a histogram. `suffix` is appended to the name of the metric.
+    fn part(&mut self, suffix: &str, labels: &[Label<'_>], value: impl Display) {
+        self.text.extend([&self.name, suffix]);
+        for (at, (label, text)) in labels.iter().enumerate() {
+            self.text.push(if at == 0 { '{' } else { ',' });
+            self.text.push_str(label);
+            self.text.push_str("=\"");
+            self.escaped(text);
+            self.text.push('"');
+        }
+        if !labels.is_empty() {
+            self.text.push('}');
+        }
+        // Writing to a string cannot fail.
+        let _ = writeln!(self.text, " {value}");
+    }
+
+    fn escaped(&mut self, text: &str) {
+        if !text.contains(['\n', '"', '\\']) {
+            return self.text.push_str(text);
+        }
+        for letter in text.chars() {
+            match letter {
+                '\n' => self.text.push_str("\\n"),
+                '"' | '\\' => self.text.extend(['\\', letter]),
+                _ => self.text.push(letter),
+            }
+        }
+    }
+
+    /// Writes a gauge with one sample and no labels.
+    fn gauge(&mut self, name: &str, help: &str, value: impl Display) {
+        self.metric(name, "gauge", help);
+        self.sample(&[], value);
+    }
+
+    /// Writes a counter with one sample and no labels.
+    fn counter(&mut self, name: &str, help: &str, value: impl Display) {
+        self.metric(name, "counter", help);
+        self.sample(&[], value);
+    }
+}
+
+/// The initial capacity of the document: enough for a server whose clients use thirty different commands.
+const USUAL_BYTES: usize = 48 << 10;
+
+type Fields<'i> = [(&'i str, &'i str)];
+
+pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
+    let view = View::of(ctx);
+    let mut out = MetricText::default();
+    out.text.reserve(USUAL_BYTES);
+    out.gauge("redis_up", "Whether the server answers.", 1);
+    let info = counters(&view);
+    let info = info.lines().filter_map(|line| line.split_once(':'));
+    let info: Vec<_> = info.collect();
+    named_fields(&info, &mut out);
+    identity(&view, &info, &mut out);
+    databases(&view, &mut out);
+    commands(&view, &mut out);
+    errors(&view, &mut out);
+    slow_events(&view, &mut out);
+    replicas(&view, &mut out);
+    primary(&view, &info, &mut out);
+    own(&view, &mut out);
+    tiering(view.ctx, &mut out);
+    out.text
+}
+
+/// Writes the metrics that come directly from a numeric field of INFO.
+fn named_fields(info: &Fields<'_>, out: &mut MetricText) {
+    for &(field, value) in info {
+        let Some(row) = names::find(field) else {
+            continue;
+        };
+        let name = format!("redis_{}", row.metric);
+        let help = format!("The field {field} of INFO.");
+        out.metric(&name, row.kind, &help);
+        let value = match value {
+            "ok" => "1",
+            "err" | "fail" => "0",
+            number => number,
+        };
+        debug_assert!(
+            value.parse::<f64>().is_ok(),
+            "{field} is no number: {value}"
+        );
+        out.sample(&[], value);
+    }
+}
+
+/// The value of a field; empty if there is none.
+fn field<'i>(info: &Fields<'i>, name: &str) -> &'i str {
+    let found = info.iter().find(|(field, _)| *field == name);
+    found.map_or("", |(_, value)| value)
+}
+
+fn identity(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
+    let ctx = view.ctx;
+    let labels = [
+        "maxmemory_policy",
+        "os",
+        "process_id",
+        "redis_build_id",
+        "redis_mode",
+        "redis_version",
+        "role",
+        "run_id",
+        "tcp_port",
+    ];
+    let labels = labels.map(|name| (name, field(info, name)));
+    let help = "The version, the role and the process of this server.";
+    out.metric("redis_instance_info", "gauge", help);
+    out.sample(&labels, 1);
+    let started = ctx.server.stats.counters.started_unix_secs;
+    let help = "When the server started, in unix time.";
+    out.gauge("redis_start_time_seconds", help, started);
+    let config = &ctx.config;
+    let help = "The value of the directive with this name.";
+    let threads = ctx.host.socket_options(config).io_threads;
+    out.gauge("redis_config_maxclients", help, config.limits.maxclients);
+    out.gauge(
+        "redis_config_maxmemory",
+        help,
+        config.memory.maxmemory.bytes,
+    );
+    out.gauge("redis_config_io_threads", help, threads);
+    let fork = seconds(ctx.server.persistence.last_fork_us());
+    let help = "How long the last fork has taken.";
+    out.gauge("redis_latest_fork_seconds", help, fork);
+}
+
+/// Microseconds as seconds, without rounding.
+fn seconds(micros: u64) -> String {
+    format!("{}.{:06}", micros / 1_000_000, micros % 1_000_000)
+}
+
+/// `/metrics` always shows the databases with a number below this. It shows a later database only if that has keys.
+const ALWAYS_SHOWN_DATABASES: usize = 16;
+
+fn databases(view: &View<'_, '_>, out: &mut MetricText) {
+    let all = view.ctx.keyspace.iter().enumerate();
+    let shown = all.filter(|(index, db)| *index < ALWAYS_SHOWN_DATABASES || !db.is_empty());
+    let shown: Vec<_> = shown
+        .map(|(index, db)| (format!("db{index}"), db))
+        .collect();
+    out.metric("redis_db_keys", "gauge", "Number of keys.");
+    for (name, db) in &shown {
+        out.sample(&[("db", name)], db.len());
+    }
+    let help = "Number of keys with an expire time.";
+    out.metric("redis_db_keys_expiring", "gauge", help);
+    for (name, db) in &shown {
+        out.sample(&[("db", name)], db.with_ttl());
+    }
+    let help = "The average time to live of the keys that expire.";
+    out.metric("redis_db_avg_ttl_seconds", "gauge", help);
+    for (name, db) in shown.iter().filter(|(_, db)| !db.is_empty()) {
+        let ttl = seconds(db.mean_ttl_ms() * 1000);
+        out.sample(&[("db", name)], ttl);
+    }
+}
+
+fn commands(view: &View<'_, '_>, out: &mut MetricText) {
+    let used: Vec<_> = view.used_commands().collect();
+    let mut counter = |name, help, figure: fn(&CommandStats) -> String| {
+        out.metric(name, "counter", help);
+        for (command, stats) in &used {
+            out.sample(&[("cmd", command)], figure(stats));
+        }
+    };
+    counter("redis_commands_total", "Number of calls.", |it| {
+        it.calls.to_string()
+    });
+    let help = "The time that the calls have taken.";
+    counter("redis_commands_duration_seconds_total", help, |it| {
+        seconds(it.nanos / 1000)
+    });
+    let help = "Number of calls that were refused before they ran.";
+    counter("redis_commands_rejected_calls_total", help, |it| {
+        it.rejected.to_string()
+    });
+    let help = "Number of calls that ran and failed.";
+    counter("redis_commands_failed_calls_total", help, |it| {
+        it.failed.to_string()
+    });
+    let timed = used.iter();
+    let timed = timed.filter_map(|(name, stats)| Some((*name, *stats, stats.times.as_deref()?)));
+    let timed: Vec<_> = timed.collect();
+    percentiles(view, &timed, out);
+    histograms(&timed, out);
+}
+
+/// A command's name, its statistics, and the histogram of its durations.
+type Timed<'a> = (&'a str, &'a CommandStats, &'a Histogram);
+
+fn percentiles(view: &View<'_, '_>, timed: &[Timed<'_>], out: &mut MetricText) {
+    let wanted = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
+    let wanted: Vec<_> = wanted.iter().map(|it| (*it, it.to_string())).collect();
+    let help =
+        "Durations of the calls in microseconds, since the start or the last CONFIG RESETSTAT.";
+    out.metric("redis_latency_percentiles_usec", "summary", help);
+    for (command, stats, times) in timed {
+        for (percent, text) in &wanted {
+            let micros = times.quantile(*percent) as f64 / 1000.0;
+            out.sample(&[("cmd", command), ("quantile", text)], micros);
+        }
+        let labels = [("cmd", *command)];
+        out.part("_sum", &labels, stats.nanos / 1000);
+        out.part("_count", &labels, times.total());
+    }
+}
+
+/// The upper limits of the histogram buckets are 4^n microseconds, for each n in this range. As in LATENCY HISTOGRAM,
+/// 1024 ns count as one microsecond.
+const LIMITS: std::ops::RangeInclusive<u32> = 0..=10;
+
+fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
+    let help = "Durations of the calls in microseconds.";
+    out.metric("redis_commands_latencies_usec", "histogram", help);
+    let limits: Vec<u64> = LIMITS.map(|power| 1 << (2 * power)).collect();
+    let texts: Vec<_> = limits.iter().map(u64::to_string).collect();
+    let limits: Vec<_> = limits.iter().map(|micros| micros * 1024).collect();
+    for (command, stats, times) in timed {
+        let mut bucket = |limit: &str, count: u64| {
+            let labels = [("cmd", *command), ("le", limit)];
+            out.part("_bucket", &labels, count);
+        };
+        for (text, count) in texts.iter().zip(times.counts_up_to(&limits)) {
+            bucket(text, count);
+        }
+        bucket("+Inf", times.total());
+        let labels = [("cmd", *command)];
+        out.part("_sum", &labels, stats.nanos / 1000);
+        out.part("_count", &labels, times.total());
+    }
+}
+
+/// The well-known error prefixes, which metrics may show. A script can use any other word as a prefix, such as the
+/// name of a key, and visitors of `metrics-port` must not see that.
+const ERROR_CODES: &[&str] = &[
+    "ASK",
+    "BUSY",
+    "BUSYGROUP",
+    "BUSYKEY",
+    "CLUSTERDOWN",
+    "CROSSSLOT",
+    "DENIED",
+    "ERR",
+    "EXECABORT",
+    "INPROG",
+    "IOERR",
+    "LOADING",
+    "MASTERDOWN",
+    "MISCONF",
+    "MOVED",
+    "NOAUTH",
+    "NOGOODSLAVE",
+    "NOGROUP",
+    "NOMASTERLINK",
+    "NOPERM",
+    "NOPROTO",
+    "NOREPLICAS",
+    "NOSCRIPT",
+    "NOTBUSY",
+    "OOM",
+    "READONLY",
+    "TRYAGAIN",
+    "UNBLOCKED",
+    "UNKILLABLE",
+    "WRONGPASS",
+    "WRONGTYPE",
+];
+
+fn errors(view: &View<'_, '_>, out: &mut MetricText) {
+    let help = "Number of error replies by their first word.";
+    out.metric("redis_errors_total", "counter", help);
+    let mut others = 0;
+    for (prefix, count) in &view.ctx.server.stats.counters.errors_by_prefix {
+        match ERROR_CODES.binary_search(&&**prefix) {
+            Ok(_) => out.sample(&[("err", prefix)], count),
+            Err(_) => others += count,
+        }
+    }
+    if others > 0 {
+        out.sample(&[("err", "other")], others);
+    }
+}
+
+/// Writes the metrics of SLOWLOG and of the latency monitor.
+fn slow_events(view: &View<'_, '_>, out: &mut MetricText) {
+    let stats = &view.ctx.server.stats;
+    let newest = stats.slowlog.iter().next();
+    let help = "Number of entries in the slow log.";
+    out.gauge("redis_slowlog_length", help, stats.slowlog.len());
+    let help = "The number of its newest entry.";
+    out.gauge(
+        "redis_slowlog_last_id",
+        help,
+        newest.map_or(0, |entry| entry.id),
+    );
+    let help = "The duration of its newest entry.";
+    out.gauge(
+        "redis_last_slow_execution_duration_seconds",
+        help,
+        seconds(newest.map_or(0, |entry| entry.amount)),
+    );
+    let events = stats.latency.events().iter();
+    let events = events.filter_map(|times| Some((times.event, times.samples.last()?)));
+    let events: Vec<_> = events.collect();
+    let help = "When the latency monitor last recorded this event, in unix time.";
+    out.metric("redis_latency_spike_last", "gauge", help);
+    for (event, (second, _)) in &events {
+        out.sample(&[("event_name", event)], second);
+    }
+    let help = "How long the event took when it was last recorded.";
+    out.metric("redis_latency_spike_duration_seconds", "gauge", help);
+    for (event, (_, millis)) in &events {
+        let duration = seconds(u64::from(*millis) * 1000);
+        out.sample(&[("event_name", event)], duration);
+    }
+}
+
+fn replicas(view: &View<'_, '_>, out: &mut MetricText) {
+    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let mut gauge = |name, help, figure: fn(&Replica, Micros) -> u64| {
+        out.metric(name, "gauge", help);
+        for replica in ctx.server.replication.replicas().servers() {
+            let ip = replica_address(replica, ctx.server.clients).unwrap_or_default();
+            let port = replica.port.to_string();
+            let state = replica.stage.word().unwrap_or_default();
+            let labels = [
+                ("slave_ip", &*ip),
+                ("slave_port", &port),
+                ("slave_state", state),
+            ];
+            out.sample(&labels, figure(replica, now));
+        }
+    };
+    let help = "Time since the last acknowledgement of a replica.";
+    gauge("redis_connected_slave_lag_seconds", help, Replica::lag_secs);
+    let help = "The offset that a replica has acknowledged.";
+    gauge("redis_connected_slave_offset_bytes", help, |it, _| {
+        it.acked_offset
+    });
+}
+
+/// On a replica, writes the metrics about the connection to its primary.
+fn primary(view: &View<'_, '_>, info: &Fields<'_>, out: &mut MetricText) {
+    if view.ctx.server.replication.primary().is_none() {
+        return;
+    }
+    let labels = ["master_host", "master_port"].map(|name| (name, field(info, name)));
+    let mut gauge = |name, help, value: &str| {
+        out.metric(name, "gauge", help);
+        out.sample(&labels, value);
+    };
+    let is_up = field(info, "master_link_status") == "up";
+    let help = "Whether the primary sends its changes.";
+    gauge("redis_master_link_up", help, if is_up { "1" } else { "0" });
+    let help = "Time since the primary last sent something; -1 without a connection.";
+    let silence = field(info, "master_last_io_seconds_ago");
+    gauge("redis_master_last_io_seconds_ago", help, silence);
+    let help = "Whether a full resync is in progress.";
+    let is_syncing = field(info, "master_sync_in_progress");
+    gauge("redis_master_sync_in_progress", help, is_syncing);
+    let (help, offset) = (
+        "The offset of this replica.",
+        field(info, "slave_repl_offset"),
+    );
+    gauge("redis_slave_repl_offset", help, offset);
+    let [host, port] = labels;
+    let read_only = ("read_only", field(info, "slave_read_only"));
+    out.metric("redis_slave_info", "gauge", "The primary of this replica.");
+    out.sample(&[host, port, read_only], 1);
+}
+
+/// Writes the metrics with the prefix `dovetail_`, which Redis does not have.
+fn own(view: &View<'_, '_>, out: &mut MetricText) {
+    let (ctx, stats) = (view.ctx, &view.ctx.server.stats.counters);
+    let labels = [
+        ("version", env!("CARGO_PKG_VERSION")),
+        ("poller", stats.poller),
+    ];
+    let help = "The version, and how the server waits for sockets.";
+    out.metric("dovetail_info", "gauge", help);
+    out.sample(&labels, 1);
+    let is_ready = readiness::obstacle(ctx).is_none();
+    let help = "Whether the server is ready for clients, as /readyz reports it.";
+    out.gauge("dovetail_ready", help, u8::from(is_ready));
+    let help = "1 for each condition at which an operator should look.";
+    out.metric("dovetail_condition", "gauge", help);
+    let present = ctx.server.stats.conditions.present();
+    for name in alerts::names() {
+        let holds = present.iter().any(|it| it.name == name);
+        out.sample(&[("name", name)], u8::from(holds));
+    }
+    let help = "Used memory by its purpose.";
+    out.metric("dovetail_memory_bytes", "gauge", help);
+    for (purpose, bytes) in Usage::of(ctx, &view.facts).purposes() {
+        out.sample(&[("purpose", purpose)], bytes);
+    }
+    let help = "Keys that have expired and still take memory.";
+    let value = ctx.keyspace.overdue().keys;
+    out.gauge("dovetail_expired_keys_waiting", help, value);
+    let percent = ctx.server.stats.hot_keys.hottest_percent();
+    let help = "The part of all uses of keys that the hottest key gets. HOTKEYS LIST names it.";
+    let ratio = format!("{}.{:02}", percent / 100, percent % 100);
+    out.gauge("dovetail_hottest_key_ratio", help, ratio);
+    let counters = &stats.counters;
+    let help = "How many times the event loop has waited.";
+    out.counter("dovetail_poller_waits_total", help, counters.waits);
+    let help = "Events that the event loop has handled.";
+    out.counter("dovetail_poller_events_total", help, counters.events);
+    let help = "System calls that the event loop has made for sockets.";
+    let value = counters.calls.syscalls;
+    out.counter("dovetail_poller_syscalls_total", help, value);
+    let help = "Time that the event loop has worked, without waiting.";
+    let value = seconds(stats.turn_us);
+    out.counter("dovetail_loop_busy_seconds_total", help, value);
+    certificates(view, out);
+}
+
+/// Writes the metrics with the prefix `dovetail_tiered_`, if the server has a store for cold values.
+fn tiering(ctx: &ServerCtx<'_>, out: &mut MetricText) {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return;
+    };
+    let store = ctx.config.tiered.store.to_string();
+    let policy = ctx.keyspace.policy_name().unwrap_or("none");
+    let help = "The store for cold values, and the policy that chooses them.";
+    out.metric("dovetail_tiered_info", "gauge", help);
+    out.sample(&[("store", &store), ("policy", policy)], 1);
+    let help = "1 for the state of the store. It takes values only in the state ok.";
+    out.metric("dovetail_tiered_state", "gauge", help);
+    for name in STATES {
+        out.sample(&[("state", name)], u8::from(name == state(tier)));
+    }
+    let in_base_unit = |name: &str, value: u64| match name.strip_suffix("_us") {
+        Some(name) => (format!("dovetail_tiered_{name}_seconds"), seconds(value)),
+        None => (format!("dovetail_tiered_{name}"), value.to_string()),
+    };
+    for (name, value, help) in tiered::gauges(ctx, tier) {
+        let (name, value) = in_base_unit(name, value);
+        out.gauge(&name, help, value);
+    }
+    for (name, value, help) in tiered::counters(ctx, tier) {
+        let (name, value) = in_base_unit(name, value);
+        out.counter(&(name + "_total"), help, value);
+    }
+}
+
+fn certificates(view: &View<'_, '_>, out: &mut MetricText) {
+    let all = &view.certificates;
+    let all = [
+        ("server", &all.server),
+        ("client", &all.client),
+        ("ca", &all.authority),
+    ];
+    let help = "When a TLS certificate expires, in unix time.";
+    out.metric(
+        "dovetail_certificate_expires_timestamp_seconds",
+        "gauge",
+        help,
+    );
+    for (name, certificate) in all {
+        if let Some(certificate) = certificate {
+            out.sample(&[("certificate", name)], certificate.expires_unix_secs);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn labels_are_escaped() {
+        let mut out = MetricText::default();
+        out.metric("a", "gauge", "Help.");
+        out.text.clear();
+        out.sample(&[("b", "x\"\\\ny"), ("c", "")], 1);
+        out.sample(&[], seconds(1_000_002));
+        assert_eq!(out.text, "a{b=\"x\\\"\\\\\\ny\",c=\"\"} 1\na 1.000002\n");
+    }
+}

@@ -1,0 +1,59 @@
+//! The documents that the server offers over HTTP on `metrics-port`.
+//!
+//! That port needs no password, so a document shows no keys, values, command arguments or client addresses.
+//! Cost: a document only reads counters and never iterates over keys or clients, so it takes less than a millisecond
+//! for a dataset of any size.
+
+mod json;
+mod metrics;
+mod names;
+mod overview;
+mod readiness;
+mod tiered;
+
+use super::endpoint::{Content, HttpEndpoint};
+use bytes::Bytes;
+
+const TEXT: &str = "text/plain; charset=utf-8";
+
+/// All documents served on `metrics-port`. The first four make up the status page.
+pub const HTTP_ENDPOINTS: &[HttpEndpoint] = &[
+    HttpEndpoint {
+        path: "/",
+        media_type: "text/html; charset=utf-8",
+        make: |_| Content::Ok(Bytes::from_static(include_bytes!("page/index.html"))),
+    },
+    HttpEndpoint {
+        path: "/page.css",
+        media_type: "text/css; charset=utf-8",
+        make: |_| Content::Ok(Bytes::from_static(include_bytes!("page/page.css"))),
+    },
+    HttpEndpoint {
+        path: "/page.js",
+        media_type: "text/javascript; charset=utf-8",
+        make: |_| Content::Ok(Bytes::from_static(include_bytes!("page/page.js"))),
+    },
+    HttpEndpoint {
+        path: "/overview.json",
+        media_type: "application/json",
+        make: |ctx| Content::Ok(overview::write(ctx).into()),
+    },
+    HttpEndpoint {
+        path: "/metrics",
+        media_type: "text/plain; version=0.0.4; charset=utf-8",
+        make: |ctx| Content::Ok(metrics::write(ctx).into()),
+    },
+    HttpEndpoint {
+        path: "/livez",
+        media_type: TEXT,
+        make: |_| Content::Ok(Bytes::from_static(b"ok\n")),
+    },
+    HttpEndpoint {
+        path: "/readyz",
+        media_type: TEXT,
+        make: |ctx| match readiness::obstacle(ctx) {
+            None => Content::Ok(Bytes::from_static(b"ready\n")),
+            Some(word) => Content::Unavailable(format!("{word}\n").into()),
+        },
+    },
+];

@@ -1,0 +1,274 @@
+//! `/overview.json`: the data for the status page. The page requests it once a second, and computes rates from the
+//! differences.
+
+use super::json::JsonText;
+use super::readiness;
+use super::tiered::{counters, gauges};
+use crate::admin::View;
+use crate::ctx::ServerCtx;
+use crate::memory::Usage;
+use crate::replication::replica_address;
+use crate::stats::SlowEntry;
+use crate::tiering::state;
+use dovetail_resp::OwnedArgs;
+
+/// The page shows this many of the newest entries of the slow log.
+const SLOW_ENTRIES: usize = 20;
+/// The overview shows this many of the databases that have keys.
+const DATABASES: usize = 16;
+
+pub(super) fn write(ctx: &mut ServerCtx<'_>) -> String {
+    let view = View::of(ctx);
+    let mut json = JsonText::default();
+    json.open('{');
+    server(&view, &mut json);
+    conditions(&view, &mut json);
+    event_loop(&view, &mut json);
+    totals(&view, &mut json);
+    clients(&view, &mut json);
+    memory(&view, &mut json);
+    tiering(view.ctx, &mut json);
+    databases(&view, &mut json);
+    commands(&view, &mut json);
+    slow_log(&view, &mut json);
+    replication(&view, &mut json);
+    cluster(&view, &mut json);
+    persistence(&view, &mut json);
+    json.close('}');
+    json.finish()
+}
+
+fn server(view: &View<'_, '_>, json: &mut JsonText) {
+    let (ctx, stats) = (view.ctx, &view.ctx.server.stats.counters);
+    let state = readiness::obstacle(ctx).unwrap_or("ready");
+    json.name("version").text(env!("CARGO_PKG_VERSION"));
+    json.name("state").text(state);
+    json.name("poller").text(stats.poller);
+    json.numbers(&[
+        ("port", u64::from(ctx.config.network.port)),
+        ("unix_us", ctx.now.unix_us),
+        ("uptime_us", ctx.now.monotonic.minus(stats.started).0),
+    ]);
+    if let Some(certificate) = &view.certificates.server {
+        let expires = certificate.expires_unix_secs;
+        json.name("certificate_expires").value(expires);
+    }
+}
+
+/// Writes the current problems that need an operator's attention, the worst first.
+fn conditions(view: &View<'_, '_>, json: &mut JsonText) {
+    json.name("conditions").open('[');
+    for condition in view.ctx.server.stats.conditions.present() {
+        json.text(&condition.text);
+    }
+    json.close(']');
+}
+
+fn event_loop(view: &View<'_, '_>, json: &mut JsonText) {
+    let stats = &view.ctx.server.stats.counters;
+    let counters = &stats.counters;
+    json.name("loop").open('{').numbers(&[
+        ("turns", stats.turns),
+        ("busy_us", stats.turn_us),
+        ("commands_us", stats.command_nanos / 1000),
+        ("log_us", stats.log_nanos / 1000),
+        ("cron_us", stats.cron_nanos / 1000),
+        ("waits", counters.waits),
+        ("events", counters.events),
+        ("syscalls", counters.calls.syscalls),
+    ]);
+    json.close('}');
+}
+
+fn totals(view: &View<'_, '_>, json: &mut JsonText) {
+    let (stats, keys) = (&view.ctx.server.stats.counters, &view.ctx.keyspace.stats);
+    let commands = view.ctx.server.stats.commands.iter();
+    let refused: u64 = commands.map(|it| it.rejected).sum();
+    json.name("totals").open('{').numbers(&[
+        ("requests", stats.commands + refused),
+        ("errors", stats.errors),
+        ("bytes_in", stats.bytes_in),
+        ("bytes_out", stats.bytes_out),
+        ("hits", keys.hits),
+        ("misses", keys.misses),
+        ("expired", keys.expired),
+        ("evicted", keys.evicted),
+        ("connections", stats.connections),
+        ("rejected_connections", stats.rejected_connections),
+        ("evicted_clients", stats.evicted_clients),
+    ]);
+    json.close('}');
+}
+
+fn clients(view: &View<'_, '_>, json: &mut JsonText) {
+    let ctx = view.ctx;
+    let connected = ctx.server.clients.len() - ctx.server.replication.replicas().count();
+    json.name("clients").open('{').numbers(&[
+        ("connected", connected as u64),
+        ("max", u64::from(ctx.config.limits.maxclients)),
+        ("blocked", view.blocked_clients() as u64),
+        ("subscribed", ctx.server.pubsub.subscribers as u64),
+        ("tracking", ctx.server.tracking.clients() as u64),
+    ]);
+    json.close('}');
+}
+
+fn memory(view: &View<'_, '_>, json: &mut JsonText) {
+    let memory = &view.ctx.config.memory;
+    json.name("memory").open('{').numbers(&[
+        ("used", view.facts.used_memory),
+        ("resident", view.facts.rss),
+        ("max", memory.maxmemory.bytes),
+    ]);
+    json.name("policy").text(memory.maxmemory_policy.as_str());
+    let purposes = Usage::of(view.ctx, &view.facts).purposes();
+    json.name("purposes").open('{').numbers(&purposes);
+    json.close('}').close('}');
+}
+
+/// Writes the figures of tiering; nothing if the server has no store for cold values.
+fn tiering(ctx: &ServerCtx<'_>, json: &mut JsonText) {
+    let Some(tier) = ctx.keyspace.tier() else {
+        return;
+    };
+    json.name("tiered").open('{');
+    json.name("store").text(ctx.config.tiered.store.as_str());
+    json.name("state").text(state(tier));
+    for (name, value, _) in gauges(ctx, tier).into_iter().chain(counters(ctx, tier)) {
+        json.name(name).value(value);
+    }
+    json.close('}');
+}
+
+fn databases(view: &View<'_, '_>, json: &mut JsonText) {
+    let all = view.ctx.keyspace.iter().enumerate();
+    json.name("databases").open('[');
+    for (number, db) in all.filter(|(_, db)| !db.is_empty()).take(DATABASES) {
+        json.open('{').numbers(&[
+            ("number", number as u64),
+            ("keys", db.len() as u64),
+            ("expiring", db.with_ttl() as u64),
+        ]);
+        json.close('}');
+    }
+    json.close(']');
+    // Do not show the name of the hottest key, because `metrics-port` needs no password.
+    let percent = view.ctx.server.stats.hot_keys.hottest_percent();
+    json.name("hottest_key_percent").value(percent);
+}
+
+/// Writes each command with a histogram of its durations: pairs of an upper limit in nanoseconds and a count.
+fn commands(view: &View<'_, '_>, json: &mut JsonText) {
+    json.name("commands").open('[');
+    for (name, stats) in view.used_commands() {
+        json.open('{').name("name").text(name);
+        json.numbers(&[
+            ("calls", stats.calls),
+            ("ns", stats.nanos),
+            ("failed", stats.failed + stats.rejected),
+        ]);
+        json.name("times").open('[');
+        for (limit, count) in stats.times.iter().flat_map(|times| times.buckets()) {
+            json.value(limit).value(count);
+        }
+        json.close(']').close('}');
+    }
+    json.close(']');
+}
+
+/// Writes the newest SLOWLOG entries, but not their arguments, which contain keys and values.
+fn slow_log(view: &View<'_, '_>, json: &mut JsonText) {
+    let ctx = view.ctx;
+    let threshold = ctx.config.observe.slowlog_log_slower_than_us;
+    json.name("slow_threshold_us").value(threshold);
+    json.name("slow").open('[');
+    for entry in ctx.server.stats.slowlog.iter().take(SLOW_ENTRIES) {
+        json.open('{')
+            .name("command")
+            .text(command_name(ctx, entry));
+        json.numbers(&[
+            ("id", entry.id),
+            ("unix_secs", entry.unix_secs),
+            ("us", entry.amount),
+        ]);
+        json.close('}');
+    }
+    json.close(']');
+}
+
+/// The name of a logged command, with its subcommand if it has one.
+fn command_name<'c>(ctx: &'c ServerCtx<'_>, entry: &SlowEntry) -> &'c str {
+    let words: Vec<&[u8]> = entry.words.iter().take(2).map(|word| &**word).collect();
+    let command = ctx.commands.resolve(&OwnedArgs::from_words(&words).args());
+    command.map_or("unknown", |id| &ctx.commands.row(id).full_name)
+}
+
+fn replication(view: &View<'_, '_>, json: &mut JsonText) {
+    let (ctx, now) = (view.ctx, view.ctx.now.monotonic);
+    let replication = &ctx.server.replication;
+    let end = replication.backlog().end();
+    if let Some(primary) = replication.primary() {
+        json.name("primary").open('{');
+        json.name("host").text(&primary.host.to_text());
+        json.name("link").text(primary.conn.word());
+        json.numbers(&[
+            ("port", u64::from(primary.port)),
+            ("silent_secs", now.minus(primary.last_heard).as_secs()),
+        ]);
+        json.close('}');
+    }
+    json.name("replicas").open('[');
+    for replica in replication.replicas().servers() {
+        let address = replica_address(replica, ctx.server.clients).unwrap_or_default();
+        json.open('{').name("address").text(&address);
+        json.name("state")
+            .text(replica.stage.word().unwrap_or_default());
+        json.numbers(&[
+            ("port", u64::from(replica.port)),
+            ("lag_secs", replica.lag_secs(now)),
+            ("behind_bytes", end.saturating_sub(replica.acked_offset)),
+        ]);
+        json.close('}');
+    }
+    json.close(']');
+}
+
+/// Writes the state of the cluster; nothing if cluster mode is off.
+fn cluster(view: &View<'_, '_>, json: &mut JsonText) {
+    let Some(bus) = view.ctx.server.cluster.as_deref() else {
+        return;
+    };
+    let figures = bus.figures();
+    let down_nodes = figures.nodes_suspected + figures.nodes_failed;
+    json.name("cluster").open('{');
+    json.name("ok").value(figures.is_ok);
+    json.numbers(&[
+        ("nodes", figures.nodes as u64),
+        ("down_nodes", down_nodes as u64),
+        ("shards", figures.voters as u64),
+        ("own_slots", figures.own_slots as u64),
+        ("served_slots", figures.slots_served() as u64),
+    ]);
+    json.close('}');
+}
+
+fn persistence(view: &View<'_, '_>, json: &mut JsonText) {
+    let persistence = &*view.ctx.server.persistence;
+    let snapshots = persistence.snapshots();
+    let has_log_failed = persistence.progress().failure.is_some();
+    let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
+    json.name("persistence").open('{');
+    json.name("log").value(persistence.keeps_log());
+    json.name("log_failed").value(has_log_failed);
+    json.name("saving")
+        .value(persistence.running_save().is_some());
+    json.name("save_failed").value(snapshots.failure.is_some());
+    json.numbers(&[
+        ("saved_unix_secs", snapshots.last_good_unix_secs),
+        ("unsaved_changes", unsaved),
+    ]);
+    if let Some(load) = persistence.load() {
+        json.numbers(&[("load_bytes", load.loaded), ("load_total", load.total)]);
+    }
+    json.close('}');
+}

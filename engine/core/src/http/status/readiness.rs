@@ -1,0 +1,38 @@
+//! Whether the server is ready to serve clients, for `/readyz`.
+
+use crate::ctx::ServerCtx;
+use crate::replication::PrimaryConn;
+
+/// Why clients should not be sent to this server now, in one word; `None` if it is ready.
+///
+/// A replica that has lost its primary stays ready, because clients may still read from it, unless
+/// `replica-serve-stale-data` forbids that. One that cannot execute a change is not ready: its primary goes on without it.
+pub(super) fn obstacle(ctx: &ServerCtx<'_>) -> Option<&'static str> {
+    let replication = &ctx.server.replication;
+    if replication.pending_shutdown().is_some() {
+        return Some("stopping");
+    }
+    if let Some(primary) = replication.primary() {
+        if primary.is_syncing() {
+            return Some("syncing");
+        }
+        if primary.stop_reason.is_some() {
+            return Some("stopped");
+        }
+        let is_loading = ctx.server.persistence.is_loading();
+        let lacks_data = !primary.was_online || replication.has_stale_data();
+        if !is_loading && !matches!(primary.conn, PrimaryConn::Online(..)) && lacks_data {
+            return Some("connecting");
+        }
+    }
+    if ctx.server.persistence.is_loading() {
+        return Some("loading");
+    }
+    if (ctx.server.cluster.as_ref()).is_some_and(|bus| !bus.present_view().is_ok) {
+        return Some("cluster");
+    }
+    if !ctx.modules.iter().all(|state| state.borrow().is_ready()) {
+        return Some("indexing");
+    }
+    ctx.server.scripts.busy.is_some().then_some("busy")
+}

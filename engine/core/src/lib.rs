@@ -1,0 +1,383 @@
+//! The engine itself: one thread that runs the commands of all connections.
+//!
+//! Shape: [`Engine`] is a [`Machine`], which the event loop drives in turns. A turn handles all events of one wakeup
+//! (`events`), and then gives each part its time (`before_sleep`). The replies are sent together when the turn ends.
+//! Invariant: a reply is sent only after its command was executed, recorded for the log and replicas,
+//! and made as durable as the configuration asks for.
+
+#![forbid(unsafe_code)]
+
+mod acl;
+mod admin;
+mod alerts;
+mod before_sleep;
+mod blocking;
+mod check;
+mod client;
+mod cluster;
+pub mod commands;
+mod cron;
+mod ctx;
+mod dispatch;
+pub mod embed;
+mod events;
+mod evict;
+mod expire;
+mod http;
+mod memory;
+mod migrate;
+mod modules;
+mod outbound;
+mod persistence;
+mod pubsub;
+mod replication;
+mod scripting;
+mod server_state;
+mod shutdown;
+mod stats;
+#[cfg(test)]
+mod tests;
+mod tiering;
+mod tracking;
+mod transaction;
+
+pub use crate::persistence::SnapshotCheck;
+pub use ctx::{ServerCtx, ServerHandler, ServerSpec, Subsystems, server_spec};
+pub use dispatch::effects::Publication;
+pub use dovetail_command::ctx::Stopwatch;
+pub use http::endpoint::HttpEndpoint;
+pub use http::status::HTTP_ENDPOINTS;
+pub use pubsub::subscriptions::Topic;
+
+/// The replica's side of PSYNC, for a replication link that follows a primary.
+pub mod psync {
+    pub use crate::replication::{
+        Ancestors, DataLossPolicy, DatasetSummary, Handshake, ReceiveState, ReplicaInfo,
+        ReplicationId, SnapshotEnd, SnapshotReceiver, Step,
+    };
+}
+
+use crate::client::{Acceptor, Requests, send_all_replies};
+use crate::cluster::Fanouts;
+use crate::http::HttpClients;
+use crate::memory::Defrag;
+use crate::persistence::Loader;
+use crate::pubsub::deliver;
+use crate::replication::Links;
+use crate::scripting::is_script_ready;
+use crate::stats::log_late_replies;
+use crate::tiering::StoreTurns;
+use check::check_world;
+use cluster::Node;
+use cron::Cron;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_cluster::ClusterBus;
+use dovetail_command::{Module, Propagation, Spec};
+use dovetail_config::Config;
+use dovetail_lua::OpenLua;
+use dovetail_memory::PageSource;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::cold::ColdStore;
+use dovetail_seam::eviction::PolicyEntry;
+use dovetail_seam::host::{Host, ProcessInfo};
+use dovetail_seam::index::IndexType;
+use dovetail_seam::machine::{ConnectTicket, Machine, Outbox};
+use dovetail_seam::persistence::{PersistenceEntry, SharedDisk};
+use dovetail_seam::poller::{Event, SystemError, WaitOptions};
+use dovetail_seam::replication::{AckPolicyEntry, ReplicationLink};
+use expire::Expiry;
+use migrate::Migrator;
+use replication::Replicator;
+use server_state::{ServerState, Shutdown};
+use shutdown::Signals;
+use std::rc::Rc;
+
+/// A deadline that is never reached.
+const NEVER: Micros = Micros::NEVER;
+/// A deadline that has passed: the event loop does not sleep.
+const AT_ONCE: Micros = Micros(0);
+
+/// Everything that [`Engine::new`] needs.
+pub struct EngineOptions {
+    /// The commands that need the whole server: [`commands::SERVER_FAMILIES`].
+    pub server_families: &'static [&'static [ServerSpec]],
+    /// The data commands, grouped by family: `dovetail_commands::FAMILIES`.
+    pub families: &'static [&'static [Spec]],
+    /// The modules that add types of values and their commands: `dovetail_engine::MODULES`.
+    pub modules: &'static [&'static Module],
+    /// The indexes for search, besides the built-in ones.
+    pub indexes: &'static [&'static IndexType],
+    /// The documents that visitors can request over HTTP: `crate::http::HTTP_ENDPOINTS`.
+    pub http_endpoints: &'static [HttpEndpoint],
+    /// The configuration to start with.
+    pub config: Config,
+    /// The seed of all random numbers.
+    pub seed: u64,
+    /// Where the keyspace's memory comes from.
+    pub pages: Rc<dyn PageSource>,
+    /// The interface to the process in which the engine runs.
+    pub host: Box<dyn Host>,
+    /// The facts about the process that never change.
+    pub identity: ProcessInfo,
+    /// The disk that the dataset is stored on.
+    pub disk: SharedDisk,
+    /// The backends that `persistence-backend` can name. Without any, nothing is stored.
+    pub persistence: &'static [PersistenceEntry],
+    /// The eviction policies that `maxmemory-policy` and `tiered-policy` can name.
+    pub policies: &'static [PolicyEntry],
+    /// The store for values that do not fit into memory, not started yet. `None` keeps all values in memory.
+    pub cold: Option<Box<dyn ColdStore>>,
+    /// The acknowledgement policies that `replication-mode` can name, besides `async`.
+    pub ack_policies: &'static [AckPolicyEntry],
+    /// The replication links: ways to send changes to other servers besides the stream to replicas.
+    pub replication_links: Vec<Box<dyn ReplicationLink>>,
+    /// The bus, if this server is a node of a cluster.
+    pub cluster: Option<Box<ClusterBus>>,
+    /// The clock that measures how long commands take.
+    pub stopwatch: Stopwatch,
+    /// Opens the Lua states of the script debugger. `None`: scripts cannot be debugged.
+    pub open_debugger: Option<OpenLua>,
+}
+
+impl std::fmt::Debug for EngineOptions {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Parts")
+            .field("seed", &self.seed)
+            .finish_non_exhaustive()
+    }
+}
+
+/// A whole server except for its sockets.
+pub struct Engine {
+    server: ServerState,
+    acceptor: Acceptor,
+    requests: Requests,
+    cron: Cron,
+    expiry: Expiry,
+    defrag: Defrag,
+    store_turns: StoreTurns,
+    loader: Loader,
+    replicator: Replicator,
+    links: Links,
+    node: Node,
+    fanouts: Fanouts,
+    migrator: Migrator,
+    http_clients: HttpClients,
+    signals: Signals,
+}
+
+impl std::fmt::Debug for Engine {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("Engine")
+            .field("clients", &self.server.clients.len())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Engine {
+    /// Creates an engine with an empty dataset.
+    ///
+    /// # Errors
+    /// If a `rename-command` directive or the ACL rules of a user are invalid, or a directive names a backend that
+    /// `options` lack.
+    pub fn new(mut options: EngineOptions) -> Result<Self, String> {
+        options
+            .register_backends()
+            .map_err(|error| error.to_string())?;
+        Ok(Self {
+            http_clients: HttpClients::new(options.http_endpoints),
+            server: ServerState::new(options)?,
+            acceptor: Acceptor::default(),
+            requests: Requests::default(),
+            cron: Cron::default(),
+            expiry: Expiry::default(),
+            defrag: Defrag::default(),
+            store_turns: StoreTurns::default(),
+            loader: Loader::default(),
+            replicator: Replicator::default(),
+            links: Links::default(),
+            node: Node::default(),
+            fanouts: Fanouts::default(),
+            migrator: Migrator::default(),
+            signals: Signals::default(),
+        })
+    }
+
+    /// The current configuration.
+    #[must_use]
+    pub fn config(&self) -> &Config {
+        &self.server.config
+    }
+
+    /// The databases, with the state of tiering.
+    #[must_use]
+    pub fn keyspace(&self) -> &dovetail_dataset::keyspace::Keyspace {
+        &self.server.keyspace
+    }
+
+    /// Turns on or off the recording of writes, in the form that the log and the replicas get.
+    pub fn set_recording(&mut self, is_wanted: bool) {
+        self.server.set_recording(is_wanted);
+    }
+
+    /// The recorded changes. The caller that turned recording on reads and clears them between turns.
+    pub fn propagation(&mut self) -> &mut Propagation {
+        &mut self.server.propagation
+    }
+
+    /// The interface to the process in which the engine runs.
+    pub fn host(&mut self) -> &mut dyn Host {
+        &mut *self.server.host
+    }
+
+    /// Sends a message to the subscribers of its channel, as PUBLISH does. Sentinel announces its events in this way.
+    pub fn publish(&mut self, publication: &Publication) {
+        deliver(&mut self.server.ctx(), publication);
+    }
+
+    /// The error that ended the engine, if there was one.
+    #[must_use]
+    pub fn failure(&self) -> Option<&str> {
+        match &self.server.pending.shutdown {
+            Shutdown::Failed(why) => Some(why),
+            _ => None,
+        }
+    }
+
+    /// Whether the engine needs another turn without new events: a script is suspended, a long result is being
+    /// computed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
+    #[must_use]
+    pub fn is_busy(&self) -> bool {
+        let server = &self.server;
+        is_script_ready(server)
+            || server.clients.computation().is_some()
+            || server.clients.postponed.is_woken()
+            || server.clients.postponed.wants_slice()
+            || modules::next_module_work(server) == AT_ONCE
+            || server
+                .keyspace
+                .tier()
+                .is_some_and(|tier| tier.pending_reads() > 0)
+            || server.clients.awaiting_store > 0
+            || server.pending.migration.is_some()
+            || server.outbound.has_work()
+    }
+
+    /// Passes the actions that the parts have requested to the event loop, except those for replication links.
+    #[inline]
+    fn hand_over_actions(&mut self, out: &mut Outbox) {
+        let actions = &mut self.server.out.actions;
+        if !actions.is_empty() {
+            self.links.keep_actions(actions);
+            out.actions.append(actions);
+        }
+    }
+}
+
+impl Machine for Engine {
+    fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox) {
+        self.server.now = now;
+        self.on_start(poller);
+        self.hand_over_actions(out);
+    }
+
+    fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox) {
+        self.server.now = now;
+        self.handle_event(event);
+        self.hand_over_actions(out);
+    }
+
+    fn expect(&self, conn: ConnId) {
+        self.server.clients.prefetch(conn);
+    }
+
+    fn on_connect_started(&mut self, ticket: ConnectTicket, result: Result<ConnId, SystemError>) {
+        match &mut self.server.cluster {
+            Some(bus) if ClusterBus::has_issued(ticket) => bus.on_connect_started(ticket, result),
+            _ => self.server.outbound.on_connect_started(ticket, result),
+        }
+    }
+
+    fn end_turn(&mut self, now: Now, out: &mut Outbox) {
+        self.server.now = now;
+        self.finish_turn(out);
+        self.hand_over_actions(out);
+        out.switch_to = self.server.out.switch_to.take();
+        out.listeners_changed |= std::mem::take(&mut self.server.out.listeners_changed);
+    }
+
+    fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
+        let server = &mut self.server;
+        if server.cluster.as_ref().is_some_and(|bus| bus.is_finished()) {
+            // Send nothing: the replies may show cluster state that is not saved in `nodes.conf`.
+            return;
+        }
+        self.http_clients.send_responses(server, send);
+        if server.replication.links().is_empty() {
+            send_all_replies(server, send)
+        } else {
+            self.links.send_all_replies(server, send)
+        }
+    }
+
+    fn wait_options(&mut self, now: Now) -> WaitOptions {
+        let server = &mut self.server;
+        if server.stats.counters.turns > 0 && server.scripts.busy.is_none() {
+            server
+                .stats
+                .counters
+                .end_turn(now.monotonic.minus(server.now.monotonic));
+            if server.stats.late.is_watching() {
+                log_late_replies(server, now);
+            }
+        }
+        let sleep = if is_script_ready(server) || server.is_shutting_down() {
+            Micros(0)
+        } else {
+            self.next_duty().minus(now.monotonic)
+        };
+        self.replicator
+            .expect_wakeup_at(&self.server, now.monotonic.plus(sleep));
+        let (min_events, max_delay) = self.requests.gather_options(&self.server.config);
+        WaitOptions {
+            timeout: Some(sleep),
+            min_events,
+            max_delay,
+        }
+    }
+
+    fn is_finished(&self) -> bool {
+        let bus = self.server.cluster.as_deref();
+        matches!(
+            self.server.pending.shutdown,
+            Shutdown::Done | Shutdown::Failed(_)
+        ) || bus.is_some_and(ClusterBus::is_finished)
+    }
+
+    fn check(&self) {
+        self.check_without_data();
+        let server = &self.server;
+        server.keyspace.check_data();
+        if server.pending.shutdown == Shutdown::Running && !server.is_loading() {
+            for state in server.modules.iter() {
+                state.borrow().check(&server.keyspace);
+            }
+        }
+        if let Some(bus) = &self.server.cluster {
+            bus.check();
+        }
+    }
+
+    fn check_without_data(&self) {
+        // The last turn before the process ends may leave work undone.
+        if self.server.pending.shutdown == Shutdown::Running {
+            check_world(&self.server);
+            self.requests.check();
+            self.loader.check(&self.server);
+            self.migrator.check(&self.server);
+            self.fanouts.check(&self.server);
+            self.http_clients.check();
+            self.signals.check(&self.server);
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! Active defragmentation: returns the memory that removed and resized values have left in partly used pages.
+//!
+//! Shape: the periodic work compares the idle memory of the databases with `active-defrag-ignore-bytes` and
+//! `active-defrag-threshold-lower`. Above both, a pass begins: one database after the other is compacted in
+//! slices of `active-defrag-cycle-us`. The more memory is idle, the shorter are the pauses between slices.
+//! With tiering, `maxmemory` is always reached, and large records keep making way for small ones. So a pass begins earlier,
+//! uses `active-defrag-cycle-max` or more, and also runs while the dataset is loaded or saved in slices.
+//! Not here: how a database is compacted (`dovetail-memory`); big collections, whose memory is the allocator's.
+
+use crate::NEVER;
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::Job;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_config::Memory;
+
+/// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
+const STEPS_PER_BATCH: u32 = 4096;
+/// The maximum number of batches of compaction steps in one turn.
+const BATCHES_MAX: u32 = 32;
+/// The pause after a pass that has freed little memory. It ends early if the idle memory grows noticeably.
+const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
+/// A new pass begins before the pause ends if the idle memory has grown to this percentage of its size after the
+/// last pass.
+const GROWN_PERCENT: u64 = 110;
+/// A pass counts as a failure if more than this percentage of the idle memory is still idle after it.
+const LITTLE_PERCENT: u64 = 95;
+
+/// With tiering, a pass begins when the idle memory is this percentage of the used one, or `active-defrag-threshold-lower` if that is
+/// less.
+const TIERED_PERCENT: u32 = 3;
+/// With tiering, the pauses between slices end while the idle memory is this percentage of `maxmemory`: the process
+/// would soon exceed that by a tenth.
+const URGENT_PERCENT: u64 = 5;
+/// [`PAUSE_AFTER_FAILURE`] with tiering. Spilling can leave idle memory as fast as a pass frees it.
+const TIERED_PAUSE: Micros = Micros::from_secs(1);
+
+/// A pass over all databases.
+#[derive(Clone, Copy, Debug)]
+struct Pass {
+    /// When the next slice is due.
+    next_slice: Micros,
+    /// The database that is being compacted.
+    db: DbIndex,
+    /// The percentage of CPU time that this pass may use.
+    cpu_percent: u32,
+    /// Set while each turn has a slice; see [`URGENT_PERCENT`].
+    is_urgent: bool,
+    /// The idle memory at the beginning, in bytes.
+    idle_before: u64,
+}
+
+/// The state of active defragmentation.
+#[derive(Debug, Default)]
+pub(crate) struct Defrag {
+    pass: Option<Pass>,
+    /// Set if the last pass has freed little memory.
+    failure: Option<Failure>,
+}
+
+/// A pass that has returned little memory.
+#[derive(Clone, Copy, Debug)]
+struct Failure {
+    pause_ends: Micros,
+    /// The bytes of memory that were still idle after the failed pass.
+    idle: u64,
+}
+
+impl Failure {
+    /// Whether this failure still applies, so that another pass would probably free little memory too.
+    fn is_current(&self, now: Micros, idle: u64) -> bool {
+        now < self.pause_ends && idle < self.idle * GROWN_PERCENT / 100
+    }
+}
+
+/// The percentage of CPU time for defragmentation. It grows from `active-defrag-cycle-min` to `-max` as
+/// `idle_percent` goes from the lower threshold to the upper one.
+fn cpu_percent(config: &Memory, idle_percent: u64) -> u32 {
+    let (low, high) = (
+        u64::from(config.active_defrag_threshold_lower),
+        u64::from(config.active_defrag_threshold_upper),
+    );
+    let (least, most) = (
+        config.active_defrag_cycle_min,
+        config.active_defrag_cycle_max,
+    );
+    let beyond = idle_percent.clamp(low, high.max(low)) - low;
+    let span = u64::from(most.saturating_sub(least));
+    let more = (beyond * span).checked_div(high.saturating_sub(low));
+    let percent = least + u32::try_from(more.unwrap_or(span)).unwrap_or(0);
+    debug_assert!(
+        (least..=most.max(least)).contains(&percent),
+        "{percent} percent of the time is not between {least} and {most}"
+    );
+    percent
+}
+
+impl Defrag {
+    /// When the next slice is due.
+    pub(crate) fn due(&self) -> Micros {
+        self.pass.map_or(NEVER, |pass| pass.next_slice)
+    }
+
+    /// Begins a pass if enough memory is idle.
+    pub(crate) fn on_cron(&mut self, server: &mut ServerState) {
+        let now = server.now.monotonic;
+        let config = &server.config.memory;
+        if !config.activedefrag || (server.is_loading() && !is_tiered(server)) {
+            return;
+        }
+        let idle = server.keyspace.idle_memory();
+        if let Some(pass) = &mut self.pass {
+            pass.is_urgent =
+                is_tiered(server) && idle >= config.maxmemory.bytes / 100 * URGENT_PERCENT;
+            return;
+        }
+        let failure = self.failure;
+        if idle < config.active_defrag_ignore_bytes
+            || failure.is_some_and(|failure| failure.is_current(now, idle))
+        {
+            return;
+        }
+        let percent = idle * 100 / server.used_memory().max(1);
+        let (config, is_tiered) = (&server.config.memory, is_tiered(server));
+        let lower = config.active_defrag_threshold_lower;
+        if percent
+            < u64::from(if is_tiered {
+                lower.min(TIERED_PERCENT)
+            } else {
+                lower
+            })
+        {
+            return;
+        }
+        let cpu_percent = cpu_percent(config, if is_tiered { u64::MAX } else { percent });
+        server.stats.counters.defrag_running = cpu_percent;
+        self.pass = Some(Pass {
+            next_slice: now,
+            db: DbIndex(0),
+            cpu_percent,
+            is_urgent: false,
+            idle_before: idle,
+        });
+    }
+
+    /// Runs a slice of the current pass if it is due.
+    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+        let Some(mut pass) = self.pass else {
+            return;
+        };
+        if server.now.monotonic < pass.next_slice {
+            return;
+        }
+        let save = server.persistence.running_save();
+        if save.is_some_and(|it| !it.is_in_slices())
+            || (!is_tiered(server) && (save.is_some() || server.is_loading()))
+        {
+            // Put off the slice while a child saves: copy-on-write would copy every page that it changes.
+            pass.next_slice = server.now.monotonic.plus(Micros::from_secs(1));
+            self.pass = Some(pass);
+            return;
+        }
+        if !server.config.memory.activedefrag {
+            server.stats.counters.defrag_running = 0;
+            *self = Self::default();
+            return;
+        }
+        let is_over = run_slice(server, &mut pass);
+        self.pass = (!is_over).then_some(pass);
+        if is_over {
+            server.stats.counters.defrag_running = 0;
+            let idle = server.keyspace.idle_memory();
+            let has_failed = idle > pass.idle_before * LITTLE_PERCENT / 100;
+            let pause = if is_tiered(server) {
+                TIERED_PAUSE
+            } else {
+                PAUSE_AFTER_FAILURE
+            };
+            self.failure = has_failed.then_some(Failure {
+                pause_ends: server.now.monotonic.plus(pause),
+                idle,
+            });
+        }
+    }
+}
+
+/// Whether values are moved to disk to keep memory within `maxmemory`.
+fn is_tiered(server: &ServerState) -> bool {
+    server.keyspace.tier().is_some() && server.config.memory.maxmemory.bytes > 0
+}
+
+/// Compacts the databases for a limited time. Returns whether the pass has finished the last database.
+fn run_slice(server: &mut ServerState, pass: &mut Pass) -> bool {
+    debug_assert!(
+        pass.db.index() < server.keyspace.count(),
+        "the pass has ended already"
+    );
+    let slice = Micros(u64::from(
+        server.config.memory.active_defrag_cycle_us.max(1),
+    ));
+    let mut work = TimeSlice::begin(server, Job::Defrag).limited(slice.0 * 1000, BATCHES_MAX);
+    while pass.db.index() < server.keyspace.count() {
+        let mut steps = STEPS_PER_BATCH;
+        let (moved, is_done) = server.keyspace.compact(pass.db, &mut steps);
+        server.stats.counters.defrag_moved += moved as u64;
+        pass.db.0 += u32::from(is_done);
+        if !work.goes_on() {
+            break;
+        }
+    }
+    let taken = work.finish(server);
+    let pause = if pass.is_urgent {
+        0
+    } else {
+        slice.0.max(taken / 1000) * 100 / u64::from(pass.cpu_percent.max(1))
+    };
+    pass.next_slice = server.now.monotonic.plus(Micros(pause));
+    pass.db.index() == server.keyspace.count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn share_of_time_grows_with_the_idle_memory() {
+        let config = Memory::default();
+        let shares = [0, 10, 55, 100, 1000].map(|percent| cpu_percent(&config, percent));
+        assert_eq!(shares, [1, 1, 13, 25, 25]);
+    }
+}

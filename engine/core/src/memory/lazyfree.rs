@@ -1,0 +1,34 @@
+//! Frees deleted values in small steps, and returns empty pages to the system.
+
+use crate::server_state::ServerState;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_seam::host::Host;
+
+/// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
+const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
+/// How many allocations of deleted values are freed in a turn.
+const FREE_PER_TURN: u32 = 512;
+/// Bytes of empty pages that are returned to the system in a turn.
+const RETURNED_BYTES_PER_TURN: usize = 128 << 10;
+
+/// Frees some deleted values, and returns some empty pages to the system.
+pub(crate) fn free_memory(server: &mut ServerState) {
+    if server.keyspace.pending_free() > 0 {
+        free_discarded(&mut server.keyspace, &mut *server.host, FREE_PER_TURN);
+    }
+    server.keyspace.return_pages(RETURNED_BYTES_PER_TURN);
+}
+
+/// Whether [`free_memory`] has work.
+pub(crate) fn has_memory_to_free(server: &ServerState) -> bool {
+    server.keyspace.pending_free() > 0 || server.keyspace.has_pages_to_return()
+}
+
+/// Frees up to `pieces` pieces of deleted values. Hands very large values to the host's thread, if it has
+/// one.
+pub(crate) fn free_discarded(keyspace: &mut Keyspace, host: &mut dyn Host, pieces: u32) {
+    if host.has_lazy_free() {
+        keyspace.offload_discarded(FREED_ON_LOOP_PIECES_MAX, &mut |value| host.lazy_free(value));
+    }
+    keyspace.free_some(pieces);
+}

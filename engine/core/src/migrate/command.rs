@@ -1,0 +1,144 @@
+//! MIGRATE: moves keys to another server.
+
+use super::request::{Migration, OnConflict, SourceKeys};
+use crate::admin::generic_row;
+use crate::ctx::{ServerCtx, ServerSpec};
+use bytes::Bytes;
+use dovetail_base::Micros;
+use dovetail_command::collections::notify_key_miss;
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::options::integer;
+use dovetail_command::rows::{TAKE, VARIES};
+use dovetail_command::spec::Traits;
+use dovetail_command::{
+    Categories, CmdError, Flags, KeyFlags, Keys, Options, Outcome, Wait, refuse,
+};
+use dovetail_resp::Args;
+use std::ops::Range;
+
+/// The default timeout, in milliseconds.
+const TIMEOUT_MS: u64 = 1000;
+
+pub(crate) const SPECS: &[ServerSpec] =
+    &[generic_row("migrate", -6, "2.6.0", Flags::WRITE, migrate)
+        .cost("O(N) where N is the size of the values in bytes, and what it costs to send them")
+        // The executor fetches each cold value only when it sends its key.
+        .traits(Traits::MOVES_KEYS.union(Traits::IGNORES_VALUES))
+        .categories(Categories::DANGEROUS)
+        .keys(&[
+            Keys::at(3, TAKE),
+            Keys::all_after("KEYS", -2, 0, TAKE.union(KeyFlags::INCOMPLETE)),
+        ])
+        .tips(VARIES)
+        .doc(
+            "host port <key | \"\"> destination-db timeout [COPY] [REPLACE] \
+         [AUTH password | AUTH2 username password] [KEYS key [key ...]]",
+            "Moves keys to another server.",
+        )
+        .history(&[
+            ("3.0.0", "`COPY` and `REPLACE`."),
+            ("3.0.6", "`KEYS`."),
+            ("4.0.7", "`AUTH`."),
+            ("6.0.0", "`AUTH2`."),
+        ])];
+
+#[derive(Debug)]
+struct MigrateOptions {
+    source_keys: SourceKeys,
+    on_conflict: OnConflict,
+    auth_args: Vec<Bytes>,
+    /// The indexes of the keys in the request.
+    keys: Range<usize>,
+}
+
+impl MigrateOptions {
+    fn read(args: &Args<'_>) -> Result<Self, CmdError> {
+        let mut found = Self {
+            source_keys: SourceKeys::Remove,
+            on_conflict: OnConflict::Refuse,
+            auth_args: Vec::new(),
+            keys: 3..4,
+        };
+        let mut options = Options::from(args, 6);
+        while options.left() > 0 {
+            let at = options.position();
+            if options.take("copy") {
+                found.source_keys = SourceKeys::Keep;
+            } else if options.take("replace") {
+                found.on_conflict = OnConflict::Replace;
+            } else if options.left() > 1 && options.take("auth") {
+                options.skip(1);
+                found.auth_args = vec![args.keep(at + 1)];
+            } else if options.left() > 2 && options.take("auth2") {
+                options.skip(2);
+                found.auth_args = vec![args.keep(at + 1), args.keep(at + 2)];
+            } else if options.take("keys") {
+                if !args.get(3).is_empty() {
+                    return refuse(
+                        "ERR When using MIGRATE KEYS option, the key argument must be set to the \
+                         empty string",
+                    );
+                }
+                found.keys = options.position()..args.len();
+                break;
+            } else {
+                return Err(CmdError::Syntax);
+            }
+        }
+        Ok(found)
+    }
+}
+
+/// Replies: OK, or NOKEY when none of the keys exists. Errors: the first error of the other server, or
+/// IOERR when no data could be sent or received within the timeout.
+///
+/// The event loop continues meanwhile. This client is blocked, and all writes are paused, so that the
+/// keys do not change between sending and removing them. Differences to Redis: 1. Redis blocks the
+/// whole server, so it allows MIGRATE in transactions and scripts; here it is refused there. 2. Host
+/// names are not resolved, because that could take long. 3. This server waits for the replies to AUTH
+/// and SELECT before it sends the first key. Redis sends everything at once, so the keys end up in
+/// database 0 if SELECT fails.
+fn migrate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let options = MigrateOptions::read(args)?;
+    let timeout = integer(args.get(5))?;
+    let target_db = integer(args.get(4))?;
+    let timeout_ms = u64::try_from(timeout).ok().filter(|millis| *millis > 0);
+    if !ctx.may_block() {
+        return refuse(
+            "ERR MIGRATE is not allowed in a transaction or a script, because it blocks the client",
+        );
+    }
+    let mut keys = Vec::new();
+    for index in options.keys {
+        let key = ctx.keyspace.key(args.get(index));
+        match ctx.keyspace.peek_db(ctx.db).read(&key) {
+            Some(_) => keys.push(args.keep(index)),
+            None => notify_key_miss(ctx, &key),
+        }
+    }
+    if keys.is_empty() {
+        ctx.reply.simple("NOKEY");
+        return Ok(());
+    }
+    let [host, port] = [1, 2].map(|word| str::from_utf8(args.get(word)));
+    let (Ok(host), Ok(Ok(port))) = (host, port.map(str::parse::<u16>)) else {
+        return refuse("IOERR error or timeout connecting to the client");
+    };
+    let unreachable = |why| CmdError::text(format!("IOERR can't connect to the target: {why}"));
+    let peer = ctx.host.parse_endpoint(host, port).map_err(unreachable)?;
+    let migration = Migration {
+        peer,
+        tls_host: ctx.config.tls.tls_cluster.then(|| host.to_owned()),
+        auth_args: options.auth_args,
+        target_db,
+        db: ctx.db,
+        keys,
+        source_keys: options.source_keys,
+        on_conflict: options.on_conflict,
+        timeout: Micros::from_millis(timeout_ms.unwrap_or(TIMEOUT_MS)),
+    };
+    let effects = ctx.server.effects();
+    effects.migrate = Some(Box::new(migration));
+    effects.wait = Some(Wait::Event(BlockedOn::Migration, None));
+    Ok(())
+}

@@ -1,0 +1,566 @@
+//! MIGRATE: sends keys to another server, and removes those that it has accepted.
+//!
+//! Shape: there is one migration at a time. The target server replies to AUTH and SELECT, then it gets one
+//! RESTORE per key. A key is serialized only after the ones before it were sent, so that at most one large
+//! value is in memory twice; such a value is serialized in parts, one in each turn. At the end the accepted
+//! keys are removed, in one transaction for the log. The connection stays open for the next migration; see
+//! `outbound::idle`.
+//! Invariant: during a migration nothing else changes the dataset: writing commands wait, and expired keys
+//! are kept.
+
+pub(crate) mod command;
+mod request;
+
+pub(crate) use request::Migration;
+
+use crate::AT_ONCE;
+use crate::blocking::finish_blocked_command;
+use crate::client::{WritePause, resume_writes};
+use crate::outbound::{
+    ConnectionEvent, IdleConnections, Purpose, close_connection, open_connection, send_bytes,
+    write_login,
+};
+use crate::pubsub::pass_on_changes;
+use crate::server_state::ServerState;
+use crate::tiering::{HeldValue, fetch_soon};
+use bytes::Bytes;
+use dovetail_aof::write;
+use dovetail_base::number::Digits;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::propagation::RemovalCommand;
+use dovetail_command::{CmdError, Outcome};
+use dovetail_dataset::keyspace::EventClasses;
+use dovetail_dataset::rdb::Compression;
+use dovetail_dataset::rdb::dump::PartialDump;
+use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::outbound::Target;
+use dovetail_seam::poller::Close;
+use request::{OnConflict, SourceKeys};
+use std::collections::VecDeque;
+
+/// Bytes that are given to the poller at a time. The timeout starts again whenever they have been sent.
+const PIECE_BYTES: usize = 256 * 1024;
+/// Pieces of a payload below this size are copied, so that the RESTORE of a small key is one buffer.
+const COPIED_BYTES: usize = 16 << 10;
+/// Cold values are fetched at most this many keys before they are sent.
+const KEYS_AHEAD: usize = 32;
+/// The maximum length of a reply from the target, in bytes. The expected replies have only one line.
+const REPLY_BYTES_MAX: usize = 64 * 1024;
+/// The maximum number of idle connections.
+const IDLE_CONNECTIONS_MAX: usize = 64;
+
+/// Where a connection leads, the arguments of its AUTH, and its database.
+type Setup = (Target, Vec<Bytes>, i64);
+
+/// The errors for a connection that has failed before it was open, while sending, and while waiting for a reply.
+const CANNOT_CONNECT: &str = "IOERR error or timeout connecting to the client";
+const CANNOT_WRITE: &str = "IOERR error or timeout writing to target instance";
+const CANNOT_READ: &str = "IOERR error or timeout reading to target instance";
+
+/// A MIGRATE in progress.
+#[derive(Debug)]
+struct Migrating {
+    asked: Migration,
+    /// The client that is blocked until the migration ends.
+    conn: ConnId,
+    ticket: ConnectTicket,
+    is_open: bool,
+    /// The connection is a reused one, and the target has not replied on it yet. If it ends now, the target has
+    /// probably closed it as idle, so a new one is opened.
+    may_reconnect: bool,
+    /// The number of replies to AUTH and SELECT that are still missing.
+    missing_login_replies: usize,
+    /// The target refused AUTH or SELECT, but may have accepted keys. They may be in the wrong database there, so
+    /// none is removed here.
+    is_refused: bool,
+    /// The index of the next key to serialize.
+    next: usize,
+    /// Keeps the value of that key in memory.
+    value: HeldValue,
+    /// The index of the first key whose value was not fetched ahead.
+    fetched: usize,
+    /// The error for a cold value that cannot be read. Its key and all later ones stay here.
+    unreadable: Option<CmdError>,
+    /// The part of the current key's payload that is serialized so far, if the value takes several turns.
+    dump: Option<PartialDump>,
+    /// Serialized data that was not given to the poller yet.
+    outgoing: VecDeque<Bytes>,
+    /// Keys that were sent and have no reply yet.
+    awaited: VecDeque<usize>,
+    /// Keys that the target has accepted.
+    arrived: Vec<usize>,
+    reader: ValueReader,
+    /// The first error that the target replied with.
+    refusal: Option<Vec<u8>>,
+    /// The error for the client, if the connection has failed.
+    lost: Option<&'static str>,
+    /// When the migration times out; `None` if the timeout starts again in the next turn.
+    deadline: Option<Micros>,
+}
+
+impl Migrating {
+    fn new(asked: Migration, conn: ConnId, ticket: ConnectTicket) -> Self {
+        Self {
+            asked,
+            conn,
+            ticket,
+            is_open: false,
+            may_reconnect: false,
+            missing_login_replies: 0,
+            is_refused: false,
+            next: 0,
+            value: HeldValue::default(),
+            fetched: 0,
+            unreadable: None,
+            dump: None,
+            outgoing: VecDeque::new(),
+            awaited: VecDeque::new(),
+            arrived: Vec::new(),
+            reader: ValueReader::new(REPLY_BYTES_MAX),
+            refusal: None,
+            lost: None,
+            deadline: None,
+        }
+    }
+
+    /// Sends AUTH and SELECT on the connection, which is open now.
+    fn greet(&mut self, server: &mut ServerState) {
+        self.is_open = true;
+        let (mut request, db) = (Vec::new(), Digits::of(self.asked.target_db));
+        let has_login = write_login(&mut request, &self.asked.auth_args);
+        write::command(&mut request, [b"SELECT".as_slice(), db.as_bytes()]);
+        self.missing_login_replies += 1 + usize::from(has_login);
+        send_bytes(server, self.ticket, &request);
+    }
+
+    /// Whether the connection can serve another migration: the target has replied to everything.
+    fn leaves_clean_connection(&self) -> bool {
+        self.is_over() && self.lost.is_none() && !self.is_refused && self.reader.is_empty()
+    }
+
+    /// Asserts that each key was sent before it was accepted, and that no key is removed after AUTH or SELECT was
+    /// refused.
+    fn check(&self) {
+        assert!(
+            self.arrived.len() + self.awaited.len() <= self.next,
+            "the target has accepted keys that were not sent"
+        );
+        assert!(
+            self.next <= self.asked.keys.len(),
+            "there is no key {}",
+            self.next
+        );
+        assert!(
+            !self.is_refused || self.arrived.is_empty(),
+            "the target has refused the login or the database, but keys would be removed here"
+        );
+        assert!(
+            self.is_open || self.next == 0 || self.is_refused,
+            "keys were sent before the connection was open"
+        );
+    }
+
+    /// Whether all keys were sent and have a reply, or the connection has failed.
+    fn is_over(&self) -> bool {
+        let has_all = self.missing_login_replies == 0
+            && self.next == self.asked.keys.len()
+            && self.outgoing.is_empty()
+            && self.awaited.is_empty();
+        self.lost.is_some() || (self.is_open && has_all)
+    }
+
+    /// Whether keys may be sent before the replies to AUTH and SELECT. They may if the target is database 0,
+    /// where every new connection starts, and there is no login.
+    fn may_send_before_login(&self) -> bool {
+        self.asked.auth_args.is_empty() && self.asked.target_db == 0
+    }
+
+    /// Starts the timeout again, because the target has reacted.
+    fn restart_timeout(&mut self, now: Now) {
+        self.deadline = Some(now.monotonic.plus(self.asked.timeout));
+    }
+
+    /// Reads the target's replies. Stops when all expected ones are there.
+    fn read_replies(&mut self, bytes: &[u8]) {
+        self.reader.push(bytes);
+        while !self.is_over() {
+            match self.reader.pull() {
+                // A server that sends push messages or invalid replies here might never stop: give up.
+                Ok(Some(Value::Push(_))) | Err(_) => self.lost = Some(CANNOT_READ),
+                Ok(Some(value)) => self.take_reply(value),
+                Ok(None) => break,
+            }
+        }
+    }
+
+    fn take_reply(&mut self, value: Value) {
+        let error = match value {
+            Value::Error(line) => Some(line),
+            _ => None,
+        };
+        if self.missing_login_replies > 0 {
+            self.missing_login_replies -= 1;
+            if error.is_some() {
+                self.is_refused = true;
+                self.next = self.asked.keys.len();
+            }
+        } else if let Some(key) = self.awaited.pop_front() {
+            if error.is_none() && !self.is_refused {
+                self.arrived.push(key);
+            }
+        } else {
+            self.lost = Some(CANNOT_READ);
+            return;
+        }
+        if self.refusal.is_none() {
+            self.refusal = error;
+        }
+    }
+
+    fn outcome(&self) -> Outcome {
+        if let Some(line) = &self.refusal {
+            let text = "ERR Target instance replied with error: ";
+            return Err(CmdError::quoting(text, line, ""));
+        }
+        match self.lost {
+            Some(lost) => Err(CmdError::fixed(lost)),
+            None => self.unreadable.clone().map_or(Ok(()), Err),
+        }
+    }
+}
+
+/// Runs MIGRATE.
+#[derive(Debug, Default)]
+pub(crate) struct Migrator {
+    running: Option<Box<Migrating>>,
+    idle: IdleConnections<Setup>,
+}
+
+impl Migrator {
+    /// Begins the migration that a client has asked for in this turn.
+    fn begin_ordered(&mut self, server: &mut ServerState) {
+        let Some((asked, conn)) = server.pending.migration.take() else {
+            return;
+        };
+        debug_assert!(!asked.keys.is_empty(), "there is nothing to migrate");
+        debug_assert!(
+            self.running.is_none(),
+            "the client of another MIGRATE would never get its reply"
+        );
+        let idle = self.idle.reuse(&setup(&asked));
+        let ticket =
+            idle.unwrap_or_else(|| open_connection(server, Purpose::Migration, target(&asked)));
+        let mut migrating = Migrating::new(*asked, conn, ticket);
+        if idle.is_some() {
+            migrating.may_reconnect = true;
+            migrating.greet(server);
+        }
+        self.running = Some(Box::new(migrating));
+    }
+
+    /// Asserts that writes and the client wait exactly while a migration runs.
+    pub(crate) fn check(&self, server: &ServerState) {
+        let is_running = self.running.is_some() || server.pending.migration.is_some();
+        assert_eq!(
+            server.clients.has_write_pause(WritePause::Migration),
+            is_running,
+            "whether writes are paused for MIGRATE"
+        );
+        if let Some(migrating) = &self.running {
+            migrating.check();
+            let client = migrating.conn;
+            assert!(
+                server.clients.get(client).is_none()
+                    || server.blocked.awaited_by(client) == Some(&BlockedOn::Migration),
+                "{client:?} does not wait for its MIGRATE"
+            );
+        }
+    }
+
+    /// Handles an event of the connection to the target server, or of an idle connection.
+    pub(crate) fn on_event(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        let migrating = self.running.as_deref_mut();
+        let Some(migrating) = migrating.filter(|migrating| migrating.ticket == ticket) else {
+            return self.idle.on_idle_event(server, ticket, &event);
+        };
+        migrating.restart_timeout(server.now);
+        match event {
+            ConnectionEvent::Open => migrating.greet(server),
+            ConnectionEvent::Received(bytes) => {
+                migrating.may_reconnect = false;
+                migrating.read_replies(bytes);
+            }
+            ConnectionEvent::Drained => {}
+            ConnectionEvent::Ended(_) if migrating.may_reconnect => {
+                let ticket = open_connection(server, Purpose::Migration, target(&migrating.asked));
+                *migrating = Migrating::new(migrating.asked.clone(), migrating.conn, ticket);
+            }
+            ConnectionEvent::Ended(error) => {
+                if let Some(error) = error {
+                    let line = format!("MIGRATE to {}: {error}", migrating.asked.peer);
+                    server.host.log(log_event::MIGRATE_FAILED, &line);
+                }
+                // For a refused connection, report a write error as Redis does: Redis notices it only when it writes.
+                let lost = if migrating.is_open {
+                    CANNOT_READ
+                } else {
+                    CANNOT_WRITE
+                };
+                if !migrating.is_over() {
+                    migrating.lost = Some(lost);
+                }
+            }
+        }
+    }
+
+    /// When [`Self::turn`] must run next, if no event comes before.
+    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+        if server.pending.migration.is_some() {
+            return AT_ONCE;
+        }
+        let Some(migrating) = &self.running else {
+            return self.idle.deadline();
+        };
+        match migrating.deadline {
+            Some(deadline) if !migrating.is_over() && !may_send(server, migrating) => deadline,
+            _ => AT_ONCE,
+        }
+    }
+
+    /// Continues the migration, and closes connections that were idle for too long.
+    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+        self.begin_ordered(server);
+        self.advance_migration(server);
+        self.idle.close_overdue(server, IDLE_CONNECTIONS_MAX);
+        let connections = self.idle.len() + usize::from(self.running.is_some());
+        server.stats.counters.migration_connections = connections;
+    }
+
+    /// Sends more keys, checks the timeout, and ends the migration when it is complete or has failed.
+    fn advance_migration(&mut self, server: &mut ServerState) {
+        let Some(mut migrating) = self.running.take() else {
+            return;
+        };
+        // Waiting for the disk does not count for the target's timeout.
+        if migrating.deadline.is_none() || migrating.value.is_awaited() {
+            migrating.restart_timeout(server.now);
+        }
+        let is_late = (migrating.deadline).is_some_and(|deadline| deadline <= server.now.monotonic);
+        if is_late && !migrating.is_over() {
+            migrating.lost = Some(match migrating.is_open {
+                false => CANNOT_CONNECT,
+                true if server.outbound.unsent(migrating.ticket) > 0 => CANNOT_WRITE,
+                true => CANNOT_READ,
+            });
+        }
+        if may_send(server, &migrating) && migrating.lost.is_none() {
+            send_keys(server, &mut migrating);
+            // Serializing a large value takes time, which must not count for the target's timeout: start it
+            // in the next turn.
+            migrating.deadline = None;
+        }
+        if !migrating.is_over() {
+            self.running = Some(migrating);
+            return;
+        }
+        let (conn, outcome) = (migrating.conn, migrating.outcome());
+        let written_to = self.end_migration(server, &migrating);
+        finish_blocked_command(server, conn, outcome, written_to);
+    }
+
+    /// Cancels the migration because its client was unblocked.
+    pub(crate) fn cancel(&mut self, server: &mut ServerState) {
+        if let Some(migrating) = self.running.take()
+            && let Some(end) = self.end_migration(server, &migrating)
+            && let Some(conn) = server.clients.get_mut(migrating.conn)
+        {
+            conn.session.last_write_offset = end;
+        }
+    }
+
+    /// Removes the keys that the target has accepted. Returns the offset at which the recorded removals end.
+    fn end_migration(&mut self, server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
+        let (ticket, asked) = (migrating.ticket, &migrating.asked);
+        if migrating.leaves_clean_connection() && server.outbound.is_open(ticket) {
+            (self.idle).put_aside(server.now.monotonic, ticket, setup(asked));
+        } else {
+            let how = match migrating.lost {
+                None => Close::Graceful,
+                Some(_) => Close::Now,
+            };
+            close_connection(server, ticket, how);
+        }
+        // A cluster node that has become a replica meanwhile must not delete keys that its primary still has.
+        let is_replica = server.cluster.is_some() && server.replication.is_replica();
+        let removes = asked.source_keys == SourceKeys::Remove && !is_replica;
+        let written_to =
+            (removes && !migrating.arrived.is_empty()).then(|| remove_migrated(server, migrating));
+        resume_writes(&mut server.ctx(), WritePause::Migration);
+        written_to.flatten()
+    }
+}
+
+/// Removes the keys that the target has accepted, like one DEL, and records that as one transaction. Returns
+/// the offset where that ends, or `None` if nothing is recorded.
+fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
+    debug_assert!(
+        server.clients.are_writes_paused(),
+        "a client may have changed the keys after they were sent"
+    );
+    let asked = &migrating.asked;
+    let db = asked.db;
+    let is_recorded = server.propagation.is_recording();
+    if is_recorded {
+        server.propagation.begin_unit();
+    }
+    for index in &migrating.arrived {
+        let key = server.keyspace.key(&asked.keys[*index]);
+        if !server.keyspace.db(db).remove(&key) {
+            continue;
+        }
+        let (class, event) = (EventClasses::GENERIC, "del");
+        server.keyspace.notify(class, event, db, key.bytes);
+        if is_recorded {
+            let by = RemovalCommand::Del;
+            server.propagation.record_removal(db, key.bytes, by);
+        }
+    }
+    if is_recorded {
+        server.propagation.end_unit();
+    }
+    pass_on_changes(&mut server.ctx());
+    is_recorded.then(|| server.propagation.end_offset())
+}
+
+/// Whether more data can be given to the poller now.
+fn may_send(server: &ServerState, migrating: &Migrating) -> bool {
+    let has_more = migrating.next < migrating.asked.keys.len() || !migrating.outgoing.is_empty();
+    has_more
+        && !migrating.value.is_awaited()
+        && migrating.is_open
+        && (migrating.missing_login_replies == 0 || migrating.may_send_before_login())
+        && server.outbound.unsent(migrating.ticket) == 0
+}
+
+/// Gives the next piece of data to the poller.
+fn send_keys(server: &mut ServerState, migrating: &mut Migrating) {
+    let mut len = 0;
+    while len < PIECE_BYTES {
+        if migrating.outgoing.is_empty() && !dump_next(server, migrating) {
+            break;
+        }
+        let Some(output) = server.outbound.output(migrating.ticket) else {
+            return;
+        };
+        if let Some(piece) = migrating.outgoing.pop_front() {
+            len += piece.len();
+            output.splice(piece);
+        }
+    }
+}
+
+/// Serializes the next key that still exists. Returns false if there is none, or if it needs another turn.
+fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
+    let asked = &migrating.asked;
+    let compression = if server.config.persistence.rdbcompression {
+        Compression::On
+    } else {
+        Compression::Off
+    };
+    while let Some(name) = asked.keys.get(migrating.next) {
+        let ahead = asked.keys.len().min(migrating.next + KEYS_AHEAD);
+        for name in &asked.keys[migrating.fetched..ahead] {
+            fetch_soon(&server.keyspace, asked.db, name);
+        }
+        migrating.fetched = ahead;
+        match migrating.value.hold(&mut server.keyspace, asked.db, name) {
+            Ok(true) => {}
+            Ok(false) => return false,
+            Err(error) => {
+                (migrating.unreadable, migrating.next) = (Some(error), asked.keys.len());
+                return false;
+            }
+        }
+        let key = server.keyspace.key(name);
+        let dump = migrating.dump.take();
+        let Some(entry) = server.keyspace.peek_db(asked.db).peek(&key) else {
+            // The key has expired since MIGRATE was called.
+            migrating.next += 1;
+            continue;
+        };
+        let mut dump = dump.unwrap_or_else(|| PartialDump::new(compression));
+        if !dump.advance(entry) {
+            migrating.dump = Some(dump);
+            return false;
+        }
+        let now_ms = server.keyspace.now().unix_ms();
+        let ttl = (entry.expire_time()).map_or(0, |at| at.saturating_sub(now_ms).max(1));
+        let request = restore_request(server, asked, name, ttl, dump.finish());
+        migrating.outgoing.extend(request);
+        debug_assert!(
+            (migrating.awaited.back()).is_none_or(|last| *last < migrating.next),
+            "a reply would count for another key"
+        );
+        migrating.awaited.push_back(migrating.next);
+        migrating.next += 1;
+        return true;
+    }
+    false
+}
+
+/// The command that creates a key on the target, in pieces.
+fn restore_request(
+    server: &ServerState,
+    asked: &Migration,
+    name: &[u8],
+    ttl: u64,
+    payload: Vec<Bytes>,
+) -> VecDeque<Bytes> {
+    // In a cluster, ASKING is needed: the target owns the slot only after all its keys have arrived.
+    let command: &[u8] = if server.cluster.is_some() {
+        b"RESTORE-ASKING"
+    } else {
+        b"RESTORE"
+    };
+    let replaces = asked.on_conflict == OnConflict::Replace;
+    let mut request = Vec::new();
+    write::header(&mut request, 4 + usize::from(replaces));
+    for word in [command, name, Digits::of_u64(ttl).as_bytes()] {
+        write::bulk(&mut request, word);
+    }
+    write::bulk_header(&mut request, payload.iter().map(Bytes::len).sum());
+    let mut pieces = VecDeque::new();
+    for piece in payload {
+        if piece.len() < COPIED_BYTES {
+            request.extend_from_slice(&piece);
+        } else {
+            pieces.extend([std::mem::take(&mut request).into(), piece]);
+        }
+    }
+    request.extend_from_slice(b"\r\n");
+    if replaces {
+        write::bulk(&mut request, b"REPLACE");
+    }
+    pieces.push_back(request.into());
+    pieces
+}
+
+/// What an idle connection must have in common with a migration to be used for it.
+fn setup(asked: &Migration) -> Setup {
+    (target(asked), asked.auth_args.clone(), asked.target_db)
+}
+
+fn target(asked: &Migration) -> Target {
+    Target {
+        peer: asked.peer.clone(),
+        tls_host: asked.tls_host.clone(),
+    }
+}

@@ -1,0 +1,182 @@
+//! The connections that the engine opens to other servers, for replication, MIGRATE, moves of hash slots and inquiries.
+//!
+//! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
+//! has no further events, not even `Ended`.
+//! Invariant: a connection to a node of the cluster is `Open` only when the node has proved itself, or needs no proof.
+
+mod idle;
+mod proof;
+
+pub(crate) use idle::IdleConnections;
+
+use crate::server_state::ServerState;
+use dovetail_aof::write::command;
+use dovetail_cluster::NodeId;
+use dovetail_config::Config;
+use dovetail_seam::machine::{Action, ConnectTicket};
+use dovetail_seam::outbound::Target;
+use dovetail_seam::poller::{Close, Endpoint, Event, Reading};
+use proof::{Proof, after_proof};
+use std::net::SocketAddr;
+
+/// The purpose of a connection, which decides the part that gets its events.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// MIGRATE.
+    Migration,
+    /// Replication from this server's primary.
+    Primary,
+    /// A move of hash slots. The connection leads to the target, or to the owner that this node asks for its slots.
+    SlotMove,
+    /// The requests of handlers to another node.
+    Fanout,
+}
+
+/// What the engine stores with a connection.
+#[derive(Debug)]
+pub(crate) struct Outgoing {
+    pub(crate) purpose: Purpose,
+    proof: Option<Box<Proof>>,
+}
+
+impl From<Purpose> for Outgoing {
+    fn from(purpose: Purpose) -> Self {
+        Self {
+            purpose,
+            proof: None,
+        }
+    }
+}
+
+/// An event of a connection.
+#[derive(Debug)]
+pub(crate) enum ConnectionEvent<'a> {
+    /// The connection is open.
+    Open,
+    /// These bytes were received.
+    Received(&'a [u8]),
+    /// All output that could not be sent at once has been sent.
+    Drained,
+    /// The connection was closed or could not be opened; with the error, if there was one.
+    Ended(Option<String>),
+}
+
+/// Translates an event of the poller, if it concerns an outbound connection and the part that has opened it needs
+/// the event.
+pub(crate) fn outbound_event<'a>(
+    server: &mut ServerState,
+    event: &'a Event<'_>,
+) -> Option<(Purpose, ConnectTicket, ConnectionEvent<'a>)> {
+    let outbound = &mut server.outbound;
+    let (ticket, event) = match *event {
+        Event::Connected {
+            conn,
+            result: Ok(()),
+        } => (outbound.on_open(conn)?.0, ConnectionEvent::Open),
+        Event::Received { conn, ref bytes } => {
+            (outbound.ticket_of(conn)?, ConnectionEvent::Received(bytes))
+        }
+        Event::Stalled { conn, unsent } => return outbound.on_unsent(conn, unsent).and(None),
+        Event::Drained { conn } => (outbound.on_unsent(conn, 0)?.0, ConnectionEvent::Drained),
+        Event::EndOfInput { conn } => {
+            outbound.ticket_of(conn)?;
+            server
+                .out
+                .actions
+                .push(Action::Close(conn, Close::Graceful));
+            return None;
+        }
+        Event::Connected { conn, result } | Event::Closed { conn, result } => {
+            let (ticket, ended) = outbound.on_closed(conn)?;
+            let cause = result.err().map(|error| error.to_string());
+            return Some((ended.purpose, ticket, ConnectionEvent::Ended(cause)));
+        }
+        _ => return None,
+    };
+    let purpose = outbound.get(ticket)?.purpose;
+    Some((purpose, ticket, after_proof(server, ticket, event)?))
+}
+
+/// Begins to connect to `target`, which an operator or a client has named.
+pub(crate) fn open_connection(
+    server: &mut ServerState,
+    purpose: Purpose,
+    target: Target,
+) -> ConnectTicket {
+    (server.outbound).open(purpose.into(), target, &mut server.out.actions)
+}
+
+/// Begins to connect to `node`, at the address that the bus has named.
+pub(crate) fn connect_to_node(
+    server: &mut ServerState,
+    purpose: Purpose,
+    node: NodeId,
+    target: Target,
+) -> ConnectTicket {
+    let proof = match (server.cluster.as_deref(), &target.peer) {
+        (Some(bus), Endpoint::Ip(address)) => Some(Box::new(Proof::new(
+            bus.present_view().me().id,
+            node,
+            *address,
+        ))),
+        _ => None,
+    };
+    (server.outbound).open(Outgoing { purpose, proof }, target, &mut server.out.actions)
+}
+
+pub(crate) fn close_connection(server: &mut ServerState, ticket: ConnectTicket, how: Close) {
+    server.outbound.close(ticket, how, &mut server.out.actions);
+}
+
+/// Pauses or resumes reading from a connection.
+pub(crate) fn set_reading(server: &mut ServerState, ticket: ConnectTicket, reading: Reading) {
+    server
+        .outbound
+        .read(ticket, reading, &mut server.out.actions);
+}
+
+/// Adds bytes to the output of a connection, if it is open.
+pub(crate) fn send_bytes(server: &mut ServerState, ticket: ConnectTicket, bytes: &[u8]) {
+    if let Some(output) = server.outbound.output(ticket) {
+        output.tail().extend_from_slice(bytes);
+    }
+}
+
+/// The end of a message about a connection that has ended: a colon and the error, or nothing if there is no error.
+pub(crate) fn cause_text(error: Option<String>) -> String {
+    error.map_or_else(String::new, |error| format!(": {error}"))
+}
+
+/// The address at which node `id` accepts commands.
+pub(crate) fn address_of_node(server: &ServerState, id: NodeId) -> Option<Target> {
+    let uses_tls = server.config.tls.tls_replication;
+    let view = server.cluster.as_deref()?.present_view();
+    let node = view.nodes.iter().find(|node| node.id == id)?;
+    let ip = node.address.ip?;
+    Some(Target {
+        peer: Endpoint::Ip(SocketAddr::new(ip, node.port(uses_tls))),
+        tls_host: uses_tls.then(|| ip.to_string()),
+    })
+}
+
+/// Writes AUTH with the arguments `login`, unless there are none. Returns whether it has written the command.
+pub(crate) fn write_login(out: &mut Vec<u8>, login: &[impl AsRef<[u8]>]) -> bool {
+    if !login.is_empty() {
+        let mut words = vec![b"AUTH".as_slice()];
+        words.extend(login.iter().map(AsRef::as_ref));
+        command(out, words);
+    }
+    !login.is_empty()
+}
+
+/// The arguments of AUTH for a primary or another node: `masteruser` and `masterauth`. Empty without a password.
+pub(crate) fn server_login(config: &Config) -> Vec<Vec<u8>> {
+    let settings = &config.replication;
+    let (user, password) = (settings.masteruser.as_bytes(), settings.masterauth.expose());
+    let words = [user, password].map(<[u8]>::to_vec);
+    if password.is_empty() {
+        Vec::new()
+    } else {
+        words.into_iter().filter(|word| !word.is_empty()).collect()
+    }
+}

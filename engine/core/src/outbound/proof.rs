@@ -1,0 +1,153 @@
+//! Makes another node prove that it knows `masterauth`, before anything else is sent to it (decision 0031).
+//!
+//! Shape: the address of a node comes from the bus, where anybody can claim anything. So the connection is held back
+//! from the part that has opened it, until the node has answered NODEAUTH.
+
+use super::{ConnectionEvent, close_connection, send_bytes};
+use crate::server_state::ServerState;
+use dovetail_acl::{Challenge, DEFAULT_USER};
+use dovetail_aof::write::command;
+use dovetail_cluster::NodeId;
+use dovetail_config::Config;
+use dovetail_resp::{Value, ValueReader};
+use dovetail_seam::host::HostError;
+use dovetail_seam::machine::ConnectTicket;
+use dovetail_seam::poller::Close;
+use std::net::SocketAddr;
+
+/// The maximum length of the reply to NODEAUTH, in bytes.
+const REPLY_BYTES_MAX: usize = 4 << 10;
+
+/// The proof that a node still owes.
+#[derive(Debug)]
+pub(super) struct Proof {
+    initiator: NodeId,
+    responder: NodeId,
+    address: SocketAddr,
+    nonce: [u8; 32],
+    reader: ValueReader,
+}
+
+impl Proof {
+    pub(super) fn new(initiator: NodeId, responder: NodeId, address: SocketAddr) -> Self {
+        Self {
+            initiator,
+            responder,
+            address: SocketAddr::new(address.ip().to_canonical(), address.port()),
+            nonce: [0; 32],
+            reader: ValueReader::new(REPLY_BYTES_MAX),
+        }
+    }
+
+    /// With `tls-cluster`, each node of the bus has proved itself by its certificate.
+    fn is_needed(&self, config: &Config) -> bool {
+        !config.replication.masterauth.expose().is_empty()
+            && !config.tls.tls_cluster
+            && !config.cluster.trusts(self.address.ip())
+    }
+
+    /// Calls `act` with the challenge and the password. They follow the present directives: a proof of a former password
+    /// must not earn the new one.
+    fn with_challenge<T>(
+        &self,
+        config: &Config,
+        act: impl FnOnce(&Challenge<'_>, &[u8]) -> T,
+    ) -> T {
+        let user = config.replication.masteruser.as_bytes();
+        let address = self.address.to_string();
+        let challenge = Challenge {
+            user: if user.is_empty() { DEFAULT_USER } else { user },
+            initiator: &self.initiator.digits(),
+            responder: &self.responder.digits(),
+            address: address.as_bytes(),
+            nonce: &self.nonce,
+        };
+        act(&challenge, config.replication.masterauth.expose())
+    }
+
+    /// Handles an event of the connection. Returns whether the connection may be used now.
+    fn advance(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+        event: &ConnectionEvent<'_>,
+    ) -> Result<bool, String> {
+        match event {
+            ConnectionEvent::Open if !self.is_needed(&server.config) => return Ok(true),
+            ConnectionEvent::Open => self.send_challenge(server, ticket)?,
+            ConnectionEvent::Received(bytes) => {
+                self.reader.push(bytes);
+                if let Some(reply) = self.reader.pull().map_err(|bad| bad.to_string())? {
+                    return self.check_reply(&server.config, &reply).map(|()| true);
+                }
+            }
+            ConnectionEvent::Drained | ConnectionEvent::Ended(_) => {}
+        }
+        Ok(false)
+    }
+
+    fn send_challenge(
+        &mut self,
+        server: &mut ServerState,
+        ticket: ConnectTicket,
+    ) -> Result<(), String> {
+        (server.host.draw_secret(&mut self.nonce)).map_err(|HostError(why)| why)?;
+        let mut request = Vec::new();
+        self.with_challenge(&server.config, |challenge, password| {
+            let proof = challenge.prove(password);
+            let words = [
+                &[b"NODEAUTH".as_slice()][..],
+                &challenge.fields(),
+                &[&proof],
+            ];
+            command(&mut request, words.concat());
+        });
+        send_bytes(server, ticket, &request);
+        server.outbound.set_held(ticket, true);
+        Ok(())
+    }
+
+    fn check_reply(&self, config: &Config, reply: &Value) -> Result<(), String> {
+        let is_right = |response: &[u8]| {
+            self.with_challenge(config, |it, password| it.is_answered_by(response, password))
+        };
+        match reply {
+            Value::Bulk(response) if is_right(response) && self.reader.is_empty() => Ok(()),
+            // Do not quote this error: it repeats the arguments.
+            Value::Error(line) if line.starts_with(b"ERR unknown command") => Err(
+                "it lacks NODEAUTH; if it is a node of Redis, Valkey or an older Dovetail, add its address to cluster-trusted-networks"
+                    .to_owned(),
+            ),
+            Value::Error(line) => Err(line.escape_ascii().to_string()),
+            _ => Err("its proof is wrong".to_owned()),
+        }
+    }
+}
+
+/// The event that the part gets for `event`. While a proof is owed, it gets none; then `Open` or `Ended`.
+pub(super) fn after_proof<'a>(
+    server: &mut ServerState,
+    ticket: ConnectTicket,
+    event: ConnectionEvent<'a>,
+) -> Option<ConnectionEvent<'a>> {
+    let Some(mut proof) = server.outbound.get_mut(ticket)?.proof.take() else {
+        return Some(event);
+    };
+    match proof.advance(server, ticket, &event) {
+        Ok(false) => {
+            server.outbound.get_mut(ticket)?.proof = Some(proof);
+            None
+        }
+        Ok(true) => {
+            server.outbound.set_held(ticket, false);
+            Some(ConnectionEvent::Open)
+        }
+        Err(why) => {
+            close_connection(server, ticket, Close::Now);
+            let address = proof.address;
+            let why =
+                format!("the node at {address} has not proved that it knows masterauth: {why}");
+            Some(ConnectionEvent::Ended(Some(why)))
+        }
+    }
+}

@@ -1,0 +1,208 @@
+//! Passes each turn's changes to the append-only log, and switches the persistence backend for CONFIG SET.
+
+use super::bgsave::{save_context, start_save};
+use crate::NEVER;
+use crate::acl::apply_requirepass;
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::{flush_propagation, flush_units, update_recording};
+use crate::server_state::ServerState;
+use crate::stats::{note_disk_time, reply_with_error};
+use dovetail_base::Micros;
+use dovetail_command::CmdError;
+use dovetail_config::{BackendName, Changes, Config};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::SaveKind;
+
+/// Passes the changes of this turn to the log and to the stream for replicas, and lets the log write.
+pub(crate) fn write_log(server: &mut ServerState) {
+    let now = server.now;
+    if server.is_loading() {
+        return;
+    }
+    if !server.persistence.keeps_log() {
+        return flush_units(
+            &mut server.propagation,
+            &mut server.persistence,
+            &mut server.replication,
+            now,
+        );
+    }
+    if server.persistence.flush_delay_us > 0 && !server.propagation.complete_units().is_empty() {
+        server.host.sleep(server.persistence.flush_delay_us);
+    }
+    let begun = (server.stopwatch)();
+    let was_syncing = server.persistence.progress().pending_syncs > 0;
+    flush_units(
+        &mut server.propagation,
+        &mut server.persistence,
+        &mut server.replication,
+        now,
+    );
+    let warning = server.persistence.advance(now, &server.config);
+    let taken = (server.stopwatch)().saturating_sub(begun);
+    server.stats.counters.log_nanos += taken;
+    report_log_write(server, taken / 1000, was_syncing);
+    note_disk_time(server, taken / 1000);
+    if let Some((event, line)) = warning {
+        server.host.log(event, &line);
+    }
+}
+
+/// When [`write_log`] must run next, if no event comes before.
+pub(crate) fn next_log_write(server: &ServerState) -> Micros {
+    server.persistence.progress().next_deadline.unwrap_or(NEVER)
+}
+
+/// Tells the latency monitor how long writing the append-only file took, and whether an fsync or a save was running.
+fn report_log_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
+    let now = server.now;
+    let meanwhile = match server.persistence.running_save() {
+        _ if was_syncing => "aof-write-pending-fsync",
+        Some(_) => "aof-write-active-child",
+        None => "aof-write-alone",
+    };
+    let latency = &mut server.stats.latency;
+    latency.note("aof-write", micros, now.unix_secs());
+    latency.note(meanwhile, micros, now.unix_secs());
+    let sync = std::mem::take(&mut server.persistence.slowest_sync);
+    latency.note("aof-fsync-always", sync.0, now.unix_secs());
+}
+
+/// Runs CONFIG SET appendonly or persistence-backend, and replies. If the backend cannot be switched, undoes all
+/// `changes` of that command.
+pub(crate) fn switch_log(ctx: &mut ServerCtx<'_>, changes: Changes) {
+    if ctx.session().flags.intersects(SessionFlags::EXECUTING) {
+        // The log must not begin inside a transaction: turn it on or off at the end of the turn.
+        ctx.server.persistence.switch_scheduled = true;
+        if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_log() {
+            let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
+                            when possible.";
+            ctx.host.log(log_event::REWRITE_SCHEDULED, line);
+        }
+        return ctx.reply.ok();
+    }
+    let directive = if changes.contains("persistence-backend") {
+        "persistence-backend"
+    } else {
+        "appendonly"
+    };
+    let action = describe_switch(ctx.config, "turn on AOF", "turn off AOF");
+    let Err(why) = try_switch(ctx) else {
+        return ctx.reply.ok();
+    };
+    let has_new_password = changes.contains("requirepass");
+    changes.revert(ctx.config);
+    if has_new_password {
+        apply_requirepass(ctx);
+    }
+    if let Err(refusal) = ctx.host.reconfigure(ctx.config) {
+        let line = format!("Cannot restore the old configuration: {refusal}");
+        ctx.host.log(log_event::CONFIG_RESTORE_FAILED, &line);
+    }
+    ctx.server.persistence.apply(ctx.config);
+    ctx.keyspace.configure(ctx.config);
+    ctx.server.replication.apply(ctx.config);
+    let text = format!(
+        "ERR CONFIG SET failed (possibly related to argument '{directive}') - Unable to {action}: {why}"
+    );
+    reply_with_error(ctx, &CmdError::text(text));
+}
+
+/// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.
+pub(crate) fn restart_log(ctx: &mut ServerCtx<'_>) {
+    if !ctx.server.persistence.keeps_log() {
+        return;
+    }
+    let end = ctx.propagation.end_offset();
+    let (persistence, mut context) = save_context(ctx);
+    persistence.kill_rewrite(&mut context);
+    if let Err(error) = persistence.restart_log(context.now, end, context.config) {
+        let line = format!("Can't begin a new AOF after a full resync: {error}");
+        context.host.log(log_event::AOF_SWITCH_FAILED, &line);
+    }
+    persistence.rewrite_scheduled = true;
+}
+
+/// What the switch to the backend that `config` selects does, for a message. Without a name, it is `on` or `off`.
+fn describe_switch(config: &Config, on: &str, off: &str) -> String {
+    match config.persistence.backend.as_str() {
+        BackendName::AUTO if config.persistence.appendonly => on.to_owned(),
+        BackendName::AUTO => off.to_owned(),
+        name => format!("switch to the persistence backend {name}"),
+    }
+}
+
+/// Switches to the backend that `appendonly` and `persistence-backend` select.
+///
+/// # Errors
+/// Why that is not possible. The backend and these directives are as before.
+fn try_switch(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
+    if ctx.server.persistence.needs_switch(ctx.config)
+        && let Err(why) = begin_backend(ctx)
+    {
+        ctx.server.persistence.restore_selection(ctx.config);
+        // A log whose base file could not be begun cannot be loaded: go back.
+        if ctx.server.persistence.needs_switch(ctx.config) {
+            let end = ctx.propagation.end_offset();
+            if let Err(error) = ctx.server.persistence.switch(ctx.now, end, ctx.config) {
+                let line = format!("Can't go back to the previous persistence backend: {error}");
+                ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
+            }
+            update_recording(ctx);
+        }
+        return Err(why);
+    }
+    ctx.server.persistence.confirm_selection(ctx.config);
+    Ok(())
+}
+
+/// Puts the selected backend to use, and begins or schedules the base file of its log.
+fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
+    let is_on = ctx.config.persistence.appendonly;
+    if ctx.server.persistence.load.is_some() {
+        return Err("the dataset is being loaded".to_owned());
+    }
+    flush_propagation(ctx);
+    // A running AOF rewrite belongs to the old log: it would become that log's base file.
+    let (persistence, mut context) = save_context(ctx);
+    persistence.kill_rewrite(&mut context);
+    let (now, end) = (ctx.now, ctx.propagation.end_offset());
+    match ctx.server.persistence.switch(now, end, ctx.config) {
+        Ok(None) => {}
+        Ok(Some(lost)) => {
+            let line = format!(
+                "The AOF was turned off, but its last changes could not be written: {lost}"
+            );
+            ctx.host.log(log_event::AOF_CHANGES_LOST, &line);
+        }
+        Err(error) => {
+            let action = describe_switch(ctx.config, "turn the AOF on", "turn the AOF off");
+            let line = format!("Can't {action}: {error}");
+            ctx.host.log(log_event::AOF_SWITCH_FAILED, &line);
+            return Err(error.to_string());
+        }
+    }
+    update_recording(ctx);
+    ctx.propagation.force_select();
+    if !is_on {
+        return Ok(());
+    }
+    if ctx.server.persistence.running_save().is_some() {
+        let line = "AOF was enabled but there is already another background operation. An AOF \
+                        background was scheduled to start when possible.";
+        ctx.host.log(log_event::REWRITE_SCHEDULED, line);
+        ctx.server.persistence.rewrite_scheduled = true;
+        return Ok(());
+    }
+    start_save(ctx, SaveKind::Base)
+}
+
+/// Switches the backend at the end of a turn: CONFIG SET ran inside a transaction, or the dataset was loaded from
+/// another backend than the configured one.
+pub(crate) fn run_scheduled_log_switch(server: &mut ServerState) {
+    if std::mem::take(&mut server.persistence.switch_scheduled) {
+        // No client waits for the result, and a failure of the disk is logged.
+        drop(try_switch(&mut server.ctx()));
+    }
+}

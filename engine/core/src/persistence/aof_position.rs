@@ -1,0 +1,73 @@
+//! Stores the replication position at which the append-only file ends, so that a restart needs no full resync.
+//!
+//! Shape: one line in a file beside the log, written at shutdown and removed at the next start. The line also has
+//! the name of the log's last file and the length of all files, so it is ignored if another server or an operator
+//! has changed the log meanwhile.
+
+use crate::replication::{Ancestors, ReplicationId, StreamPosition};
+use dovetail_base::DbIndex;
+use dovetail_config::Config;
+use dovetail_seam::disk::{Disk, Open};
+use dovetail_seam::persistence::{FileRole, PersistResult, StoredFile};
+use std::path::PathBuf;
+
+/// A replication offset read from a file is valid only below this limit. No stream gets that long, so a higher
+/// offset means damage, and could soon overflow the signed 64-bit offsets of the protocol.
+pub(crate) const STORED_OFFSET_LIMIT: u64 = 1 << 62;
+/// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
+const LINE_BYTES_MAX: usize = 1024;
+
+/// Returns the path of the file that stores the log's replication position, and the text that ties that file to this
+/// log: total size and last file name. `None` if `log` is not an append-only file.
+fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
+    let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
+    let name = format!("{}.position", config.persistence.appendfilename.to_text());
+    let bytes: u64 = log.iter().map(|file| file.len).sum();
+    let end = format!(" {bytes} {}\n", last.name);
+    Some((last.path.with_file_name(name), end))
+}
+
+/// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
+/// file.
+pub(super) fn write(
+    disk: &mut dyn Disk,
+    log: &[StoredFile],
+    position: StreamPosition,
+    config: &Config,
+) -> PersistResult<()> {
+    let Some((path, end)) = describe(log, config) else {
+        return Ok(());
+    };
+    let (id, offset, db) = (position.id, position.offset, position.db.0);
+    let line = format!("{id} {offset} {db} {}{end}", position.ancestors);
+    let file = disk.open(&path, Open::Create)?;
+    // After a short write, the next start ignores the incomplete line.
+    let written = disk.write(file, line.as_bytes());
+    disk.close(file);
+    Ok(written.map(drop)?)
+}
+
+/// Reads from the position file the replication position at which this log ends, if there is one. Removes that
+/// file, because the log will grow again.
+pub(super) fn take(
+    disk: &mut dyn Disk,
+    log: &[StoredFile],
+    config: &Config,
+) -> Option<StreamPosition> {
+    let (path, end) = describe(log, config)?;
+    let file = disk.open(&path, Open::Read).ok()?;
+    let mut line = [0; LINE_BYTES_MAX];
+    let len = disk.read(file, 0, &mut line);
+    disk.close(file);
+    disk.remove(&path).ok()?;
+    let line = str::from_utf8(&line[..len.ok()?]).ok()?;
+    let mut words = line.strip_suffix(&end)?.split(' ');
+    let id = ReplicationId::parse(words.next()?.as_bytes())?;
+    let (offset, db) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+    (offset < STORED_OFFSET_LIMIT && db < config.limits.databases).then_some(StreamPosition {
+        id,
+        offset,
+        db: DbIndex(db),
+        ancestors: Ancestors::read(words.next()?.as_bytes()),
+    })
+}

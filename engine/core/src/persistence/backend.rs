@@ -1,0 +1,411 @@
+//! Selects the persistence backend (`persistence-backend`, `appendonly`), and switches to another one at run time.
+//!
+//! A switch between two backends that keep a log loses nothing: both get all changes until the new one has its base
+//! file. The *marker*, a file in `dir`, names the backend whose log is complete. A restart loads that log, whatever the
+//! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
+
+use super::resume::{NO_SUCH_FILE, with_file};
+use super::state::{PersistenceState, folder, settings};
+use dovetail_base::Now;
+use dovetail_config::{BackendName, Config};
+use dovetail_dataset::rdb;
+use dovetail_seam::disk::{Disk, DiskResult, Open, Sync};
+use dovetail_seam::persistence::{
+    LogFailure, LogStart, NULL, NullPersistence, PersistError, PersistResult, Persistence,
+    PersistenceEntry, Progress, Save, SharedDisk, StoredFiles,
+};
+use std::path::PathBuf;
+
+/// The backends among which `persistence-backend auto` chooses.
+const SNAPSHOTS_ONLY: &str = "rdb";
+const LOG: &str = "aof";
+const LOG_ON_SNAPSHOT: &str = "hybrid";
+/// No more than this is read of the marker.
+const MARKER_BYTES_MAX: usize = 256;
+
+/// The directives that select the backend.
+#[derive(Clone, Debug)]
+pub(super) struct Selection {
+    backend: BackendName,
+    appendonly: bool,
+}
+
+impl Selection {
+    pub(super) fn of(config: &Config) -> Self {
+        Self {
+            backend: config.persistence.backend.clone(),
+            appendonly: config.persistence.appendonly,
+        }
+    }
+}
+
+/// A switch from one log to another, until the new one has its base file.
+#[derive(Debug)]
+pub(super) struct Transition {
+    /// The backend that the marker names. `None` if its log is incomplete, so that writing it is of no use.
+    pub(super) old: Option<Box<dyn Persistence>>,
+    /// The snapshot that `old` has seen begin. Only the new backend learns of its end.
+    snapshot: Option<Save>,
+    marker: Marker,
+}
+
+/// The file that names the backend with the complete log.
+#[derive(Debug)]
+struct Marker {
+    dir: PathBuf,
+    path: PathBuf,
+}
+
+impl Marker {
+    fn of(config: &Config) -> Self {
+        let dir = folder(config);
+        let path = dir.join(format!("{}.backend", config.persistence.appendfilename));
+        Self { dir, path }
+    }
+
+    fn read(&self, disk: &mut dyn Disk) -> DiskResult<Option<String>> {
+        let mut text = [0; MARKER_BYTES_MAX];
+        match with_file(disk, &self.path, |disk, file| disk.read(file, 0, &mut text)) {
+            Ok(len) => Ok(Some(String::from_utf8_lossy(&text[..len]).trim().into())),
+            Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Replaces the file atomically and durably.
+    fn write(&self, disk: &mut dyn Disk, backend: &str) -> DiskResult<()> {
+        let temporary = self.path.with_extension("backend.temp");
+        let file = disk.open(&temporary, Open::Create)?;
+        let mut fill = |mut rest: &[u8]| {
+            while !rest.is_empty() {
+                rest = &rest[disk.write(file, rest)?..];
+            }
+            disk.sync(file, Sync::Data)
+        };
+        let filled = fill(format!("{backend}\n").as_bytes());
+        disk.close(file);
+        filled?;
+        disk.rename(&temporary, &self.path)?;
+        disk.sync_folder(&self.dir)
+    }
+
+    fn remove(&self, disk: &mut dyn Disk) -> DiskResult<()> {
+        match disk.remove(&self.path) {
+            Ok(()) => disk.sync_folder(&self.dir),
+            Err(error) if error.cause.errno == NO_SUCH_FILE => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+/// The backend that `config` selects. Only `auto` can find none, in an engine without a disk: it then stores nothing.
+pub(super) fn selected(
+    backends: &'static [PersistenceEntry],
+    config: &Config,
+) -> &'static PersistenceEntry {
+    let this = &config.persistence;
+    match this.backend.as_str() {
+        BackendName::AUTO if this.appendonly => built_in_log(backends, config),
+        BackendName::AUTO => find(backends, SNAPSHOTS_ONLY).unwrap_or(&NULL),
+        name => find(backends, name).expect("the directive takes only registered names"),
+    }
+}
+
+/// The backend that `appendonly yes` selects.
+pub(super) fn built_in_log(
+    backends: &'static [PersistenceEntry],
+    config: &Config,
+) -> &'static PersistenceEntry {
+    let name = if config.persistence.aof_use_rdb_preamble {
+        LOG_ON_SNAPSHOT
+    } else {
+        LOG
+    };
+    find(backends, name).unwrap_or(&NULL)
+}
+
+fn find(backends: &'static [PersistenceEntry], name: &str) -> Option<&'static PersistenceEntry> {
+    backends.iter().find(|row| row.name == name)
+}
+
+/// Makes `appendonly` and `aof-use-rdb-preamble` say what the backend in `persistence-backend` does.
+///
+/// # Errors
+/// When that would change a directive that `is_given`, with its name and the reason.
+pub(super) fn follow_backend(
+    backends: &'static [PersistenceEntry],
+    disk: &SharedDisk,
+    config: &mut Config,
+    is_given: &dyn Fn(&str) -> bool,
+) -> Result<(), (&'static str, String)> {
+    if config.persistence.backend == BackendName::AUTO {
+        return Ok(());
+    }
+    let entry = selected(backends, config);
+    let keeps_log = (entry.open)(disk.clone(), &settings(config, 0)).keeps_log();
+    let follow = |directive: &'static str, value: &mut bool, implied: bool| {
+        if *value != implied && is_given(directive) {
+            let (backend, word) = (entry.name, if implied { "yes" } else { "no" });
+            let reason = format!(
+                "persistence-backend {backend} means {directive} {word}. Choose another backend, or auto"
+            );
+            return Err((directive, reason));
+        }
+        *value = implied;
+        Ok(())
+    };
+    let this = &mut config.persistence;
+    follow("appendonly", &mut this.appendonly, keeps_log)?;
+    if [LOG, LOG_ON_SNAPSHOT].contains(&entry.name) {
+        let has_preamble = entry.name == LOG_ON_SNAPSHOT;
+        follow(
+            "aof-use-rdb-preamble",
+            &mut this.aof_use_rdb_preamble,
+            has_preamble,
+        )?;
+    }
+    Ok(())
+}
+
+impl PersistenceState {
+    /// For CONFIG SET: makes `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
+    ///
+    /// # Errors
+    /// When a directive that `is_given` in the same command contradicts the backend, with its name and the reason.
+    pub(crate) fn follow_backend(
+        &self,
+        config: &mut Config,
+        is_given: &dyn Fn(&str) -> bool,
+    ) -> Result<(), (&'static str, String)> {
+        follow_backend(self.members, &self.disk, config, is_given)
+    }
+
+    /// The files to load at the start: those of the backend that the marker names, or else of the configured one.
+    ///
+    /// # Errors
+    /// When the files are damaged or cannot be read, or this program lacks the backend that has written them.
+    pub(crate) fn stored_at_start(&mut self, config: &Config) -> Result<StoredFiles, String> {
+        let marker = Marker::of(config);
+        let mut note = None;
+        if self.keeps_log() {
+            let marked = marker.read(&mut *self.disk.borrow_mut());
+            let marked = marked.map_err(|error| error.to_string())?;
+            if let Some(name) = marked.filter(|name| name != self.name()) {
+                let entry = find(self.members, &name).ok_or_else(|| {
+                    format!(
+                        "the newest data are in the persistence backend '{name}', which this program does not \
+                         have. To start with older data, remove {}",
+                        marker.path.display()
+                    )
+                })?;
+                self.store = (entry.open)(self.disk.clone(), &settings(config, self.pid));
+                // `aof` and `hybrid` share their files, and turn into each other by their settings.
+                self.apply(config);
+                if self.needs_switch(config) {
+                    self.selection.backend = entry.name.into();
+                    note = Some(format!(
+                        "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
+                        selected(self.members, config).name
+                    ));
+                }
+            }
+        }
+        self.switches_after_load = note.is_some();
+        let mut stored = self.stored().map_err(|error| error.to_string())?;
+        stored.notes.extend(note);
+        Ok(stored)
+    }
+
+    /// Whether `config` selects another backend than the one in use.
+    #[must_use]
+    pub(crate) fn needs_switch(&self, config: &Config) -> bool {
+        config.persistence.appendonly != self.keeps_log()
+            || selected(self.members, config).name != self.name()
+    }
+
+    /// Notes that the backend which `config` selects is in use.
+    pub(crate) fn confirm_selection(&mut self, config: &Config) {
+        self.selection = Selection::of(config);
+    }
+
+    /// After a failed switch: makes `config` select what it did at the last [`Self::confirm_selection`].
+    pub(crate) fn restore_selection(&mut self, config: &mut Config) {
+        config.persistence.backend = self.selection.backend.clone();
+        config.persistence.appendonly = self.selection.appendonly;
+        let followed = self.follow_backend(config, &|_| false);
+        debug_assert!(followed.is_ok(), "no directive is given");
+        self.apply(config);
+    }
+
+    /// Switches to the backend that `config` selects. `offset` is the current offset of the recorded changes. Returns
+    /// the error of closing the old backend, if its log may lack changes.
+    ///
+    /// # Errors
+    /// When the new files cannot be created. The old backend stays in use.
+    pub(crate) fn switch(
+        &mut self,
+        now: Now,
+        offset: u64,
+        config: &Config,
+    ) -> PersistResult<Option<PersistError>> {
+        let wanted = selected(self.members, config).name;
+        let is_wanted =
+            |it: &mut Transition| it.old.as_ref().is_some_and(|old| old.name() == wanted);
+        if let Some(Transition {
+            old: Some(mut old),
+            snapshot,
+            ..
+        }) = self.transition.take_if(is_wanted)
+        {
+            // Back to the backend that still has all changes.
+            if let Some(save) = snapshot.filter(|_| self.running_file().is_none()) {
+                let _ended = old.finish_save(now, save);
+            }
+            let _incomplete = self.store.close(now);
+            self.install(old, now, config);
+            return Ok(None);
+        }
+        let was_logging = self.keeps_log();
+        let is_complete = !self.progress.needs_base && self.progress.failure.is_none();
+        let keeps_old = was_logging
+            && config.persistence.appendonly
+            && is_complete
+            && self.transition.is_none();
+        let lost = if keeps_old {
+            None
+        } else {
+            self.store.close(now).err()
+        };
+        let mut next = self.begin_live(now, offset, config)?;
+        let marker = Marker::of(config);
+        let marked = if keeps_old {
+            marker.write(&mut *self.disk.borrow_mut(), self.name())
+        } else if next.keeps_log() && !was_logging {
+            // An earlier log may have left a marker.
+            marker.remove(&mut *self.disk.borrow_mut())
+        } else {
+            Ok(())
+        };
+        if let Err(error) = marked {
+            let _unused = next.close(now);
+            return Err(error.into());
+        }
+        if !next.keeps_log() {
+            let lost_by_old = self.close_old(now).err();
+            self.transition = None;
+            // No log has the data any more, and the new backend may have none of them.
+            self.snapshot_scheduled |= config.persistence.backend != BackendName::AUTO;
+            self.install(next, now, config);
+            return Ok(lost.or(lost_by_old));
+        }
+        let old = std::mem::replace(&mut self.store, Box::new(NullPersistence));
+        if was_logging && self.transition.is_none() {
+            self.transition = Some(Transition {
+                old: keeps_old.then_some(old),
+                snapshot: self.running_file().cloned(),
+                marker,
+            });
+        }
+        self.install(next, now, config);
+        Ok(lost)
+    }
+
+    /// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.
+    ///
+    /// # Errors
+    /// When the new files cannot be created. The old log stays in use.
+    pub(crate) fn restart_log(
+        &mut self,
+        now: Now,
+        offset: u64,
+        config: &Config,
+    ) -> PersistResult<()> {
+        let _obsolete = self.store.close(now);
+        let next = self.begin_live(now, offset, config)?;
+        let _obsolete = self.close_old(now);
+        if next.name() != self.name() {
+            self.transition.get_or_insert_with(|| Transition {
+                old: None,
+                snapshot: None,
+                marker: Marker::of(config),
+            });
+        }
+        self.install(next, now, config);
+        Ok(())
+    }
+
+    /// Opens the backend that `config` selects, whose files lack the present dataset.
+    fn begin_live(
+        &self,
+        now: Now,
+        offset: u64,
+        config: &Config,
+    ) -> PersistResult<Box<dyn Persistence>> {
+        debug_assert!(
+            self.load.is_none(),
+            "the new log would begin without the rest of the dataset"
+        );
+        debug_assert!(
+            !self.is_rewriting(),
+            "the new log would take over the base file of the old one"
+        );
+        let entry = selected(self.members, config);
+        let mut next = (entry.open)(self.disk.clone(), &settings(config, self.pid));
+        next.begin(offset, LogStart::Live, &rdb::empty_snapshot(now))?;
+        Ok(next)
+    }
+
+    fn install(&mut self, mut next: Box<dyn Persistence>, now: Now, config: &Config) {
+        if self.running_file().is_some() {
+            next.note_running_save();
+        }
+        self.store = next;
+        self.update_progress(now);
+        self.update_restriction(config);
+    }
+
+    /// The file that a background save is writing.
+    fn running_file(&self) -> Option<&Save> {
+        self.running.as_ref()?.save.as_ref()
+    }
+
+    /// The backend that is being replaced, and still gets all changes.
+    pub(super) fn old_backend(&mut self) -> Option<&mut Box<dyn Persistence>> {
+        self.transition.as_mut()?.old.as_mut()
+    }
+
+    fn close_old(&mut self, now: Now) -> PersistResult<()> {
+        let old = self.transition.as_mut().and_then(|it| it.old.take());
+        old.map_or(Ok(()), |mut old| old.close(now))
+    }
+
+    /// Ends the transition if the new log is complete, as its `progress` says. Until then, replies wait for both logs.
+    #[cold]
+    pub(super) fn advance_transition(&mut self, now: Now, progress: &mut Progress) {
+        let Some(transition) = &mut self.transition else {
+            return;
+        };
+        if !progress.needs_base && progress.failure.is_none() {
+            let name = self.store.name();
+            let marked = transition.marker.write(&mut *self.disk.borrow_mut(), name);
+            let Err(error) = marked else {
+                let _obsolete = self.close_old(now);
+                self.transition = None;
+                return;
+            };
+            progress.failure = Some(LogFailure::Write(error));
+        }
+        if let Some(old) = &mut transition.old {
+            let old = old.advance(now);
+            progress.released = progress.released.min(old.released);
+            progress.durable_offset = progress.durable_offset.min(old.durable_offset);
+            progress.delays_reads |= old.delays_reads;
+            progress.failure = progress.failure.take().or(old.failure);
+            progress.next_deadline = progress
+                .next_deadline
+                .into_iter()
+                .chain(old.next_deadline)
+                .min();
+        }
+    }
+}

@@ -1,0 +1,308 @@
+//! Starts background saves, and chooses who writes them: a child process, or the event loop in slices.
+
+use super::caches::Caches;
+use super::forkless::Slices;
+use super::save::SaveContext;
+use super::state::{PersistenceState, RunningSave, SavedBy};
+use super::write_dataset::{SnapshotOptions, send_snapshot, write_file};
+use crate::replication::SnapshotParts;
+use bytes::Bytes;
+use dovetail_base::Micros;
+use dovetail_config::SnapshotMethod;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::rdb::{Format, Writer};
+use dovetail_seam::disk::Disk;
+use dovetail_seam::host::{ChildProgress, Host, Output, ProgressReporter};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{self, Save, SaveKind};
+use dovetail_seam::save_file::Pieces;
+use std::rc::Rc;
+
+/// The CPU limit, in percent, that equals one core. Up to this limit, a forked child would slow the server down.
+const ONE_CORE_PERCENT: u64 = 100;
+
+impl SaveContext<'_> {
+    /// A reason not to fork: too little free memory, or no second processor core. `None` if no reason is known.
+    fn obstacle_to_fork(&mut self) -> Option<String> {
+        let stats = self.host.process_stats();
+        let (needed, all) = (stats.used_memory, stats.available_memory);
+        let free = all.saturating_sub(stats.rss);
+        if all > 0 && needed > free {
+            return Some(format!(
+                "if clients change all data meanwhile, a child process needs {} MB more, and {} MB are free",
+                needed >> 20,
+                free >> 20
+            ));
+        }
+        // Spilling and fetching change the pages of hot values even if clients only read.
+        let limit = self.config.memory.maxmemory.bytes;
+        if self.keyspace.tier().is_some() && limit > 0 && needed > limit / 2 {
+            return Some("with tiering, its copy of the memory could exceed maxmemory".to_owned());
+        }
+        let has_one_core = (1..=ONE_CORE_PERCENT).contains(&stats.cpu_percent);
+        has_one_core.then(|| "there is no second processor core for a child process".to_owned())
+    }
+}
+
+impl PersistenceState {
+    /// Starts to write a snapshot or a base file. For [`SaveKind::Base`] the caller must have passed all recorded changes to
+    /// [`Self::append`], and the next recorded change must begin with SELECT.
+    ///
+    /// # Errors
+    /// Why that is not possible. The error is also logged.
+    pub(crate) fn start(
+        &mut self,
+        purpose: SaveKind,
+        context: &mut SaveContext<'_>,
+    ) -> Result<(), String> {
+        self.history_mut(purpose).last_try = Some(context.now.monotonic);
+        if purpose == SaveKind::Base && self.has_useless_increment() {
+            let line = "Removing the temp incr aof file: the first rewrite has failed, and the next one \
+                        contains its changes";
+            context.log(log_event::AOF_FILE_REMOVED, line);
+        }
+        let started = self.try_start(purpose, context);
+        let (what, cannot) = match purpose {
+            SaveKind::Snapshot => ("Background saving", "Can't save in background"),
+            SaveKind::Base => (
+                "Background append only file rewriting",
+                "Can't rewrite append only file in background",
+            ),
+        };
+        match &started {
+            Ok(how) => context.log(log_event::SAVE_STARTED, &format!("{what} started {how}")),
+            Err(why) => {
+                context.log_failure(cannot, why);
+                self.record_failure(purpose, why.clone());
+            }
+        }
+        // Starting the save may have revealed a write error of the append-only file. Refuse writes at once, even in
+        // this turn.
+        if let Some((event, line)) = self.advance(context.now, context.config) {
+            context.log(event, &line);
+        }
+        started.map(drop)
+    }
+
+    /// Starts the save. Returns a text for the server's log that says who writes it: a child or the event loop.
+    fn try_start(
+        &mut self,
+        purpose: SaveKind,
+        context: &mut SaveContext<'_>,
+    ) -> Result<String, String> {
+        match purpose {
+            SaveKind::Snapshot => self.snapshot_scheduled = false,
+            SaveKind::Base => self.rewrite_scheduled = false,
+        }
+        if let (SaveKind::Base, Some(error)) = (purpose, self.obstacle_to_rewrite()) {
+            return Err(error.to_string());
+        }
+        let save = self.store.begin_save(context.now, purpose);
+        let mut save: Save = save.map_err(|error| error.to_string())?;
+        debug_assert_eq!(
+            save.purpose, purpose,
+            "the result would count for the other kind of save"
+        );
+        let mut options = context.snapshot_options();
+        if save.format == persistence::Format::Commands && !options.allows_child() {
+            // All servers recognize a snapshot in a base file by its first bytes, whatever the name of the file is.
+            save.format = persistence::Format::Rdb;
+            let line = "The base file is written as a snapshot despite aof-use-rdb-preamble no: commands need a \
+                        child process, which cannot read this tiered-store";
+            context.log(log_event::SNAPSHOT_FORMAT, line);
+        }
+        match save.format {
+            persistence::Format::Rdb => self.report_format(context, options.format),
+            persistence::Format::Commands => options.prefer_commands(context.modules),
+        }
+        let begun = self.begin_background(Some(&save), context, &options);
+        if begun.is_err() {
+            self.store.abort_save(context.now, save);
+        }
+        begun
+    }
+
+    /// Starts a snapshot for a diskless full resync, with only the parts that the replicas want: see
+    /// [`Self::take_replica_snapshot`]. Data that `format` cannot store are left out. Returns who writes it, for the
+    /// server's log.
+    ///
+    /// # Errors
+    /// Why the snapshot cannot be started.
+    pub(crate) fn start_replica_snapshot(
+        &mut self,
+        context: &mut SaveContext<'_>,
+        format: Format,
+        parts: SnapshotParts,
+    ) -> Result<String, String> {
+        let mut options = SnapshotOptions {
+            format,
+            parts,
+            ..context.snapshot_options()
+        };
+        if !parts.keys {
+            options.module_blocks = Rc::default();
+            options.module_caches = Caches::default();
+        }
+        self.begin_background(None, context, &options)
+    }
+
+    /// Starts to write a file or a snapshot for replicas, in a child or in slices as `snapshot-method` says. Returns who
+    /// writes it, for the server's log.
+    fn begin_background(
+        &mut self,
+        save: Option<&Save>,
+        context: &mut SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> Result<String, String> {
+        let is_snapshot = save.is_none_or(|save| save.format == persistence::Format::Rdb);
+        let way = if is_snapshot {
+            context.config.persistence.snapshot_method
+        } else {
+            // An AOF base file made of commands, not RDB, can only be written by a child process.
+            SnapshotMethod::Fork
+        };
+        // Why `snapshot-method auto` uses no child process.
+        let mut reason = None;
+        if options.allows_child() && way != SnapshotMethod::Slices {
+            if way == SnapshotMethod::Auto {
+                reason = context.obstacle_to_fork();
+            }
+            if reason.is_none() {
+                match fork(save, context, options) {
+                    Ok((stopped_us, pid)) => {
+                        self.note_fork(stopped_us);
+                        return Ok(self.track(SavedBy::Child(pid), save, context, options));
+                    }
+                    Err(refusal) if way == SnapshotMethod::Auto => reason = Some(refusal),
+                    Err(refusal) => return Err(refusal),
+                }
+                options.cold.iter().for_each(|cold| cold.end_scan());
+            }
+        }
+        if let Some(reason) = reason {
+            let line = format!("snapshot-method auto: no child process is used, because {reason}");
+            context.log(log_event::SAVE_STARTED, &line);
+        }
+        let purpose = save.map_or(SaveKind::Snapshot, |save| save.purpose);
+        let target = match save {
+            Some(save) => {
+                let (writer, packer) = Writer::in_two_steps(options.encoding);
+                let file = self.store.write_in_background(save, Box::new(packer));
+                (writer, Some(file.map_err(|error| error.to_string())?))
+            }
+            None => (Writer::new(Pieces::default(), options.encoding), None),
+        };
+        let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+        let slices = Slices::begin(purpose, keyspace, functions, options, target);
+        Ok(self.track(SavedBy::Slices(Box::new(slices)), save, context, options))
+    }
+
+    /// Stores the new save as the running one. Returns who writes it, for the server's log.
+    fn track(
+        &mut self,
+        by: SavedBy,
+        save: Option<&Save>,
+        context: &SaveContext<'_>,
+        options: &SnapshotOptions,
+    ) -> String {
+        debug_assert!(
+            self.running.is_none(),
+            "the file of the first save would never be taken over"
+        );
+        let name = match &by {
+            SavedBy::Child(pid) => format!("by pid {pid}"),
+            SavedBy::Slices(_) => "in slices, without a child process".to_owned(),
+        };
+        self.saves_begun += 1;
+        self.running = Some(RunningSave {
+            save: save.cloned(),
+            by,
+            since: context.now.monotonic,
+            changes: context.keyspace.change_count(),
+            keys: context.keyspace.iter().map(|db| db.len() as u64).sum(),
+            facts: ChildProgress::default(),
+            written_at: None,
+            _cold: options.cold.clone(),
+        });
+        name
+    }
+
+    /// Counts a fork, which has stopped this process for `stopped_us` microseconds.
+    pub(crate) const fn note_fork(&mut self, stopped_us: u64) {
+        self.forks += 1;
+        self.last_fork_us = stopped_us;
+    }
+
+    /// When the next slice of the running save is due. `None` if no save runs in slices, or if it waits for the disk
+    /// or replicas.
+    #[must_use]
+    pub(crate) fn next_slice(&self) -> Option<Micros> {
+        match &self.running.as_ref()?.by {
+            SavedBy::Slices(slices) => slices.next_slice(),
+            SavedBy::Child(_) => None,
+        }
+    }
+
+    /// Continues a save that runs without a child process, for as long as `goes_on` returns true.
+    pub(crate) fn write_slice(
+        &mut self,
+        now: Micros,
+        keyspace: &mut Keyspace,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) {
+        if let Some(running) = &mut self.running
+            && let SavedBy::Slices(slices) = &mut running.by
+        {
+            slices.advance(now, keyspace, goes_on);
+        }
+    }
+
+    /// Takes the next piece of a snapshot that [`Self::start_replica_snapshot`] has started.
+    pub(crate) fn take_replica_snapshot(&mut self, host: &mut dyn Host) -> Option<Bytes> {
+        match &mut self.running.as_mut()?.by {
+            SavedBy::Slices(slices) => slices.take_piece(),
+            SavedBy::Child(_) => host.take_child_output().map(Bytes::from),
+        }
+    }
+
+    /// The memory in bytes that the running save uses for its buffers.
+    #[must_use]
+    pub(crate) fn save_memory(&self) -> usize {
+        match self.running.as_ref().map(|running| &running.by) {
+            Some(SavedBy::Slices(slices)) => slices.memory(),
+            Some(SavedBy::Child(_)) | None => 0,
+        }
+    }
+}
+
+/// Starts a child process that writes a file, or sends a snapshot for replicas. Returns how long the fork has stopped this
+/// process, and the id of the child.
+fn fork(
+    save: Option<&Save>,
+    context: &mut SaveContext<'_>,
+    options: &SnapshotOptions,
+) -> Result<(u64, u32), String> {
+    let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+    let mut job = |disk: &mut dyn Disk, reporter: &mut dyn ProgressReporter| {
+        let Some(save) = save else {
+            return send_snapshot(keyspace, functions, options, reporter);
+        };
+        match save.purpose {
+            // The child finishes a snapshot even if the server is killed, because the next start needs it. It does
+            // not finish an AOF base file: only the server could add that file to the log.
+            SaveKind::Snapshot => reporter.outlive_parent(),
+            SaveKind::Base => reporter.begin_rewrite(),
+        }
+        let written = write_file(disk, save, keyspace, functions, options, reporter);
+        written.map(drop).map_err(|error| error.to_string())
+    };
+    let output = match save {
+        Some(_) => Output::None,
+        None => Output::Piped,
+    };
+    if let Some(cold) = &options.cold {
+        cold.before_fork();
+    }
+    let forked = context.host.fork(&mut job, output);
+    forked.map_err(|refusal| refusal.to_string())
+}

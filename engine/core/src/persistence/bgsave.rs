@@ -1,0 +1,165 @@
+//! Begins and ends the saves of the dataset: snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
+
+use super::save::{FinishedSave, SaveContext};
+use super::state::{PersistenceState, RunningSave};
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::{BackgroundSave, flush_propagation};
+use crate::server_state::{ServerState, TimeSlice};
+use crate::stats::{Job, reply_with_error};
+use dovetail_command::CmdError;
+use dovetail_seam::log_event::{self, LogLevel};
+use dovetail_seam::persistence::SaveKind;
+
+/// How long a slice of a snapshot takes, in nanoseconds.
+const SLICE_NANOS: u64 = 200_000;
+/// The maximum number of steps of a slice, each with a few keys.
+const STEPS_MAX: u32 = 1024;
+
+/// Starts to write a snapshot, or a new base file for the append-only log, in the background.
+///
+/// # Errors
+/// Why that was not possible; it was logged.
+pub(crate) fn start_save(ctx: &mut ServerCtx<'_>, purpose: SaveKind) -> Result<(), String> {
+    flush_propagation(ctx);
+    let (persistence, mut context) = save_context(ctx);
+    let started = persistence.start(purpose, &mut context);
+    // The saved file is loaded without the earlier changes, so a SELECT must precede the next change.
+    ctx.propagation.force_select();
+    if started.is_ok() {
+        report_fork(ctx);
+    }
+    started
+}
+
+/// Tells the latency monitor how long the fork of the new background save has blocked the process.
+pub(crate) fn report_fork(ctx: &mut ServerCtx<'_>) {
+    let begun = ctx.server.persistence.running_save();
+    if begun.is_none_or(RunningSave::is_in_slices) {
+        return;
+    }
+    let (micros, now) = (ctx.server.persistence.last_fork_us, ctx.now.unix_secs());
+    ctx.server.stats.latency.note("fork", micros, now);
+}
+
+/// Runs BGSAVE or BGREWRITEAOF, and replies.
+pub(crate) fn begin_background(ctx: &mut ServerCtx<'_>, what: BackgroundSave) {
+    let is_executing = ctx.session().flags.intersects(SessionFlags::EXECUTING);
+    let under_way = ctx
+        .server
+        .persistence
+        .running_save()
+        .map(|save| save.purpose());
+    let persistence = &mut ctx.server.persistence;
+    let answer = match (what, under_way) {
+        (BackgroundSave::Save | BackgroundSave::ScheduledSave, Some(SaveKind::Snapshot)) => {
+            Err(CmdError::fixed("ERR Background save already in progress"))
+        }
+        (BackgroundSave::Save, Some(_)) if !is_executing => Err(CmdError::fixed(
+            "ERR Another child process is active (AOF?): can't BGSAVE right now. Use BGSAVE \
+                 SCHEDULE in order to schedule a BGSAVE whenever possible.",
+        )),
+        (BackgroundSave::LogRewrite, Some(SaveKind::Base)) => Err(CmdError::fixed(
+            "ERR Background append only file rewriting already in progress",
+        )),
+        (BackgroundSave::LogRewrite, _) if is_executing || under_way.is_some() => {
+            persistence.rewrite_scheduled = true;
+            Ok("Background append only file rewriting scheduled")
+        }
+        (BackgroundSave::LogRewrite, _) => match start_save(ctx, SaveKind::Base) {
+            Ok(()) => Ok("Background append only file rewriting started"),
+            Err(_) => Err(CmdError::fixed(
+                "ERR Can't execute an AOF background rewriting. Please check the server logs \
+                     for more information.",
+            )),
+        },
+        _ if is_executing || under_way.is_some() => {
+            persistence.snapshot_scheduled = true;
+            Ok("Background saving scheduled")
+        }
+        _ => match start_save(ctx, SaveKind::Snapshot) {
+            Ok(()) => Ok("Background saving started"),
+            Err(why) => Err(CmdError::text(format!(
+                "ERR Can't save in background: {why}"
+            ))),
+        },
+    };
+    match answer {
+        Ok(line) => ctx.reply.simple(line),
+        Err(error) => reply_with_error(ctx, &error),
+    }
+}
+
+/// Cancels the background save, if there is one, because the process is about to end and will save newer data
+/// itself.
+pub(crate) fn cancel_running_save(ctx: &mut ServerCtx<'_>) {
+    let (persistence, mut context) = save_context(ctx);
+    if let Some(under_way) = persistence.running_save() {
+        let line = match under_way.purpose() {
+            _ if under_way.is_in_slices() => "A save is running in slices. Cancelling it!",
+            SaveKind::Snapshot => "There is a child saving an .rdb. Killing it!",
+            SaveKind::Base => "There is a child rewriting the AOF. Killing it!",
+        };
+        let event = log_event::SAVE_KILLED.at(LogLevel::Warning);
+        context.host.log(event, line);
+        persistence.cancel_save(&mut context);
+    }
+}
+
+/// Begins a save if one is due.
+pub(crate) fn begin_due_save(ctx: &mut ServerCtx<'_>) {
+    let changes = ctx.keyspace.change_count();
+    if let Some(due) = ctx.server.persistence.due(ctx.now, changes, ctx.config) {
+        if let Some(why) = &due.why {
+            ctx.host.log(log_event::SAVE_DUE, why);
+        }
+        // `start_save` logs an error itself. The save is tried again when it is next due.
+        drop(start_save(ctx, due.purpose));
+    }
+}
+
+/// Checks whether the background save has finished, and returns it if so: replicas may wait for its snapshot.
+#[must_use]
+pub(crate) fn check_save(server: &mut ServerState) -> Option<FinishedSave> {
+    let mut ctx = server.ctx();
+    let (persistence, mut context) = save_context(&mut ctx);
+    let ended = persistence.poll_save(&mut context)?;
+    if (ended.save.as_ref()).is_some_and(|save| save.purpose == SaveKind::Base) {
+        let (micros, now) = (ended.taken_over_in.0, ctx.now.unix_secs());
+        ctx.server.stats.latency.note("aof-rename", micros, now);
+    }
+    Some(ended)
+}
+
+/// Writes a slice of the running snapshot, unless a child process writes it. Returns the save if it has finished.
+#[must_use]
+pub(crate) fn write_snapshot_slice(server: &mut ServerState) -> Option<FinishedSave> {
+    (server.persistence.running_save()).filter(|save| save.is_in_slices())?;
+    let mut slice = TimeSlice::begin(server, Job::Snapshot).limited(SLICE_NANOS, STEPS_MAX);
+    let (now, goes_on) = (server.now.monotonic, &mut || slice.goes_on());
+    server
+        .persistence
+        .write_slice(now, &mut server.keyspace, goes_on);
+    slice.finish(server);
+    if server.is_loading() {
+        None
+    } else {
+        check_save(server)
+    }
+}
+
+/// The persistence state, and the context that a save needs.
+pub(crate) fn save_context<'c>(
+    ctx: &'c mut ServerCtx<'_>,
+) -> (&'c mut PersistenceState, SaveContext<'c>) {
+    let context = SaveContext {
+        keyspace: ctx.keyspace,
+        functions: &ctx.server.scripts.functions,
+        modules: ctx.modules,
+        config: ctx.config,
+        host: ctx.host,
+        now: ctx.now,
+        position: ctx.server.replication.position(),
+    };
+    (ctx.server.persistence, context)
+}

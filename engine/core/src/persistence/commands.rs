@@ -1,0 +1,76 @@
+//! Saving: SAVE, BGSAVE, BGREWRITEAOF, LASTSAVE.
+
+use super::bgsave::save_context;
+use crate::admin::row;
+use crate::ctx::{ServerCtx, ServerSpec};
+use crate::dispatch::{BackgroundSave, flush_propagation};
+use dovetail_command::options::is;
+use dovetail_command::rows::{FAST_ANY_STATE, PER_KEY, VARIES};
+use dovetail_command::spec::Categories;
+use dovetail_command::{CmdError, Flags, Outcome, refuse};
+use dovetail_resp::Args;
+
+const SAVES: Flags = Flags::ADMIN
+    .union(Flags::NOSCRIPT)
+    .union(Flags::NO_ASYNC_LOADING);
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    row("bgrewriteaof", 1, "1.0.0", SAVES, bgrewriteaof)
+        .doc("", "Rewrites the append-only file in the background."),
+    row("bgsave", -1, "1.0.0", SAVES, bgsave)
+        .history(&[("3.2.2", "`SCHEDULE`.")])
+        .doc("[SCHEDULE]", "Saves the dataset in the background."),
+    row("lastsave", 1, "1.0.0", FAST_ANY_STATE, lastsave)
+        .categories(Categories::ADMIN.union(Categories::DANGEROUS))
+        .tips(VARIES)
+        .doc(
+            "",
+            "Returns when the dataset was last saved, in unix seconds.",
+        ),
+    row("save", 1, "1.0.0", SAVES.union(Flags::NO_MULTI), save)
+        .cost(PER_KEY)
+        .doc("", "Saves the dataset and blocks the server meanwhile."),
+];
+
+/// Replies: that the rewrite was started, or will start after the current save.
+fn bgrewriteaof(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    ctx.server.effects().background_save = Some(BackgroundSave::LogRewrite);
+    Ok(())
+}
+
+/// Replies: that the save was started, or will start after the current one.
+fn bgsave(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let what = match (args.len(), args.try_get(1)) {
+        (1, _) => BackgroundSave::Save,
+        (2, Some(word)) if is(word, "schedule") => BackgroundSave::ScheduledSave,
+        _ => return Err(CmdError::Syntax),
+    };
+    ctx.server.effects().background_save = Some(what);
+    Ok(())
+}
+
+/// Replies: unix seconds of the last successful save; before the first one, the start of the server.
+fn lastsave(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let secs = ctx.server.persistence.snapshots.last_good_unix_secs;
+    ctx.reply.unsigned(secs);
+    Ok(())
+}
+
+/// Errors: a snapshot is already being written; the disk reports an error.
+fn save(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    // Propagate pending changes first: the snapshot stores the replication offset, which must include them.
+    flush_propagation(ctx);
+    let (persistence, mut context) = save_context(ctx);
+    if persistence.is_saving_snapshot() {
+        return refuse("ERR Background save already in progress");
+    }
+    let saved = persistence.save_blocking(&mut context);
+    saved.map_err(|why| CmdError::text(format!("ERR Can't save: {why}")))?;
+    debug_assert_eq!(
+        ctx.server.persistence.unsaved(ctx.keyspace.change_count()),
+        0,
+        "the snapshot has all changes"
+    );
+    ctx.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! Stores the dataset before the process ends.
+
+use super::bgsave::{cancel_running_save, save_context};
+use crate::ctx::ServerCtx;
+use crate::dispatch::flush_propagation;
+use crate::server_state::ServerState;
+use dovetail_config::ShutdownOptions;
+use dovetail_seam::log_event::{self, LogLevel};
+
+/// Saves the dataset if needed and closes the log, before the process ends.
+///
+/// # Errors
+/// If changes would be lost. The reason was logged, and the server continues.
+pub(crate) fn prepare_shutdown(
+    ctx: &mut ServerCtx<'_>,
+    options: ShutdownOptions,
+) -> Result<(), ()> {
+    let event = log_event::STOP_REQUESTED.at(LogLevel::Notice);
+    ctx.host.log(event, "User requested shutdown...");
+    if options.safe && !options.force && serves_slots(ctx) {
+        let line = "This node serves hash slots, and no replica has taken over. Without it, the cluster may fail, so \
+                        the server goes on. SHUTDOWN FORCE ends it.";
+        ctx.host.log(log_event::STOP_REFUSED, line);
+        return Err(());
+    }
+    if ctx.server.persistence.load.is_none() {
+        if ctx.server.persistence.progress().needs_base {
+            if !options.force {
+                let line = "Writing initial AOF, can't exit.";
+                ctx.host.log(log_event::STOP_REFUSED, line);
+                return Err(());
+            }
+            let line = "Writing initial AOF. Exit anyway.";
+            ctx.host.log(log_event::STOP_FORCED, line);
+        }
+        let has_snapshot = save_before_shutdown(ctx, options)?;
+        let has_log = close_log(ctx, options)?;
+        let is_stored = has_log || (has_snapshot && !ctx.server.persistence.keeps_log());
+        // The log lacks the changes of a suspended script.
+        let is_stored = is_stored
+            && ctx.server.scripts.busy.is_none()
+            && !ctx.server.persistence.is_debug_child();
+        ctx.server.persistence.resuming.stored_at = is_stored.then(|| change_counters(ctx));
+    }
+    let line = "Redis is now ready to exit, bye bye...";
+    ctx.host.log(log_event::STOPPED, line);
+    Ok(())
+}
+
+/// Keeps the cold values for the next start, if the stored snapshot or log has all changes. It is the last work of the
+/// process.
+pub(crate) fn keep_cold_values(server: &mut ServerState) {
+    if server.keyspace.tier().is_none() || server.keyspace.cold_counts().cold == 0 {
+        return;
+    }
+    let (nonce, begun) = (server.rng.bits(), (server.stopwatch)());
+    let mut ctx = server.ctx();
+    let is_stored = ctx.server.persistence.resuming.stored_at == Some(change_counters(&ctx));
+    let (persistence, mut context) = save_context(&mut ctx);
+    let kept = if is_stored {
+        persistence.write_resume_file(&mut context, nonce)
+    } else {
+        Err("this shutdown has left no complete snapshot or append-only file".to_owned())
+    };
+    let millis = (ctx.stopwatch)().saturating_sub(begun) / 1_000_000;
+    let line = match kept {
+        Ok(()) => format!("The cold values are kept for the next start, which took {millis} ms"),
+        Err(why) => format!("The cold values are not kept for the next start: {why}"),
+    };
+    ctx.host.log(log_event::TIERED_NOTE, &line);
+}
+
+/// Numbers of which at least one changes with the dataset, or with its position in the replication stream.
+fn change_counters(ctx: &ServerCtx<'_>) -> [u64; 3] {
+    let keys = ctx.keyspace.iter().map(|db| db.len() as u64).sum();
+    let (changes, offset) = (
+        ctx.keyspace.change_count(),
+        ctx.server.replication.backlog().end(),
+    );
+    [changes, keys, offset]
+}
+
+/// Whether this server is a cluster primary that owns at least one hash slot.
+fn serves_slots(ctx: &ServerCtx<'_>) -> bool {
+    let view = ctx.server.cluster.as_ref().map(|bus| bus.present_view());
+    view.is_some_and(|view| view.me().primary.is_none() && !view.slots_of_me().is_empty())
+}
+
+/// Writes the final snapshot if one is wanted. Returns whether this shutdown has saved all changes in a snapshot. An
+/// earlier snapshot does not count, because an operator may have replaced its file.
+fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
+    let has_last_save = ctx.server.replication.has_last_save()
+        && ctx
+            .server
+            .persistence
+            .has_saved(ctx.keyspace.change_count());
+    cancel_running_save(ctx);
+    let (persistence, mut context) = save_context(ctx);
+    if !persistence.saves_at_end(options, context.config) {
+        return Ok(has_last_save);
+    }
+    let line = "Saving the final RDB snapshot before exiting.";
+    context.host.log(log_event::SAVE_STARTED, line);
+    if persistence.save_blocking(&mut context).is_ok() {
+        return Ok(true);
+    }
+    let (line, done) = if options.force {
+        ("Error trying to save the DB, exiting anyway.", Ok(false))
+    } else {
+        ("Error trying to save the DB, can't exit.", Err(()))
+    };
+    context.host.log(log_event::SAVE_FAILED, line);
+    done
+}
+
+/// Closes the log, if there is one. Returns whether it has all changes.
+fn close_log(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
+    if !ctx.server.persistence.keeps_log() {
+        return Ok(false);
+    }
+    flush_propagation(ctx);
+    let line = "Calling fsync() on the AOF file.";
+    ctx.host.log(log_event::AOF_CLOSING, line);
+    let Err(error) = ctx.server.persistence.close(ctx.now) else {
+        if let Some(position) = ctx.server.replication.position()
+            && !ctx.propagation.has_diverged()
+            && let Err(error) = ctx
+                .server
+                .persistence
+                .write_log_position(position, ctx.config)
+        {
+            let line = format!(
+                "The next start needs a full resync, because the replication offset can't be saved: {error}"
+            );
+            ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
+        }
+        let progress = ctx.server.persistence.progress();
+        let is_intact = !progress.needs_base && progress.failure.is_none();
+        return Ok(is_intact && !ctx.propagation.has_diverged());
+    };
+    let line = format!("The AOF can't be closed: {error}");
+    ctx.host.log(log_event::AOF_CLOSE_FAILED, &line);
+    if options.force { Ok(false) } else { Err(()) }
+}

@@ -1,0 +1,401 @@
+//! A snapshot that the event loop itself writes, in slices between the requests of clients.
+//!
+//! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the
+//! records in the order of their capture. The bytes go to a file, which a disk thread writes, or to replicas. A long
+//! value is encoded in parts into a separate buffer, which is appended to the output when the value is complete.
+//! Invariants: 1. while many bytes wait for the disk or the replicas, only records that a command is about to change
+//! are captured. 2. the file has its final name only when it is complete.
+//! Not here: when a slice runs, and for how long (`bgsave`).
+
+use super::caches::Caches;
+use super::write_dataset::{SnapshotOptions, unreadable_value, write_head};
+use bytes::Bytes;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::{DatasetCapture, Entry, Keyspace};
+use dovetail_dataset::rdb::{BlockPlace, ModuleBlock, Usage, Writer};
+use dovetail_dataset::value::parts::PartStart;
+use dovetail_lua::Functions;
+use dovetail_seam::cold::{ColdError, Scanned, Scanner};
+use dovetail_seam::host::{ChildEnd, ChildProgress};
+use dovetail_seam::persistence::SaveKind;
+use dovetail_seam::save_file::{BackgroundSave, Part, Pieces, RawData};
+use std::cell::RefCell;
+use std::fmt;
+use std::rc::Rc;
+
+/// The minimum size of a write to the disk, except at the end. Also the maximum size of a piece for replicas, so
+/// that a slow replica does not exceed `client-output-buffer-limit` at once.
+const PIECE_BYTES: usize = 256 << 10;
+/// While more bytes than this wait to be written or sent, only records that are about to change are captured.
+const WAITING_BYTES_MAX: usize = 2 << 20;
+
+/// The encoded bytes of the captured records, until they are passed to the disk or the replicas.
+struct Encoded {
+    /// The RDB encoder. `None` once the snapshot is completely encoded.
+    writer: Option<Writer<Pieces>>,
+    /// The encoded data that the disk or the replicas have not taken yet, once `writer` has finished.
+    rest: RawData,
+    /// The database of the last record.
+    db: Option<DbIndex>,
+    /// How many keys each database has, and how many of them have a deadline.
+    sizes: Vec<(u64, u64)>,
+    usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
+    /// The writer of a long value that is partly encoded, and where its next part begins.
+    long: Option<(Writer<Pieces>, PartStart)>,
+    /// The values that are cold when their records are captured. They are encoded after the hot ones, with `cold_usage`.
+    cold: Option<Rc<ColdSnapshot>>,
+    cold_usage: Option<Usage>,
+    /// Why a cold value cannot be read, so that the snapshot fails.
+    failure: Option<ColdError>,
+    keys: u64,
+    /// How many records, or parts of long ones, have been encoded so far.
+    steps: u64,
+}
+
+impl Encoded {
+    /// The encoded data that are ready for the disk or the replicas.
+    fn pieces(&mut self) -> &mut Pieces {
+        match &mut self.writer {
+            Some(writer) => writer.sink(),
+            None => &mut self.rest.pieces,
+        }
+    }
+
+    /// Removes and returns all encoded data, to be written to the file.
+    fn take_raw(&mut self) -> RawData {
+        match &mut self.writer {
+            Some(writer) => writer.take_raw(),
+            None => std::mem::take(&mut self.rest),
+        }
+    }
+
+    fn take(&mut self, db: DbIndex, entry: Entry<'_>) {
+        let Some(cold) = self.cold.as_ref().filter(|_| entry.is_cold()).cloned() else {
+            return self.key(db, entry, (self.usage_of)(entry));
+        };
+        let taken = cold.take(db, entry, &mut |entry| self.key(db, entry, self.cold_usage));
+        self.failure = self.failure.take().or(taken.err());
+    }
+
+    /// Encodes the next cold values. Call it after all records have been captured.
+    fn scan_cold(&mut self) -> Scanned {
+        let Some(cold) = self.cold.clone() else {
+            return Scanned::End;
+        };
+        let scanned = cold.scan(Scanner::Slices, &mut |db, entry| {
+            self.key(db, entry, self.cold_usage)
+        });
+        scanned.unwrap_or_else(|error| {
+            self.failure = Some(error);
+            Scanned::Waiting
+        })
+    }
+
+    fn key(&mut self, db: DbIndex, entry: Entry<'_>, usage: Option<Usage>) {
+        if let Some(writer) = self.writer_in(db) {
+            let Ok(()) = writer.key(entry, usage);
+            self.keys += 1;
+            self.steps += 1;
+        }
+    }
+
+    /// Encodes the next part of a long value. Returns whether it was the last one.
+    fn part(&mut self, db: DbIndex, entry: Entry<'_>) -> bool {
+        let begun = self.long.take();
+        let new = || Some((self.writer.as_ref()?.beside(), PartStart::BEGINNING));
+        let Some((mut long, from)) = begun.or_else(new) else {
+            debug_assert!(false, "{AFTER_THE_END}");
+            return true;
+        };
+        self.steps += 1;
+        let usage = (self.usage_of)(entry);
+        if let Some(next) = long.key_part(entry, usage, from) {
+            self.long = Some((long, next));
+            return false;
+        }
+        if let Some(writer) = self.writer_in(db) {
+            writer.append(long);
+            self.keys += 1;
+        }
+        true
+    }
+
+    /// Returns the writer for the next key, after it has selected database `db` in the snapshot if necessary.
+    fn writer_in(&mut self, db: DbIndex) -> Option<&mut Writer<Pieces>> {
+        let Some(writer) = &mut self.writer else {
+            debug_assert!(false, "{AFTER_THE_END}");
+            return None;
+        };
+        if self.db != Some(db) {
+            self.db = Some(db);
+            let (keys, with_ttl) = self.sizes.get(db.index()).copied().unwrap_or_default();
+            let Ok(()) = writer.select(u64::from(db.0), keys, with_ttl);
+        }
+        Some(writer)
+    }
+
+    /// The bytes of memory in all buffers.
+    fn memory(&mut self) -> usize {
+        let long = self.long.iter_mut().map(|it| &mut it.0);
+        let writers = self.writer.iter_mut().chain(long);
+        let of_writers: usize = writers.map(|it| it.memory() + it.sink().memory()).sum();
+        of_writers + self.rest.memory() + self.cold.as_ref().map_or(0, |cold| cold.memory())
+    }
+
+    /// How many bytes of the unfinished long value are encoded so far.
+    fn long_bytes(&mut self) -> usize {
+        let long = self.long.as_mut();
+        long.map_or(0, |(writer, _)| writer.sink().len())
+    }
+}
+
+const AFTER_THE_END: &str = "a record is captured after the end of the snapshot";
+
+/// Encodes the captured records.
+struct Encoder(RefCell<Encoded>);
+
+impl DatasetCapture for Encoder {
+    fn take(&self, db: DbIndex, entry: Entry<'_>) {
+        self.0.borrow_mut().take(db, entry);
+    }
+
+    fn take_part(&self, db: DbIndex, entry: Entry<'_>) -> bool {
+        self.0.borrow_mut().part(db, entry)
+    }
+}
+
+/// A snapshot that is written in slices.
+pub(super) struct Slices {
+    encoder: Rc<Encoder>,
+    /// The file that is written in the background. `None` if the snapshot is streamed to replicas.
+    file: Option<Box<dyn BackgroundSave>>,
+    /// The encoded data that are being handed to the replicas, piece by piece.
+    sending: Bytes,
+    /// The length that `sending` had at first. It has that memory until its last part is sent.
+    sending_memory: usize,
+    /// The data of modules as they were when the snapshot began. Some are written after the keys.
+    module_blocks: Rc<[ModuleBlock]>,
+    module_caches: Caches,
+    is_captured: bool,
+    /// Set while the next cold values are being read. The store wakes the event loop when they are there.
+    waits_for_store: bool,
+    /// Whether all data of the snapshot have been passed to the disk.
+    is_handed_over: bool,
+    /// The peak number of bytes that waited for the disk or the replicas.
+    peak_bytes: usize,
+    /// `rdb-key-save-delay`: the pause after each key, or part of a long value, in microseconds. For tests.
+    key_delay_us: u64,
+    /// When the next slice is due.
+    next_slice: Micros,
+}
+
+impl fmt::Debug for Slices {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_struct("Slices")
+            .field("file", &self.file)
+            .field("is_captured", &self.is_captured)
+            .finish_non_exhaustive()
+    }
+}
+
+impl Slices {
+    /// Begins a snapshot of the current dataset. With a `file`, which must be new, the file's packer does the
+    /// compression and the checksum, not `writer`. Without one, [`Self::take_piece`] returns the data for replicas.
+    pub(super) fn begin(
+        purpose: SaveKind,
+        keyspace: &mut Keyspace,
+        functions: &Functions,
+        options: &SnapshotOptions,
+        (mut writer, file): (Writer<Pieces>, Option<Box<dyn BackgroundSave>>),
+    ) -> Self {
+        let Ok(()) = write_head(&mut writer, purpose, functions, options);
+        let sizes = keyspace.iter();
+        let sizes = sizes.map(|db| (db.len() as u64, db.with_ttl() as u64));
+        let encoder = Rc::new(Encoder(RefCell::new(Encoded {
+            writer: Some(writer),
+            rest: RawData::default(),
+            db: None,
+            sizes: sizes.collect(),
+            usage_of: Box::new(keyspace.usage_reader()),
+            long: None,
+            cold: options.cold.clone(),
+            cold_usage: keyspace.usage_of_cold(),
+            failure: None,
+            keys: 0,
+            steps: 0,
+        })));
+        if options.parts.keys {
+            let capture: Rc<dyn DatasetCapture> = Rc::<Encoder>::clone(&encoder);
+            keyspace.begin_capture(&capture);
+        }
+        Self {
+            encoder,
+            file,
+            sending: Bytes::new(),
+            sending_memory: 0,
+            module_blocks: Rc::clone(&options.module_blocks),
+            module_caches: options.module_caches.clone(),
+            is_captured: false,
+            waits_for_store: false,
+            is_handed_over: false,
+            peak_bytes: 0,
+            key_delay_us: u64::try_from(options.key_delay_us).unwrap_or(0),
+            next_slice: Micros(0),
+        }
+    }
+
+    /// The bytes that wait for the disk or the replicas.
+    fn waiting_bytes(&self) -> usize {
+        self.sending.len() + self.encoder.0.borrow_mut().pieces().len()
+    }
+
+    /// The waiting bytes, plus the encoded parts of an unfinished long value.
+    fn encoded_bytes(&self) -> usize {
+        self.waiting_bytes() + self.encoder.0.borrow_mut().long_bytes()
+    }
+
+    /// The bytes of memory in all buffers, whether they are filled or not. Memory that this sum omits would count
+    /// towards `maxmemory`, so keys would be evicted for it.
+    pub(super) fn memory(&self) -> usize {
+        let of_file = self.file.as_ref().map_or(0, |file| file.memory());
+        of_file + self.sending_memory + self.encoder.0.borrow_mut().memory()
+    }
+
+    /// When the next slice is due. `None` while too many bytes wait for the disk or the replicas, whose progress
+    /// then wakes the event loop.
+    pub(super) fn next_slice(&self) -> Option<Micros> {
+        let has_room = self.waiting_bytes() < WAITING_BYTES_MAX;
+        (!self.is_captured && has_room && !self.waits_for_store).then_some(self.next_slice)
+    }
+
+    /// Runs one slice if it is due: encodes more records of the snapshot, as long as `goes_on` returns true.
+    pub(super) fn advance(
+        &mut self,
+        now: Micros,
+        keyspace: &mut Keyspace,
+        goes_on: &mut dyn FnMut() -> bool,
+    ) {
+        self.waits_for_store = false;
+        if self.next_slice().is_some_and(|due| due <= now)
+            && self.encoder.0.borrow().failure.is_none()
+        {
+            let steps = self.steps();
+            let mut goes_on = || {
+                let is_delayed = self.key_delay_us > 0 && self.steps() > steps;
+                !is_delayed && self.waiting_bytes() < WAITING_BYTES_MAX && goes_on()
+            };
+            let has_more = self.write_caches(&mut goes_on) || keyspace.capture_some(&mut goes_on);
+            let mut scanned = Scanned::More;
+            while !has_more
+                && scanned == Scanned::More
+                && (self.encoder.0.borrow().cold.is_none() || goes_on())
+            {
+                scanned = self.encoder.0.borrow_mut().scan_cold();
+            }
+            self.waits_for_store = scanned == Scanned::Waiting;
+            self.next_slice = now.plus(Micros(self.key_delay_us * (self.steps() - steps)));
+            if scanned == Scanned::End {
+                self.end();
+            }
+        }
+        self.peak_bytes = self.peak_bytes.max(self.encoded_bytes());
+    }
+
+    /// Encodes parts of the caches of modules. Returns whether more may follow. They come first, because they fit the
+    /// keys the better the less has changed.
+    fn write_caches(&self, goes_on: &mut dyn FnMut() -> bool) -> bool {
+        let write = |writer: &mut _| self.module_caches.write_next(writer) == Ok(true);
+        loop {
+            let has_written = (self.encoder.0.borrow_mut().writer.as_mut()).is_some_and(write);
+            if !has_written || !goes_on() {
+                return has_written;
+            }
+        }
+    }
+
+    /// Finishes the encoding, after all records have been captured.
+    fn end(&mut self) {
+        self.is_captured = true;
+        let mut encoded = self.encoder.0.borrow_mut();
+        if let Some(mut writer) = encoded.writer.take() {
+            let Ok(()) = writer.module_blocks(&self.module_blocks, BlockPlace::AfterKeys);
+            encoded.rest = match self.file {
+                Some(_) => writer.into_raw(),
+                None => {
+                    let Ok((pieces, _)) = writer.finish();
+                    RawData {
+                        pieces,
+                        ..RawData::default()
+                    }
+                }
+            };
+        }
+    }
+
+    /// How many records, or parts of long ones, have been encoded so far.
+    fn steps(&self) -> u64 {
+        self.encoder.0.borrow().steps
+    }
+
+    /// The next piece for replicas, if there is one.
+    pub(super) fn take_piece(&mut self) -> Option<Bytes> {
+        debug_assert!(self.file.is_none(), "the file would lack this piece");
+        if self.sending.is_empty() {
+            let piece = self.encoder.0.borrow_mut().pieces().pop();
+            let piece = piece.unwrap_or_default().into_boxed_slice();
+            self.sending_memory = piece.len();
+            self.sending = piece.into();
+        }
+        let piece = self.sending.split_to(self.sending.len().min(PIECE_BYTES));
+        (!piece.is_empty()).then_some(piece)
+    }
+
+    /// Continues the write to disk. Returns the progress and, once the snapshot has ended, its result, in the same
+    /// types as for a save by a child process.
+    pub(super) fn poll(&mut self) -> (ChildProgress, Option<ChildEnd>) {
+        let waiting = self.waiting_bytes();
+        let keys = self.encoder.0.borrow().keys;
+        let progress = ChildProgress {
+            keys,
+            cow_bytes: [self.encoded_bytes() as u64, self.peak_bytes as u64],
+            reported_at: Micros(0),
+        };
+        if let Some(error) = &self.encoder.0.borrow().failure {
+            // The caller removes the file, so no job may still write it.
+            if let Some(file) = &mut self.file {
+                file.cancel();
+            }
+            return (progress, Some(ChildEnd::Failed(unreadable_value(error))));
+        }
+        let Some(file) = &mut self.file else {
+            let is_over = self.is_captured && waiting == 0;
+            return (progress, is_over.then_some(ChildEnd::Done));
+        };
+        let end = match file.is_ready() {
+            Err(error) => Some(ChildEnd::Failed(error.to_string())),
+            Ok(true) if self.is_handed_over => Some(ChildEnd::Done),
+            Ok(true) if self.is_captured || waiting >= PIECE_BYTES => {
+                let mut encoded = self.encoder.0.borrow_mut();
+                let part = if self.is_captured {
+                    Part::Last
+                } else {
+                    Part::Some
+                };
+                self.is_handed_over = self.is_captured;
+                file.write(encoded.take_raw(), part);
+                None
+            }
+            Ok(_) => None,
+        };
+        (progress, end)
+    }
+
+    /// Ends the snapshot before it is complete. The caller removes the file.
+    pub(super) fn cancel(&mut self, keyspace: &mut Keyspace) {
+        keyspace.end_capture();
+        if let Some(file) = &mut self.file {
+            file.cancel();
+        }
+    }
+}

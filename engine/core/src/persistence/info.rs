@@ -1,0 +1,145 @@
+//! The `persistence` section of INFO.
+
+use super::state::LoadProgress;
+use crate::admin::{InfoFields, View};
+
+/// Writes the `persistence` section of INFO: snapshots, the append-only file and loading.
+pub(crate) fn persistence(view: &View<'_, '_>, out: &mut InfoFields) {
+    let persistence = &*view.ctx.server.persistence;
+    out.put("loading", u8::from(persistence.load.is_some()));
+    out.put("async_loading", u8::from(persistence.is_async_loading));
+    child(view, out);
+    snapshots(view, out);
+    rewrites(view, out);
+    if persistence.keeps_log() {
+        log(view, out);
+    }
+    if let Some(load) = &persistence.load {
+        loading(view, load, out);
+    }
+}
+
+fn child(view: &View<'_, '_>, out: &mut InfoFields) {
+    let persistence = &*view.ctx.server.persistence;
+    let now = view.ctx.now.monotonic;
+    let facts = persistence.running_save().map(|save| save.facts);
+    let facts = facts.unwrap_or_default();
+    let keys = persistence.running_save().map_or(0, |save| save.keys);
+    let age = match facts.reported_at.0 {
+        0 => 0,
+        _ => now.minus(facts.reported_at).as_secs(),
+    };
+    out.put("current_cow_peak", facts.cow_bytes[1]);
+    out.put("current_cow_size", facts.cow_bytes[0]);
+    out.put("current_cow_size_age", age);
+    out.put("current_fork_perc", percent(facts.keys, keys));
+    out.put("current_save_keys_processed", facts.keys);
+    out.put("current_save_keys_total", keys);
+    let by = match persistence.running_save() {
+        None => "none",
+        Some(save) if save.is_in_slices() => "slices",
+        Some(_) => "fork",
+    };
+    out.put("current_save_by", by);
+}
+
+fn snapshots(view: &View<'_, '_>, out: &mut InfoFields) {
+    let persistence = &*view.ctx.server.persistence;
+    let record = &persistence.snapshots;
+    let is_saving = persistence.is_saving_snapshot();
+    let unsaved = persistence.unsaved(view.ctx.keyspace.change_count());
+    out.put("rdb_changes_since_last_save", unsaved);
+    out.put("rdb_bgsave_in_progress", u8::from(is_saving));
+    out.put("rdb_last_save_time", record.last_good_unix_secs);
+    out.put("rdb_last_bgsave_status", status(record.failure.is_none()));
+    out.put("rdb_last_bgsave_time_sec", seconds(record.last_secs));
+    out.put("rdb_current_bgsave_time_sec", running_secs(view, is_saving));
+    out.put("rdb_saves", record.count);
+    out.put("rdb_last_cow_size", record.cow_bytes);
+    let (keys, expired) = (persistence.last_load.loaded, persistence.last_load.expired);
+    out.put("rdb_last_load_keys_expired", expired);
+    out.put("rdb_last_load_keys_loaded", keys);
+}
+
+fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
+    let persistence = &*view.ctx.server.persistence;
+    let record = &persistence.rewrites;
+    let is_rewriting = persistence.is_rewriting();
+    out.put("aof_enabled", u8::from(persistence.keeps_log()));
+    out.put("aof_rewrite_in_progress", u8::from(is_rewriting));
+    // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the turn.
+    let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;
+    out.put("aof_rewrite_scheduled", u8::from(is_scheduled));
+    out.put("aof_last_rewrite_time_sec", seconds(record.last_secs));
+    let secs = running_secs(view, is_rewriting);
+    out.put("aof_current_rewrite_time_sec", secs);
+    out.put(
+        "aof_last_bgrewrite_status",
+        status(record.failure.is_none()),
+    );
+    out.put("aof_rewrites", record.count);
+    let failures = record.failures_in_a_row;
+    out.put("aof_rewrites_consecutive_failures", failures);
+    let is_well = persistence.progress().failure.is_none();
+    out.put("aof_last_write_status", status(is_well));
+    out.put("aof_last_cow_size", record.cow_bytes);
+    out.put("module_fork_in_progress", 0);
+    out.put("module_fork_last_cow_size", 0);
+}
+
+fn log(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (persistence, progress) = (
+        &view.ctx.server.persistence,
+        view.ctx.server.persistence.progress(),
+    );
+    out.put("aof_current_size", progress.size);
+    out.put("aof_base_size", progress.base_size);
+    out.put(
+        "aof_pending_rewrite",
+        u8::from(persistence.rewrite_scheduled),
+    );
+    out.put("aof_buffer_length", progress.buffered);
+    out.put("aof_pending_bio_fsync", progress.pending_syncs);
+    out.put("aof_delayed_fsync", progress.delayed_fsyncs);
+    out.put("aof_longest_delay_usec", progress.longest_write_delay.0);
+    out.put("persistence", persistence.name());
+}
+
+fn loading(view: &View<'_, '_>, load: &LoadProgress, out: &mut InfoFields) {
+    let elapsed = view.ctx.now.monotonic.minus(load.since).as_secs();
+    let left = load.total.saturating_sub(load.loaded);
+    let eta = elapsed.saturating_mul(left).checked_div(load.loaded);
+    out.put("loading_start_time", load.since_unix_secs);
+    out.put("loading_total_bytes", load.total);
+    out.put("loading_rdb_used_mem", 0);
+    out.put("loading_loaded_bytes", load.loaded);
+    out.put("loading_loaded_perc", percent(load.loaded, load.total));
+    out.put("loading_eta_seconds", eta.unwrap_or(1));
+}
+
+/// How many seconds the current save has been running. -1 if there is none, or if it is not of the wanted kind.
+fn running_secs(view: &View<'_, '_>, is_wanted: bool) -> i64 {
+    let save = view
+        .ctx
+        .server
+        .persistence
+        .running_save()
+        .filter(|_| is_wanted);
+    seconds(save.map(|save| view.ctx.now.monotonic.minus(save.since).as_secs()))
+}
+
+const fn status(is_well: bool) -> &'static str {
+    if is_well { "ok" } else { "err" }
+}
+
+/// The number of seconds, or -1 for `None`.
+fn seconds(secs: Option<u64>) -> i64 {
+    secs.map_or(-1, |secs| i64::try_from(secs).unwrap_or(i64::MAX))
+}
+
+/// `part` as a percentage of `whole`, with two decimals: at most 100, and 0 if `whole` is 0.
+fn percent(part: u64, whole: u64) -> String {
+    let hundredths = part.saturating_mul(10_000).checked_div(whole);
+    let hundredths = hundredths.unwrap_or(0).min(10_000);
+    format!("{}.{:02}", hundredths / 100, hundredths % 100)
+}

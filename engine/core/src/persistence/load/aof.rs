@@ -1,0 +1,294 @@
+//! Loading an append-only log: runs its commands in order; an incomplete transaction at the end is not run.
+//!
+//! Invariant: no command of the log is skipped silently. If this server cannot execute a command, loading ends, and
+//! the error names the file, the offset and the command. If a command fails because of the data, it is reported, and
+//! loading goes on. That can happen in a valid log: a script may have kept earlier changes out of the log, or failed
+//! after a change.
+
+use super::snapshot::apply_key_load_delay;
+use super::source::FileSource;
+use super::{LoadReason, LoadResult, Loading};
+use crate::ctx::ServerCtx;
+use crate::dispatch::{Dispatcher, ReplayError, find_command, replay_logged, shown};
+use crate::server_state::ServerState;
+use dovetail_aof::{LogError, LogItem, Reader, Tail};
+use dovetail_base::ids::LOADER;
+use dovetail_command::error::UNSUPPORTED;
+use dovetail_command::{CmdError, CommandId, opaque};
+use dovetail_config::PropagationError;
+use dovetail_dataset::rdb::Source as _;
+use dovetail_resp::{Args, OwnedArgs, ReplyBuf};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{LogEnd, StoredFile};
+
+/// Only this many failed commands are logged; further ones are only counted.
+const FAILURES_LOGGED_MAX: u64 = 8;
+
+/// A log that is being loaded.
+pub(super) struct LogPart {
+    source: FileSource,
+    reader: Reader,
+    /// The commands of the transaction that has begun and not ended, each with its offset in the file.
+    queue: Option<Vec<(CommandId, OwnedArgs, u64)>>,
+}
+
+impl LogPart {
+    /// A loader for the commands of `file` from offset `at` on: 0, or the end of the snapshot at its beginning. `rest`
+    /// holds the bytes after that snapshot that were already read from `source`.
+    pub(super) fn new(
+        server: &ServerState,
+        file: &StoredFile,
+        source: FileSource,
+        at: u64,
+        mut rest: &[u8],
+    ) -> Self {
+        let reader = Reader::new(at).with_word_limit(server.config.limits.proto_max_bulk_len);
+        let mut reader = reader.with_file_len(file.len);
+        while !rest.is_empty() {
+            let room = reader.room();
+            let len = room.len().min(rest.len());
+            debug_assert!(len > 0, "the reader has no room: this loop would not end");
+            let (now, later) = rest.split_at(len);
+            room[..len].copy_from_slice(now);
+            reader.mark_filled(len);
+            rest = later;
+        }
+        Self {
+            source,
+            reader,
+            queue: None,
+        }
+    }
+
+    /// The offset in the file up to which the log has been parsed.
+    pub(super) fn offset(&self) -> u64 {
+        self.reader.offset()
+    }
+}
+
+/// Runs commands of the log until about `budget` bytes have been read. Returns whether the file is complete.
+pub(super) fn load_commands(
+    server: &mut ServerState,
+    loading: &mut Loading,
+    part: &mut LogPart,
+    budget: u64,
+) -> LoadResult<bool> {
+    let name = loading.file().name.clone();
+    let until = part.offset().saturating_add(budget);
+    let mut replies = ReplyBuf::new();
+    let delay_us = server.config.test_aids.key_load_delay_us;
+    let mut dispatcher = server.dispatcher(LOADER, &mut replies);
+    loop {
+        let commands = loading.commands;
+        replay_some(&mut dispatcher, &name, loading, part, until)?;
+        apply_key_load_delay(dispatcher.ctx.host, delay_us, loading.commands - commands);
+        if part.offset() >= until || loading.ahead.has_stopped() {
+            return Ok(false);
+        }
+        let room = part.reader.room();
+        let read = part.source.fill(room).map_err(|error| error.to_string())?;
+        if read == 0 {
+            break;
+        }
+        part.reader.mark_filled(read);
+    }
+    drop(dispatcher);
+    end_log(server, loading, part).map(|()| true)
+}
+
+/// Finishes loading a log file. If its end is incomplete, truncates the file if that is allowed, and fails
+/// otherwise.
+fn end_log(server: &mut ServerState, loading: &mut Loading, part: &mut LogPart) -> LoadResult<()> {
+    let file = loading.file().clone();
+    let is_last = loading.index + 1 == loading.parts.len();
+    let tail = part.reader.end().map_err(|error| bad(&file.name, &error))?;
+    let Some(cut) = tail.cut() else {
+        loading.end = log_end(part.offset(), &part.reader);
+        return Ok(());
+    };
+    let what = match tail {
+        Tail::Transaction { .. } => "ends inside a transaction",
+        Tail::Zeros { .. } => "ends with zeros",
+        _ => "ends inside a command",
+    };
+    let name = &file.name;
+    if !is_last {
+        return Err(format!(
+            "Unexpected end of file reading the append only file {name}: it {what} at byte {cut}, \
+                 but it is not the last file of the log. Make a backup before you change anything"
+        ));
+    }
+    if !server.config.persistence.aof_load_truncated {
+        return Err(format!(
+            "Unexpected end of file reading the append only file {name}: it {what}; all data \
+                 before byte {cut} is intact. You can: 1) Make a backup of your AOF file, then use \
+                 dovetail-check --fix {name}. 2) Alternatively you can set the 'aof-load-truncated' \
+                 configuration option to yes and restart the server"
+        ));
+    }
+    let lost = file.len.saturating_sub(cut);
+    let line = format!(
+        "!!! Warning: short read while loading the AOF file {name}!!! It {what}: truncating it at \
+             byte {cut}, which drops {lost} bytes"
+    );
+    server.host.log(log_event::AOF_TRUNCATED, &line);
+    let done = server.persistence.cut(&file, cut);
+    done.map_err(|error| error.to_string())?;
+    let line = "AOF loaded anyway because aof-load-truncated is enabled";
+    server.host.log(log_event::AOF_TRUNCATED, line);
+    loading.parts[loading.index].len = cut;
+    loading.end = log_end(cut, &part.reader);
+    Ok(())
+}
+
+/// Runs the commands that were read, up to offset `until`.
+fn replay_some(
+    dispatcher: &mut Dispatcher<'_>,
+    name: &str,
+    loading: &mut Loading,
+    part: &mut LogPart,
+    until: u64,
+) -> LoadResult<()> {
+    while part.offset() < until {
+        // DEBUG LOADAOF does not return to the event loop, so it cannot wait for reads in the background.
+        if loading.reason != LoadReason::Reload
+            && loading.ahead.must_wait(&mut dispatcher.ctx, &part.reader)
+        {
+            return Ok(());
+        }
+        let item = part.reader.next_item().map_err(|error| bad(name, &error))?;
+        let Some(item) = item else {
+            return Ok(());
+        };
+        let LogItem::Command { args, start, .. } = item else {
+            continue;
+        };
+        let word = args.get(0);
+        if word.eq_ignore_ascii_case(b"multi") {
+            part.queue = Some(Vec::new());
+            continue;
+        }
+        if word.eq_ignore_ascii_case(b"exec")
+            && let Some(queue) = part.queue.take()
+        {
+            for (command, args, start) in queue {
+                replay(dispatcher, loading, command, &args.args(), start)?;
+            }
+            continue;
+        }
+        let Ok(command) = find_command(&dispatcher.ctx, &args) else {
+            let why = unknown_command(word, name, start);
+            let module = opaque::module_of_command(dispatcher.ctx.commands.modules(), word);
+            return Err(match module {
+                Some(module) => format!("{why}: it needs {module}; {}", opaque::LOG_ADVICE),
+                None => why,
+            });
+        };
+        match &mut part.queue {
+            Some(queue) => queue.push((command, OwnedArgs::copy_of(&args), start)),
+            None => replay(dispatcher, loading, command, &args, start)?,
+        }
+    }
+    Ok(())
+}
+
+/// Runs one command. `at` is its offset in the file.
+fn replay(
+    dispatcher: &mut Dispatcher<'_>,
+    loading: &mut Loading,
+    command: CommandId,
+    args: &Args<'_>,
+    at: u64,
+) -> LoadResult<()> {
+    loading.commands += 1;
+    let done = replay_logged(dispatcher, command, args);
+    let name = &loading.file().name;
+    if let Some(word) = dispatcher.ctx.server.scripts.unknown_command.take() {
+        let why = unknown_command(&word, name, at);
+        return Err(format!("{why}, which a script calls"));
+    }
+    if let Err(ReplayError::Failed(error)) = &done
+        && let Some(reason) = opaque::reason_for_error(&dispatcher.ctx, command, args, error)
+    {
+        return Err(format!(
+            "The append only file {name} has the command '{}' at byte {at}, but {reason}; {}",
+            shown(args.get(0)),
+            opaque::LOG_ADVICE
+        ));
+    }
+    match done {
+        Ok(()) => Ok(()),
+        Err(ReplayError::Failed(error))
+            if error != CmdError::Syntax && !UNSUPPORTED.contains(&error) =>
+        {
+            report_failure(&mut dispatcher.ctx, loading, args, at, &error.line())
+        }
+        Err(ReplayError::Unreadable(error)) => Err(format!(
+            "The command '{}' at byte {at} of the append only file {name} needs a cold value that cannot be read: \
+             {error}. Check the disk of tiered-dir",
+            shown(args.get(0))
+        )),
+        // Loading fails: the command changed data on the server that logged it, and this server cannot repeat that.
+        Err(ReplayError::Refused(error) | ReplayError::Failed(error)) => Err(format!(
+            "The append only file {name} has a command that cannot be executed, '{}' at byte {at}: {error}. \
+             Restore the file from a backup, or remove this command from it",
+            shown(args.get(0))
+        )),
+    }
+}
+
+/// Reports a command or script of the log that has failed.
+///
+/// # Errors
+/// If the configuration says that such a failure ends the server.
+#[cold]
+fn report_failure(
+    ctx: &mut ServerCtx<'_>,
+    loading: &mut Loading,
+    args: &Args<'_>,
+    at: u64,
+    error: &[u8],
+) -> LoadResult<()> {
+    loading.failed += 1;
+    ctx.server.persistence.resuming.faulty_file = Some(loading.file().path.clone());
+    let behavior = ctx.config.replication.propagation_error_behavior;
+    let stops = behavior == PropagationError::Panic;
+    if !stops && loading.failed > FAILURES_LOGGED_MAX {
+        return Ok(());
+    }
+    let name = &loading.file().name;
+    let line = format!(
+        "== CRITICAL == A command in the append only file {name} has ended with an error, '{}' at byte \
+             {at}: {}",
+        shown(args.get(0)),
+        String::from_utf8_lossy(error).trim_end()
+    );
+    if stops {
+        return Err(format!(
+            "{line}. To load the file anyway, set propagation-error-behavior to ignore"
+        ));
+    }
+    ctx.host.log(log_event::LOAD_COMMAND_FAILED, &line);
+    Ok(())
+}
+
+fn log_end(len: u64, reader: &Reader) -> LogEnd {
+    let (seal, is_sealed) = reader.sealer().state();
+    LogEnd {
+        len,
+        seal,
+        is_sealed,
+    }
+}
+
+fn bad(name: &str, error: &LogError) -> String {
+    format!(
+        "Bad file format reading the append only file {name}: {error}; make a backup of your AOF file, \
+         then use dovetail-check {name}"
+    )
+}
+
+fn unknown_command(word: &[u8], name: &str, at: u64) -> String {
+    let word = shown(word);
+    format!("Unknown command '{word}' reading the append only file {name} at byte {at}")
+}

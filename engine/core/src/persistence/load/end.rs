@@ -1,0 +1,135 @@
+//! The end of loading: the new dataset is served, or the process ends.
+
+use super::opaque::install_blocks;
+use super::{LoadReason, Loaded, Loading, cancel_obsolete_save, seconds};
+use crate::server_state::{ServerState, Shutdown};
+use dovetail_base::DbIndex;
+use dovetail_base::ids::LOADER;
+use dovetail_command::propagation::RemovalCommand;
+use dovetail_dataset::keyspace::{KeyName, LoadCounts};
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{FileRole, LogStart};
+
+/// Ends loading and puts the new dataset into service. Returns `None` if the process must end instead.
+pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> Option<Loaded> {
+    end_loading(server, &loading);
+    if loading.reason == LoadReason::Start {
+        return continue_storing(server, loading);
+    }
+    if loading.reason == LoadReason::PrimaryStream {
+        cancel_obsolete_save(server);
+        server.keyspace.finish_async_load();
+        install_blocks(server, &mut loading);
+        if let Some(functions) = loading.functions {
+            server.scripts.functions = functions;
+        }
+        end_loading_beside(server);
+    }
+    Some(Loaded::Snapshot {
+        db: DbIndex(loading.place.db.unwrap_or(0)),
+        open_slots: loading.open_slots,
+    })
+}
+
+/// After loading at startup, prepares the log so that new changes are appended after the loaded data.
+fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
+    let log_place = (server.persistence).take_log_position(&loading.parts, &server.config);
+    let log_place = log_place.filter(|_| loading.failed == 0);
+    let begun = server.persistence.begin(
+        server.now,
+        server.propagation.end_offset(),
+        LogStart::Loaded(loading.end),
+        server.keyspace.change_count(),
+    );
+    if let Err(error) = begun {
+        fail_loading(server, &error.to_string());
+        return None;
+    }
+    // A snapshot's replication id and offset are valid only if no log is loaded after it: the log's changes are not
+    // counted in that offset.
+    let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
+    let place = loading.place.place().filter(|_| is_alone);
+    Some(Loaded::Stored {
+        place: place.or(log_place).map(Box::new),
+        has_log: !is_alone && !loading.parts.is_empty(),
+        expired: loading.expired_names,
+    })
+}
+
+/// Drops a half-loaded snapshot of the primary. The old dataset stays.
+pub(super) fn drop_second_dataset(server: &mut ServerState) {
+    server.keyspace.abort_async_load();
+    end_loading_beside(server);
+}
+
+fn end_loading_beside(server: &mut ServerState) {
+    server.is_loading_beside = false;
+    server.persistence.set_async_loading(false, &server.config);
+}
+
+/// Ends the process, because its dataset cannot be loaded.
+pub(super) fn fail_loading(server: &mut ServerState, why: &str) {
+    server.pending.shutdown =
+        Shutdown::Failed(format!("Fatal error loading the DB, exiting: {why}"));
+}
+
+/// Logs what was loaded, and returns to normal operation.
+pub(super) fn end_loading(server: &mut ServerState, loading: &Loading) {
+    debug_assert_eq!(
+        loading.index,
+        loading.parts.len(),
+        "a part of the dataset was not loaded"
+    );
+    if loading.failed > 0 {
+        let (failed, commands) = (loading.failed, loading.commands);
+        let line = format!(
+            "{failed} of {commands} commands of the append only file ended with an error. They may have failed in \
+             the same way before, or a script has kept earlier changes out of the file (redis.set_repl)"
+        );
+        server.host.log(log_event::LOAD_COMMAND_FAILED, &line);
+    }
+    if loading.skipped > 0 {
+        let line = format!("empty keys skipped: {}", loading.skipped);
+        server.host.log(log_event::LOAD_PART_SKIPPED, &line);
+    }
+    if let Some(first) = loading.parts.first()
+        && loading.reason != LoadReason::PrimaryStream
+    {
+        let from = match first.role {
+            FileRole::Snapshot => "disk",
+            FileRole::Base | FileRole::Increment => "append only file",
+        };
+        let secs = seconds(server, loading);
+        let line = format!("DB loaded from {from}: {secs} seconds");
+        server.host.log(log_event::LOADED, &line);
+    }
+    server.persistence.last_load = LoadCounts {
+        loaded: loading.keys,
+        expired: loading.expired,
+        ..LoadCounts::default()
+    };
+    reset_after_loading(server, loading);
+}
+
+/// Undoes the settings for loading: keys expire again, their events are reported again, and clients are served.
+pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
+    if loading.reason == LoadReason::PrimaryStream {
+        return;
+    }
+    drop(server.clients.remove(LOADER));
+    server.keyspace.reset_lookup_counts();
+    server.keyspace.set_notify(loading.notify);
+    server.keyspace.suspend_expiry(false);
+    server.persistence.set_loading(None, &server.config);
+}
+
+/// Records a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes
+/// are recorded while loading.
+pub(crate) fn record_expired(server: &mut ServerState, keys: &[KeyName]) {
+    if server.propagation.is_recording() {
+        let by = RemovalCommand::of(server.config.memory.lazyfree_lazy_expire);
+        for (db, key) in keys {
+            server.propagation.record_removal(*db, key, by);
+        }
+    }
+}

@@ -1,0 +1,519 @@
+//! Loading the dataset at the start, for DEBUG RELOAD, and from a primary; some of it in every turn.
+//!
+//! Shape: [`Loading`] goes through the stored files in order. A snapshot is loaded in batches of keys
+//! ([`snapshot`]), a log command by command ([`log`]). No key expires meanwhile, so that the commands of
+//! the log find the same keys as when they were recorded. Clients get LOADING errors.
+//! Invariant: a dataset that cannot be loaded completely is not served: the engine ends with the reason.
+
+mod aof;
+pub(crate) mod end;
+mod opaque;
+mod reload;
+mod resume;
+pub(crate) mod snapshot;
+mod source;
+mod spilling;
+
+use super::bgsave::save_context;
+use super::state::{LoadProgress, snapshot_file};
+use crate::client::Conn;
+use crate::replication::{Ancestors, Primary, PrimaryConn, ReplicationId, StreamPosition};
+use crate::server_state::ServerState;
+use crate::tiering::{ReadAhead, is_store_refusing};
+use crate::{AT_ONCE, NEVER};
+use aof::{LogPart, load_commands};
+use dovetail_base::ids::LOADER;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_cluster::OpenSlot;
+use dovetail_command::module;
+use dovetail_dataset::keyspace::{EventClasses, KeyName};
+use dovetail_dataset::rdb;
+use dovetail_dataset::value::module::StoredType;
+use dovetail_lua::Functions;
+use dovetail_seam::log_event;
+use dovetail_seam::persistence::{FileRole, LogEnd, StoredFile};
+use end::{drop_second_dataset, fail_loading, finish_loading, reset_after_loading};
+use reload::may_reload;
+use resume::{Resume, begin_first_load, fall_back, finish_resuming};
+use snapshot::{KEYS_PER_BATCH, SnapshotPart, end_snapshot, load_keys};
+use source::FileSource;
+use spilling::Spilling;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// The file that is being loaded.
+enum OpenPart {
+    Snapshot(SnapshotPart),
+    Log(Box<LogPart>),
+}
+
+/// The state of loading, from the first to the last file.
+#[derive(Default)]
+struct Loading {
+    parts: Vec<StoredFile>,
+    /// The index of the file that is being loaded, and its reader.
+    index: usize,
+    reading: Option<OpenPart>,
+    /// The total bytes of the files that are loaded completely.
+    before: u64,
+    begun: Micros,
+    /// The classes of keyspace notifications that are turned on again after loading.
+    notify: EventClasses,
+    keys: u64,
+    expired: u64,
+    /// Expired keys that were not loaded, but that replicas may still have.
+    expired_names: Vec<KeyName>,
+    /// The function libraries of the new dataset, kept apart while the old dataset is still served.
+    functions: Option<Functions>,
+    /// The data that modules have written beside the keys, until the snapshot is complete.
+    module_blocks: Vec<rdb::ModuleBlock>,
+    module_caches: Vec<module::CachePart>,
+    /// The number of keys for each type that this server carries without reading it.
+    carried: BTreeMap<StoredType, u64>,
+    /// The number of empty keys that were skipped.
+    skipped: u64,
+    /// How many commands of the log have run, and how many of them have failed.
+    commands: u64,
+    failed: u64,
+    /// The end of the last log file, where new records are appended.
+    end: LogEnd,
+    /// The replication id and offset that the snapshot's header states.
+    place: SnapshotPosition,
+    /// The open (migrating or importing) slots that the snapshot lists. Only Valkey's snapshots list them.
+    open_slots: Vec<OpenSlot>,
+    reason: LoadReason,
+    /// Loading waits for more bytes from the primary.
+    needs_input: bool,
+    /// Loading waits until the store for cold values takes values again.
+    needs_room: bool,
+    spilling: Spilling,
+    /// Fetches the cold values for the commands of the log.
+    ahead: ReadAhead,
+    /// Set while the resume file is loaded instead of the stored files.
+    resume: Option<Resume>,
+}
+
+impl Loading {
+    /// The file that is being loaded.
+    fn file(&self) -> &StoredFile {
+        &self.parts[self.index]
+    }
+
+    /// Whether the data come from this server's own files, and not from its primary.
+    const fn is_own(&self) -> bool {
+        matches!(self.reason, LoadReason::Start | LoadReason::Reload)
+    }
+}
+
+/// The fields of a snapshot's header that give its position in a replication stream, as far as they have been read.
+#[derive(Clone, Copy, Debug, Default)]
+struct SnapshotPosition {
+    id: Option<ReplicationId>,
+    offset: Option<u64>,
+    db: Option<u32>,
+    ancestors: Ancestors,
+}
+
+impl SnapshotPosition {
+    /// The position in the replication stream, if the header had all its fields.
+    fn place(self) -> Option<StreamPosition> {
+        Some(StreamPosition {
+            id: self.id?,
+            offset: self.offset?,
+            db: DbIndex(self.db?),
+            ancestors: self.ancestors,
+        })
+    }
+}
+
+/// Why a dataset is loaded.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum LoadReason {
+    /// The server starts. The log continues after the loaded data.
+    #[default]
+    Start,
+    /// A client called DEBUG RELOAD or DEBUG LOADAOF.
+    Reload,
+    /// Full resync: the primary's snapshot is complete in a file, and replaces the dataset.
+    PrimaryFile,
+    /// Full resync: the primary's snapshot is loaded while it is received. The old dataset is replaced only
+    /// when the new one is complete.
+    PrimaryStream,
+}
+
+/// The result of a step of loading. An error is a sentence for the server's log.
+type LoadResult<T> = Result<T, String>;
+
+/// The result of loading. Replication uses it to decide how to continue.
+#[derive(Debug)]
+pub(crate) enum Loaded {
+    /// The server has loaded its stored dataset.
+    Stored {
+        /// The position in a replication stream that the dataset belongs to, if that is known.
+        place: Option<Box<StreamPosition>>,
+        /// The dataset was loaded from the append-only log, not only from a snapshot.
+        has_log: bool,
+        /// Expired keys that were not loaded, but that replicas may still have.
+        expired: Vec<KeyName>,
+    },
+    /// The snapshot of the primary is the dataset now.
+    Snapshot {
+        /// The database that is selected in the replication stream after the snapshot.
+        db: DbIndex,
+        /// The hash slots that the snapshot lists as migrating or importing.
+        open_slots: Vec<OpenSlot>,
+    },
+    /// The snapshot of the primary cannot be loaded.
+    BadSnapshot {
+        why: String,
+        /// The old dataset is still there.
+        keeps_dataset: bool,
+    },
+}
+
+/// Loads one dataset at a time.
+#[derive(Default)]
+pub(crate) struct Loader {
+    loading: Option<Box<Loading>>,
+}
+
+impl Loader {
+    /// Begins to load the stored dataset when the server starts. If nothing is stored, loading ends at once.
+    pub(crate) fn begin_loading(&mut self, server: &mut ServerState) -> Option<Loaded> {
+        let stored = server.persistence.stored_at_start(&server.config);
+        let stored = stored.map_err(|why| fail_loading(server, &why)).ok()?;
+        for note in &stored.notes {
+            server.host.log(log_event::LOAD_NOTE, note);
+        }
+        let mut loading = begin_first_load(server, stored.files);
+        if loading.reading.is_some() {
+            self.loading = Some(loading);
+            return None;
+        }
+        if loading.parts.is_empty() {
+            return finish_loading(server, *loading);
+        }
+        match open_part(server, &mut loading) {
+            Ok(()) => self.loading = Some(loading),
+            Err(why) => fail_loading(server, &why),
+        }
+        None
+    }
+
+    /// Deletes the dataset and begins to load the primary's snapshot from a file.
+    pub(crate) fn begin_loading_from_primary(
+        &mut self,
+        server: &mut ServerState,
+        path: &Path,
+        len: u64,
+    ) {
+        debug_assert!(
+            self.loading.is_none(),
+            "the dataset that is being loaded would be lost"
+        );
+        cancel_obsolete_save(server);
+        flush_all(server);
+        server.set_recording(false);
+        let part = snapshot_file(path.to_path_buf(), len);
+        let mut loading = new_loading(server, vec![part], LoadReason::PrimaryFile);
+        // If the file cannot be opened, loading the first slice tries again and reports the error.
+        drop(open_part(server, &mut loading));
+        server.persistence.disk().borrow_mut().start_removal(path);
+        self.loading = Some(loading);
+    }
+
+    /// Begins to load the primary's snapshot while it is received, beside the old dataset. Returns false if
+    /// that is not possible.
+    pub(crate) fn begin_async_loading(&mut self, server: &mut ServerState, len: u64) -> bool {
+        let Some(reader) = rdb::PushReader::new(receiving_options(server)) else {
+            return false;
+        };
+        debug_assert!(
+            self.loading.is_none(),
+            "two datasets would be loaded into the same place"
+        );
+        server.keyspace.begin_async_load();
+        server.is_loading_beside = true;
+        let part = StoredFile {
+            name: "the snapshot of MASTER".to_owned(),
+            ..snapshot_file(PathBuf::new(), len)
+        };
+        self.loading = Some(Box::new(Loading {
+            parts: vec![part],
+            reading: Some(OpenPart::Snapshot(SnapshotPart::arriving(reader))),
+            begun: server.now.monotonic,
+            functions: Some(server.scripts.functions.successor()),
+            reason: LoadReason::PrimaryStream,
+            ..Loading::default()
+        }));
+        true
+    }
+
+    /// Adds bytes that the primary has sent; an empty piece means that the snapshot is complete.
+    pub(crate) fn add_bytes(&mut self, piece: &[u8]) {
+        if let Some(loading) = &mut self.loading
+            && let Some(OpenPart::Snapshot(part)) = &mut loading.reading
+        {
+            part.add_bytes(piece);
+            loading.needs_input = false;
+        }
+    }
+
+    /// When [`Self::turn`] must run next. Not while loading waits for bytes from the primary, or for the cold store.
+    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+        let can_go_on = self.loading.as_ref().is_some_and(|it| {
+            let lacks_room = it.needs_room && is_store_refusing(&server.keyspace);
+            !it.needs_input && !lacks_room && !it.ahead.is_waiting(&server.keyspace)
+        });
+        if can_go_on || may_reload(server) {
+            AT_ONCE
+        } else {
+            NEVER
+        }
+    }
+
+    /// Whether bytes of the primary's snapshot have arrived that are not loaded yet.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.loading.as_ref().is_some_and(|it| !it.needs_input)
+    }
+
+    /// Asserts that the loading flags of the `ServerState` match the state of this loader.
+    pub(crate) fn check(&self, server: &ServerState) {
+        let is_beside = (self.loading.as_ref()).map(|it| it.reason == LoadReason::PrimaryStream);
+        assert_eq!(
+            server.is_loading(),
+            is_beside == Some(false),
+            "whether clients get the error LOADING"
+        );
+        assert_eq!(
+            server.is_loading_beside,
+            is_beside == Some(true),
+            "whether a second dataset is being loaded"
+        );
+    }
+
+    /// Loads some more of the dataset. Returns the result if loading is over and the server goes on.
+    pub(crate) fn turn(&mut self, server: &mut ServerState) -> Option<Loaded> {
+        let mut loading = self.loading.take()?;
+        let is_beside = loading.reason == LoadReason::PrimaryStream;
+        if is_beside && !(server.replication.primary()).is_some_and(Primary::is_syncing) {
+            drop_second_dataset(server);
+            return None;
+        }
+        let why = match load_slice(server, &mut loading) {
+            Ok(false) => {
+                self.loading = Some(loading);
+                return None;
+            }
+            Ok(true) if is_beside && !has_whole_snapshot(server) => {
+                "it has more data after its end".to_owned()
+            }
+            Ok(true) => {
+                finish_resuming(server, &mut loading);
+                return finish_loading(server, *loading);
+            }
+            Err(why) if loading.resume.is_some() => {
+                self.loading = Some(fall_back(server, &mut loading, &why));
+                return None;
+            }
+            Err(why) => why,
+        };
+        match loading.reason {
+            LoadReason::PrimaryStream => drop_second_dataset(server),
+            LoadReason::PrimaryFile => {
+                reset_after_loading(server, &loading);
+                flush_all(server);
+            }
+            LoadReason::Start | LoadReason::Reload => {
+                fail_loading(server, &why);
+                return None;
+            }
+        }
+        Some(Loaded::BadSnapshot {
+            why,
+            keeps_dataset: is_beside,
+        })
+    }
+}
+
+/// Cancels a running save, because the primary's dataset is about to replace this one. A save without a child would
+/// keep the old dataset in memory beside the new one.
+fn cancel_obsolete_save(server: &mut ServerState) {
+    let mut ctx = server.ctx();
+    let (persistence, mut context) = save_context(&mut ctx);
+    persistence.kill_snapshot(&mut context);
+    persistence.kill_rewrite(&mut context);
+}
+
+/// The options for reading the primary's snapshot while it is received. The receiver verifies its checksum
+/// when it is complete.
+pub(crate) fn receiving_options(server: &ServerState) -> rdb::ReadOptions {
+    rdb::ReadOptions {
+        verify: rdb::VerifyChecksum::No,
+        ..rules(server)
+    }
+}
+
+/// Whether the primary's snapshot was received completely.
+fn has_whole_snapshot(server: &ServerState) -> bool {
+    let conn = server.replication.primary_conn();
+    matches!(conn, Some(PrimaryConn::Loading(..)))
+}
+
+fn flush_all(server: &mut ServerState) {
+    server.keyspace.flush_all();
+    module::dataset_replaced(&mut server.ctx());
+    server.scripts.functions.flush();
+}
+
+fn new_loading(
+    server: &mut ServerState,
+    parts: Vec<StoredFile>,
+    reason: LoadReason,
+) -> Box<Loading> {
+    let now = server.now;
+    let total = parts.iter().map(|part| part.len).sum();
+    let load = LoadProgress {
+        since_unix_secs: now.unix_secs(),
+        since: now.monotonic,
+        total,
+        loaded: 0,
+    };
+    server.persistence.set_loading(Some(load), &server.config);
+    server.keyspace.suspend_expiry(true);
+    let notify = server.keyspace.set_notify(EventClasses::NONE);
+    debug_assert!(
+        server.clients.get(LOADER).is_none(),
+        "one dataset is loaded at a time"
+    );
+    let loader = Conn::internal(LOADER, now.monotonic);
+    server.clients.add_detached(loader);
+    Box::new(Loading {
+        parts,
+        begun: now.monotonic,
+        notify,
+        reason,
+        ..Loading::default()
+    })
+}
+
+/// Opens the next file to load.
+fn open_part(server: &mut ServerState, loading: &mut Loading) -> LoadResult<()> {
+    let part = loading.file();
+    if part.role == FileRole::Base && part.len == 0 && part.name.ends_with(".rdb") {
+        return Err(format!(
+            "{} is damaged at byte 0: it is empty, but must contain a snapshot",
+            part.name
+        ));
+    }
+    let mut source = FileSource::open(server.persistence.disk(), &part.path)?;
+    let is_snapshot = match part.role {
+        FileRole::Snapshot => true,
+        FileRole::Increment => false,
+        FileRole::Base => source.begins_with_snapshot()?,
+    };
+    loading.reading = Some(if is_snapshot {
+        OpenPart::Snapshot(SnapshotPart::new(source, rules(server)))
+    } else {
+        OpenPart::Log(Box::new(LogPart::new(server, part, source, 0, &[])))
+    });
+    loading.ahead = ReadAhead::default();
+    Ok(())
+}
+
+fn rules(server: &ServerState) -> rdb::ReadOptions {
+    rdb::ReadOptions {
+        limits: server.keyspace.limits(&server.config.encodings),
+        verify: if server.config.persistence.rdbchecksum {
+            server.persistence.verify_checksums
+        } else {
+            rdb::VerifyChecksum::No
+        },
+        versions: server.config.persistence.rdb_version_check,
+        batch: match server.config.test_aids.key_load_delay_us {
+            0 => KEYS_PER_BATCH,
+            // With `key-load-delay`, load one key at a time, so that clients get replies between the delays.
+            _ => 1,
+        },
+    }
+}
+
+/// Loads a slice of the current file, and opens the next file at its end. Returns whether all files are loaded.
+fn load_slice(server: &mut ServerState, loading: &mut Loading) -> LoadResult<bool> {
+    let budget = u64::from(
+        server
+            .config
+            .test_aids
+            .loading_process_events_interval_bytes,
+    );
+    if loading.reading.is_none() && loading.index < loading.parts.len() {
+        open_part(server, loading)?;
+    }
+    if must_pause(server, loading)? {
+        return Ok(false);
+    }
+    let Some(mut reading) = loading.reading.take() else {
+        return Ok(true);
+    };
+    let (is_done, offset) = match &mut reading {
+        OpenPart::Snapshot(part) => (load_keys(server, loading, part, budget)?, part.offset()),
+        OpenPart::Log(part) => (load_commands(server, loading, part, budget)?, part.offset()),
+    };
+    loading.reading = match reading {
+        OpenPart::Snapshot(part) if is_done => end_snapshot(server, loading, part),
+        reading => (!is_done).then_some(reading),
+    };
+    if let Some(load) = &mut server.persistence.load {
+        debug_assert!(
+            load.loaded <= loading.before + offset,
+            "loading goes back in {}",
+            loading.file().name
+        );
+        load.loaded = loading.before + offset;
+        if loading.reason == LoadReason::Start {
+            server.host.on_loading(load.loaded, load.total);
+        }
+    }
+    if loading.reading.is_none() {
+        log_loaded_part(server, loading);
+        loading.before += loading.file().len;
+        loading.index += 1;
+        if loading.index == loading.parts.len() {
+            return Ok(true);
+        }
+        open_part(server, loading)?;
+    }
+    Ok(false)
+}
+
+/// Spills values if memory is full. Returns whether loading must pause until the store takes values again.
+fn must_pause(server: &mut ServerState, loading: &mut Loading) -> LoadResult<bool> {
+    if server.keyspace.tier().is_some() {
+        let mut dispatcher = server.own_dispatcher();
+        let is_from_primary = !loading.is_own();
+        loading.needs_room = (loading.spilling).make_room(
+            &mut dispatcher.ctx,
+            dispatcher.eviction,
+            is_from_primary,
+        )?;
+    }
+    Ok(loading.needs_room)
+}
+
+fn log_loaded_part(server: &mut ServerState, loading: &Loading) {
+    let part = loading.file();
+    let what = match part.role {
+        FileRole::Snapshot => return,
+        FileRole::Base => "base",
+        FileRole::Increment => "incr",
+    };
+    let secs = seconds(server, loading);
+    let line = format!("DB loaded from {what} file {}: {secs} seconds", part.name);
+    server.host.log(log_event::LOAD_PROGRESS, &line);
+}
+
+/// The seconds since loading began, for the server's log.
+fn seconds(server: &ServerState, loading: &Loading) -> String {
+    let millis = server.now.monotonic.minus(loading.begun).as_millis();
+    format!("{}.{:03}", millis / 1000, millis % 1000)
+}

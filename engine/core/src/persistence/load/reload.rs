@@ -1,0 +1,91 @@
+//! DEBUG RELOAD and DEBUG LOADAOF: the dataset is loaded again, at once.
+
+use super::end::{end_loading, fail_loading, record_expired};
+use super::{LoadReason, Loader, flush_all, load_slice, new_loading, open_part};
+use crate::blocking::announce_own_changes;
+use crate::dispatch::Reload;
+use crate::persistence::aof::write_log;
+use crate::persistence::bgsave::save_context;
+use crate::server_state::{ServerState, Shutdown};
+use crate::stats::reply_with_error;
+use dovetail_base::ConnId;
+use dovetail_command::CmdError;
+
+impl Loader {
+    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the turn, and replies. Returns the client, whose next requests may run.
+    pub(crate) fn run_requested_reload(&self, server: &mut ServerState) -> Option<ConnId> {
+        if !may_reload(server) {
+            return None;
+        }
+        let (reload, conn) = server.pending.reload.take()?;
+        announce_own_changes(server);
+        write_log(server);
+        let done = self.try_reload(server, reload);
+        if matches!(server.pending.shutdown, Shutdown::Failed(_)) {
+            return None;
+        }
+        if server.clients.conn_to_write_to(conn).is_some() {
+            server.as_client(conn, |dispatcher| match done {
+                Ok(()) => dispatcher.ctx.reply.ok(),
+                Err(why) => {
+                    reply_with_error(&mut dispatcher.ctx, &CmdError::text(format!("ERR {why}")))
+                }
+            });
+        }
+        server.clients.unblock(conn, server.now.monotonic);
+        Some(conn)
+    }
+
+    /// Loads the whole dataset again, at once. The changes are not recorded: they were recorded when they first ran.
+    fn try_reload(&self, server: &mut ServerState, reload: Reload) -> Result<(), String> {
+        if self.loading.is_some() {
+            return Err("the dataset of the master is being loaded".to_owned());
+        }
+        if reload.save_first {
+            let mut ctx = server.ctx();
+            let (persistence, mut context) = save_context(&mut ctx);
+            // A child that is saving a snapshot would write to the same file as the reload.
+            persistence.kill_snapshot(&mut context);
+            persistence.save_blocking(&mut context)?;
+        }
+        let parts = if reload.from_log {
+            let stored = server.persistence.stored_log(&server.config);
+            stored.map_err(|error| error.to_string())?.files
+        } else {
+            server.persistence.snapshot_part(&server.config)?
+        };
+        flush_all(server);
+        let is_recording = server.propagation.is_recording();
+        server.set_recording(false);
+        let mut loading = new_loading(server, parts, LoadReason::Reload);
+        if !loading.parts.is_empty() {
+            let mut done = open_part(server, &mut loading).map(|()| false);
+            while done == Ok(false) {
+                done = load_slice(server, &mut loading);
+                if let Some(tier) = server.keyspace.tier() {
+                    tier.turn(server.now.monotonic);
+                    if !tier.wait_until_ready() {
+                        // The running save keeps the former values in the store, and gets no turn before this load ends.
+                        super::cancel_obsolete_save(server);
+                    }
+                }
+            }
+            if let Err(why) = done {
+                fail_loading(server, &why);
+                return Err(why);
+            }
+        }
+        end_loading(server, &loading);
+        server
+            .persistence
+            .mark_saved(server.keyspace.change_count());
+        server.set_recording(is_recording);
+        record_expired(server, &loading.expired_names);
+        Ok(())
+    }
+}
+
+/// Whether DEBUG RELOAD or DEBUG LOADAOF waits to be run, and may run now.
+pub(super) fn may_reload(server: &ServerState) -> bool {
+    server.pending.reload.is_some() && !server.clients.are_writes_paused()
+}

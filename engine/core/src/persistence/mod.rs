@@ -1,0 +1,34 @@
+//! Persistence: RDB snapshots and the AOF, with BGSAVE, AOF rewrites, and loading at the start.
+
+mod aof;
+mod aof_position;
+mod api;
+mod backend;
+mod begin_save;
+mod bgsave;
+mod caches;
+pub(crate) mod commands;
+mod exit;
+mod forkless;
+pub(crate) mod info;
+mod load;
+mod resume;
+mod save;
+mod schedule;
+mod state;
+mod write_dataset;
+
+pub(crate) use aof::{
+    next_log_write, restart_log, run_scheduled_log_switch, switch_log, write_log,
+};
+pub(crate) use bgsave::{
+    begin_background, begin_due_save, cancel_running_save, check_save, report_fork, save_context,
+    start_save, write_snapshot_slice,
+};
+pub(crate) use exit::{keep_cold_values, prepare_shutdown};
+pub(crate) use load::end::record_expired;
+pub use load::snapshot::SnapshotCheck;
+pub(crate) use load::snapshot::check_snapshot;
+pub(crate) use load::{Loaded, Loader, receiving_options};
+pub(crate) use save::FinishedSave;
+pub(crate) use state::{PersistenceRestriction, PersistenceState, RunningSave};

@@ -1,0 +1,395 @@
+//! Saving the dataset: blocking, or in the background, and how a save ends.
+//!
+//! Not here: how a save in the background begins (`begin_save`).
+
+use super::caches::Caches;
+use super::state::{PersistenceState, RunningSave, SaveHistory, SavedBy};
+use super::write_dataset::{SnapshotOptions, write_file};
+use crate::replication::{SnapshotParts, StreamPosition};
+use dovetail_base::{Micros, Now};
+use dovetail_command::module::ModuleStates;
+use dovetail_config::Config;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions};
+use dovetail_lua::Functions;
+use dovetail_seam::host::{ChildEnd, Host, ProgressReporter};
+use dovetail_seam::log_event::{self, LogEvent, LogValue};
+use dovetail_seam::persistence::{Save, SaveKind};
+use std::rc::Rc;
+use std::task::Poll;
+
+/// SIGUSR1. A child that this signal ends was stopped on purpose, so its save does not count as failed.
+const SIGNAL_WITHOUT_FAILURE: i32 = 10;
+
+/// What a save needs from the engine.
+pub(crate) struct SaveContext<'w> {
+    /// The dataset.
+    pub(super) keyspace: &'w mut Keyspace,
+    /// The libraries of functions, which are a part of the dataset.
+    pub(super) functions: &'w Functions,
+    /// The states of modules.
+    pub(super) modules: &'w ModuleStates,
+    /// The configuration.
+    pub(crate) config: &'w Config,
+    /// The host process.
+    pub(super) host: &'w mut dyn Host,
+    /// The current time.
+    pub(super) now: Now,
+    /// The position of the dataset in the replication stream, if there is one.
+    pub(super) position: Option<StreamPosition>,
+}
+
+/// The result of a save in the background.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct FinishedSave {
+    /// The file that was written. `None` for a snapshot that was streamed to replicas.
+    pub(crate) save: Option<Save>,
+    /// The error, if the save failed.
+    pub(crate) failure: Option<String>,
+    /// How long it took to put the finished file in place under its final name.
+    pub(super) taken_over_in: Micros,
+}
+
+impl std::fmt::Debug for SaveContext<'_> {
+    fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        out.debug_struct("SaveContext")
+            .field("now", &self.now)
+            .finish_non_exhaustive()
+    }
+}
+
+impl SaveContext<'_> {
+    /// The options of a snapshot that begins now, with all values.
+    pub(super) fn snapshot_options(&mut self) -> SnapshotOptions {
+        SnapshotOptions {
+            cold: ColdSnapshot::begin(self.keyspace).map(Rc::new),
+            ..self.options_without_cold_values()
+        }
+    }
+
+    /// Unlike [`Self::snapshot_options`], this does not change the store for cold values.
+    pub(super) fn options_without_cold_values(&mut self) -> SnapshotOptions {
+        let this = &self.config.persistence;
+        SnapshotOptions {
+            encoding: WriteOptions {
+                compression: if this.rdbcompression {
+                    Compression::On
+                } else {
+                    Compression::Off
+                },
+                checksum: if this.rdbchecksum {
+                    WriteChecksum::On
+                } else {
+                    WriteChecksum::Off
+                },
+            },
+            unix_secs: self.now.unix_secs(),
+            used_memory: (self.host.used_memory()).saturating_sub(self.keyspace.idle_memory()),
+            timestamps: this.aof_timestamp_enabled,
+            key_delay_us: self.config.test_aids.rdb_key_save_delay_us,
+            position: self.position,
+            cold: None,
+            format: self.keyspace.snapshot_format(this.rdb_format.into()),
+            parts: SnapshotParts::ALL,
+            module_blocks: if this.rdb_save_module_data {
+                self.keyspace.module_blocks()
+            } else {
+                Rc::default()
+            },
+            module_caches: if this.rdb_save_module_data {
+                Caches::new(self.modules.caches())
+            } else {
+                Caches::default()
+            },
+            module_commands: Vec::new(),
+        }
+    }
+
+    pub(super) fn log(&mut self, event: LogEvent, line: &str) {
+        self.host.log(event, line);
+    }
+
+    /// Logs the line `what: why` about a save that has failed.
+    pub(super) fn log_failure(&mut self, what: &str, why: &str) {
+        let (line, fields) = (format!("{what}: {why}"), [("reason", LogValue::Text(why))]);
+        self.host.log_with(log_event::SAVE_FAILED, &line, &fields);
+    }
+}
+
+/// The progress reporter of a blocking save. It reports nothing, and only sleeps for `rdb-key-save-delay`.
+struct BlockingReporter<'h>(&'h mut dyn Host);
+
+impl ProgressReporter for BlockingReporter<'_> {
+    fn report_keys(&mut self, _keys: u64) {}
+
+    fn pause(&mut self, micros: u64) {
+        self.0.sleep(micros);
+    }
+}
+
+impl PersistenceState {
+    pub(super) fn history_mut(&mut self, purpose: SaveKind) -> &mut SaveHistory {
+        match purpose {
+            SaveKind::Snapshot => &mut self.snapshots,
+            SaveKind::Base => &mut self.rewrites,
+        }
+    }
+
+    /// Writes a snapshot and blocks the server until it is complete.
+    ///
+    /// # Errors
+    /// Why the save failed. The error is also logged, and the previous snapshot file remains. Unlike a failed
+    /// background save, this does not make the server refuse writes, because the caller gets the error.
+    pub(crate) fn save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        debug_assert!(
+            !self.is_saving_snapshot(),
+            "a child is writing into the same file"
+        );
+        if self.is_debug_child {
+            return Ok(());
+        }
+        let done = self.try_save_blocking(context);
+        match &done {
+            Ok(()) => {
+                context.log(log_event::SAVE_ENDED, "DB saved on disk");
+                self.saved_changes = context.keyspace.change_count();
+                self.record_success(SaveKind::Snapshot, context.now, 0);
+            }
+            Err(why) => {
+                let line = format!("Error saving the DB: {why}");
+                context.log(log_event::SAVE_FAILED, &line);
+            }
+        }
+        self.update_restriction(context.config);
+        done
+    }
+
+    fn try_save_blocking(&mut self, context: &mut SaveContext<'_>) -> Result<(), String> {
+        let save = self.store.begin_save(context.now, SaveKind::Snapshot);
+        let save = save.map_err(|error| error.to_string())?;
+        let options = context.snapshot_options();
+        self.report_format(context, options.format);
+        let mut reporter = BlockingReporter(context.host);
+        let disk = self.disk();
+        let disk = &mut *disk.borrow_mut();
+        let (keyspace, functions) = (&mut *context.keyspace, context.functions);
+        let written = write_file(disk, &save, keyspace, functions, &options, &mut reporter);
+        if let Err(error) = written {
+            self.store.abort_save(context.now, save);
+            return Err(error.to_string());
+        }
+        match self.store.finish_save(context.now, save) {
+            Poll::Ready(taken_over) => taken_over.map_err(|error| error.to_string()),
+            Poll::Pending => Ok(()),
+        }
+    }
+
+    /// Updates the progress of the save in the background. Returns the result once it has ended.
+    pub(crate) fn poll_save(&mut self, context: &mut SaveContext<'_>) -> Option<FinishedSave> {
+        let end = self.poll_end(context)?;
+        let running = self.running.take()?;
+        if running.is_in_slices() {
+            // After a disk error, the remaining keys need not be captured.
+            context.keyspace.end_capture();
+        }
+        let failure = end.failure();
+        if !running.is_for_replicas() {
+            self.record_end(&running, &end, context);
+        }
+        let now = context.now.monotonic;
+        Some(FinishedSave {
+            save: running.save,
+            failure,
+            taken_over_in: now.minus(running.written_at.unwrap_or(now)),
+        })
+    }
+
+    /// Returns the result of the background save once its file has been installed or removed. `None` until then.
+    fn poll_end(&mut self, context: &mut SaveContext<'_>) -> Option<ChildEnd> {
+        let running = self.running.as_mut()?;
+        let taken_over = if running.written_at.is_some() {
+            self.store.poll_save()
+        } else {
+            let (facts, end) = match &mut running.by {
+                SavedBy::Child(_) => context.host.poll_child(),
+                SavedBy::Slices(slices) => slices.poll(),
+            };
+            running.facts = facts;
+            let end = end?;
+            let Some(save) = running.save.clone() else {
+                return Some(end);
+            };
+            if end != ChildEnd::Done {
+                self.store.abort_save(context.now, save);
+                return Some(end);
+            }
+            running.written_at = Some(context.now.monotonic);
+            self.store.finish_save(context.now, save)
+        };
+        match taken_over {
+            Poll::Pending => None,
+            Poll::Ready(Ok(())) => Some(ChildEnd::Done),
+            Poll::Ready(Err(error)) => Some(ChildEnd::Failed(error.to_string())),
+        }
+    }
+
+    /// Records and logs how the save of a file has ended.
+    fn record_end(&mut self, running: &RunningSave, end: &ChildEnd, context: &mut SaveContext<'_>) {
+        let (purpose, cow_bytes) = (running.purpose(), running.facts.cow_bytes[1]);
+        let history = self.history_mut(purpose);
+        history.last_secs = Some(context.now.monotonic.minus(running.since).as_secs());
+        history.cow_bytes = cow_bytes;
+        let what = match purpose {
+            SaveKind::Snapshot => "Background saving",
+            SaveKind::Base => "Background AOF rewrite",
+        };
+        if let ChildEnd::Killed(signal) = end {
+            let line = format!("{what} terminated by signal {signal}");
+            context.log(log_event::SAVE_FAILED, &line);
+        }
+        let failure = end.failure();
+        debug_assert!(
+            failure.is_some() || running.written_at.is_some(),
+            "a file that the store has not taken over counts as saved"
+        );
+        if let Some(why) = &failure {
+            self.note_failed_child(purpose, end, why, context);
+        } else {
+            if purpose == SaveKind::Snapshot {
+                self.saved_changes = running.changes;
+                context.log(log_event::SAVE_ENDED, "DB saved on disk");
+            }
+            let megabytes = cow_bytes >> 20;
+            let used_by = match running.by {
+                SavedBy::Child(_) => "by copy-on-write",
+                SavedBy::Slices(_) => "for data that waited for the disk",
+            };
+            let line = format!("{what}: {megabytes} MB of memory used {used_by}");
+            context.log(log_event::SAVE_ENDED, &line);
+            let line = format!("{what} terminated with success");
+            context.log(log_event::SAVE_ENDED, &line);
+            if purpose == SaveKind::Base {
+                let line = "Background AOF rewrite finished successfully";
+                context.log(log_event::SAVE_ENDED, line);
+            }
+            self.record_success(purpose, context.now, cow_bytes);
+        }
+        if let Some((event, line)) = self.advance(context.now, context.config) {
+            context.log(event, &line);
+        }
+    }
+
+    /// Records and logs the failure of a save in the background. A child that SIGUSR1 has ended does not count as failed.
+    fn note_failed_child(
+        &mut self,
+        purpose: SaveKind,
+        end: &ChildEnd,
+        why: &str,
+        context: &mut SaveContext<'_>,
+    ) {
+        if *end == ChildEnd::Killed(SIGNAL_WITHOUT_FAILURE) {
+            return;
+        }
+        if !matches!(end, ChildEnd::Killed(_)) {
+            let what = match purpose {
+                SaveKind::Snapshot => "Background saving error",
+                SaveKind::Base => "Background AOF rewrite terminated with error",
+            };
+            context.log_failure(what, why);
+        }
+        self.record_failure(purpose, why.to_owned());
+        if let Some(minutes) = self.minutes_until_next_rewrite(purpose) {
+            let line = format!(
+                "Background AOF rewrite has repeatedly failed and triggered the limit, will retry in \
+                 {minutes} minutes"
+            );
+            context.log(log_event::SAVE_FAILED, &line);
+        }
+    }
+
+    fn record_success(&mut self, purpose: SaveKind, now: Now, cow_bytes: u64) {
+        let record = self.history_mut(purpose);
+        record.last_good_unix_secs = now.unix_secs();
+        record.failure = None;
+        record.failures_in_a_row = 0;
+        record.count += 1;
+        record.cow_bytes = cow_bytes;
+    }
+
+    pub(super) fn record_failure(&mut self, purpose: SaveKind, why: String) {
+        let record = self.history_mut(purpose);
+        record.failure = Some(why);
+        record.failures_in_a_row = record.failures_in_a_row.saturating_add(1);
+    }
+
+    /// Marks this process as the child forked for SCRIPT DEBUG. The files and the running save belong to the parent,
+    /// so the child neither starts nor ends a save.
+    pub(crate) fn become_debug_child(&mut self, keyspace: &mut Keyspace) {
+        self.is_debug_child = true;
+        if let Some(tier) = keyspace.tier() {
+            tier.become_debug_child();
+        }
+        keyspace.end_capture();
+        // The disk threads do not exist in the forked child, and dropping the save could wait for them. So leak it.
+        std::mem::forget(self.running.take());
+    }
+
+    /// Whether this process was forked for SCRIPT DEBUG. Its changes are discarded.
+    #[must_use]
+    pub(crate) const fn is_debug_child(&self) -> bool {
+        self.is_debug_child
+    }
+
+    /// Warns in the server's log if the snapshot is not written in the configured `rdb-format`, because that format
+    /// would lose data. Warns again only when the format changes.
+    pub(super) fn report_format(&mut self, context: &mut SaveContext<'_>, format: Format) {
+        let configured = context.config.persistence.rdb_format;
+        let is_news = self.reported_format.replace(format) != Some(format);
+        if !is_news || format == Format::from(configured) {
+            return;
+        }
+        let (magic, word) = (format.magic(), configured.word());
+        let line = format!(
+            "The snapshot is written as {magic}, because the format {word} (rdb-format) cannot store the \
+             expiry times of all hash fields and set members. To make a file without them for an older server, \
+             use dovetail-check --convert"
+        );
+        context.log(log_event::SNAPSHOT_FORMAT, &line);
+    }
+
+    /// Cancels the background save, if there is one, and removes its file.
+    pub(crate) fn cancel_save(&mut self, context: &mut SaveContext<'_>) {
+        if let Some(running) = self.running.take() {
+            match running.by {
+                SavedBy::Child(_) => context.host.kill_child(),
+                SavedBy::Slices(mut slices) => slices.cancel(context.keyspace),
+            }
+            if let Some(save) = running.save {
+                self.store.abort_save(context.now, save);
+            }
+        }
+    }
+
+    /// Kills a running snapshot because its data is obsolete, even one that is streamed to replicas.
+    pub(crate) fn kill_snapshot(&mut self, context: &mut SaveContext<'_>) {
+        if self.is_saving_snapshot() {
+            let line = "Cancelling the running snapshot, because its data are obsolete";
+            context.log(log_event::SAVE_KILLED, line);
+            self.cancel_save(context);
+        }
+    }
+
+    /// Kills a running rewrite, because its append-only file is switched off, or belongs to a dataset that is replaced.
+    pub(crate) fn kill_rewrite(&mut self, context: &mut SaveContext<'_>) {
+        self.rewrite_scheduled = false;
+        if let Some(running) = self.running.as_ref().filter(|_| self.is_rewriting()) {
+            let line = match running.by {
+                SavedBy::Child(pid) => format!("Killing running AOF rewrite child: {pid}"),
+                SavedBy::Slices(_) => "Cancelling the running AOF rewrite".to_owned(),
+            };
+            context.log(log_event::SAVE_KILLED, &line);
+            self.cancel_save(context);
+        }
+    }
+}

@@ -1,0 +1,733 @@
+//! Persistence as commands and the executor see it: the running save, the next automatic save, and which
+//! commands persistence refuses.
+//!
+//! Shape: [`PersistenceState`] holds the configured [`dovetail_seam::persistence`] implementation and at most one
+//! running save. The executor passes it the changes of each turn and asks which replies may be sent.
+//! Commands start saves and check their results.
+//! Not here: loading (`load`), file formats (`dataset::rdb`, `aof`), file names and the order
+//! of file operations (the implementation).
+
+use super::resume::Resuming;
+use super::{aof_position, backend, resume, write_dataset};
+
+use super::backend::{Selection, Transition};
+use super::forkless::Slices;
+use crate::replication::StreamPosition;
+use dovetail_base::{Micros, Now};
+use dovetail_config::{AppendFsync, Config, ShutdownOptions};
+use dovetail_dataset::keyspace::LoadCounts;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::rdb::{self, VerifyChecksum};
+use dovetail_seam::disk::DiskError;
+use dovetail_seam::host::ChildProgress;
+use dovetail_seam::log_event::{self, LogEvent};
+use dovetail_seam::persistence::{
+    FileRole, Format, Fsync, LogFailure, LogStart, PersistResult, Persistence, PersistenceEntry,
+    Progress, Save, SaveKind, Settings, SharedDisk, StoredFile, StoredFiles, unfinished_stem,
+};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+/// How long the reply to a write waits for an append-only file that cannot be written. Long enough for a brief disk
+/// problem to pass, and short enough that clients do not time out.
+const UNLOGGED_REPLY_DELAY: Micros = Micros::from_secs(1);
+/// With incremental fsync, a snapshot or base file is synced each time this many bytes were written.
+const SYNC_BYTES: u64 = 4 << 20;
+
+/// The commands that persistence refuses at the moment.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum PersistenceRestriction {
+    /// No command is refused.
+    #[default]
+    None,
+    /// Commands that write are refused, because their changes could not be stored.
+    ReadOnly,
+    /// Commands that use the dataset are refused while it is being loaded.
+    Loading,
+    /// A new dataset is loading while the old one is served: commands whose effect it would overwrite are refused.
+    AsyncLoading,
+}
+
+/// The results of all saves of one kind, for INFO and for retries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SaveHistory {
+    /// When the last successful save ended, in unix seconds.
+    pub(crate) last_good_unix_secs: u64,
+    /// When the last save began.
+    pub(super) last_try: Option<Micros>,
+    /// The error of the last save. `None` if it succeeded.
+    pub(crate) failure: Option<String>,
+    /// Duration of the last save in seconds.
+    pub(super) last_secs: Option<u64>,
+    /// Number of successful saves.
+    pub(super) count: u64,
+    /// Number of failed saves since the last successful one.
+    pub(super) failures_in_a_row: u32,
+    /// Memory that copy-on-write took during the last save, in bytes.
+    pub(super) cow_bytes: u64,
+}
+
+impl SaveHistory {
+    fn check(&self) {
+        assert_eq!(
+            self.failure.is_some(),
+            self.failures_in_a_row > 0,
+            "whether the last save failed, by its error and by the count of failures"
+        );
+        assert!(
+            self.failure.is_none() || self.last_try.is_some(),
+            "the failed save would be tried again at once, because its time is not known"
+        );
+    }
+}
+
+/// The writer of a save in the background.
+#[derive(Debug)]
+pub(super) enum SavedBy {
+    /// The child process with this id.
+    Child(u32),
+    /// The event loop.
+    Slices(Box<Slices>),
+}
+
+/// A save in the background.
+#[derive(Debug)]
+pub(crate) struct RunningSave {
+    /// The file that is written. `None` for a snapshot that is streamed to replicas.
+    pub(super) save: Option<Save>,
+    pub(super) by: SavedBy,
+    /// When the save began.
+    pub(super) since: Micros,
+    /// The dataset's change counter when the save began.
+    pub(super) changes: u64,
+    /// The number of keys when the save began.
+    pub(super) keys: u64,
+    /// The last known progress.
+    pub(super) facts: ChildProgress,
+    /// When all data had been written; `None` until then. The save then only waits for its file to be put in place.
+    pub(super) written_at: Option<Micros>,
+    /// Keeps the cold values in their store until the save has ended.
+    pub(super) _cold: Option<Rc<ColdSnapshot>>,
+}
+
+impl RunningSave {
+    /// The purpose of the save. A snapshot for replicas counts as a snapshot.
+    #[must_use]
+    pub(crate) fn purpose(&self) -> SaveKind {
+        let save = self.save.as_ref();
+        save.map_or(SaveKind::Snapshot, |save| save.purpose)
+    }
+
+    /// Whether the snapshot is streamed to replicas, without a file.
+    #[must_use]
+    pub(crate) const fn is_for_replicas(&self) -> bool {
+        self.save.is_none()
+    }
+
+    /// Whether the event loop writes the save itself, in slices.
+    #[must_use]
+    pub(crate) const fn is_in_slices(&self) -> bool {
+        matches!(self.by, SavedBy::Slices(_))
+    }
+}
+
+/// Progress of loading, for INFO.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct LoadProgress {
+    /// When loading began, in unix seconds.
+    pub(super) since_unix_secs: u64,
+    /// When loading began, on the monotonic clock.
+    pub(super) since: Micros,
+    /// Size of all files in bytes.
+    pub(crate) total: u64,
+    /// Bytes loaded so far.
+    pub(crate) loaded: u64,
+}
+
+/// The state of persistence.
+#[derive(Debug)]
+pub(crate) struct PersistenceState {
+    pub(super) members: &'static [PersistenceEntry],
+    pub(super) disk: SharedDisk,
+    pub(super) pid: u32,
+    pub(super) store: Box<dyn Persistence>,
+    /// The directives that have selected `store`.
+    pub(super) selection: Selection,
+    pub(super) transition: Option<Transition>,
+    /// Set while the dataset is loaded from another backend than the configured one.
+    pub(super) switches_after_load: bool,
+    pub(super) progress: Progress,
+    restriction: PersistenceRestriction,
+    /// When writes to the append-only file began to fail. After a while, clients whose writes are not in the file
+    /// get an error.
+    failing_since: Option<Micros>,
+    has_log_given_up: bool,
+    /// Whether this process was forked for SCRIPT DEBUG; see [`Self::become_debug_child`].
+    pub(super) is_debug_child: bool,
+    pub(super) running: Option<RunningSave>,
+    /// The dataset's change counter as of the last successful snapshot. Changes beyond it are unsaved.
+    pub(super) saved_changes: u64,
+    /// A snapshot starts as soon as no other save is running.
+    pub(super) snapshot_scheduled: bool,
+    /// A rewrite of the append-only file starts as soon as no other save is running.
+    pub(super) rewrite_scheduled: bool,
+    /// The backend is switched at the end of this turn.
+    pub(super) switch_scheduled: bool,
+    /// Results of snapshots.
+    pub(super) snapshots: SaveHistory,
+    /// Results of rewrites of the append-only file.
+    pub(super) rewrites: SaveHistory,
+    /// Progress of loading, while the server loads its dataset.
+    pub(super) load: Option<LoadProgress>,
+    /// Whether another dataset is being loaded while the old one is served.
+    pub(super) is_async_loading: bool,
+    /// A shutdown that a signal has requested, and that waits until the first rewrite has made the append-only file
+    /// complete.
+    pub(super) shutdown_after_rewrite: Option<ShutdownOptions>,
+    /// How many keys the last load has stored, and how many it found expired, for INFO.
+    pub(super) last_load: LoadCounts,
+    /// How long the last fork blocked the process, in microseconds.
+    pub(super) last_fork_us: u64,
+    /// Number of forks since the start.
+    pub(super) forks: u64,
+    /// Number of background saves that have begun. It also serves as the id of the latest one.
+    pub(super) saves_begun: u64,
+    /// The RDB format of the last snapshot, so that the server's log reports a format only once.
+    pub(super) reported_format: Option<rdb::Format>,
+    /// Whether the checksums of snapshots and of RESTORE payloads are verified.
+    pub(super) verify_checksums: VerifyChecksum,
+    /// How long to sleep before changes are written to the append-only file: DEBUG AOF-FLUSH-SLEEP.
+    pub(super) flush_delay_us: u64,
+    /// The longest fsync of the append-only file that has delayed replies, since the latency monitor last read this
+    /// value.
+    pub(super) slowest_sync: Micros,
+    /// The state of keeping cold values across a restart.
+    pub(super) resuming: Resuming,
+}
+
+impl PersistenceState {
+    /// Creates the persistence state, with the backend that `config` selects from the list `members`. Makes
+    /// `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
+    ///
+    /// # Errors
+    /// When `appendonly yes` asks for a log that the backend does not keep.
+    pub(crate) fn new(
+        members: &'static [PersistenceEntry],
+        disk: SharedDisk,
+        config: &mut Config,
+        pid: u32,
+    ) -> Result<Self, String> {
+        // `appendonly no` may be there only because it is the default.
+        let wants_log = config.persistence.appendonly;
+        let is_given = |directive: &str| wants_log && directive == "appendonly";
+        backend::follow_backend(members, &disk, config, &is_given).map_err(|(_, why)| why)?;
+        let store = (backend::selected(members, config).open)(disk.clone(), &settings(config, pid));
+        Ok(Self {
+            members,
+            disk,
+            pid,
+            store,
+            selection: Selection::of(config),
+            transition: None,
+            switches_after_load: false,
+            progress: Progress::without_log(),
+            restriction: PersistenceRestriction::None,
+            failing_since: None,
+            has_log_given_up: false,
+            is_debug_child: false,
+            running: None,
+            saved_changes: 0,
+            snapshot_scheduled: false,
+            rewrite_scheduled: false,
+            switch_scheduled: false,
+            snapshots: SaveHistory::default(),
+            rewrites: SaveHistory::default(),
+            load: None,
+            is_async_loading: false,
+            shutdown_after_rewrite: None,
+            last_load: LoadCounts::default(),
+            last_fork_us: 0,
+            forks: 0,
+            saves_begun: 0,
+            reported_format: None,
+            verify_checksums: VerifyChecksum::Yes,
+            flush_delay_us: 0,
+            slowest_sync: Micros(0),
+            resuming: Resuming::default(),
+        })
+    }
+
+    /// The name of the implementation.
+    #[must_use]
+    pub(crate) fn name(&self) -> &'static str {
+        self.store.name()
+    }
+
+    /// Whether there is an append-only file, so that the changes of each turn must be passed to
+    /// [`Self::append`].
+    #[must_use]
+    pub(crate) fn keeps_log(&self) -> bool {
+        self.store.keeps_log()
+    }
+
+    /// Whether an append-only file is open, so that replies to writes may have to wait for it.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn has_log(&self) -> bool {
+        self.progress.released != u64::MAX
+    }
+
+    /// Whether writing the append-only file has failed for so long that replies no longer wait for it. Clients whose
+    /// writes are not in the file get [`Self::error_for_unlogged_writes`].
+    #[must_use]
+    pub(crate) const fn has_log_given_up(&self) -> bool {
+        self.has_log_given_up
+    }
+
+    /// The error line for writes that were executed but cannot be written to the append-only file, once it has
+    /// failed for a while.
+    #[must_use]
+    pub(crate) fn error_for_unlogged_writes(&self) -> Option<String> {
+        debug_assert!(
+            !self.has_log_given_up || self.progress.failure.is_some(),
+            "the error would blame snapshots for a failure of the log"
+        );
+        let reason = self.has_log_given_up.then(|| self.restriction_error())?;
+        Some(format!(
+            "-{reason}. This change is in memory, but not in the AOF yet: it is lost if the server ends \
+             before the AOF can be written again\r\n"
+        ))
+    }
+
+    /// The disk, for reading stored files.
+    #[must_use]
+    pub(crate) fn disk(&self) -> SharedDisk {
+        self.disk.clone()
+    }
+
+    /// How much of the append-only file is written and synced.
+    #[must_use]
+    pub(crate) const fn progress(&self) -> &Progress {
+        &self.progress
+    }
+
+    /// The background save that is running, if any.
+    #[must_use]
+    pub(crate) const fn running_save(&self) -> Option<&RunningSave> {
+        self.running.as_ref()
+    }
+
+    /// Whether a snapshot is being written in the background.
+    #[must_use]
+    pub(crate) fn is_saving_snapshot(&self) -> bool {
+        (self.running_save()).is_some_and(|running| running.purpose() == SaveKind::Snapshot)
+    }
+
+    /// Whether the append-only file is being rewritten.
+    #[must_use]
+    pub(crate) fn is_rewriting(&self) -> bool {
+        self.running.is_some() && !self.is_saving_snapshot()
+    }
+
+    /// The commands that persistence refuses now, because of a disk error or because the dataset is loading.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn restriction(&self) -> PersistenceRestriction {
+        self.restriction
+    }
+
+    /// Number of changes since the last successful snapshot. `changes` is the dataset's change counter.
+    #[must_use]
+    pub(crate) const fn unsaved(&self, changes: u64) -> u64 {
+        changes.saturating_sub(self.saved_changes)
+    }
+
+    /// Whether nothing is left to save: the last snapshot succeeded, and the change counter `changes` has not grown
+    /// since.
+    #[must_use]
+    pub(crate) const fn has_saved(&self, changes: u64) -> bool {
+        self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
+    }
+
+    /// Whether a shutdown saves a snapshot: with SAVE, or if save points are configured and NOSAVE is not given.
+    #[must_use]
+    pub(crate) fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
+        options.save || !(options.nosave || self.save_points(config).is_empty())
+    }
+
+    /// A temporary file name for a snapshot received from a primary.
+    #[must_use]
+    pub(crate) fn temporary(&self, now: Now, config: &Config) -> PathBuf {
+        let snapshot = config.persistence.dbfilename.to_text();
+        let stem = unfinished_stem(&snapshot);
+        let name = format!("temp-{stem}.{}.{}.rdb", now.unix_secs(), self.pid);
+        folder(config).join(name)
+    }
+
+    /// Notes that the dataset was loaded from its files: `changes` is the change counter afterwards.
+    pub(crate) const fn mark_saved(&mut self, changes: u64) {
+        self.saved_changes = changes;
+    }
+
+    /// The stored files to load; see [`Persistence::find_files`].
+    ///
+    /// # Errors
+    /// When the files are damaged or incomplete, or cannot be read.
+    pub(crate) fn stored(&mut self) -> PersistResult<StoredFiles> {
+        self.store.find_files()
+    }
+
+    /// The files that make up the AOF, for DEBUG LOADAOF. Finds them even if `appendonly` is off.
+    ///
+    /// # Errors
+    /// As [`Self::stored`].
+    pub(crate) fn stored_log(&mut self, config: &Config) -> PersistResult<StoredFiles> {
+        if self.keeps_log() {
+            return self.store.find_files();
+        }
+        let row = backend::built_in_log(self.members, config);
+        (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
+    }
+
+    /// The snapshot file, as the only file to load.
+    ///
+    /// # Errors
+    /// When the file does not exist or cannot be opened.
+    pub(crate) fn snapshot_part(&mut self, config: &Config) -> Result<Vec<StoredFile>, String> {
+        let path = folder(config).join(config.persistence.dbfilename.to_text());
+        let len = resume::with_file(&mut *self.disk.borrow_mut(), &path, |disk, file| {
+            disk.len(file)
+        });
+        let len = len.map_err(|error| error.to_string())?;
+        Ok(vec![snapshot_file(path, len)])
+    }
+
+    /// Truncates a damaged file to `len` bytes.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub(crate) fn cut(&mut self, part: &StoredFile, len: u64) -> PersistResult<()> {
+        self.store.truncate_file(part, len)
+    }
+
+    /// Starts persistence after loading. `offset` is the current offset of the recorded changes, and
+    /// `changes` the change counter: what was loaded counts as saved.
+    ///
+    /// # Errors
+    /// When the files cannot be created or opened.
+    pub(crate) fn begin(
+        &mut self,
+        now: Now,
+        offset: u64,
+        begin: LogStart,
+        changes: u64,
+    ) -> PersistResult<()> {
+        debug_assert!(
+            self.load.is_none(),
+            "the log would begin before the dataset is complete"
+        );
+        self.store.begin(offset, begin, &rdb::empty_snapshot(now))?;
+        self.switch_scheduled |= std::mem::take(&mut self.switches_after_load);
+        self.mark_saved(changes);
+        self.snapshots.last_good_unix_secs = now.unix_secs();
+        self.update_progress(now);
+        Ok(())
+    }
+
+    /// Appends the changes of a turn, which end at offset `end`.
+    pub(crate) fn append(&mut self, now: Now, records: &[u8], end: u64) {
+        self.store.append(now, records, end);
+        if let Some(old) = self.old_backend() {
+            old.append(now, records, end);
+        }
+    }
+
+    /// Continues to write and sync the append-only file. Returns a line for the server's log when writing starts to
+    /// fail or recovers.
+    pub(crate) fn advance(&mut self, now: Now, config: &Config) -> Option<(LogEvent, String)> {
+        let before = self.update_progress(now);
+        debug_assert!(
+            self.progress.released >= before.released,
+            "replies up to offset {} were sent, but only {} is stored",
+            before.released,
+            self.progress.released
+        );
+        let before = before.failure;
+        self.update_restriction(config);
+        if before.is_none() && self.progress.failure.is_none() {
+            return None;
+        }
+        self.describe_trouble(before.as_ref())
+    }
+
+    /// Lets the append-only file write and sync, stores its progress, and tracks since when writes fail. Returns the
+    /// old progress.
+    pub(super) fn update_progress(&mut self, now: Now) -> Progress {
+        let mut next = self.store.advance(now);
+        if self.transition.is_some() {
+            self.advance_transition(now, &mut next);
+        }
+        self.failing_since = match next.failure {
+            Some(_) => self.failing_since.or(Some(now.monotonic)),
+            None => None,
+        };
+        let has_waited = |since| now.monotonic.minus(since) >= UNLOGGED_REPLY_DELAY;
+        self.has_log_given_up = self.failing_since.is_some_and(has_waited);
+        self.slowest_sync = self.slowest_sync.max(next.slowest_sync);
+        std::mem::replace(&mut self.progress, next)
+    }
+
+    #[cold]
+    fn describe_trouble(&self, before: Option<&LogFailure>) -> Option<(LogEvent, String)> {
+        match &self.progress.failure {
+            now if now.as_ref() == before => None,
+            Some(LogFailure::Write(error)) => {
+                let line = format!("Error writing to the AOF file: {error}");
+                Some((log_event::AOF_WRITE_FAILED, line))
+            }
+            Some(LogFailure::Sync(error)) => {
+                let line = format!(
+                    "Error syncing the AOF file: {error}. Its data may not survive a power failure, so the \
+                     AOF is rewritten to a new file"
+                );
+                Some((log_event::AOF_SYNC_FAILED, line))
+            }
+            None => {
+                let line = "AOF write error looks solved. The server can write again.".to_owned();
+                Some((log_event::AOF_RECOVERED, line))
+            }
+        }
+    }
+
+    /// Applies new settings, except those that select another backend: see [`Self::switch`].
+    pub(crate) fn apply(&mut self, config: &Config) {
+        let settings = settings(config, self.pid);
+        self.store.apply(&settings);
+        if let Some(old) = self.old_backend() {
+            old.apply(&settings);
+        }
+        self.update_restriction(config);
+    }
+
+    /// Sets the progress of loading. `None` when it has ended.
+    pub(crate) fn set_loading(&mut self, load: Option<LoadProgress>, config: &Config) {
+        self.load = load;
+        self.update_restriction(config);
+    }
+
+    /// Sets whether a dataset is being loaded while the old one is served.
+    pub(crate) fn set_async_loading(&mut self, is_loading: bool, config: &Config) {
+        self.is_async_loading = is_loading;
+        self.update_restriction(config);
+    }
+
+    pub(super) fn update_restriction(&mut self, config: &Config) {
+        self.restriction = if self.load.is_some() {
+            PersistenceRestriction::Loading
+        } else if self.is_async_loading {
+            PersistenceRestriction::AsyncLoading
+        } else if self.progress.failure.is_some() || self.refuses_for_snapshot(config) {
+            PersistenceRestriction::ReadOnly
+        } else {
+            PersistenceRestriction::None
+        };
+    }
+
+    pub(super) fn refuses_for_snapshot(&self, config: &Config) -> bool {
+        config.persistence.stop_writes_on_bgsave_error
+            && !self.save_points(config).is_empty()
+            && self.snapshots.failure.is_some()
+    }
+
+    /// Whether keys may be deleted in spite of [`PersistenceRestriction::ReadOnly`]. They may if writes are refused only
+    /// because the last snapshot could not read a cold value: no snapshot succeeds until the key of that value is deleted.
+    #[must_use]
+    pub(crate) fn allows_deletions(&self) -> bool {
+        let failure = self.snapshots.failure.as_ref();
+        self.progress.failure.is_none()
+            && failure.is_some_and(|it| it.contains(write_dataset::UNREADABLE_VALUE))
+    }
+
+    /// The MISCONF error for writes that are refused because the append-only file or the last snapshot has failed.
+    #[must_use]
+    pub(crate) fn restriction_error(&self) -> String {
+        let text = |error: &DiskError, more: &str| {
+            let (reason, op, path) = (error.cause.reason(), error.cause.op, error.path.display());
+            format!("MISCONF Errors writing to the AOF file: {reason} ({op} of {path}{more})")
+        };
+        match &self.progress.failure {
+            Some(LogFailure::Write(error)) => text(error, ""),
+            Some(LogFailure::Sync(error)) => text(error, "; the AOF is being rewritten"),
+            None => format!(
+                "MISCONF Redis is configured to save RDB snapshots, but it's currently unable to persist to \
+                 disk. Commands that may modify the data set are disabled, because this instance is configured \
+                 to report errors during writes if RDB snapshotting fails (stop-writes-on-bgsave-error \
+                 option). Please check the Redis logs for details about the RDB error: {}",
+                self.snapshots.failure.as_deref().unwrap_or("unknown")
+            ),
+        }
+    }
+
+    /// Decides whether replies must wait for the append-only file. `end` is the offset of the changes at the
+    /// end of this turn, and `last_write` the end of the connection's own last change. Returns the offset
+    /// to wait for, or `None` if the replies may be sent now.
+    #[must_use]
+    #[inline]
+    pub(crate) fn delays_until(&self, end: u64, last_write: u64) -> Option<u64> {
+        let progress = &self.progress;
+        let until = if progress.delays_reads && progress.failure.is_none() {
+            end
+        } else {
+            last_write
+        };
+        (until > progress.released).then_some(until)
+    }
+
+    /// Asserts that the offsets reported as stored do not exceed `end`, the end of the recorded changes.
+    ///
+    /// # Panics
+    /// When replies could be sent although their changes are not stored.
+    pub(crate) fn check(&self, end: u64) {
+        let progress = &self.progress;
+        if self.keeps_log() && self.load.is_none() {
+            assert!(
+                progress.released <= end,
+                "replies are released up to offset {}, but the changes end at {end}",
+                progress.released
+            );
+            assert!(
+                progress.durable_offset <= end,
+                "changes up to offset {} are on disk, but they end at {end}",
+                progress.durable_offset
+            );
+        }
+        assert!(
+            progress.failure.is_none() || self.restriction != PersistenceRestriction::None,
+            "writes are accepted although the log cannot be written"
+        );
+        assert!(
+            self.keeps_log() || !self.has_log(),
+            "replies wait for a log that is switched off"
+        );
+        assert!(
+            self.keeps_log() || (progress.failure.is_none() && !progress.needs_base),
+            "a log that is switched off has failed, or asks for a base file"
+        );
+        assert_eq!(
+            progress.failure.is_some(),
+            self.failing_since.is_some(),
+            "whether the log fails, and whether it is known since when"
+        );
+        assert!(
+            !self.has_log_given_up || self.failing_since.is_some(),
+            "replies do not wait for the log although it can be written"
+        );
+        assert_eq!(
+            self.load.is_some(),
+            self.restriction == PersistenceRestriction::Loading,
+            "whether a dataset is loaded, and whether commands are refused because of it"
+        );
+        assert_eq!(
+            self.load.is_none() && self.is_async_loading,
+            self.restriction == PersistenceRestriction::AsyncLoading,
+            "whether another dataset is loaded, and whether commands are refused because of it"
+        );
+        self.snapshots.check();
+        self.rewrites.check();
+        if let Some(running) = &self.running {
+            assert!(
+                self.saves_begun > 0,
+                "replicas could not tell this snapshot from none"
+            );
+            assert!(
+                running.written_at.is_none() || running.save.is_some(),
+                "the store is taking over a file that does not exist"
+            );
+        }
+    }
+
+    /// Stores that the closed log ends at the replication `position`.
+    ///
+    /// # Errors
+    /// Those of the disk.
+    pub(crate) fn write_log_position(
+        &mut self,
+        position: StreamPosition,
+        config: &Config,
+    ) -> PersistResult<()> {
+        if self.progress.needs_base || self.progress.failure.is_some() {
+            // The log lacks some changes, so it does not end at `position`.
+            return Ok(());
+        }
+        let log = self.store.find_files()?.files;
+        aof_position::write(&mut *self.disk.borrow_mut(), &log, position, config)
+    }
+
+    /// The replication position at which `log` ends, if that was stored. It is returned once.
+    pub(crate) fn take_log_position(
+        &mut self,
+        log: &[StoredFile],
+        config: &Config,
+    ) -> Option<StreamPosition> {
+        aof_position::take(&mut *self.disk.borrow_mut(), log, config)
+    }
+
+    /// Writes and syncs everything before the process exits.
+    ///
+    /// # Errors
+    /// When changes may be lost.
+    pub(crate) fn close(&mut self, now: Now) -> PersistResult<()> {
+        if let Some(old) = self.old_backend() {
+            old.close(now)?;
+        }
+        self.store.close(now)?;
+        self.update_progress(now);
+        Ok(())
+    }
+}
+
+/// Describes the snapshot file at `path`, which has `len` bytes.
+#[must_use]
+pub(crate) fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
+    StoredFile {
+        name: path.file_name().unwrap_or_default().display().to_string(),
+        path,
+        role: FileRole::Snapshot,
+        len,
+    }
+}
+
+/// The settings that the implementation needs.
+pub(super) fn settings(config: &Config, pid: u32) -> Settings {
+    let this = &config.persistence;
+    let bit_by_bit = |on: bool| on.then_some(SYNC_BYTES);
+    Settings {
+        dir: folder(config),
+        pid,
+        snapshot: this.dbfilename.to_text(),
+        log: this.appendfilename.to_text(),
+        log_folder: this.appenddirname.to_text(),
+        fsync: match this.appendfsync {
+            AppendFsync::Always => Fsync::Always,
+            AppendFsync::EverySec => Fsync::EverySec,
+            AppendFsync::No => Fsync::No,
+        },
+        no_fsync_on_rewrite: this.no_appendfsync_on_rewrite,
+        base_format: if this.aof_use_rdb_preamble {
+            Format::Rdb
+        } else {
+            Format::Commands
+        },
+        timestamps: this.aof_timestamp_enabled,
+        checksums: this.aof_checksum,
+        keeps_history: this.aof_disable_auto_gc,
+        snapshot_sync_bytes: bit_by_bit(this.rdb_save_incremental_fsync),
+        base_sync_bytes: bit_by_bit(this.aof_rewrite_incremental_fsync),
+    }
+}
+
+/// The path of the directive `dir`. If it is not UTF-8, returns ".", which is the same directory.
+pub(super) fn folder(config: &Config) -> PathBuf {
+    let name = str::from_utf8(config.process.dir.as_bytes());
+    PathBuf::from(name.unwrap_or("."))
+}

@@ -1,0 +1,479 @@
+//! Writes the dataset to a file: as an RDB snapshot, or as commands.
+//!
+//! Shape: [`write_file`] writes to a temporary file, syncs it and renames it, so that the target is
+//! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
+
+use super::caches::Caches;
+use crate::replication::{SnapshotParts, StreamPosition};
+use dovetail_aof::write as log;
+use dovetail_base::DbIndex;
+use dovetail_command::key_commands::{CommandOutput, write_key};
+use dovetail_command::module::ModuleStates;
+use dovetail_config::REDIS_VERSION;
+use dovetail_dataset::keyspace::cold::ColdSnapshot;
+use dovetail_dataset::keyspace::{AfterVisit, Entry, Keyspace};
+use dovetail_dataset::rdb::{
+    BlockPlace, Format as RdbFormat, ModuleBlock, Sink, WriteOptions, Writer,
+};
+use dovetail_lua::Functions;
+use dovetail_seam::cold::{ColdError, Scanned, Scanner};
+use dovetail_seam::disk::{Disk, DiskError, DiskResult};
+use dovetail_seam::host::ProgressReporter;
+use dovetail_seam::persistence::{Format, Save, SaveKind};
+use dovetail_seam::poller::SystemError;
+use dovetail_seam::save_file::SaveFile;
+use dovetail_seam::value_type::ModuleValue as _;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Commands are written to the file in chunks of about this size.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// How to write a snapshot, and the metadata to put in it.
+#[derive(Clone, Debug)]
+pub(super) struct SnapshotOptions {
+    /// Compression and checksum of an RDB file.
+    pub(super) encoding: WriteOptions,
+    /// The time of the snapshot, in unix seconds.
+    pub(super) unix_secs: u64,
+    /// Memory in use, in bytes.
+    pub(super) used_memory: u64,
+    /// `aof-timestamp-enabled`: whether an AOF base file made of commands begins with a timestamp.
+    pub(super) timestamps: bool,
+    /// `rdb-key-save-delay`: slows the save down by a pause between keys, for tests.
+    pub(super) key_delay_us: i32,
+    /// The position of this dataset in the replication stream, if there is one.
+    pub(super) position: Option<StreamPosition>,
+    /// The format of an RDB file. What it cannot store is left out.
+    pub(super) format: RdbFormat,
+    /// Whether the snapshot includes the function libraries, the keys, or both.
+    pub(super) parts: SnapshotParts,
+    /// The data of modules that are written beside the keys.
+    pub(super) module_blocks: Rc<[ModuleBlock]>,
+    /// The caches of modules, which come before the keys.
+    pub(super) module_caches: Caches,
+    /// The records that a base file of commands has instead of some blocks.
+    pub(super) module_commands: Vec<u8>,
+    /// The cold values of the snapshot; `None` if tiering is off.
+    pub(super) cold: Option<Rc<ColdSnapshot>>,
+}
+
+impl SnapshotOptions {
+    /// Whether a forked child can read all values of the snapshot.
+    pub(super) fn allows_child(&self) -> bool {
+        self.cold.as_ref().is_none_or(|cold| cold.allows_child())
+    }
+
+    /// Replaces the blocks that the states of `modules` read by commands.
+    pub(super) fn prefer_commands(&mut self, modules: &ModuleStates) {
+        let mut blocks = self.module_blocks.to_vec();
+        blocks.retain(|block| !modules.reads_block(block.data.id()));
+        if blocks.len() < self.module_blocks.len() {
+            self.module_blocks = blocks.into();
+            modules.commands(&mut |words| log::command(&mut self.module_commands, words));
+        }
+    }
+}
+
+/// Sends the dataset as an RDB snapshot through the child's output pipe.
+///
+/// # Errors
+/// When the parent has closed the pipe.
+pub(super) fn send_snapshot(
+    keyspace: &mut Keyspace,
+    functions: &Functions,
+    options: &SnapshotOptions,
+    reporter: &mut dyn ProgressReporter,
+) -> Result<(), String> {
+    let reporter = RefCell::new(reporter);
+    let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
+    let sent = write_snapshot(PipeSink(&reporter), SaveKind::Snapshot, &mut dataset);
+    dataset.counter.finish();
+    sent
+}
+
+/// Sends each chunk through the child's output pipe.
+struct PipeSink<'s, 't>(&'s RefCell<&'t mut dyn ProgressReporter>);
+
+impl Sink for PipeSink<'_, '_> {
+    type Error = String;
+
+    fn chunk(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.0.borrow_mut().send(bytes)
+    }
+}
+
+/// Writes the dataset to the file that `save` describes. Returns its length. In a forked child, this frees the
+/// records, so the keyspace is empty afterwards.
+///
+/// # Errors
+/// Those of the disk. The temporary file is removed then, and an older target file stays as it was.
+pub(super) fn write_file(
+    disk: &mut dyn Disk,
+    save: &Save,
+    keyspace: &mut Keyspace,
+    functions: &Functions,
+    options: &SnapshotOptions,
+    reporter: &mut dyn ProgressReporter,
+) -> DiskResult<u64> {
+    let mut file = SaveFile::create(disk, save)?;
+    let (sink, reporter) = (FileSink(disk, &mut file), RefCell::new(reporter));
+    let mut dataset = Dataset::new(keyspace, functions, options, &reporter);
+    let written = match save.format {
+        Format::Rdb => write_snapshot(sink, save.purpose, &mut dataset),
+        Format::Commands => write_commands(sink, &mut dataset),
+    };
+    dataset.counter.finish();
+    file.complete(disk, save, written)
+}
+
+/// Writes chunks to a file.
+pub(super) struct FileSink<'d>(pub(super) &'d mut dyn Disk, pub(super) &'d mut SaveFile);
+
+impl Sink for FileSink<'_> {
+    type Error = DiskError;
+
+    fn chunk(&mut self, bytes: &[u8]) -> DiskResult<()> {
+        self.1.write(self.0, bytes)
+    }
+}
+
+/// Counts written keys, reports progress, and delays each key if `rdb-key-save-delay` is set.
+struct KeyCounter<'s, 't> {
+    reporter: &'s RefCell<&'t mut dyn ProgressReporter>,
+    keys: u64,
+    /// If positive, the pause after each key in microseconds. If negative, a pause of one microsecond follows every
+    /// `-delay_us` keys.
+    delay_us: i32,
+}
+
+/// Progress is reported after this many keys.
+const KEYS_PER_REPORT: u64 = 1024;
+
+impl KeyCounter<'_, '_> {
+    #[inline]
+    fn key(&mut self) {
+        self.keys += 1;
+        if self.keys.is_multiple_of(KEYS_PER_REPORT) || self.delay_us != 0 {
+            self.slow();
+        }
+    }
+
+    #[cold]
+    fn slow(&mut self) {
+        let mut reporter = self.reporter.borrow_mut();
+        reporter.report_keys(self.keys);
+        let amount = u64::from(self.delay_us.unsigned_abs());
+        match self.delay_us {
+            0 => {}
+            1.. => reporter.pause(amount),
+            _ if self.keys.is_multiple_of(amount) => reporter.pause(1),
+            _ => {}
+        }
+    }
+
+    fn finish(self) {
+        self.reporter.borrow_mut().report_keys(self.keys);
+    }
+}
+
+/// The dataset that is being written.
+struct Dataset<'k, 't> {
+    keyspace: &'k mut Keyspace,
+    functions: &'k Functions,
+    options: &'k SnapshotOptions,
+    /// Whether records are freed as they are saved: only in a forked child, which has its own copy of the memory.
+    after_visit: AfterVisit,
+    counter: KeyCounter<'k, 't>,
+}
+
+impl<'k, 't> Dataset<'k, 't> {
+    fn new(
+        keyspace: &'k mut Keyspace,
+        functions: &'k Functions,
+        options: &'k SnapshotOptions,
+        reporter: &'k RefCell<&'t mut dyn ProgressReporter>,
+    ) -> Self {
+        Self {
+            keyspace,
+            functions,
+            options,
+            after_visit: if reporter.borrow().owns_memory() {
+                AfterVisit::Free
+            } else {
+                AfterVisit::Keep
+            },
+            counter: KeyCounter {
+                reporter,
+                keys: 0,
+                delay_us: options.key_delay_us,
+            },
+        }
+    }
+
+    /// The databases that are not empty.
+    fn databases(&self) -> Vec<DbIndex> {
+        let all = (0..).map(DbIndex).zip(self.keyspace.iter());
+        let filled = all.filter(|(_, db)| !db.is_empty());
+        filled.map(|(index, _)| index).collect()
+    }
+
+    fn keys_in(&self, databases: &[DbIndex]) -> u64 {
+        let keys_of = |index: &DbIndex| self.keyspace.peek_db(*index).len() as u64;
+        databases.iter().map(keys_of).sum()
+    }
+
+    /// Calls `visit` with every hot record of one database, expired ones included, until `visit` fails. The records have
+    /// their access clocks only if `with_clocks` is set. Most cold records are left to [`Self::each_cold`].
+    fn each<E: ColdFailure>(
+        &mut self,
+        index: DbIndex,
+        with_clocks: bool,
+        visit: &mut dyn FnMut(Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let cold = self.options.cold.as_deref();
+        let mut visit = |entry: Entry<'_>| {
+            self.counter.key();
+            visit(entry)
+        };
+        let mut visit = |entry: Entry<'_>| match cold.filter(|_| entry.is_cold()) {
+            None => visit(entry),
+            Some(cold) => {
+                let mut result = Ok(());
+                cold.take(index, entry, &mut |entry| result = visit(entry))
+                    .map_err(E::of)?;
+                result
+            }
+        };
+        if with_clocks {
+            self.keyspace.walk_with_clocks(index, &mut visit)
+        } else {
+            self.keyspace.walk(index, self.after_visit, &mut visit)
+        }
+    }
+
+    /// Calls `visit` with the records that [`Self::each`] has left out, now with their values, until `visit` fails.
+    /// `visit` also gets the database of a record, if the record before was in another database.
+    fn each_cold<E: ColdFailure>(
+        &mut self,
+        visit: &mut impl FnMut(Option<DbIndex>, Entry<'_>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(cold) = self.options.cold.as_deref() else {
+            return Ok(());
+        };
+        let by = match self.after_visit {
+            AfterVisit::Free => Scanner::Child,
+            AfterVisit::Keep => Scanner::Blocking,
+        };
+        let (mut selected, mut result) = (None, Ok(()));
+        loop {
+            let scanned = cold.scan(by, &mut |db, entry| {
+                if result.is_ok() {
+                    self.counter.key();
+                    result = visit((selected.replace(db) != Some(db)).then_some(db), entry);
+                }
+            });
+            if scanned.map_err(E::of)? == Scanned::End || result.is_err() {
+                return result;
+            }
+        }
+    }
+}
+
+/// The error of each save that fails because of a cold value contains this text. The server recognizes such a failure
+/// by it, because a child process reports its error only as a text.
+pub(super) const UNREADABLE_VALUE: &str = "a cold value cannot be read";
+
+/// The error of a save that cannot read a cold value. The store does not know its key.
+pub(super) fn unreadable_value(error: &ColdError) -> String {
+    format!(
+        "{UNREADABLE_VALUE}: {error}. Check the disk. To save the other keys, DEL each key for which DUMP replies IOERR; \
+         docs/operations/tiering.md has a command that lists them"
+    )
+}
+
+/// An error of a sink that can also say that a cold value cannot be read.
+trait ColdFailure {
+    fn of(error: ColdError) -> Self;
+}
+
+impl ColdFailure for String {
+    fn of(error: ColdError) -> Self {
+        unreadable_value(&error)
+    }
+}
+
+impl ColdFailure for DiskError {
+    fn of(error: ColdError) -> Self {
+        const EIO: i32 = 5;
+        Self {
+            path: String::of(error).into(),
+            cause: SystemError {
+                op: "read",
+                errno: EIO,
+            },
+        }
+    }
+}
+
+/// Writes everything that comes before the keys.
+pub(super) fn write_head<S: Sink>(
+    writer: &mut Writer<S>,
+    purpose: SaveKind,
+    functions: &Functions,
+    options: &SnapshotOptions,
+) -> Result<(), S::Error> {
+    writer.begin_format(options.format)?;
+    let is_base = u8::from(purpose == SaveKind::Base);
+    let fields = [
+        ("redis-ver", REDIS_VERSION.to_owned()),
+        ("redis-bits", usize::BITS.to_string()),
+        ("ctime", options.unix_secs.to_string()),
+        ("used-mem", options.used_memory.to_string()),
+        ("aof-base", is_base.to_string()),
+    ];
+    let position = options.position.iter().flat_map(|position| {
+        [
+            ("repl-stream-db", position.db.0.to_string()),
+            ("repl-id", position.id.to_string()),
+            ("repl-offset", position.offset.to_string()),
+        ]
+    });
+    let ancestors = options.position.map(|position| position.ancestors);
+    let ancestors = ancestors.filter(|known| !known.is_empty());
+    let ancestors = ancestors.map(|known| ("repl-ancestors", known.to_string()));
+    for (name, value) in fields.into_iter().chain(position).chain(ancestors) {
+        writer.aux(name.as_bytes(), value.as_bytes())?;
+    }
+    writer.module_blocks(&options.module_blocks, BlockPlace::BeforeKeys)?;
+    if options.parts.functions {
+        for library in functions.libraries() {
+            writer.function(&library.source)?;
+        }
+    }
+    Ok(())
+}
+
+fn write_snapshot<S: Sink<Error: ColdFailure>>(
+    sink: S,
+    purpose: SaveKind,
+    dataset: &mut Dataset<'_, '_>,
+) -> Result<(), S::Error> {
+    let options = dataset.options;
+    let mut writer = Writer::new(sink, options.encoding);
+    write_head(&mut writer, purpose, dataset.functions, options)?;
+    options.module_caches.write_all(&mut writer)?;
+    let databases = if options.parts.keys {
+        dataset.databases()
+    } else {
+        Vec::new()
+    };
+    let keys = dataset.keys_in(&databases);
+    for index in databases {
+        let usage_of = dataset.keyspace.usage_reader();
+        let db = dataset.keyspace.peek_db(index);
+        writer.select(index.0.into(), db.len() as u64, db.with_ttl() as u64)?;
+        let mut write = |entry: Entry<'_>| writer.key(entry, usage_of(entry));
+        dataset.each(index, dataset.keyspace.records_usage(), &mut write)?;
+    }
+    let cold_usage = dataset.keyspace.usage_of_cold();
+    dataset.each_cold(&mut |select, entry| {
+        if let Some(index) = select {
+            writer.select(u64::from(index.0), 0, 0)?;
+        }
+        writer.key(entry, cold_usage)
+    })?;
+    debug_assert_eq!(
+        dataset.counter.keys, keys,
+        "the number of keys in the snapshot"
+    );
+    writer.module_blocks(&options.module_blocks, BlockPlace::AfterKeys)?;
+    writer.finish().map(drop)
+}
+
+/// A snapshot with the carried data of modules and no keys, as the beginning of a base file of commands. No command could
+/// bring these data back, and all servers accept a snapshot before the commands of a base file.
+fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
+    let mut writer = Writer::new(Vec::new(), options.encoding);
+    let Ok(()) = writer.begin();
+    let Ok(()) = writer.aux(b"aof-base", b"1");
+    for place in [BlockPlace::BeforeKeys, BlockPlace::AfterKeys] {
+        let Ok(()) = writer.module_blocks(&options.module_blocks, place);
+    }
+    let Ok((bytes, _)) = writer.finish();
+    bytes
+}
+
+fn write_commands(sink: FileSink<'_>, dataset: &mut Dataset<'_, '_>) -> DiskResult<()> {
+    let options = dataset.options;
+    let mut out = CommandStream {
+        sink,
+        bytes: Vec::new(),
+        failure: None,
+    };
+    if !options.module_blocks.is_empty() {
+        out.bytes = module_preamble(options);
+    }
+    if options.timestamps {
+        let time = i64::try_from(options.unix_secs).unwrap_or(i64::MAX);
+        log::timestamp(&mut out.bytes, time);
+    }
+    out.bytes.extend_from_slice(&options.module_commands);
+    for library in dataset.functions.libraries() {
+        let words = [b"FUNCTION".as_slice(), b"LOAD", &library.source];
+        log::command(&mut out.bytes, words);
+        out.flush_if_full();
+    }
+    let databases = dataset.databases();
+    let keys = dataset.keys_in(&databases);
+    let mut write = |select: Option<DbIndex>, entry: Entry<'_>| {
+        if let Some(index) = select {
+            log::select(&mut out.bytes, index.0);
+        }
+        write_key(&mut out, entry);
+        out.failure.take().map_or(Ok(()), Err)
+    };
+    for index in databases {
+        let mut select = Some(index);
+        dataset.each(index, false, &mut |entry| write(select.take(), entry))?;
+    }
+    dataset.each_cold(&mut write)?;
+    debug_assert_eq!(
+        dataset.counter.keys, keys,
+        "the number of keys in the commands"
+    );
+    out.sink.chunk(&out.bytes)
+}
+
+/// Buffers commands for the file. After a write error it discards them, so that memory use stays small
+/// until the caller sees the error.
+struct CommandStream<'d> {
+    sink: FileSink<'d>,
+    bytes: Vec<u8>,
+    failure: Option<DiskError>,
+}
+
+impl CommandOutput for CommandStream<'_> {
+    fn buffer(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    /// Writes the buffer to the file when it has reached the size of a chunk.
+    #[inline]
+    fn flush_if_full(&mut self) {
+        if self.bytes.len() >= CHUNK_BYTES {
+            self.flush();
+        }
+    }
+}
+
+impl CommandStream<'_> {
+    #[cold]
+    fn flush(&mut self) {
+        if self.failure.is_none() {
+            self.failure = self.sink.chunk(&self.bytes).err();
+        }
+        self.bytes.clear();
+        self.bytes.shrink_to(2 * CHUNK_BYTES);
+    }
+}

@@ -1,0 +1,194 @@
+//! Messages for subscribers: PUBLISH and keyspace notifications.
+
+use super::subscriptions::{Pubsub, Topic};
+use crate::client::{Clients, SessionFlags};
+use crate::ctx::ServerCtx;
+use crate::dispatch::Publication;
+use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_dataset::keyspace::{EventClasses, KeyEvent};
+use dovetail_resp::{Protocol, Reply, ReplyBuf};
+
+/// One message, encoded for each protocol when it is first needed.
+#[derive(Default)]
+pub(crate) struct EncodedMessage {
+    resp2: ReplyBuf,
+    resp3: ReplyBuf,
+}
+
+impl EncodedMessage {
+    /// Returns the message encoded in this protocol. `write` encodes it on first use.
+    pub(crate) fn in_protocol(
+        &mut self,
+        protocol: Protocol,
+        write: &dyn Fn(&mut Reply<'_>),
+    ) -> &ReplyBuf {
+        let buf = match protocol {
+            Protocol::Resp2 => &mut self.resp2,
+            Protocol::Resp3 => &mut self.resp3,
+        };
+        if buf.is_empty() {
+            write(&mut Reply { buf, protocol });
+        }
+        buf
+    }
+}
+
+/// Delivers a message to all subscribers of its channel.
+pub(crate) fn deliver(ctx: &mut ServerCtx<'_>, publication: &Publication) {
+    deliver_about(ctx, publication, None);
+}
+
+/// Like [`deliver`], for a message about a key: only clients that may read the key get it.
+fn deliver_about(
+    ctx: &mut ServerCtx<'_>,
+    publication: &Publication,
+    about: Option<(DbIndex, &[u8])>,
+) {
+    let Publication {
+        topic,
+        channel,
+        message,
+    } = publication;
+    let kind = match topic {
+        Topic::Shard => Bytes::from_static(b"smessage"),
+        Topic::Channel | Topic::Pattern => Bytes::from_static(b"message"),
+    };
+    let direct = ctx.server.pubsub.subscribers(*topic, channel).to_vec();
+    send_to_all(ctx, &direct, &[&kind, channel, message], about);
+    if *topic != Topic::Channel {
+        return;
+    }
+    let matching: Vec<(Bytes, Vec<ConnId>)> = ctx
+        .server
+        .pubsub
+        .matching(channel)
+        .map(|(pattern, subscribers)| (pattern.clone(), subscribers.to_vec()))
+        .collect();
+    let kind = Bytes::from_static(b"pmessage");
+    for (pattern, subscribers) in matching {
+        send_to_all(
+            ctx,
+            &subscribers,
+            &[&kind, &pattern, channel, message],
+            about,
+        );
+    }
+}
+
+fn send_to_all(
+    ctx: &mut ServerCtx<'_>,
+    subscribers: &[ConnId],
+    words: &[&Bytes],
+    about: Option<(DbIndex, &[u8])>,
+) {
+    let write = |reply: &mut Reply<'_>| {
+        reply.push(words.len());
+        for word in words {
+            reply.bulk_shared(word);
+        }
+    };
+    let mut encoded = EncodedMessage::default();
+    for subscriber in subscribers {
+        let Some(conn) = ctx.server.clients.get(*subscriber) else {
+            continue;
+        };
+        debug_assert!(
+            conn.session.flags.intersects(SessionFlags::PUBSUB),
+            "{subscriber:?} gets a message but has no subscription"
+        );
+        if about.is_some_and(|(db, key)| !conn.session.may_read(db, key)) {
+            continue;
+        }
+        // Use the session's protocol, not that of the running reply: a script may have chosen another one.
+        let protocol = conn.session.protocol;
+        send_message(ctx, *subscriber, encoded.in_protocol(protocol, &write));
+    }
+}
+
+/// Sends a message to a connection. If that connection is running the current command, the message follows its
+/// reply.
+pub(crate) fn send_message(ctx: &mut ServerCtx<'_>, to: ConnId, message: &ReplyBuf) {
+    // `own_messages` is sent only for clients with a `SLOW_PATH` flag. Any other client can cause a message to
+    // itself only through CLIENT TRACKING REDIRECT.
+    if to == ctx.conn && ctx.server.clients.has_flag(to, SessionFlags::SLOW_PATH) {
+        ctx.server.own_messages.append_copy(message);
+    } else if let Some(conn) = ctx.server.clients.conn_to_write_to(to) {
+        // If `to` is the client whose command is running, the message follows the replies to its whole batch of
+        // requests.
+        let before = conn.output.capacity();
+        conn.output.append_copy(message);
+        let now = conn.output.capacity();
+        ctx.server.clients.note_replies(before, now);
+    }
+}
+
+/// Publishes the keyspace notification for an event, if `notify-keyspace-events` enables its class.
+pub(super) fn publish_event(ctx: &mut ServerCtx<'_>, event: &KeyEvent) {
+    debug_assert!(
+        event.db.index() < ctx.keyspace.count(),
+        "{} happened in database {}, which does not exist",
+        event.event,
+        event.db.0
+    );
+    let wanted = ctx.keyspace.notifies();
+    if !wanted.contains(event.class) {
+        return;
+    }
+    let publish = |prefix: &str, name: &[u8], message: &[u8]| {
+        let mut channel = format!("__{prefix}@{}__:", event.db.0).into_bytes();
+        channel.extend_from_slice(name);
+        let message = Bytes::copy_from_slice(message);
+        Publication {
+            topic: Topic::Channel,
+            channel: channel.into(),
+            message,
+        }
+    };
+    let about = Some((event.db, &*event.key));
+    if wanted.contains(EventClasses::KEYSPACE) {
+        let message = publish("keyspace", &event.key, event.event.as_bytes());
+        deliver_about(ctx, &message, about);
+    }
+    if wanted.contains(EventClasses::KEYEVENT) {
+        let message = publish("keyevent", event.event.as_bytes(), &event.key);
+        deliver_about(ctx, &message, about);
+    }
+}
+
+/// Ends the subscriptions of a connection that is closed or will be.
+pub(crate) fn drop_subscriptions(clients: &mut Clients, pubsub: &mut Pubsub, id: ConnId) {
+    let Some(conn) = clients.get_mut(id) else {
+        return;
+    };
+    let Some(subs) = conn.session.subscriptions.take() else {
+        return;
+    };
+    debug_assert!(
+        conn.session.flags.intersects(SessionFlags::PUBSUB),
+        "{id:?} has subscriptions but was not counted as a subscriber"
+    );
+    conn.session.flags.clear(SessionFlags::PUBSUB);
+    pubsub.subscribers -= 1;
+    clients.update_memory(id);
+    let sets = [
+        (Topic::Channel, subs.channels),
+        (Topic::Pattern, subs.patterns),
+        (Topic::Shard, subs.shard_channels),
+    ];
+    for (topic, names) in sets {
+        let mut names: Vec<_> = names.into_iter().collect();
+        names.sort_unstable();
+        for name in names {
+            pubsub.unsubscribe(topic, &name, id);
+        }
+    }
+}
+
+/// Appends to the reply the messages that the current command has caused for its own connection.
+#[inline]
+pub(crate) fn send_own_messages(ctx: &mut ServerCtx<'_>) {
+    if !ctx.server.own_messages.is_empty() {
+        ctx.reply.buf.append(&mut ctx.server.own_messages);
+    }
+}

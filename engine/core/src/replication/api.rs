@@ -1,0 +1,193 @@
+//! What other features may read of replication, and ask of it. They never write its fields.
+
+use super::backlog::Backlog;
+use super::failover::state::PendingShutdown;
+use super::history::{History, ReplicationId};
+use super::primary_state::Primary;
+use super::replicas::Replicas;
+use super::state::{Fence, Replication, ResyncCounts};
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_config::Config;
+use dovetail_seam::replication::ReplicationLink;
+
+impl Replication {
+    /// The last part of the replication stream. Its end is the replication offset.
+    #[inline]
+    pub(crate) const fn backlog(&self) -> &Backlog {
+        &self.backlog
+    }
+
+    /// The selected database at the end of the stream.
+    #[inline]
+    pub(crate) const fn db(&self) -> DbIndex {
+        self.db
+    }
+
+    /// The connected replicas.
+    #[inline]
+    pub(crate) const fn replicas(&self) -> &Replicas {
+        &self.replicas
+    }
+
+    /// The primary of this server. `None` if this server is a primary.
+    pub(crate) fn primary(&self) -> Option<&Primary> {
+        self.primary.as_deref()
+    }
+
+    /// Keeps what is known of the last primary, when only its address has changed or its successor has taken over.
+    pub(crate) fn inherit_primary(&mut self, was_online: bool, last_contact: Option<Micros>) {
+        if let Some(primary) = &mut self.primary {
+            primary.was_online |= was_online;
+            primary.predecessor_contact = last_contact;
+        }
+    }
+
+    /// The fence that Sentinel has set.
+    pub(crate) const fn fence(&self) -> Fence {
+        self.fence
+    }
+
+    /// The replication links besides the stream to replicas.
+    #[inline]
+    pub(crate) fn links(&self) -> &[Box<dyn ReplicationLink>] {
+        &self.added_links
+    }
+
+    /// Adds links, which get all changes from now on.
+    pub(crate) fn add_links(&mut self, links: Vec<Box<dyn ReplicationLink>>) {
+        self.added_links.extend(links);
+    }
+
+    /// The counts of resyncs, for INFO.
+    pub(crate) const fn resyncs(&self) -> &ResyncCounts {
+        &self.resyncs
+    }
+
+    /// For CONFIG RESETSTAT.
+    pub(crate) fn reset_stats(&mut self) {
+        self.resyncs = ResyncCounts::default();
+    }
+
+    /// Starts a new replication ID and forgets the previous one, so that replicas need a full resync.
+    pub(crate) fn reset_history(&mut self, id: ReplicationId) {
+        self.history = History::new(id);
+    }
+
+    /// Sets the memory that this server may use, in bytes. A backlog of the size `auto` takes a share of it.
+    pub(crate) const fn set_available_memory(&mut self, bytes: u64) {
+        self.available_memory = bytes;
+    }
+
+    /// Whether this server has restarted, and does not know yet if others have data that it has lost.
+    pub(crate) const fn may_lack_data(&self) -> bool {
+        self.restart_check.is_some()
+    }
+
+    /// Asks the replicas for an acknowledgement (GETACK) at the end of this iteration.
+    pub(crate) const fn request_acks(&mut self) {
+        self.wants_acks = true;
+    }
+
+    /// The buffer of the commands that only replicas get, and not the AOF. They follow the changes of this iteration.
+    pub(crate) const fn for_replicas_only(&mut self) -> &mut Vec<u8> {
+        &mut self.replica_only
+    }
+
+    /// Whether that buffer has commands that are not in the backlog yet.
+    pub(crate) const fn has_commands_for_replicas(&self) -> bool {
+        !self.replica_only.is_empty()
+    }
+
+    /// The offset that replicas must reach, while writes are paused for a failover or a shutdown.
+    pub(crate) const fn sealed_offset(&self) -> Option<u64> {
+        self.sealed_offset
+    }
+
+    /// Fixes that offset at the end of the stream, unless it is fixed already.
+    pub(crate) fn seal(&mut self) {
+        self.sealed_offset.get_or_insert(self.backlog.end());
+    }
+
+    /// Lets the stream grow again, because writes are no longer paused.
+    pub(crate) const fn unseal(&mut self) {
+        self.sealed_offset = None;
+    }
+
+    /// Whether a FAILOVER waits for its target to catch up.
+    pub(crate) const fn awaits_failover_target(&self) -> bool {
+        self.pending_failover.is_some()
+    }
+
+    /// Ends that wait. Returns whether there was one.
+    pub(crate) fn cancel_failover_wait(&mut self) -> bool {
+        self.pending_failover.take().is_some()
+    }
+
+    /// The shutdown that waits for the replicas.
+    pub(crate) const fn pending_shutdown(&self) -> Option<PendingShutdown> {
+        self.pending_shutdown
+    }
+
+    /// Ends that wait.
+    pub(crate) const fn take_pending_shutdown(&mut self) -> Option<PendingShutdown> {
+        self.pending_shutdown.take()
+    }
+
+    /// Notes that the final snapshot of that shutdown begins, with all changes so far.
+    pub(crate) fn note_last_save(&mut self) {
+        if let Some(shutdown) = &mut self.pending_shutdown {
+            shutdown.saved_at = Some(self.backlog.end());
+        }
+    }
+
+    /// Begins to copy all changes for slot migrations.
+    pub(crate) fn begin_slot_feed(&mut self) {
+        self.slot_changes = Some(Vec::new());
+    }
+
+    /// The changes that slot migrations have not read yet. `None` while they get no copy.
+    pub(crate) const fn slot_feed(&mut self) -> Option<&mut Vec<u8>> {
+        self.slot_changes.as_mut()
+    }
+
+    /// Ends that copy. Returns whether there was one.
+    pub(crate) fn end_slot_feed(&mut self) -> bool {
+        self.slot_changes.take().is_some()
+    }
+
+    /// The bytes of output that use memory only for the connection `id`: its `unsent` bytes and, for a replica, the unsent
+    /// changes that exceed the normal size of the backlog. If that is `auto`, the changes of the last second never count.
+    /// A snapshot does not count: it is read only as fast as the replica takes it.
+    pub(crate) fn unshared_output_bytes(&self, id: ConnId, unsent: u64, config: &Config) -> u64 {
+        let mut rows = self.replicas.iter();
+        let Some(row) = rows.find(|row| row.conn == id && row.stage.has_offset()) else {
+            return unsent;
+        };
+        let Some(offset) = row.needed_offset() else {
+            return 0;
+        };
+        let (unsent, allowance) = match row.full_resync {
+            Some(resync) => (unsent.min(offset - resync.offset), resync.allowance),
+            None => (unsent, 0),
+        };
+        let lacks = self.backlog.end().saturating_sub(offset) + unsent;
+        let burst = match config.replication.repl_backlog_size.0 {
+            None => self.backlog_sizer.newest_bytes(self.backlog.end()),
+            Some(_) => 0,
+        };
+        let shared = self.backlog_bytes(config).max(burst);
+        lacks.saturating_sub(shared.max(allowance))
+    }
+}
+
+/// What only tests look at.
+#[cfg(test)]
+impl Replication {
+    pub(crate) const fn id(&self) -> ReplicationId {
+        self.history.id
+    }
+
+    pub(crate) const fn replicas_mut(&mut self) -> &mut Replicas {
+        &mut self.replicas
+    }
+}

@@ -1,0 +1,394 @@
+//! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other.
+
+use super::data_loss::DataLossPolicy;
+use super::failover::state::FailoverPhase;
+use super::handshake::COMPLETE;
+use super::history::ReplicationId;
+use super::primary_state::PrimaryConn;
+use super::replicas::{Replica, SnapshotParts, Stage};
+use super::restart_check::Offer;
+use super::{failover, roles};
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
+use bytes::Bytes;
+use dovetail_base::number::parse_u64;
+use dovetail_command::options::{integer, is};
+use dovetail_command::rows::{ADMIN, CLIENTS_ONLY};
+use dovetail_command::spec::{Categories, Traits};
+use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
+use dovetail_config::Text;
+use dovetail_resp::{Args, words};
+use dovetail_seam::log_event::{self, LogLevel};
+
+/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: ServerHandler,
+) -> ServerSpec {
+    let spec = server_spec(name, arity, run).flags(flags);
+    spec.of(Group::Server, since, "O(1)")
+}
+
+const OPERATORS: Flags = Flags::ADMIN
+    .union(Flags::NOSCRIPT)
+    .union(Flags::STALE)
+    .union(Flags::NO_ASYNC_LOADING);
+const REPLICAS: Flags = Flags::ADMIN
+    .union(Flags::NOSCRIPT)
+    .union(Flags::NO_MULTI)
+    .union(Flags::NO_ASYNC_LOADING);
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    row("replicaof", 3, "5.0.0", OPERATORS, replicaof)
+        .traits(Traits::LEAVES_PRIMARY)
+        .doc(
+            "<host port | NO ONE>",
+            "Makes this server a replica of another, or a primary.",
+        ),
+    row("slaveof", 3, "1.0.0", OPERATORS, replicaof)
+        .traits(Traits::LEAVES_PRIMARY)
+        .deprecated("5.0.0", "`REPLICAOF`")
+        .doc(
+            "<host port | NO ONE>",
+            "Makes this server a replica of another, or a primary.",
+        ),
+    server_spec("failover", -1, failover::command::failover)
+        .traits(Traits::LEAVES_PRIMARY)
+        .of(Group::Server, "6.2.0", "O(1)")
+        .flags(Flags::ADMIN.union(Flags::NOSCRIPT).union(Flags::STALE))
+        .doc(
+            "[TO host port [FORCE]] [ABORT] [TIMEOUT milliseconds] [FENCE epoch]",
+            "Promotes a replica to primary, and makes this server its replica.",
+        ),
+    row("role", 1, "2.8.12", CLIENTS_ONLY.union(Flags::FAST), role)
+        .categories(Categories::ADMIN.union(Categories::DANGEROUS))
+        .doc("", "Returns the role of the server in replication."),
+    server_spec("replconf", -1, replconf)
+        .of(Group::Server, "3.0.0", "O(1)")
+        .flags(ADMIN.union(Flags::ALLOW_BUSY))
+        .doc(
+            "",
+            "Exchanges settings and offsets between replicas and primaries.",
+        ),
+    row("psync", -3, "2.8.0", REPLICAS, psync)
+        .traits(Traits::LEAVES_PRIMARY)
+        .doc(
+            "replicationid offset",
+            "Starts replication from an offset, or with a full resync.",
+        ),
+    row("sync", 1, "1.0.0", REPLICAS, |ctx, _| {
+        start_sync(ctx, Stage::SyncRequested)
+    })
+    .doc("", "Starts replication with a full resync."),
+];
+
+fn replicaof(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.server.cluster.is_some() {
+        return refuse("ERR REPLICAOF not allowed in cluster mode.");
+    }
+    let (host, port) = (args.get(1), args.get(2));
+    let client = ctx.session().peer_text();
+    if ctx.server.replication.failover() != FailoverPhase::None {
+        return refuse("ERR REPLICAOF not allowed while failing over.");
+    }
+    if is(host, "no") && is(port, "one") {
+        if ctx.server.replication.is_replica() {
+            let line = format!("MASTER MODE enabled (user request from '{client}')");
+            ctx.host.log(log_event::ROLE_CHANGED, &line);
+        }
+        roles::become_primary(ctx);
+        ctx.reply.ok();
+        return Ok(());
+    }
+    if ctx.session().flags.intersects(SessionFlags::REPLICA) {
+        return refuse("ERR Command is not valid when client is a replica.");
+    }
+    let number = parse_u64(port).and_then(|port| u16::try_from(port).ok());
+    let port = number.ok_or("ERR Invalid master port")?;
+    let is_same = |primary: &super::primary_state::Primary| {
+        primary.port == port && primary.host.as_bytes().eq_ignore_ascii_case(host)
+    };
+    let known = ctx.server.replication.primary.as_deref_mut();
+    if !ctx.server.replication.fence.is_active
+        && let Some(primary) = known.filter(|primary| is_same(primary))
+    {
+        if let Some(refusal) = &primary.refusal {
+            return Err(CmdError::text(format!(
+                "ERR The master has lost data: {}. This replica keeps its own. To follow the master in spite of that, \
+                 send REPLICAOF NO ONE first",
+                refusal.reason
+            )));
+        }
+        if let PrimaryConn::Down(again) = &mut primary.conn {
+            // Reconnect now: after several failures, the next attempt could be far in the future.
+            *again = ctx.now.monotonic;
+        }
+        ctx.reply.simple("OK Already connected to specified master");
+        return Ok(());
+    }
+    let name = String::from_utf8_lossy(host);
+    let line = format!("REPLICAOF {name}:{port} enabled (user request from '{client}')");
+    ctx.host.log(log_event::ROLE_CHANGED, &line);
+    let data_loss_policy = if ctx.session().is_sentinel() {
+        DataLossPolicy::LastWrites
+    } else {
+        DataLossPolicy::Everything
+    };
+    roles::become_replica_of(ctx, Text::from(host), port, data_loss_policy);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn role(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let offset = ctx.server.replication.backlog.end();
+    if let Some(primary) = &ctx.server.replication.primary {
+        let has_data = matches!(primary.conn, PrimaryConn::Online(..));
+        ctx.reply.array(5);
+        ctx.reply.bulk(b"slave");
+        ctx.reply.bulk(primary.host.as_bytes());
+        ctx.reply.integer(i64::from(primary.port));
+        ctx.reply.bulk(primary.conn.word().as_bytes());
+        let offset = i64::try_from(offset).unwrap_or(i64::MAX);
+        ctx.reply.integer(if has_data { offset } else { -1 });
+        return Ok(());
+    }
+    let describe = |replica: &Replica| {
+        let (port, offset) = (replica.port.to_string(), replica.acked_offset.to_string());
+        Some([
+            roles::replica_address(replica, ctx.server.clients)?,
+            port,
+            offset,
+        ])
+    };
+    let online: Vec<_> = (ctx.server.replication.replicas.servers())
+        .filter(|replica| matches!(replica.stage, Stage::Loading | Stage::Online))
+        .filter_map(describe)
+        .collect();
+    ctx.reply.array(3);
+    ctx.reply.bulk(b"master");
+    ctx.reply.unsigned(offset);
+    ctx.reply.array(online.len());
+    for replica in online {
+        ctx.reply.bulks(replica);
+    }
+    Ok(())
+}
+
+/// Replies: OK, but nothing to REPLCONF ACK.
+fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len().is_multiple_of(2) {
+        return Err(CmdError::Syntax);
+    }
+    let words: Vec<&[u8]> = args.iter_from(1).collect();
+    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    for pair in words.chunks(2) {
+        let (option, value) = (pair[0], pair[1]);
+        if is(option, "ack") {
+            acknowledge(ctx, &words);
+            return Ok(());
+        }
+        if is(option, "getack") {
+            // Ignore GETACK here: only a primary sends it, and the primary's commands do not reach this handler.
+            return Ok(());
+        }
+        let row = ctx.server.replication.replicas.get_or_insert(conn, now);
+        if is(option, "listening-port") {
+            row.port = u16::try_from(integer(value)?).unwrap_or(0);
+        } else if is(option, "ip-address") {
+            if value.len() > ADDRESS_BYTES_MAX {
+                let len = value.len();
+                return Err(CmdError::text(format!(
+                    "ERR REPLCONF ip-address provided by replica instance is too long: {len} bytes"
+                )));
+            }
+            row.address = Bytes::copy_from_slice(value);
+        } else if is(option, "capa") {
+            row.add_capability(value);
+        } else if is(option, "keeps-data") {
+            return take_offer(ctx, value);
+        } else if is(option, "rdb-only") {
+            row.wants_snapshot_only = integer(value)? != 0;
+        } else if is(option, "rdb-filter-only") {
+            row.parts = snapshot_parts(value)?;
+        } else if is(option, "version") {
+            // Replicas of version 8 or later execute CLUSTER SETSLOT from the replication stream. Redis replicas
+            // report no version.
+            let major = value.split(|byte| *byte == b'.').next().and_then(parse_u64);
+            row.follows_slot_changes = major.is_some_and(|major| major >= 8);
+        } else {
+            let text = "ERR Unrecognized REPLCONF option: ";
+            return Err(CmdError::quoting(text, option, ""));
+        }
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Parses the value of REPLCONF `rdb-filter-only`, which limits the contents of the snapshot. Only `functions` is
+/// valid.
+fn snapshot_parts(names: &[u8]) -> Result<SnapshotParts, CmdError> {
+    let names = words::split(names).map_err(|_| "ERR Missing rdb-filter-only values")?;
+    if let Some(name) = names.iter().find(|name| !is(name, "functions")) {
+        let text = "ERR Unsupported rdb-filter-only option: ";
+        return Err(CmdError::quoting(text, name, ""));
+    }
+    let (functions, keys) = (!names.is_empty(), false);
+    Ok(SnapshotParts { functions, keys })
+}
+
+/// Handles `REPLCONF keeps-data replicationid:offset`.
+///
+/// With it, a replica offers data that this server has lost in a restart.
+fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
+    let mut words = position.splitn(2, |byte| *byte == b':');
+    let id = words.next().and_then(ReplicationId::parse);
+    let offset = words.next().and_then(parse_u64);
+    let (id, offset) = id.zip(offset).ok_or(CmdError::Syntax)?;
+    if ctx.server.replication.is_complete {
+        ctx.reply.simple(&COMPLETE[1..]);
+        return Ok(());
+    }
+    if !ctx.may_run("replicaof") {
+        return refuse("NOPERM Only a user who may run REPLICAOF can give data back");
+    }
+    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let row = ctx.server.replication.replicas.get_or_insert(conn, now);
+    let (address, port) = (roles::replica_address(row, ctx.server.clients), row.port);
+    let check = ctx.server.replication.restart_check.as_mut();
+    let Some((check, address)) = check.zip(address) else {
+        return refuse("ERR This server has served clients for too long to take over other data");
+    };
+    let host = Text::from(address.as_str());
+    let offer = Offer {
+        id,
+        offset,
+        host,
+        port,
+    };
+    check.add_offer(now, offer);
+    ctx.reply.ok();
+    Ok(())
+}
+
+const ADDRESS_BYTES_MAX: usize = 255;
+
+/// Handles `REPLCONF ACK offset [FACK offset]`, with which a replica reports its replication offset.
+fn acknowledge(ctx: &mut ServerCtx<'_>, words: &[&[u8]]) {
+    let value = |name| {
+        let pair = words.chunks(2).find(|pair| is(pair[0], name));
+        pair.and_then(|pair| parse_u64(pair[1]))
+    };
+    if let Some(offset) = value("ack") {
+        let (conn, now) = (ctx.conn, ctx.now.monotonic);
+        (ctx.server.replication).acknowledge(conn, now, offset, value("fack"));
+        ctx.server.replication.update_restriction(now, ctx.config);
+    }
+}
+
+/// Replies: CONTINUE or FULLRESYNC, followed by the data; the executor sends this at the end of the
+/// turn.
+fn psync(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let next = integer(args.get(2)).inspect_err(|_| {
+        let replica = replica_name(ctx);
+        let line = format!("{replica} asks for synchronization but with a wrong offset");
+        ctx.host.log(log_event::REPLICA_REFUSED, &line);
+    })?;
+    let offset = u64::try_from(next.saturating_sub(1)).ok();
+    let id = ReplicationId::parse(args.get(1));
+    if args.try_get(3).is_some_and(|word| is(word, "failover")) {
+        accept_failover(ctx, id)?;
+    }
+    start_sync(ctx, Stage::PsyncRequested(id.zip(offset)))
+}
+
+/// Handles PSYNC FAILOVER: the current primary asks this server to take over.
+fn accept_failover(ctx: &mut ServerCtx<'_>, id: Option<ReplicationId>) -> Outcome {
+    let client = ctx.session().peer_text();
+    let shown = id.map_or_else(|| "?".to_owned(), |id| id.to_string());
+    let line = format!("Failover request received for replid {shown}.");
+    ctx.host
+        .log(log_event::FAILOVER_REQUESTED.at(LogLevel::Warning), &line);
+    if id != Some(ctx.server.replication.history.id) {
+        return refuse("ERR PSYNC FAILOVER replid must match my replid.");
+    }
+    if ctx.server.replication.fence.is_active {
+        return refuse(FENCED);
+    }
+    if ctx.server.replication.failover() != FailoverPhase::None {
+        return refuse("ERR PSYNC FAILOVER not allowed while failing over.");
+    }
+    let line = format!("MASTER MODE enabled (failover request from '{client}')");
+    ctx.host.log(log_event::ROLE_CHANGED, &line);
+    roles::become_primary(ctx);
+    debug_assert!(
+        !ctx.server.replication.is_replica(),
+        "two servers would replicate from each other"
+    );
+    Ok(())
+}
+
+/// The error for a replica that connects while this server, itself a replica, has no connection to its
+/// primary.
+const PRIMARY_IS_DISCONNECTED: &str = "NOMASTERLINK Can't SYNC while not connected with my master";
+
+/// The error when the connecting replica is this server's own primary, so that each is the replica of the other. The
+/// server that gets this error writes it to its log.
+const PRIMARY_IS_CALLER: &str = "NOMASTERLINK Can't SYNC because I am your replica: run REPLICAOF NO ONE on one of the two servers";
+
+/// The error for a replica that connects while this server is fenced, that is, during a failover to another server.
+const FENCED: &str = "NOMASTERLINK Can't SYNC during a failover to another server";
+
+/// The client as a replica, for log lines: its address, and the port on which it listens.
+fn replica_name(ctx: &mut ServerCtx<'_>) -> String {
+    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let row = ctx.server.replication.replicas.get_or_insert(conn, now);
+    let address = roles::replica_address(row, ctx.server.clients).unwrap_or_default();
+    match row.port {
+        0 => format!("Replica {address}:<unknown-replica-port>"),
+        port => format!("Replica {address}:{port}"),
+    }
+}
+
+fn start_sync(ctx: &mut ServerCtx<'_>, stage: Stage) -> Outcome {
+    if ctx.session().flags.intersects(SessionFlags::REPLICA) {
+        // Ignore a repeated SYNC or PSYNC: this client is already a replica.
+        return Ok(());
+    }
+    let port = (ctx.server.replication.replicas.get_mut(ctx.conn)).map_or(0, |row| row.port);
+    let peer = ctx.session().socket_info.peer.clone();
+    if let Some(primary) = ctx.server.replication.primary.as_deref()
+        && !primary.is_online()
+        // Exception: this server's own primary may sync from it, to get back data that the primary has lost.
+        && !(primary.needs_data() && primary.is_served_by(&peer, port))
+    {
+        return if primary.is_served_by(&peer, port) {
+            refuse(PRIMARY_IS_CALLER)
+        } else {
+            refuse(PRIMARY_IS_DISCONNECTED)
+        };
+    }
+    if ctx.server.replication.fence.is_active {
+        return refuse(FENCED);
+    }
+    let (conn, now) = (ctx.conn, ctx.now.monotonic);
+    let row = ctx.server.replication.replicas.get_or_insert(conn, now);
+    if row.parts != SnapshotParts::ALL && !row.supports_eof {
+        // Only a diskless snapshot can be filtered, because an RDB file always has the whole dataset. The length of
+        // a diskless snapshot is not known in advance, so the replica must support the EOF marker.
+        return refuse("ERR Filtered replica requires EOF capability");
+    }
+    let line = format!("{} asks for synchronization", replica_name(ctx));
+    ctx.host.log(log_event::REPLICA_CONNECTED, &line);
+    debug_assert!(
+        matches!(stage, Stage::PsyncRequested(_) | Stage::SyncRequested),
+        "the executor only answers requests"
+    );
+    let row = ctx.server.replication.replicas.get_or_insert(conn, now);
+    (row.stage, row.sync_since, row.last_heard) = (stage, now, now);
+    ctx.session().flags.set(SessionFlags::REPLICA);
+    ctx.server.clients.update_memory(conn);
+    Ok(())
+}

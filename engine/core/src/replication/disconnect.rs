@@ -1,0 +1,81 @@
+//! Handles a replica's loss of the connection to its primary.
+
+use super::failover::on_failover_target_lost;
+use super::history::ReplicationId;
+use super::primary_state::{FailureKind, PrimaryConn};
+use crate::dispatch::as_server;
+use crate::memory::reason_to_stop_replica;
+use crate::server_state::ServerState;
+use dovetail_seam::log_event::{self, LogLevel};
+
+const NO_ROOM: &str = "The snapshot of the primary does not fit: memory is full, and the store takes no cold values. Raise \
+                       maxmemory or tiered-max-disk, or repair the disk. The pauses between attempts grow";
+
+/// Why the connection to the primary was lost.
+pub(super) struct PrimaryLost {
+    pub(super) line: String,
+    /// Whether the dataset still matches its replication offset, so that a partial resync is possible.
+    pub(super) keeps_place: bool,
+    pub(super) kind: FailureKind,
+}
+
+impl PrimaryLost {
+    /// Describes a failure that may be temporary and allows a partial resync. `line` is the text for the server's
+    /// log.
+    pub(super) fn new(line: impl Into<String>) -> Self {
+        Self {
+            line: line.into(),
+            keeps_place: true,
+            kind: FailureKind::Transient,
+        }
+    }
+
+    /// Describes a failure that will probably happen again, so the pauses between the attempts grow long.
+    pub(super) fn unsupported(line: impl Into<String>) -> Self {
+        Self {
+            kind: FailureKind::Unsupported,
+            ..Self::new(line)
+        }
+    }
+}
+
+/// Closes the connections of all replicas of this server.
+pub(super) fn disconnect_replicas(server: &mut ServerState) {
+    for id in server.replication.replicas.conns(&|_| true) {
+        server.clients.close_now(id);
+    }
+}
+
+/// Handles the loss of the connection to the primary: logs why, and plans the next attempt.
+pub(super) fn on_primary_lost(server: &mut ServerState, lost: &PrimaryLost) {
+    let (now, lacks_room) = (
+        server.now,
+        reason_to_stop_replica(&mut server.ctx()).is_some(),
+    );
+    let Some(primary) = server.replication.primary.as_deref_mut() else {
+        return;
+    };
+    // Once the partly loaded snapshot is dropped, there is room again. But the next snapshot will not fit either.
+    let lost = match primary.conn {
+        PrimaryConn::Receiving(..) if lacks_room => &PrimaryLost::unsupported(NO_ROOM),
+        _ => lost,
+    };
+    let (connection, is_news) = primary.fail(now.monotonic, lost.kind, &lost.line);
+    as_server(server, |ctx| {
+        ctx.server.effects().close_primaries.push(connection)
+    });
+    if !lost.keeps_place {
+        // This server's replication history ends here, so its own replicas need a full resync too.
+        disconnect_replicas(server);
+        let id = ReplicationId::draw(&mut server.rng);
+        server.replication.end_stream(id);
+    }
+    let event = if is_news {
+        log_event::PRIMARY_LOST
+    } else {
+        log_event::PRIMARY_LOST.at(LogLevel::Verbose)
+    };
+    server.host.log(event, &lost.line);
+    server.update_restriction();
+    on_failover_target_lost(server);
+}

@@ -1,0 +1,143 @@
+//! The `replication` section of INFO. Tools and Sentinel depend on its field names.
+
+use super::history::ReplicationId;
+use super::primary_state::{Primary, PrimaryConn};
+use super::received_stream::Stream;
+use super::roles::replica_address;
+use crate::admin::{InfoFields, View};
+
+/// Writes the `replication` section of INFO: the role, the primary, the replicas and their offsets.
+pub(crate) fn replication(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (replication, config) = (&view.ctx.server.replication, &view.ctx.config.replication);
+    match &replication.primary {
+        Some(primary) => {
+            out.put("role", "slave");
+            primary_fields(view, primary, out);
+        }
+        None => out.put("role", "master"),
+    }
+    replicas(view, out);
+    out.put("master_failover_state", replication.failover().word());
+    let history = &replication.history;
+    out.put("master_replid", history.id);
+    let before = history.previous.unwrap_or((ReplicationId::NONE, 0));
+    out.put("master_replid2", before.0);
+    let backlog = &replication.backlog;
+    out.put("master_repl_offset", backlog.end());
+    match history.previous {
+        Some((_, end)) => out.put("second_repl_offset", end + 1),
+        None => out.put("second_repl_offset", -1),
+    }
+    if !replication.ancestors.is_empty() {
+        out.put("master_replid_ancestors", replication.ancestors);
+    }
+    let is_kept = replication.is_streaming;
+    out.put("repl_backlog_active", u8::from(is_kept));
+    let size = replication.backlog_bytes(view.ctx.config);
+    out.put("repl_backlog_size", size);
+    let first = if is_kept { backlog.begin() + 1 } else { 0 };
+    out.put("repl_backlog_first_byte_offset", first);
+    out.put("repl_backlog_histlen", backlog.len());
+    let links = replication.added_links.iter();
+    for status in links.filter_map(|link| link.status()) {
+        let rows = replication.replicas.iter();
+        let row = rows.filter(|row| row.conn.is_link()).last();
+        out.put("replication_log_state", status.state);
+        out.put("replication_log_sequence", status.sequence);
+        if let Some(row) = row {
+            let behind = backlog.end().saturating_sub(row.acked_offset);
+            out.put("replication_log_behind_bytes", behind);
+        }
+        if !status.problem.is_empty() {
+            out.put("replication_log_problem", status.problem);
+        }
+    }
+    let reason = &replication.resyncs.last_reason;
+    if !reason.is_empty() {
+        out.put("last_full_sync_reason", reason);
+    }
+    if !replication.is_async() {
+        out.put("replication_mode", &config.replication_mode);
+        out.put("replication_copies", config.replication_copies);
+        out.put("replication_min_acks", replication.min_acks());
+    }
+    if replication.fence.is_active {
+        out.put("replication_fenced", replication.fence.epoch);
+    }
+}
+
+fn replicas(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (replication, config) = (&view.ctx.server.replication, &view.ctx.config.replication);
+    let now = view.ctx.now.monotonic;
+    out.put("connected_slaves", replication.replicas.count());
+    let lag = config.min_replicas_max_lag_secs;
+    if config.min_replicas_to_write > 0 && lag > 0 {
+        let good = replication.good_replicas(now, lag);
+        out.put("min_slaves_good_slaves", good);
+    }
+    for (index, replica) in replication.replicas.servers().enumerate() {
+        let address = replica_address(replica, view.ctx.server.clients).unwrap_or_default();
+        let line = format!(
+            "ip={address},port={},state={},offset={},lag={},type=replica",
+            replica.port,
+            replica.stage.word().unwrap_or_default(),
+            replica.acked_offset,
+            replica.lag_secs(now),
+        );
+        out.put(format_args!("slave{index}"), line);
+    }
+    let waiting = replication.replicas.servers();
+    let waiting = waiting.filter(|replica| !replica.stage.has_offset());
+    out.put("replicas_waiting_psync", waiting.count());
+}
+
+fn primary_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
+    let config = &view.ctx.config.replication;
+    let (now, offset) = (
+        view.ctx.now.monotonic,
+        view.ctx.server.replication.backlog.end(),
+    );
+    let is_up = primary.is_online();
+    out.put("master_host", primary.host.to_text());
+    out.put("master_port", primary.port);
+    out.put("master_link_status", if is_up { "up" } else { "down" });
+    let silence = now.minus(primary.last_heard).as_secs().cast_signed();
+    let silence = if is_up { silence } else { -1 };
+    out.put("master_last_io_seconds_ago", silence);
+    out.put("master_sync_in_progress", u8::from(primary.is_syncing()));
+    let unexecuted = primary.stream().map_or(0, Stream::pending_bytes);
+    out.put("slave_read_repl_offset", offset + unexecuted as u64);
+    out.put("slave_repl_offset", offset);
+    if primary.is_syncing() {
+        sync_fields(view, primary, out);
+    }
+    if let Some(secs) = primary.down_secs(now) {
+        out.put("master_link_down_since_seconds", secs);
+    }
+    if let Some(refusal) = &primary.refusal {
+        out.put("master_lost_data", &refusal.reason);
+    }
+    if let Some(reason) = &primary.stop_reason {
+        out.put("replica_stop_reason", reason);
+    }
+    out.put("slave_priority", config.replica_priority);
+    out.put("slave_read_only", u8::from(config.replica_read_only));
+    out.put("replica_announced", u8::from(config.replica_announced));
+}
+
+fn sync_fields(view: &View<'_, '_>, primary: &Primary, out: &mut InfoFields) {
+    let (total, read) = match &primary.conn {
+        PrimaryConn::Receiving(_, receiving) => {
+            let receiver = &receiving.receiver;
+            (receiver.total().unwrap_or(0), receiver.received)
+        }
+        _ => (0, 0),
+    };
+    out.put("master_sync_total_bytes", total);
+    out.put("master_sync_read_bytes", read);
+    out.put("master_sync_left_bytes", total.saturating_sub(read));
+    let percent = crate::admin::ratio(read * 100, total);
+    out.put("master_sync_perc", format_args!("{percent:.2}"));
+    let silence = view.ctx.now.monotonic.minus(primary.last_heard).as_secs();
+    out.put("master_sync_last_io_seconds_ago", silence);
+}

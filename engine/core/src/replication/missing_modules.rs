@@ -1,0 +1,72 @@
+//! Warns the operator of a primary when a replica may lack a module that the dataset needs.
+//!
+//! Shape: a Dovetail replica announces its modules, and carries the values of all others. Redis and Valkey announce
+//! nothing, so the primary can only say what such a replica needs. Each type is reported once for each connection.
+
+use super::replicas::Replica;
+use super::resync::replica_name;
+use crate::server_state::ServerState;
+use dovetail_command::Module;
+use dovetail_command::opaque::{module_name, module_with_type};
+use dovetail_dataset::value::module::StoredType;
+use dovetail_seam::log_event;
+use dovetail_seam::value_type::ModuleValue as _;
+
+/// Logs a line for each replica that may be unable to hold a type that was not checked for it yet.
+pub(super) fn warn_of_missing_modules(server: &mut ServerState) {
+    if server.replication.replicas.is_empty() {
+        return;
+    }
+    let mut types = server.keyspace.stored_module_types();
+    if server.config.persistence.rdb_save_module_data {
+        let blocks = server.keyspace.module_blocks();
+        types.extend(blocks.iter().map(|it| it.data.id()).map(|id| StoredType {
+            name: id.name(),
+            carried_version: (!server.modules.reads_block(id)).then(|| id.version()),
+        }));
+    }
+    let modules = server.commands.modules();
+    let replicas = server.replication.replicas.iter_mut();
+    let warnings: Vec<_> = replicas
+        .filter(|row| !row.conn.is_link() && !row.wants_snapshot_only)
+        .filter_map(|row| Some((row.conn, warning(row, modules, &types)?)))
+        .collect();
+    for (conn, warning) in warnings {
+        let line = format!("Replica {} {warning}", replica_name(server, conn));
+        server.host.log(log_event::REPLICA_NEEDS_MODULE, &line);
+    }
+}
+
+/// The warning about those `types` that were not checked for `replica` yet; `None` if it can hold them all.
+fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> Option<String> {
+    let is_dovetail = !replica.modules.is_empty();
+    let mut needed = Vec::new();
+    for stored in types {
+        let name = stored.name;
+        // A value is *carried* if this server lacks its module. No command changes it, so a Dovetail replica can keep it.
+        let is_harmless = is_dovetail && stored.carried_version.is_some();
+        if is_harmless || replica.checked_types.contains(&name) {
+            continue;
+        }
+        replica.checked_types.push(name);
+        let is_announced = module_with_type(modules, name).is_some_and(|module| {
+            (replica.modules.iter()).any(|it| **it == *module.name.as_bytes())
+        });
+        needed.extend((!is_announced).then(|| match module_name(modules, name) {
+            Some(module) => format!("{name} (module '{module}')"),
+            None => name.to_string(),
+        }));
+    }
+    let needed = (!needed.is_empty()).then(|| needed.join(", "))?;
+    Some(if is_dovetail {
+        format!(
+            "lacks the modules for these types: {needed}. It keeps their values from a snapshot, but needs a new \
+             snapshot after each command that changes one"
+        )
+    } else {
+        format!(
+            "needs the modules for these types: {needed}. Check its MODULE LIST: without them, Redis and Valkey \
+             refuse the snapshot and skip the commands of these modules"
+        )
+    })
+}

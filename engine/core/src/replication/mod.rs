@@ -1,0 +1,222 @@
+//! Replication: what the engine does for its replicas and with its primary.
+//!
+//! Shape: as a primary the engine sends every replica the changes after that replica's offset
+//! (`primary`), and a snapshot first if it needs one (`resync`). As a replica it talks to its primary
+//! (`replica`, `receive_snapshot`) and executes the changes that it receives (`apply`). `failover`, `restart` and `stall`
+//! decide whether a primary may accept writes. The state that commands show and change is in `state`.
+//! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
+//! the log.
+
+mod api;
+mod apply;
+mod backlog;
+mod backlog_sizer;
+pub(crate) mod commands;
+mod data_loss;
+mod disconnect;
+mod durable_offset;
+mod failover;
+mod handshake;
+mod history;
+pub(crate) mod info;
+mod links;
+mod missing_modules;
+mod overruns;
+mod primary;
+mod primary_state;
+mod receive_snapshot;
+mod received_stream;
+mod replica;
+mod replicas;
+mod restart;
+mod restart_check;
+mod resync;
+mod role_change;
+pub(crate) mod roles;
+mod snapshot_receiver;
+mod stall;
+mod state;
+mod sync_refusal;
+mod timers;
+pub(crate) mod wait;
+
+pub(crate) use apply::{execute_received, has_word};
+pub use data_loss::{Ancestors, DataLossPolicy, DatasetSummary};
+pub(crate) use failover::state::{FailoverPhase, Promotion};
+pub use handshake::{Handshake, ReplicaInfo, Step};
+pub use history::ReplicationId;
+pub(crate) use links::Links;
+pub(crate) use primary::note_overrun;
+pub(crate) use primary_state::{Primary, PrimaryConn};
+pub(crate) use received_stream::Stream;
+#[cfg(test)]
+pub(crate) use replicas::FullResync;
+pub(crate) use replicas::{Replica, SnapshotParts, Stage};
+pub(crate) use restart::primary_in_cluster;
+pub(crate) use resync::forget_replica;
+pub(crate) use role_change::{abort_shutdown, apply_role_change};
+pub(crate) use roles::replica_address;
+pub use snapshot_receiver::{ReceiveState, SnapshotEnd, SnapshotReceiver};
+pub(crate) use state::{Replication, ReplicationRestriction, StreamPosition};
+
+use crate::AT_ONCE;
+use crate::outbound::ConnectionEvent;
+use crate::persistence::{FinishedSave, Loaded, Loader, record_expired};
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_seam::machine::ConnectTicket;
+use failover::{continue_failover, next_failover_step, note_final_offset};
+use missing_modules::warn_of_missing_modules;
+use primary::{Sender, check_replicas};
+use receive_snapshot::fail_loading_from_primary;
+use replica::{Follower, next_contact};
+use restart::{begin_role, continue_restart_check, next_restart_check};
+use resync::Snapshots;
+use stall::{continue_after_stall, next_stall_wakeup};
+
+/// The work of replication that continues over several turns.
+#[derive(Debug, Default)]
+pub(crate) struct Replicator {
+    follower: Follower,
+    snapshots: Snapshots,
+    sender: Sender,
+    /// If the next turn begins later than this, the process was frozen; see `stall`.
+    stall_deadline: Micros,
+    /// When the replicas are checked next.
+    next_second: Micros,
+}
+
+impl Replicator {
+    /// Handles an event of the connection to the primary.
+    pub(crate) fn on_event(
+        &mut self,
+        server: &mut ServerState,
+        loader: &mut Loader,
+        ticket: ConnectTicket,
+        event: ConnectionEvent<'_>,
+    ) {
+        self.follower
+            .on_primary_event(server, loader, ticket, event);
+    }
+
+    /// Continues replication after a dataset was loaded, or has failed to load.
+    pub(crate) fn on_loaded(&mut self, server: &mut ServerState, loaded: Loaded) {
+        match loaded {
+            Loaded::Stored {
+                place,
+                has_log,
+                expired,
+            } => {
+                begin_role(server, place.map(|place| *place), has_log);
+                record_expired(server, &expired);
+                server.host.on_ready(&server.config);
+            }
+            Loaded::Snapshot { db, open_slots } => {
+                self.follower
+                    .end_loading_from_primary(server, db, &open_slots)
+            }
+            Loaded::BadSnapshot { why, keeps_dataset } => {
+                fail_loading_from_primary(server, &why, keeps_dataset)
+            }
+        }
+    }
+
+    /// Serves the replicas that have waited for the snapshot of a save that has ended.
+    pub(crate) fn on_save_ended(&mut self, server: &mut ServerState, ended: &FinishedSave) {
+        self.snapshots.end_snapshot_for_replicas(server, ended);
+    }
+
+    /// Begins to load a snapshot that was received into a file.
+    pub(crate) fn load_received_file(&mut self, server: &mut ServerState, loader: &mut Loader) {
+        self.follower.load_received_file(server, loader);
+    }
+
+    /// Receives the primary's snapshot no faster than `loader` loads it.
+    pub(crate) fn pace_snapshot(&mut self, server: &mut ServerState, loader: &Loader) {
+        self.follower.pace_snapshot(server, loader);
+    }
+
+    /// Executes the primary's changes, and records the deadlines of elements for older replicas. Call it before the
+    /// log is written in this turn.
+    pub(crate) fn make_changes(&mut self, server: &mut ServerState) {
+        self.snapshots.deadlines.send_some(server);
+        self.follower.apply_stream(server);
+    }
+
+    /// As a replica, follows the primary; as a primary, decides whether to accept writes. Call it after all changes
+    /// of this turn are in the stream.
+    pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
+        self.sender.request_acks(server);
+        if server.replication.primary.is_some() {
+            self.follower.continue_following(server, links);
+        }
+        continue_after_stall(server, &mut self.sender);
+        continue_restart_check(server);
+        if server.replication.pending_failover.is_some()
+            || server.replication.pending_shutdown.is_some()
+        {
+            note_final_offset(server);
+            continue_failover(server);
+        }
+    }
+
+    /// Answers the replicas that have asked for a resync. Returns whether one begins to follow the stream.
+    pub(crate) fn answer_replicas(&mut self, server: &mut ServerState) -> bool {
+        self.snapshots.end_unneeded_snapshot(server);
+        let has_begun =
+            !server.replication.replicas.is_empty() && self.snapshots.answer_psync_requests(server);
+        if has_begun {
+            warn_of_missing_modules(server);
+        }
+        has_begun
+    }
+
+    /// Sends snapshots and changes, and checks every second whether the replicas are alive.
+    pub(crate) fn send_to_replicas(&mut self, server: &mut ServerState) {
+        self.snapshots.continue_sending_snapshots(server);
+        self.sender.send_changes(server);
+        if !server.replication.backlog.is_empty() {
+            server.replication.trim(&server.config);
+        }
+        if server.now.monotonic >= self.next_second {
+            self.next_second = server.now.monotonic.plus(Micros::from_secs(1));
+            check_replicas(server);
+            warn_of_missing_modules(server);
+        }
+    }
+
+    /// While a slow script is suspended, sends replicas the changes made before the script began. The replies of
+    /// other clients wait until these are acknowledged.
+    pub(crate) fn send_during_script(&mut self, server: &mut ServerState) {
+        if !server.replication.replicas.is_empty() {
+            self.sender.request_acks(server);
+            self.sender.send_changes(server);
+        }
+    }
+
+    /// The state of sending the deadlines of elements to replicas; for tests.
+    #[cfg(test)]
+    pub(crate) const fn deadlines(&mut self) -> &mut timers::Deadlines {
+        &mut self.snapshots.deadlines
+    }
+
+    /// When replication has work next, if no event comes before.
+    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+        // Do not wait for an event: the poller reports none if it could send everything at once.
+        if self.sender.has_more_to_send
+            || self.snapshots.has_more_to_send
+            || self.snapshots.deadlines.has_work(server)
+            || self.follower.can_continue_stream(server)
+        {
+            return AT_ONCE;
+        }
+        let due = next_failover_step(server)
+            .min(next_stall_wakeup(server))
+            .min(next_restart_check(server));
+        if server.replication.primary.is_some() || !server.replication.replicas.is_empty() {
+            due.min(self.next_second).min(next_contact(server))
+        } else {
+            due
+        }
+    }
+}

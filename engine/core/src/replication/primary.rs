@@ -1,0 +1,245 @@
+//! Sending changes to replicas, and checking every second whether they are alive.
+
+use super::history::ReplicationId;
+use super::replicas::{Replica, Stage};
+use super::roles::replica_name;
+use crate::client::{WritePause, check_output_limit};
+use crate::dispatch::update_recording;
+use crate::server_state::ServerState;
+use dovetail_aof::write::command;
+use dovetail_base::{ConnId, Micros};
+use dovetail_seam::log_event;
+
+/// A replica gets more changes only while it has fewer unsent bytes than this, and at most this many at a time.
+const WINDOW_BYTES: usize = 1 << 20;
+/// Asks every replica for an acknowledgement.
+const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
+
+/// Sends the stream to the replicas.
+#[derive(Debug, Default)]
+pub(super) struct Sender {
+    /// When replicas were last sent a PING. While there are no replicas, it is set to the current time.
+    last_ping: Micros,
+    /// A PING is sent in this turn, whatever `repl-ping-replica-period` says.
+    needs_ping: bool,
+    /// Replicas were asked to acknowledge the changes up to this offset, because replies wait for them.
+    acks_requested_up_to: u64,
+    /// Some replica has got the maximum bytes of changes for one turn, and more are ready.
+    pub(super) has_more_to_send: bool,
+}
+
+impl Sender {
+    /// Sends a PING in this turn.
+    pub(super) const fn ping_now(&mut self) {
+        self.needs_ping = true;
+    }
+
+    /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
+    pub(super) fn request_acks(&mut self, server: &mut ServerState) {
+        // Ask only once per change. Each acknowledgement causes a new turn, so asking in every turn would never end.
+        let end = server.propagation.last_record_end();
+        if server.replication.waits_for_acks()
+            && self.acks_requested_up_to != end
+            && server.replication.released() < end
+        {
+            self.acks_requested_up_to = end;
+            server.replication.wants_acks = true;
+        }
+    }
+
+    /// Sends every replica the changes that it lacks.
+    pub(super) fn send_changes(&mut self, server: &mut ServerState) {
+        self.has_more_to_send = false;
+        if server.replication.replicas.is_empty() {
+            self.last_ping = server.now.monotonic;
+            return;
+        }
+        self.append_replica_only_commands(server);
+        let end = server.replication.backlog.end();
+        let lacking: Vec<_> = (server.replication.replicas.iter())
+            .filter(|row| row.is_follower() && row.sent_offset < end)
+            .map(|row| (row.conn, row.sent_offset))
+            .collect();
+        for (id, place) in lacking {
+            if !server.has_output_room(id, WINDOW_BYTES) {
+                continue;
+            }
+            let Some(conn) = server.clients.conn_to_write_to(id) else {
+                continue;
+            };
+            let read = (server.replication.backlog).read(place, WINDOW_BYTES, &mut conn.output);
+            debug_assert!(
+                place < read && read <= end,
+                "{id:?} has the changes up to {place} and was sent those up to {read}"
+            );
+            if let Some(row) = server.replication.replicas.get_mut(id) {
+                row.sent_offset = read;
+            }
+            self.has_more_to_send |= read < end;
+        }
+        update_unsent_bytes(server);
+    }
+
+    /// Appends commands that are only for replicas, such as PING, after the changes of this turn.
+    fn append_replica_only_commands(&mut self, server: &mut ServerState) {
+        if !server.replication.streams() {
+            server.replication.replica_only.clear();
+            return;
+        }
+        if let Some(script) = &server.suspended_script {
+            // A script is suspended. Send only GETACK: other commands, such as its PUBLISH, must follow its changes.
+            let client = script.conn;
+            if std::mem::take(&mut server.replication.wants_acks) {
+                request_acks_before_script(server, client);
+            }
+            return;
+        }
+        let mut replica_only = std::mem::take(&mut server.replication.replica_only);
+        // During a failover the stream must not grow: a PING would move the offset that replicas must reach.
+        let is_last = server.replication.sealed_offset.is_some();
+        let period = u64::from(server.config.replication.repl_ping_replica_period_secs);
+        let since_ping = server.now.monotonic.minus(self.last_ping);
+        if (self.needs_ping || since_ping >= Micros::from_secs(period)) && !is_last {
+            (self.last_ping, self.needs_ping) = (server.now.monotonic, false);
+            command(&mut replica_only, [b"PING"]);
+        }
+        // Send no GETACK during a cluster failover: the replica waits for exactly the offset that it was told.
+        let is_final = is_last && server.clients.has_write_pause(WritePause::Takeover);
+        if !is_final && std::mem::take(&mut server.replication.wants_acks) {
+            command(&mut replica_only, GETACK);
+        }
+        if !replica_only.is_empty() {
+            debug_assert!(
+                !server.propagation.has_open_records(),
+                "a PING would stand in the middle of a transaction"
+            );
+            server.replication.backlog.append(&replica_only);
+            server.propagation.skip_bytes(replica_only.len());
+            replica_only.clear();
+        }
+        server.replication.replica_only = replica_only;
+    }
+}
+
+/// Logs why and closes the connection of a replica.
+pub(super) fn drop_replica(server: &mut ServerState, id: ConnId, line: &str) {
+    server.host.log(log_event::REPLICA_DROPPED, line);
+    server.clients.close_now(id);
+}
+
+/// Updates, for each replica, how many bytes of changes are still unsent in its connection's buffers.
+fn update_unsent_bytes(server: &mut ServerState) {
+    for row in server.replication.replicas.iter_mut() {
+        let conn = server.clients.get(row.conn);
+        row.unsent_bytes = match row.stage {
+            Stage::Online => conn.map_or(0, |conn| conn.output_bytes() as u64),
+            _ => 0,
+        };
+    }
+}
+
+/// Asks for acknowledgements of the changes made before the suspended script of `client`. This shifts the offsets of
+/// the script's own changes by the length of the request.
+fn request_acks_before_script(server: &mut ServerState, client: ConnId) {
+    let mut request = Vec::new();
+    command(&mut request, GETACK);
+    server.replication.backlog.append(&request);
+    let begin = server.propagation.start_offset();
+    server.propagation.skip_bytes(request.len());
+    if let Some(conn) = server.clients.get_mut(client)
+        && conn.session.last_write_offset > begin
+    {
+        conn.session.last_write_offset += request.len() as u64;
+    }
+}
+
+/// Runs once a second: sends newlines to waiting replicas, disconnects silent ones, checks output limits, and
+/// decides whether enough replicas are connected to accept writes.
+pub(super) fn check_replicas(server: &mut ServerState) {
+    let timeout = server.repl_timeout();
+    let used = server.used_memory();
+    server.replication.sample_stream(server.now.monotonic, used);
+    let rows: Vec<_> = server.replication.replicas.iter().cloned().collect();
+    for row in rows {
+        let Some(conn) = server.clients.get(row.conn) else {
+            continue;
+        };
+        let active = conn.session.last_active.max(row.last_heard);
+        let is_silent = server.now.monotonic.minus(active) > timeout;
+        let replica = conn.session.peer_text();
+        match row.stage {
+            Stage::WaitingForSnapshot(_) | Stage::WaitingForFile(_) => {
+                server.append_output(row.conn, b"\n");
+            }
+            // Some replicas send nothing while they receive a snapshot: they are alive if they read it.
+            Stage::ReceivingSnapshot(_) | Stage::ReceivingFile(_)
+                if is_silent && !server.has_output_room(row.conn, WINDOW_BYTES) =>
+            {
+                let line = format!("Disconnecting timedout replica (full sync): {replica}");
+                drop_replica(server, row.conn, &line);
+            }
+            Stage::Loading | Stage::Online if is_silent => {
+                let line = format!("Disconnecting timedout replica (streaming sync): {replica}");
+                drop_replica(server, row.conn, &line);
+            }
+            _ => {}
+        }
+        check_output_limit(server, row.conn);
+        end_full_resync(server, &row);
+    }
+    server.update_restriction();
+    free_unused_backlog(server);
+}
+
+/// Ends the full resync of a replica that executes changes, and has been sent all of them.
+fn end_full_resync(server: &mut ServerState, row: &Replica) {
+    let replication = &mut server.replication;
+    let is_loaded = (row.full_resync).is_some_and(|resync| row.acked_offset > resync.offset);
+    if is_loaded
+        && row.sent_offset == replication.backlog.end()
+        && let Some(known) = replication.replicas.get_mut(row.conn)
+    {
+        known.full_resync = None;
+        (replication.overruns).forget(&replica_name(row, &server.clients));
+    }
+}
+
+/// Frees the backlog if there has been no replica for `repl-backlog-ttl`.
+fn free_unused_backlog(server: &mut ServerState) {
+    let ttl = server.config.replication.repl_backlog_ttl_secs;
+    let is_old = |since: Micros| server.now.monotonic.minus(since) > Micros::from_secs(ttl);
+    let is_alone = server.replication.replicas.iter().next().is_none();
+    let is_wanted = !is_alone || server.replication.waits_for_acks();
+    if ttl == 0 || is_wanted || !server.replication.streams() {
+        return;
+    }
+    if server.replication.no_replicas_since.is_some_and(is_old) {
+        let id = ReplicationId::draw(&mut server.rng);
+        server.replication.end_stream(id);
+        update_recording(&mut server.ctx());
+        let line =
+            format!("Replication backlog freed after {ttl} seconds without connected replicas.");
+        server.host.log(log_event::BACKLOG_FREED, &line);
+    }
+}
+
+/// If the client that has exceeded its output limit is a replica in a full resync, keeps the next one from failing too.
+pub(crate) fn note_overrun(server: &mut ServerState, id: ConnId) {
+    let mut rows = server.replication.replicas.iter();
+    let Some(row) = rows.find(|row| row.conn == id && row.full_resync.is_some()) else {
+        return;
+    };
+    let replica = replica_name(row, &server.clients);
+    let overruns = &mut server.replication.overruns;
+    let next = match overruns
+        .add(replica.clone(), server.now.monotonic)
+        .as_secs()
+    {
+        0 => "Its next attempt may keep more changes".to_owned(),
+        secs => format!("Its next attempt waits for {secs} s. Raise the limit, or write less"),
+    };
+    let line = format!(
+        "The changes during the full resync of replica {replica} are over client-output-buffer-limit. {next}"
+    );
+    server.host.log(log_event::REPLICA_DROPPED, &line);
+}

@@ -1,0 +1,556 @@
+//! Partial and full resync for replicas.
+//!
+//! Shape: a PSYNC is answered at the end of the turn. If the backlog has all changes that the replica lacks,
+//! they are sent. Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
+//! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
+//! changes since then for them.
+
+use super::history::ReplicationId;
+use super::primary::drop_replica;
+use super::primary_state::Primary;
+use super::replicas::{FileTransfer, FullResync, Replica, SnapshotParts, Stage, SyncCommand};
+use super::roles;
+use super::timers::Deadlines;
+use crate::dispatch::flush_propagation;
+use crate::persistence::{FinishedSave, check_save, report_fork, save_context, start_save};
+use crate::server_state::ServerState;
+use bytes::Bytes;
+use dovetail_base::{ConnId, Micros};
+use dovetail_dataset::rdb::Format;
+use dovetail_seam::disk::{DiskResult, Open};
+use dovetail_seam::log_event::{self, LogValue};
+use dovetail_seam::persistence::{Save, SaveKind};
+
+/// A replica gets more of the snapshot only while its connection has fewer unsent bytes than this.
+const WINDOW_BYTES: usize = 2 << 20;
+/// Bytes of a snapshot's file that are read at a time.
+const PIECE_BYTES: u64 = 256 << 10;
+/// A diskless snapshot is given up when it has held back writes for this long.
+const WRITES_HELD_MAX: Micros = Micros::from_secs(2);
+/// After a full resync has exceeded the output limit, the next one may keep changes in the free memory divided by this.
+/// The rest is left for the dataset, and for copy-on-write.
+const FREE_MEMORY_SHARE: u64 = 4;
+
+/// Makes and sends the snapshots that replicas need.
+#[derive(Debug, Default)]
+pub(super) struct Snapshots {
+    /// The 40 random digits that mark the end of the diskless snapshot that is being sent.
+    eof_mark: Option<ReplicationId>,
+    /// The child that writes a snapshot into a file only because replicas need it.
+    file_child: Option<u64>,
+    /// Since when writes wait because the diskless snapshot keeps the store for cold values full.
+    holds_writes_since: Option<Micros>,
+    /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
+    prefers_file: bool,
+    /// Sends replicas the deadlines of elements that their snapshot has left out.
+    pub(super) deadlines: Deadlines,
+    /// Some replica has got the maximum bytes of a snapshot for one turn, and more are ready.
+    pub(super) has_more_to_send: bool,
+}
+
+impl Snapshots {
+    /// Replies to the replicas that have sent PSYNC or SYNC in this turn. Returns whether one begins to follow the stream.
+    pub(super) fn answer_psync_requests(&mut self, server: &mut ServerState) -> bool {
+        drop_replicas_without_snapshot(server);
+        if server.scripts.busy.is_some() || server.replication.delays_replicas() {
+            return false;
+        }
+        let mut has_continued = false;
+        let asking: Vec<_> = (server.replication.replicas.iter())
+            .map(|row| (row.conn, row.stage, row.supports_psync2))
+            .filter(|row| matches!(row.1, Stage::PsyncRequested(_) | Stage::SyncRequested))
+            .collect();
+        for (id, stage, supports_psync2) in asking {
+            // A replication link sends PSYNC only after it has compared its data with this server's, if that was
+            // needed.
+            server.replication.must_compare &= !id.is_link();
+            roles::start_streaming(&mut server.ctx());
+            let (stage, reason) = match stage {
+                Stage::PsyncRequested(place) => match full_resync_reason(server, place) {
+                    None => {
+                        debug_assert!(place.is_some(), "a replica without history continues");
+                        let offset = place.map_or(0, |(_, offset)| offset);
+                        accept_partial_resync(server, id, offset, supports_psync2);
+                        has_continued = true;
+                        continue;
+                    }
+                    Some(reason) => {
+                        server.replication.resyncs.refused += u64::from(place.is_some());
+                        (Stage::WaitingForSnapshot(SyncCommand::Psync), reason)
+                    }
+                },
+                _ => (
+                    Stage::WaitingForSnapshot(SyncCommand::Sync),
+                    "it has asked for a full resync".to_owned(),
+                ),
+            };
+            let replica = replica_name(server, id);
+            let line = format!("Full resync requested by replica {replica}: {reason}");
+            let fields = [
+                ("replica", LogValue::Text(&replica)),
+                ("reason", LogValue::Text(&reason)),
+            ];
+            (server.host).log_with(log_event::REPLICA_FULL_RESYNC, &line, &fields);
+            server.replication.resyncs.full += 1;
+            server.replication.resyncs.last_reason = reason;
+            if let Some(row) = server.replication.replicas.get_mut(id) {
+                row.stage = stage;
+            }
+        }
+        self.begin_replica_snapshot(server) || has_continued
+    }
+
+    /// Begins a snapshot for the replicas that wait, unless it is better to wait for more replicas. Returns whether it has begun.
+    fn begin_replica_snapshot(&mut self, server: &mut ServerState) -> bool {
+        let mut waiting: Vec<_> = (server.replication.replicas.iter())
+            .filter(|row| matches!(row.stage, Stage::WaitingForSnapshot(_)))
+            .filter(|row| {
+                retry_after_overrun(server, row).is_none_or(|at| at <= server.now.monotonic)
+            })
+            .cloned()
+            .collect();
+        let first = waiting.iter().min_by_key(|row| row.sync_since);
+        let Some((first, parts)) = first.map(|row| (row.sync_since, row.parts)) else {
+            return false;
+        };
+        // Serve only replicas that want the same parts of the dataset. The other replicas wait for the next snapshot.
+        waiting.retain(|row| row.parts == parts);
+        let settings = &server.config.replication;
+        let supports_eof = waiting.iter().all(|row| row.supports_eof);
+        let delay = u64::from(settings.repl_diskless_sync_delay_secs);
+        let enough = settings.repl_diskless_sync_max_replicas as usize;
+        // Do not delay the snapshot for a restarted primary that copies its data back: it serves no client until
+        // then.
+        let is_loan = (server.replication.primary.as_deref()).is_some_and(Primary::needs_data);
+        let is_early = settings.repl_diskless_sync
+            && !is_loan
+            && parts == SnapshotParts::ALL
+            && supports_eof
+            && server.now.monotonic.minus(first).as_secs() < delay
+            && (enough == 0 || waiting.len() < enough);
+        let is_busy = server.persistence.running_save().is_some() || server.is_loading_any();
+        if is_early || is_busy || server.clients.are_writes_paused() {
+            return false;
+        }
+        let configured = server.config.persistence.rdb_format.into();
+        let file_format = server.keyspace.snapshot_format(configured);
+        let format = if parts.keys {
+            format_for(&mut waiting, file_format)
+        } else {
+            Format::Redis7
+        };
+        // Prefer diskless if the snapshot omits some data: the server would load such a file at its next start.
+        let is_complete = format == file_format && parts == SnapshotParts::ALL;
+        let is_sent = ((settings.repl_diskless_sync && !self.prefers_file) || !is_complete)
+            && waiting.iter().all(|row| row.supports_eof);
+        self.prefers_file &= is_sent;
+        let done = if is_sent {
+            self.start_diskless_snapshot(server, format, parts)
+        } else {
+            start_save(&mut server.ctx(), SaveKind::Snapshot)
+        };
+        debug_assert!(
+            done.is_err() || server.persistence.running_save().is_some(),
+            "replicas would wait for a snapshot that no process writes"
+        );
+        self.file_child = (done.is_ok() && !is_sent).then_some(server.persistence.saves_begun());
+        for row in waiting {
+            match &done {
+                Ok(()) => self.promise_snapshot(server, &row, is_sent),
+                Err(why) => {
+                    let line = format!("BGSAVE for replication failed: {why}");
+                    drop_replica(server, row.conn, &line);
+                }
+            }
+        }
+        done.is_ok()
+    }
+
+    /// Tells a replica about the snapshot that has just begun. `is_sent` says that it is sent without a file.
+    fn promise_snapshot(&self, server: &mut ServerState, row: &Replica, is_sent: bool) {
+        let (offset, child) = (
+            server.replication.backlog.end(),
+            server.persistence.saves_begun(),
+        );
+        if row.stage == Stage::WaitingForSnapshot(SyncCommand::Psync) {
+            let id = server.replication.history.id;
+            let line = format!("+FULLRESYNC {id} {offset}\r\n");
+            server.append_output(row.conn, line.as_bytes());
+        }
+        if let Some(mark) = self.eof_mark.filter(|_| is_sent) {
+            let line = format!("$EOF:{mark}\r\n");
+            server.append_output(row.conn, line.as_bytes());
+        }
+        let allowance = retry_after_overrun(server, row).map_or(0, |_| {
+            let available = server.host.process_stats().available_memory;
+            available.saturating_sub(server.used_memory()) / FREE_MEMORY_SHARE
+        });
+        if let Some(known) = server.replication.replicas.get_mut(row.conn) {
+            known.sent_offset = offset;
+            known.full_resync = Some(FullResync { offset, allowance });
+            known.stage = if is_sent {
+                Stage::ReceivingSnapshot(child)
+            } else {
+                Stage::WaitingForFile(child)
+            };
+        }
+    }
+
+    /// Starts a snapshot that is sent without a file. Forces a SELECT before the next change, because the replica has
+    /// not seen the earlier ones.
+    fn start_diskless_snapshot(
+        &mut self,
+        server: &mut ServerState,
+        format: Format,
+        parts: SnapshotParts,
+    ) -> Result<(), String> {
+        let id = ReplicationId::draw(&mut server.rng);
+        let mut ctx = server.ctx();
+        flush_propagation(&mut ctx);
+        ctx.propagation.force_select();
+        let (persistence, mut context) = save_context(&mut ctx);
+        let how = persistence.start_replica_snapshot(&mut context, format, parts)?;
+        report_fork(&mut ctx);
+        drop(ctx);
+        self.eof_mark = Some(id);
+        self.holds_writes_since = None;
+        if server.keyspace.snapshot_format(format) != format {
+            self.deadlines.begin_walk();
+        }
+        let line = format!("Background RDB transfer started {how}");
+        server.host.log(log_event::REPLICA_SNAPSHOT_STARTED, &line);
+        Ok(())
+    }
+
+    /// Sends more of the snapshots to the replicas that receive one.
+    pub(super) fn continue_sending_snapshots(&mut self, server: &mut ServerState) {
+        self.has_more_to_send = false;
+        if server.replication.replicas.is_empty() {
+            return;
+        }
+        if self.eof_mark.is_some() {
+            self.forward_child_output(server);
+            self.give_up_if_writes_wait(server);
+        }
+        let copying: Vec<_> = (server.replication.replicas.iter())
+            .filter_map(|row| match row.stage {
+                Stage::ReceivingFile(copying) => Some((row.conn, copying)),
+                _ => None,
+            })
+            .collect();
+        for (id, copying) in copying {
+            if server.has_output_room(id, WINDOW_BYTES) {
+                self.send_file_piece(server, id, copying);
+            }
+        }
+    }
+
+    /// Drops the receivers of the diskless snapshot if writes wait for its end. It runs at the pace of the slowest
+    /// replica, so that could take any time.
+    fn give_up_if_writes_wait(&mut self, server: &mut ServerState) {
+        let tier = server.keyspace.tier();
+        let holds_writes = tier.is_some_and(|it| it.waits_for_snapshot())
+            && (server.fetching.has_writers() || server.ctx().excess_memory() > 0);
+        if !holds_writes {
+            self.holds_writes_since = None;
+            return;
+        }
+        let now = server.now.monotonic;
+        if now.minus(*self.holds_writes_since.get_or_insert(now)) < WRITES_HELD_MAX {
+            return;
+        }
+        self.holds_writes_since = None;
+        for id in diskless_receivers(server) {
+            self.prefers_file = true;
+            let line = format!(
+                "Disconnecting replica {}: the cold values that its snapshot keeps have filled the store, and writes \
+                 wait. The next full resync uses a file. More space for tiering avoids this",
+                replica_name(server, id)
+            );
+            drop_replica(server, id, &line);
+        }
+    }
+
+    /// Cancels the running snapshot if only replicas have needed it, and all of them have disconnected.
+    pub(super) fn end_unneeded_snapshot(&mut self, server: &mut ServerState) {
+        if self.eof_mark.is_none() && self.file_child.is_none() {
+            return;
+        }
+        let child = server.persistence.saves_begun();
+        if (server.replication.replicas.iter()).any(|row| row.stage.save_number() == Some(child)) {
+            return;
+        }
+        let was_for_replicas = self.file_child.take() == Some(child);
+        self.eof_mark = None;
+        let line = match server.persistence.running_save() {
+            Some(save) if save.is_for_replicas() => {
+                "Diskless rdb transfer, last replica dropped, killing fork child."
+            }
+            // With save points, the file is useful even without replicas.
+            Some(_)
+                if was_for_replicas
+                    && server.persistence.save_points(&server.config).is_empty() =>
+            {
+                "The last replica that waited for this snapshot has gone, killing fork child."
+            }
+            _ => return,
+        };
+        server.host.log(log_event::SAVE_KILLED, line);
+        let mut ctx = server.ctx();
+        let (persistence, mut context) = save_context(&mut ctx);
+        persistence.cancel_save(&mut context);
+    }
+
+    /// Passes the child's output on to all receiving replicas, as fast as the slowest one accepts it.
+    fn forward_child_output(&mut self, server: &mut ServerState) {
+        let receivers = diskless_receivers(server);
+        debug_assert!(
+            !receivers.is_empty(),
+            "the snapshot is read although no replica wants it"
+        );
+        while (receivers.iter()).all(|id| server.has_output_room(*id, WINDOW_BYTES)) {
+            let Some(piece) = server.persistence.take_replica_snapshot(&mut *server.host) else {
+                // The child may have finished: check now instead of waiting for the next cron cycle.
+                if let Some(ended) = check_save(server) {
+                    self.end_snapshot_for_replicas(server, &ended);
+                }
+                return;
+            };
+            self.has_more_to_send = true;
+            for id in &receivers {
+                if let Some(conn) = server.clients.conn_to_write_to(*id) {
+                    conn.output.splice(piece.clone());
+                }
+            }
+        }
+    }
+
+    /// Handles the end of a snapshot: ends a diskless transfer, or begins to send the file to the replicas that wait
+    /// for it.
+    pub(super) fn end_snapshot_for_replicas(
+        &mut self,
+        server: &mut ServerState,
+        ended: &FinishedSave,
+    ) {
+        match &ended.save {
+            None => self.end_diskless_transfer(server, ended.failure.as_deref()),
+            Some(save) if save.purpose == SaveKind::Snapshot => {
+                begin_sending_file(server, save, ended.failure.as_deref());
+            }
+            Some(_) => {}
+        }
+    }
+
+    fn end_diskless_transfer(&mut self, server: &mut ServerState, failure: Option<&str>) {
+        let Some(mark) = self.eof_mark.take() else {
+            return;
+        };
+        let receivers = diskless_receivers(server);
+        if let Some(why) = failure {
+            let line = format!("Background transfer error: {why}");
+            server.host.log(log_event::REPLICA_SNAPSHOT_FAILED, &line);
+            for id in receivers {
+                server.clients.close_now(id);
+            }
+            return;
+        }
+        for id in &receivers {
+            server.append_output(*id, mark.as_bytes());
+            if let Some(row) = server.replication.replicas.get_mut(*id) {
+                (row.stage, row.last_heard) = (Stage::Loading, server.now.monotonic);
+            }
+            close_if_snapshot_only(server, *id);
+        }
+        let line = format!(
+            "Diskless rdb transfer, done reading from pipe, {} replicas still up.",
+            receivers.len()
+        );
+        server.host.log(log_event::REPLICA_SNAPSHOT_SENT, &line);
+    }
+
+    fn send_file_piece(&mut self, server: &mut ServerState, id: ConnId, mut copying: FileTransfer) {
+        let wanted = PIECE_BYTES.min(copying.len - copying.at);
+        let mut piece = vec![0; usize::try_from(wanted).unwrap_or(0)];
+        let disk = server.persistence.disk();
+        let read = disk.borrow_mut().read(copying.file, copying.at, &mut piece);
+        let failure = match read {
+            Ok(read) => (read != piece.len()).then(|| "the file is shorter than before".to_owned()),
+            Err(error) => Some(error.to_string()),
+        };
+        if let Some(why) = failure {
+            let line = format!("Read error sending DB to replica: {why}");
+            return drop_replica(server, id, &line);
+        }
+        copying.at += wanted;
+        if let Some(conn) = server.clients.conn_to_write_to(id) {
+            conn.output.splice(Bytes::from(piece));
+        }
+        server
+            .replication
+            .note_file_sent(id, copying, server.now.monotonic);
+        if copying.at < copying.len {
+            self.has_more_to_send = true;
+            return;
+        }
+        disk.borrow_mut().close(copying.file);
+        let replica = replica_name(server, id);
+        let line = format!("Synchronization with replica {replica} succeeded");
+        let fields = [("replica", LogValue::Text(&replica))];
+        (server.host).log_with(log_event::REPLICA_SYNCED, &line, &fields);
+        close_if_snapshot_only(server, id);
+    }
+}
+
+/// Disconnects replicas whose snapshot was cancelled, for example by FLUSHALL. They already know its
+/// offset, so they must reconnect and ask again.
+fn drop_replicas_without_snapshot(server: &mut ServerState) {
+    let running = (server.persistence.running_save()).map(|_| server.persistence.saves_begun());
+    let abandoned = server.replication.replicas.conns(&|row| {
+        let is_cancelled = |save| running != Some(save);
+        row.stage.save_number().is_some_and(is_cancelled)
+            && server.has_output_room(row.conn, usize::MAX)
+    });
+    for id in abandoned {
+        let line = "The snapshot for a replica was cancelled: disconnecting it, so that it asks for another";
+        drop_replica(server, id, line);
+    }
+}
+
+/// The address and port of a replica, for the server's log.
+pub(super) fn replica_name(server: &ServerState, id: ConnId) -> String {
+    let mut rows = server.replication.replicas.iter();
+    let row = rows.find(|row| row.conn == id);
+    row.map_or_else(String::new, |row| roles::replica_name(row, &server.clients))
+}
+
+/// The earliest time for the next snapshot of a replica whose last full resync has exceeded the output limit.
+fn retry_after_overrun(server: &ServerState, row: &Replica) -> Option<Micros> {
+    let name = roles::replica_name(row, &server.clients);
+    server.replication.overruns.retry_at(&name)
+}
+
+/// Why a replica needs a full resync; `None` if a partial one is possible. `place` is its replication id and offset.
+fn full_resync_reason(server: &ServerState, place: Option<(ReplicationId, u64)>) -> Option<String> {
+    let Some((id, offset)) = place else {
+        return Some("it has no offset to continue from".to_owned());
+    };
+    let replication = &server.replication;
+    if !replication.history.continues(id, offset) {
+        let mine = replication.history.id;
+        return Some(format!(
+            "its replication id {id} at offset {offset} does not match this server's ({mine})"
+        ));
+    }
+    if replication.backlog.covers(offset) {
+        return None;
+    }
+    let (begin, end) = (replication.backlog.begin(), replication.backlog.end());
+    Some(format!(
+        "it needs the changes after offset {offset}, but the backlog has only {begin} to {end} (see \
+             repl-backlog-size)"
+    ))
+}
+
+/// Accepts a partial resync: the changes from `offset` on follow.
+fn accept_partial_resync(server: &mut ServerState, id: ConnId, offset: u64, supports_psync2: bool) {
+    debug_assert!(
+        server.replication.backlog.covers(offset),
+        "the replica would miss changes and not know it"
+    );
+    let lacks = server.replication.backlog.end() - offset;
+    let line = if supports_psync2 {
+        format!("+CONTINUE {}\r\n", server.replication.history.id)
+    } else {
+        "+CONTINUE\r\n".to_owned()
+    };
+    server.append_output(id, line.as_bytes());
+    server.replication.resyncs.partial += 1;
+    server.replication.wants_acks |= server.replication.waits_for_acks();
+    if let Some(row) = server.replication.replicas.get_mut(id) {
+        row.stage = Stage::Online;
+        (row.sent_offset, row.acked_offset, row.last_heard) =
+            (offset, offset, server.now.monotonic);
+    }
+
+    let replica = replica_name(server, id);
+    let line = format!(
+        "Partial resynchronization request from {replica} accepted. Sending {lacks} bytes of \
+             backlog starting from offset {}.",
+        offset + 1
+    );
+    let fields = [
+        ("replica", LogValue::Text(&replica)),
+        ("bytes", LogValue::Number(lacks)),
+    ];
+    (server.host).log_with(log_event::REPLICA_PARTIAL_RESYNC, &line, &fields);
+    server.update_restriction();
+}
+
+fn diskless_receivers(server: &ServerState) -> Vec<ConnId> {
+    let stage = Stage::ReceivingSnapshot(server.persistence.saves_begun());
+    server.replication.replicas.conns(&|row| row.stage == stage)
+}
+
+fn begin_sending_file(server: &mut ServerState, save: &Save, failure: Option<&str>) {
+    let stage = Stage::WaitingForFile(server.persistence.saves_begun());
+    for id in server.replication.replicas.conns(&|row| row.stage == stage) {
+        let opened = match failure {
+            Some(why) => Err(why.to_owned()),
+            None => open_snapshot_file(server, save).map_err(|error| error.to_string()),
+        };
+        match opened {
+            Ok(copying) => {
+                server.append_output(id, format!("${}\r\n", copying.len).as_bytes());
+                if let Some(row) = server.replication.replicas.get_mut(id) {
+                    row.stage = Stage::ReceivingFile(copying);
+                }
+            }
+            Err(why) => {
+                let line = format!("SYNC failed. Can't open/stat DB after BGSAVE: {why}");
+                drop_replica(server, id, &line);
+            }
+        }
+    }
+}
+
+fn open_snapshot_file(server: &ServerState, save: &Save) -> DiskResult<FileTransfer> {
+    let disk = server.persistence.disk();
+    let mut disk = disk.borrow_mut();
+    let file = disk.open(&save.target, Open::Read)?;
+    let len = disk.len(file).inspect_err(|_| disk.close(file))?;
+    Ok(FileTransfer { file, at: 0, len })
+}
+
+/// Closes the connection of a client that asked only for the snapshot, such as `redis-cli --rdb`.
+fn close_if_snapshot_only(server: &mut ServerState, id: ConnId) {
+    let row = server.replication.replicas.get_mut(id);
+    if row.is_some_and(|row| row.wants_snapshot_only) {
+        server.clients.close_after_reply(id);
+    }
+}
+
+/// Forgets a replica that has disconnected, or whose connection has another purpose now.
+pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
+    if let Some(row) = server.replication.replicas.get_mut(id)
+        && let Stage::ReceivingFile(copying) = row.stage
+    {
+        server.persistence.disk().borrow_mut().close(copying.file);
+    }
+    server.replication.remove_replica(id, server.now.monotonic);
+    server.update_restriction();
+}
+
+/// Chooses the format of the next snapshot for replicas; `file_format` is the format used on disk. Replicas that
+/// need another format are removed from `waiting`, and get the next snapshot.
+///
+/// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
+/// Replicas that might not understand `file_format` get the format that all servers read, and then the deadlines of
+/// elements.
+fn format_for(waiting: &mut Vec<Replica>, file_format: Format) -> Format {
+    let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;
+    if file_format == Format::Redis7 || waiting.iter().all(reads_files) {
+        return file_format;
+    }
+    waiting.retain(|row| !row.wants_snapshot_only);
+    Format::Redis7
+}

@@ -1,0 +1,107 @@
+//! A primary whose process was suspended: it refuses writes until it knows that it is still the primary.
+//!
+//! Shape: while the process or its machine was suspended, Sentinel may have made another server the
+//! primary. Writes that this server acknowledges before it learns this would be lost. If a replica
+//! or Sentinel still sends something, the server accepts writes again; without that, it does so
+//! after a second.
+//! Invariant: only the time in which the event loop sleeps counts. A command that takes long does not: the process
+//! runs, and what clients have sent meanwhile is only late.
+//! Not here: the error that clients get, which is in `state`.
+
+use super::Replicator;
+use super::primary::Sender;
+use super::replicas::Replica;
+use super::state::Stall;
+use crate::NEVER;
+use crate::client::Conn;
+use crate::server_state::ServerState;
+use dovetail_base::Micros;
+use dovetail_seam::log_event;
+
+/// After the process was frozen, how long writes are refused if no replica or Sentinel sends anything.
+const WAIT: Micros = Micros::from_secs(1);
+
+impl Replicator {
+    /// Notes that the next turn is due at `due` at the latest. A much later start shows that the process was frozen.
+    pub(crate) fn expect_wakeup_at(&mut self, server: &ServerState, due: Micros) {
+        let guard = server.replication.stall_guard(&server.config);
+        let guard = guard.filter(|_| server.replication.has_followers());
+        self.stall_deadline = guard.map_or(NEVER, |guard| due.plus(guard));
+    }
+
+    /// Detects that the process was frozen, as by SIGSTOP. Call it first in a turn, before any write is accepted.
+    #[inline]
+    pub(crate) fn detect_stall(&mut self, server: &mut ServerState) {
+        if server.now.monotonic > self.stall_deadline {
+            self.begin_stall(server);
+        }
+    }
+
+    #[cold]
+    fn begin_stall(&mut self, server: &mut ServerState) {
+        let late = server.now.monotonic.minus(self.stall_deadline);
+        self.stall_deadline = NEVER;
+        if !server.replication.has_followers() {
+            return;
+        }
+        let guard = server.replication.stall_guard(&server.config);
+        let line = format!(
+            "The server was suspended for {} ms: writes are refused until a replica or Sentinel confirms that \
+             this is still the master",
+            late.plus(guard.unwrap_or_default()).as_millis()
+        );
+        server.host.log(log_event::SERVER_SUSPENDED, &line);
+        server.replication.stalled = Some(Stall {
+            since: server.now.monotonic,
+            offset: None,
+        });
+        server.update_restriction();
+    }
+}
+
+/// After the process was frozen, asks the replicas for an acknowledgement. Accepts writes again when one arrives, or
+/// when Sentinel sends a command.
+pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender) {
+    let Some(stall) = &mut server.replication.stalled else {
+        return;
+    };
+    let since = stall.since;
+    debug_assert!(
+        since <= server.now.monotonic,
+        "the suspension is not over yet"
+    );
+    let Some(offset) = stall.offset else {
+        // Old acknowledgements may still be in the sockets. Send a PING: only a new acknowledgement can reach its
+        // offset.
+        stall.offset = Some(server.replication.backlog.end() + 1);
+        sender.ping_now();
+        server.replication.wants_acks = true;
+        return;
+    };
+    let has_answered = |row: &Replica| row.acked_offset >= offset;
+    let is_known = server.replication.replicas.servers().any(has_answered);
+    let is_known = is_known || has_sentinel_spoken(server, since);
+    if is_known || server.now.monotonic >= since.plus(WAIT) {
+        server.replication.stalled = None;
+        server.update_restriction();
+    }
+}
+
+/// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count: it handles
+/// what was sent before or during the suspension.
+fn has_sentinel_spoken(server: &ServerState, since: Micros) -> bool {
+    let has_spoken = |conn: &Conn| conn.session.last_active == server.now.monotonic;
+    server.now.monotonic > since && sentinel_clients(server).any(has_spoken)
+}
+
+/// The connections of Sentinel processes.
+pub(super) fn sentinel_clients(server: &ServerState) -> impl Iterator<Item = &Conn> {
+    let conns = (0..server.clients.slots()).filter_map(|slot| server.clients.at(slot));
+    conns.filter(|conn| conn.session.is_sentinel())
+}
+
+/// When a primary whose process was frozen accepts writes again, even if it hears from no other server.
+pub(super) fn next_stall_wakeup(server: &ServerState) -> Micros {
+    let stalled = server.replication.stalled.as_ref();
+    stalled.map_or(NEVER, |stall| stall.since.plus(WAIT))
+}

@@ -1,0 +1,741 @@
+//! Replication state: the replication stream, this server's replicas, and its primary if it is a replica.
+//!
+//! Shape: [`History`] identifies the stream, and [`Backlog`] holds its last part. A primary appends its own
+//! changes to the backlog. A replica appends the bytes from its primary unchanged, so that its own replicas
+//! follow the same stream. Each replica is a row of [`Replicas`]; [`Primary`] is the state of a replica's
+//! connection to its primary.
+//! Invariants: 1. the backlog keeps everything that a connected replica has not received; 2. two servers
+//! with the same replication ID and offset have executed the same changes.
+//! Not here: encoding changes (`command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
+//! (`primary`, `replica`).
+
+use super::backlog::Backlog;
+use super::backlog_sizer::BacklogSizer;
+use super::data_loss::Ancestors;
+use super::failover::state::{FailoverPhase, PendingFailover, PendingShutdown, Promotion};
+use super::history::{History, ReplicationId};
+use super::overruns::Overruns;
+use super::primary_state::{Primary, PrimaryConn};
+use super::received_stream::Stream;
+use super::replicas::{FileTransfer, Replica, Replicas, Stage};
+use super::restart_check::RestartCheck;
+
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_config::Config;
+use dovetail_seam::replication::{
+    ASYNCHRONOUS, AckPolicy, AckPolicyEntry, Boundary, ChangeBatch, ReplicationLink,
+};
+
+/// The milliseconds that `stall-guard-ms auto` stands for when replies to writes wait for replicas.
+const STALL_GUARD_MS: u32 = 2000;
+
+/// A position in a replication stream.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StreamPosition {
+    /// The replication ID of the stream.
+    pub(crate) id: ReplicationId,
+    /// The replication offset: how many bytes of the stream have been executed.
+    pub(crate) offset: u64,
+    /// The selected database at this offset.
+    pub(crate) db: DbIndex,
+    /// The earlier replication IDs of this stream. A replica that was disconnected for long knows only one of these.
+    pub(crate) ancestors: Ancestors,
+}
+
+/// The commands that this server refuses now because of its replication state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum ReplicationRestriction {
+    /// No command is refused.
+    #[default]
+    None,
+    /// Writes are refused: this server is a replica.
+    ReadOnly,
+    /// Commands that use the dataset are refused: the replica is not in sync with its primary.
+    Stale {
+        /// Whether writes would be refused even if the replica were in sync.
+        is_read_only: bool,
+    },
+    /// Writes are refused: fewer than `min-replicas-to-write` replicas are connected.
+    TooFewReplicas,
+    /// Writes are refused: Sentinel is about to promote another server.
+    Fenced,
+    /// Writes are refused: the process was suspended and may have been replaced as primary.
+    Stalled,
+    /// Commands that use the dataset are refused: this primary has restarted and lost data that a replica still has.
+    BehindReplica,
+}
+
+/// A period in which the process did not run, as in a paused virtual machine. A failover may have happened
+/// meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Stall {
+    /// When the process resumed.
+    pub(super) since: Micros,
+    /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
+    /// of the turn that noticed the stall.
+    pub(super) offset: Option<u64>,
+}
+
+/// A fence that Sentinel sets before a failover. While it is active, this server refuses writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Fence {
+    /// The newest Sentinel epoch that this server has accepted. It refuses older ones.
+    pub(crate) epoch: u64,
+    /// Whether the failover of that epoch is in progress.
+    pub(crate) is_active: bool,
+}
+
+/// Counts of resyncs, for INFO.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ResyncCounts {
+    /// Full resyncs.
+    pub(crate) full: u64,
+    /// Partial resyncs.
+    pub(crate) partial: u64,
+    /// Requests for a partial resync that had to be refused.
+    pub(crate) refused: u64,
+    /// Why the last full resync was necessary.
+    pub(super) last_reason: String,
+}
+
+/// The replication state of this server.
+#[derive(Debug)]
+pub(crate) struct Replication {
+    /// The replication ID of the stream.
+    pub(crate) history: History,
+    /// The earlier replication IDs of the dataset.
+    pub(super) ancestors: Ancestors,
+    /// The last part of the stream.
+    pub(super) backlog: Backlog,
+    /// Whether changes are written to the backlog. This begins when a replica connects, or replies must
+    /// wait for replicas.
+    pub(super) is_streaming: bool,
+    /// Since when there have been no replicas.
+    pub(super) no_replicas_since: Option<Micros>,
+    /// The connected replicas.
+    pub(super) replicas: Replicas,
+    /// The selected database at the end of the stream.
+    pub(super) db: DbIndex,
+    /// On a replica: the offset after the last change of the data, not counting later PINGs. A primary does not
+    /// update it. `None` if the position of the data in the stream is unknown.
+    pub(super) last_change: Option<u64>,
+    /// The primary of this server. `None` if this server is a primary.
+    pub(super) primary: Option<Box<Primary>>,
+    /// A FAILOVER that waits for its target.
+    pub(super) pending_failover: Option<PendingFailover>,
+    /// A shutdown that waits for the replicas.
+    pub(super) pending_shutdown: Option<PendingShutdown>,
+    /// The end offset of the replication stream, fixed while writes are paused for a failover or shutdown. Replicas
+    /// must reach it.
+    pub(super) sealed_offset: Option<u64>,
+    /// The fence that Sentinel has set.
+    pub(super) fence: Fence,
+    /// Set after the process was suspended, until a replica or Sentinel confirms that this is still the
+    /// primary.
+    pub(super) stalled: Option<Stall>,
+    /// Set after a restart, until it is known whether other servers have data that this one has lost.
+    pub(super) restart_check: Option<RestartCheck>,
+    /// Whether this primary is known to have lost no acknowledged write in its restart, and so needs no data from
+    /// its replicas.
+    pub(super) is_complete: bool,
+    /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
+    /// may hold changes that it lacks.
+    pub(super) must_compare: bool,
+    /// Commands for replicas only, not for the append-only file. They follow the changes of this turn.
+    pub(super) replica_only: Vec<u8>,
+    /// Replicas are asked for an acknowledgement (GETACK) at the end of this turn.
+    pub(super) wants_acks: bool,
+    /// Computes the size of the backlog if it is `auto`.
+    pub(super) backlog_sizer: BacklogSizer,
+    /// Memory that this server may use, in bytes.
+    pub(super) available_memory: u64,
+    /// Counts of resyncs, for INFO.
+    pub(super) resyncs: ResyncCounts,
+    /// The replicas whose last full resync has exceeded the output limit.
+    pub(crate) overruns: Overruns,
+    /// The earliest time for the next line in the server's log about a change that this replica has skipped.
+    pub(super) next_skip_log: Micros,
+    /// Replication links other than the stream to replicas, such as a log shared between the servers.
+    pub(super) added_links: Vec<Box<dyn ReplicationLink>>,
+    /// While slots move to other nodes: the changes that `cluster::slot_migration` has not read yet.
+    pub(super) slot_changes: Option<Vec<u8>>,
+    ack_policies: &'static [AckPolicyEntry],
+    ack_policy: Box<dyn AckPolicy>,
+    /// Whether `ack_policy` makes replies wait for the acknowledgements of replicas.
+    policy_waits: bool,
+    copies: u32,
+    restriction: ReplicationRestriction,
+    /// Add this to an offset of the recorded changes (`command::propagation`) to get the offset in the replication
+    /// stream. The sum may wrap around.
+    log_to_stream_offset: u64,
+}
+
+/// The replication stream as a link: changes are appended to the backlog, from which each replica is served.
+impl ReplicationLink for Replication {
+    fn name(&self) -> &'static str {
+        "psync"
+    }
+
+    fn is_active(&self) -> bool {
+        self.streams()
+    }
+
+    fn send(&mut self, changes: ChangeBatch<'_>) {
+        self.backlog.append(changes.bytes);
+        self.db = changes.db;
+        debug_assert_eq!(
+            changes.end_offset.wrapping_add(self.log_to_stream_offset),
+            self.backlog.end(),
+            "replies would wait for another offset than the one that replicas acknowledge"
+        );
+    }
+}
+
+impl Replication {
+    /// A primary without replicas.
+    #[must_use]
+    pub(crate) fn new(
+        id: ReplicationId,
+        ack_policies: &'static [AckPolicyEntry],
+        config: &Config,
+    ) -> Self {
+        let mut new = Self {
+            history: History::new(id),
+            ancestors: Ancestors::default(),
+            backlog: Backlog::new(0),
+            is_streaming: false,
+            no_replicas_since: None,
+            replicas: Replicas::default(),
+            db: DbIndex(0),
+            last_change: None,
+            primary: None,
+            pending_failover: None,
+            pending_shutdown: None,
+            sealed_offset: None,
+            fence: Fence::default(),
+            stalled: None,
+            restart_check: None,
+            is_complete: false,
+            must_compare: false,
+            replica_only: Vec::new(),
+            wants_acks: false,
+            backlog_sizer: BacklogSizer::default(),
+            available_memory: 0,
+            resyncs: ResyncCounts::default(),
+            overruns: Overruns::default(),
+            next_skip_log: Micros(0),
+            added_links: Vec::new(),
+            slot_changes: None,
+            ack_policies,
+            ack_policy: (ASYNCHRONOUS.open)(1),
+            policy_waits: false,
+            copies: 1,
+            restriction: ReplicationRestriction::None,
+            log_to_stream_offset: 0,
+        };
+        new.apply(config);
+        new
+    }
+
+    /// Applies the configuration.
+    pub(crate) fn apply(&mut self, config: &Config) {
+        let this = &config.replication;
+        let name = this.replication_mode.as_str();
+        if self.ack_policy.name() != name || self.copies != this.replication_copies {
+            self.copies = this.replication_copies;
+            debug_assert!(
+                self.copies > 0,
+                "this server itself has one copy of each write"
+            );
+            let row = self.ack_policies.iter().find(|row| row.name == name);
+            // The directive takes only registered names, and `async`.
+            self.ack_policy = (row.unwrap_or(&ASYNCHRONOUS).open)(self.copies);
+            self.policy_waits = self.ack_policy.needs_acks();
+            for replica in (self.replicas.servers()).filter(|row| row.stage == Stage::Online) {
+                self.ack_policy.on_ack(replica.conn, replica.acked_offset);
+            }
+        }
+    }
+
+    /// Whether this server is a replica.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn is_replica(&self) -> bool {
+        self.primary.is_some()
+    }
+
+    /// The connection to the primary, if this server is a replica.
+    #[must_use]
+    pub(crate) fn primary_conn(&self) -> Option<&PrimaryConn> {
+        Some(&self.primary.as_ref()?.conn)
+    }
+
+    /// Like [`Self::primary_conn`], to change the connection.
+    pub(crate) fn primary_conn_mut(&mut self) -> Option<&mut PrimaryConn> {
+        Some(&mut self.primary.as_mut()?.conn)
+    }
+
+    /// The changes that this replica has received from its primary.
+    #[must_use]
+    pub(crate) fn received(&self) -> Option<&Stream> {
+        self.primary.as_ref()?.stream()
+    }
+
+    /// Whether this replica has received changes that it has not executed yet.
+    #[must_use]
+    pub(crate) fn has_unexecuted_changes(&self) -> bool {
+        self.received().is_some_and(Stream::has_unexecuted)
+    }
+
+    /// How many keys the primary's snapshot must have to be allowed to replace this server's data. There is no minimum
+    /// if the snapshot continues this server's replication history.
+    #[must_use]
+    pub(crate) fn snapshot_keys_min(&self) -> u64 {
+        let place = self.primary_conn().and_then(PrimaryConn::snapshot_place);
+        let is_continued = place.is_some_and(|(id, offset)| self.history.continues(id, offset));
+        match &self.primary {
+            Some(primary) if !is_continued => primary.keys_min,
+            _ => 0,
+        }
+    }
+
+    /// The progress of a FAILOVER.
+    #[must_use]
+    pub(crate) fn failover(&self) -> FailoverPhase {
+        match &self.primary {
+            Some(primary) if primary.promotion != Promotion::NotNeeded => FailoverPhase::InProgress,
+            None if self.pending_failover.is_some() => FailoverPhase::WaitingForSync,
+            _ => FailoverPhase::None,
+        }
+    }
+
+    /// Whether this is a primary with at least one online replica.
+    #[must_use]
+    pub(crate) fn has_followers(&self) -> bool {
+        self.primary.is_none() && self.replicas.servers().any(Replica::is_follower)
+    }
+
+    /// Online replicas that have not acknowledged `offset`.
+    pub(crate) fn lagging(&self, offset: u64) -> impl Iterator<Item = &Replica> {
+        let is_behind = move |row: &&Replica| row.is_follower() && row.acked_offset < offset;
+        self.replicas.iter().filter(is_behind)
+    }
+
+    /// Whether a shutdown has begun its snapshot, and the stream has not grown since, so that the snapshot has all changes.
+    #[must_use]
+    pub(crate) fn has_last_save(&self) -> bool {
+        self.pending_shutdown.and_then(|it| it.saved_at) == Some(self.backlog.end())
+    }
+
+    /// Whether PSYNC and SYNC must wait, because this restarted primary may have lost data that its replicas still
+    /// have.
+    #[must_use]
+    pub(crate) fn delays_replicas(&self) -> bool {
+        let check = self.restart_check.as_ref();
+        check.is_some_and(|check| check.holds_writes || check.gives_way_since.is_some())
+    }
+
+    /// Whether this restarted primary refuses commands, so that a replica with more data is promoted in its place.
+    #[must_use]
+    pub(crate) fn gives_way(&self) -> bool {
+        let check = self.restart_check.as_ref();
+        check.is_some_and(|check| check.gives_way_since.is_some())
+    }
+
+    /// Whether this server is a primary that appends its changes to the replication backlog.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn streams(&self) -> bool {
+        self.is_streaming && self.primary.is_none()
+    }
+
+    /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot move.
+    #[must_use]
+    pub(crate) fn has_active_link(&self) -> bool {
+        self.is_active()
+            || self.slot_changes.is_some()
+            || self.added_links.iter().any(|link| link.is_active())
+    }
+
+    /// Passes the changes to the backlog for replicas, to the other active replication links, and to running slot
+    /// moves.
+    pub(crate) fn send_changes(&mut self, changes: ChangeBatch<'_>) {
+        if self.is_active() {
+            self.send(changes);
+        }
+        if let Some(slot_changes) = &mut self.slot_changes {
+            slot_changes.extend_from_slice(changes.bytes);
+        }
+        for link in &mut self.added_links {
+            if link.is_active() {
+                link.send(changes);
+            }
+        }
+    }
+
+    /// Whether this server is a primary that delays replies until replicas have acknowledged the writes.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn waits_for_acks(&self) -> bool {
+        self.policy_waits && self.primary.is_none()
+    }
+
+    /// Whether the configuration delays replies until replicas acknowledge the writes. Also true on a replica.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn would_wait_for_acks(&self) -> bool {
+        self.policy_waits
+    }
+
+    /// Whether `replication-mode` is `async`.
+    #[must_use]
+    pub(crate) fn is_async(&self) -> bool {
+        self.ack_policy.name() == ASYNCHRONOUS.name
+    }
+
+    /// The fewest replicas that have a write when its reply is sent.
+    #[must_use]
+    pub(crate) fn min_acks(&self) -> u32 {
+        self.ack_policy.min_acks()
+    }
+
+    /// The commands that this server refuses now because of its replication state.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn restriction(&self) -> ReplicationRestriction {
+        self.restriction
+    }
+
+    /// Whether reads are refused because the data may be outdated: on a replica out of sync, or a primary that has
+    /// lost data.
+    #[must_use]
+    pub(crate) const fn has_stale_data(&self) -> bool {
+        matches!(
+            self.restriction,
+            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica
+        )
+    }
+
+    /// The longest stall of the process that is tolerated. After a longer one, a primary refuses writes until it
+    /// knows that it is still the primary. `None`: no limit.
+    #[must_use]
+    pub(crate) fn stall_guard(&self, config: &Config) -> Option<Micros> {
+        // If replies do not wait for replicas, a failover can lose writes anyway, so `auto` turns the guard off.
+        let chosen = if self.waits_for_acks() {
+            STALL_GUARD_MS
+        } else {
+            0
+        };
+        let guard = config.replication.stall_guard_ms.0.unwrap_or(chosen);
+        (guard > 0).then(|| Micros::from_millis(u64::from(guard)))
+    }
+
+    /// Whether the replication state may refuse a command or delay its reply, so that it cannot take the fast path.
+    /// `writes` tells whether the command may write, or change the role.
+    #[must_use]
+    #[inline]
+    pub(crate) fn may_restrict(&self, writes: impl FnOnce() -> bool) -> bool {
+        match self.restriction {
+            ReplicationRestriction::None if self.primary.is_none() => self.policy_waits,
+            ReplicationRestriction::Stale { .. } | ReplicationRestriction::BehindReplica => true,
+            _ => writes(),
+        }
+    }
+
+    /// The error for a refused command. `writes` is whether the command would write.
+    #[must_use]
+    pub(crate) const fn restriction_error(&self, writes: bool) -> &'static str {
+        const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
+        match self.restriction {
+            ReplicationRestriction::None | ReplicationRestriction::ReadOnly => READ_ONLY,
+            ReplicationRestriction::Stale { is_read_only } if is_read_only && writes => READ_ONLY,
+            ReplicationRestriction::Stale { .. } => {
+                "MASTERDOWN Link with MASTER is down and replica-serve-stale-data is set to 'no'."
+            }
+            ReplicationRestriction::TooFewReplicas => {
+                "NOREPLICAS Not enough good replicas to write."
+            }
+            ReplicationRestriction::Fenced => {
+                "READONLY Another server is about to become the master."
+            }
+            ReplicationRestriction::Stalled => {
+                "NOREPLICAS This server was suspended and may have been replaced as master."
+            }
+            ReplicationRestriction::BehindReplica => {
+                "NOREPLICAS A replica has data that this server has lost: it gives them back, or becomes the master."
+            }
+        }
+    }
+
+    /// Updates which commands are refused.
+    pub(crate) fn update_restriction(&mut self, now: Micros, config: &Config) {
+        let this = &config.replication;
+        self.restriction = match &self.primary {
+            Some(primary) if primary.loan.is_some() => ReplicationRestriction::BehindReplica,
+            // During a FAILOVER clients are paused, not refused: their writes go to the new primary or
+            // continue here.
+            Some(primary) if primary.promotion != Promotion::NotNeeded => {
+                ReplicationRestriction::None
+            }
+            Some(primary) if !primary.is_online() && !this.replica_serve_stale_data => {
+                ReplicationRestriction::Stale {
+                    is_read_only: this.replica_read_only,
+                }
+            }
+            Some(_) if this.replica_read_only => ReplicationRestriction::ReadOnly,
+            Some(_) => ReplicationRestriction::None,
+            None if self.fence.is_active => ReplicationRestriction::Fenced,
+            None if self.gives_way() => ReplicationRestriction::BehindReplica,
+            None if self.stalled.is_some() => ReplicationRestriction::Stalled,
+            None if self.lacks_replicas(now, config) => ReplicationRestriction::TooFewReplicas,
+            None => ReplicationRestriction::None,
+        };
+    }
+
+    fn lacks_replicas(&self, now: Micros, config: &Config) -> bool {
+        let this = &config.replication;
+        let (wanted, lag) = (this.min_replicas_to_write, this.min_replicas_max_lag_secs);
+        wanted > 0 && lag > 0 && self.good_replicas(now, lag) < wanted as usize
+    }
+
+    /// The number of online replicas with a lag of at most `lag_secs`.
+    #[must_use]
+    pub(crate) fn good_replicas(&self, now: Micros, lag_secs: u32) -> usize {
+        let is_good =
+            |row: &&Replica| row.stage == Stage::Online && row.lag_secs(now) <= u64::from(lag_secs);
+        self.replicas.servers().filter(is_good).count()
+    }
+
+    /// Handles an acknowledgement (REPLCONF ACK) of a replica.
+    pub(crate) fn acknowledge(
+        &mut self,
+        conn: ConnId,
+        now: Micros,
+        offset: u64,
+        durable: Option<u64>,
+    ) {
+        let waits = self.waits_for_acks();
+        if let Some(row) = self.replicas.get_mut(conn) {
+            // Cap the offset at what the replica was sent. Otherwise an ACK before the full resync would release the
+            // replies to writes that the replica does not have.
+            let sent = row.sent_offset;
+            row.last_heard = now;
+            row.acked_offset = row.acked_offset.max(offset.min(sent));
+            let durable = durable.map(|durable| durable.min(sent));
+            row.durable_offset = row.durable_offset.max(durable);
+            if row.stage == Stage::Loading {
+                row.stage = Stage::Online;
+                self.backlog_sizer.note_sync(now.minus(row.sync_since));
+                // This first ACK predates the changes made during the sync, so request another one.
+                self.wants_acks |= waits;
+            }
+            if row.stage == Stage::Online && !conn.is_link() {
+                debug_assert!(
+                    row.acked_offset <= self.backlog.end(),
+                    "a replica has acknowledged offset {}, which the stream has not reached",
+                    row.acked_offset
+                );
+                self.ack_policy.on_ack(conn, row.acked_offset);
+            }
+        }
+    }
+
+    /// Notes how much of a snapshot file the replica `conn` has been sent. After the last byte, the replica is online.
+    pub(crate) fn note_file_sent(&mut self, conn: ConnId, transfer: FileTransfer, now: Micros) {
+        if let Some(row) = self.replicas.get_mut(conn) {
+            (row.stage, row.last_heard) = (Stage::ReceivingFile(transfer), now);
+            if transfer.at == transfer.len {
+                row.stage = Stage::Online;
+                self.backlog_sizer.note_sync(now.minus(row.sync_since));
+            }
+        }
+    }
+
+    /// Removes a replica whose connection was closed.
+    pub(crate) fn remove_replica(&mut self, conn: ConnId, now: Micros) {
+        if let Some(replica) = self.replicas.remove(conn) {
+            self.ack_policy.on_replica_gone(conn);
+            // Some clients send REPLCONF and never ask for changes: they do not keep the backlog alive.
+            if replica.stage != Stage::Handshaking && self.replicas.iter().next().is_none() {
+                self.no_replicas_since = Some(now);
+            }
+        }
+    }
+
+    /// The position of this dataset in the replication stream. `None` for a primary that has never had a
+    /// replica, and for a replica whose replication ID is only a random one: a restart would take that for the history of the data.
+    #[must_use]
+    pub(crate) fn position(&self) -> Option<StreamPosition> {
+        let has_one = match &self.primary {
+            Some(primary) => self.last_change.is_some() || primary.is_online(),
+            None => self.is_streaming,
+        };
+        has_one.then(|| StreamPosition {
+            id: self.history.id,
+            offset: self.backlog.end(),
+            db: self.db,
+            ancestors: self.ancestors,
+        })
+    }
+
+    /// The offset and database at the end of the stream, if the replica `conn` has been sent all of it. Otherwise
+    /// `None`, because its output may stop in the middle of a change.
+    #[must_use]
+    pub(crate) fn boundary_for(&self, conn: ConnId) -> Option<Boundary> {
+        let (offset, db) = (self.backlog.end(), self.db);
+        let has_all =
+            |row: &Replica| row.conn == conn && row.is_follower() && row.sent_offset == offset;
+        (self.replicas.iter().any(has_all)).then_some(Boundary { offset, db })
+    }
+
+    /// Converts an offset of the recorded changes to one of the replication stream. 0 if the stream began
+    /// later.
+    #[must_use]
+    pub(crate) fn stream_offset(&self, offset: u64) -> u64 {
+        let there = offset.wrapping_add(self.log_to_stream_offset).cast_signed();
+        u64::try_from(there).unwrap_or(0)
+    }
+
+    /// Maps `end`, the offset of the next recorded change, to the current end of the replication stream.
+    pub(crate) fn align(&mut self, end: u64) {
+        self.log_to_stream_offset = self.backlog.end().wrapping_sub(end);
+    }
+
+    /// Continues the stream at the position that was stored with the dataset.
+    pub(crate) fn resume(&mut self, position: StreamPosition) {
+        debug_assert!(
+            self.replicas.oldest_needed_offset().is_none(),
+            "a replica follows the stream that this one replaces"
+        );
+        self.history = History::new(position.id);
+        self.ancestors = position.ancestors;
+        self.backlog = Backlog::new(position.offset);
+        self.last_change = Some(position.offset);
+        self.db = position.db;
+        self.is_streaming = true;
+    }
+
+    /// Replaces the stream by that of the primary, whose snapshot is at `offset` of the stream `id`. `is_known` is
+    /// false if the primary has not reported that position, and `id` is only a random one.
+    pub(crate) fn adopt_snapshot(&mut self, id: ReplicationId, offset: u64, is_known: bool) {
+        self.history = History::new(id);
+        self.ancestors = (self.primary.as_ref().map(|it| it.ancestors)).unwrap_or_default();
+        self.backlog = Backlog::new(offset);
+        self.last_change = is_known.then_some(offset);
+        self.is_streaming = true;
+    }
+
+    /// Continues the stream under another replication ID.
+    pub(crate) fn change_id(&mut self, id: ReplicationId) {
+        let end = self.backlog.end();
+        if id != self.history.id {
+            self.ancestors.add(self.history.id, end);
+        }
+        self.history.change_id(id, end);
+    }
+
+    /// Restores the previous replication ID if this server has made no changes since the ID changed. It can then
+    /// continue the stream of a server that still has that ID.
+    pub(crate) fn return_to_previous_id(&mut self) {
+        if let Some((id, end)) = self.history.previous
+            && end == self.backlog.end()
+        {
+            self.history = History::new(id);
+        }
+    }
+
+    /// Ends the stream. Later changes belong to a new one with the replication ID `id`.
+    pub(crate) fn end_stream(&mut self, id: ReplicationId) {
+        self.history = History::new(id);
+        self.backlog = Backlog::new(self.backlog.end());
+        self.last_change = None;
+        self.is_streaming = false;
+        self.no_replicas_since = None;
+    }
+
+    /// The offset up to which enough replicas have acknowledged the recorded changes. Replies that wait for it may
+    /// be sent.
+    #[must_use]
+    pub(crate) fn released(&self) -> u64 {
+        if self.primary.is_some() {
+            return u64::MAX;
+        }
+        match self.ack_policy.released_offset() {
+            u64::MAX => u64::MAX,
+            offset => {
+                let there = offset.wrapping_sub(self.log_to_stream_offset);
+                // The subtraction wraps around if the acknowledged offset lies before the first recorded change.
+                if there > u64::MAX / 2 { 0 } else { there }
+            }
+        }
+    }
+
+    /// Measures the write rate, for `repl-backlog-size auto`. Call it about once a second.
+    pub(crate) fn sample_stream(&mut self, now: Micros, used_memory: u64) {
+        let dataset = used_memory.saturating_sub(self.backlog.memory() as u64);
+        self.backlog_sizer.sample(now, self.backlog.end(), dataset);
+    }
+
+    /// The size of the backlog in bytes: `repl-backlog-size`, or the computed size if that is `auto`.
+    #[must_use]
+    pub(crate) fn backlog_bytes(&self, config: &Config) -> u64 {
+        let memory = match config.memory.maxmemory.bytes {
+            0 => self.available_memory,
+            most => most,
+        };
+        let wanted = config.replication.repl_backlog_size.0;
+        wanted.unwrap_or_else(|| self.backlog_sizer.backlog_bytes(self.backlog.end(), memory))
+    }
+
+    /// Trims the backlog to its configured size, but keeps everything that a connected replica still needs.
+    pub(crate) fn trim(&mut self, config: &Config) {
+        let kept = (self.backlog.end()).saturating_sub(self.backlog_bytes(config));
+        let needed = self.replicas.oldest_needed_offset().unwrap_or(u64::MAX);
+        self.backlog.forget(kept.min(needed));
+    }
+
+    /// Asserts what must be true between two turns. The offsets of a replica are checked only if `is_open` says that
+    /// its connection stays open.
+    ///
+    /// # Panics
+    /// When an invariant is broken.
+    pub(crate) fn check(&self, is_open: &dyn Fn(ConnId) -> bool) {
+        self.backlog.check();
+        self.replicas.check(&self.backlog, is_open);
+        let end = self.backlog.end();
+        if let Some(sealed) = self.sealed_offset {
+            assert!(
+                sealed <= end,
+                "replicas must reach offset {sealed}, but the stream ends at {end}"
+            );
+        }
+        assert_eq!(
+            self.policy_waits,
+            self.ack_policy.needs_acks(),
+            "whether replies wait for replicas"
+        );
+        let is_followed = |row: &Replica| row.needed_offset().is_some() && is_open(row.conn);
+        assert!(
+            self.is_streaming || self.is_replica() || !self.replicas.iter().any(is_followed),
+            "a replica waits for changes that are not written to the stream"
+        );
+        if let Some(primary) = &self.primary {
+            primary.check();
+        }
+        if let Some((id, shared)) = self.history.previous {
+            assert_ne!(
+                id, self.history.id,
+                "replicas could continue beyond the end of the previous stream"
+            );
+            assert!(
+                shared <= end,
+                "the stream shares {shared} bytes with {id}, but has only {end}"
+            );
+        }
+        assert!(
+            self.primary.is_none()
+                || (self.pending_failover.is_none() && self.restart_check.is_none()),
+            "a replica does the work of a primary"
+        );
+    }
+}

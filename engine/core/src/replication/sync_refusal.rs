@@ -1,0 +1,84 @@
+//! Lets a replica keep its data if its primary has lost that data.
+//!
+//! Shape: at the end of the handshake, the replica compares its data with what the primary reports. If it would lose
+//! data, it does not send PSYNC: it offers its data to the primary, and tries again later. Meanwhile the primary can
+//! copy the data, or an operator, Sentinel or the cluster can promote the replica.
+//! Not here: the comparison (`super::data_loss`), and what the primary does with an offer
+//! ([`super::restart`]).
+
+use super::data_loss::DatasetSummary;
+use super::disconnect::PrimaryLost;
+use super::primary_state::PrimaryConn;
+use crate::outbound::send_bytes;
+use crate::server_state::ServerState;
+use dovetail_cluster::NodeId;
+use dovetail_seam::log_event;
+use dovetail_seam::machine::ConnectTicket;
+
+/// Ends the handshake: asks the primary for its changes, unless this server would lose data.
+///
+/// # Errors
+/// Why this server does not follow the primary.
+pub(super) fn end_handshake(
+    server: &mut ServerState,
+    ticket: ConnectTicket,
+) -> Result<(), PrimaryLost> {
+    let expected = (server.cluster.as_deref()).and_then(|bus| bus.present_view().me().primary);
+    if let Some(PrimaryConn::Handshaking(_, handshake)) = server.replication.primary_conn()
+        && let Some(id) = &handshake.node_id
+        && expected.is_some_and(|expected| NodeId::parse(id) != Some(expected))
+    {
+        let line =
+            "The node at the address of MASTER is another one: this replica keeps its own data";
+        return Err(PrimaryLost::new(line));
+    }
+    let (id, offset) = (
+        server.replication.history.id,
+        server.replication.backlog.end(),
+    );
+    let (dataset_summary, mut request) = (dataset_summary(server), Vec::new());
+    let Some(primary) = server.replication.primary.as_deref_mut() else {
+        return Ok(());
+    };
+    let is_partial = primary.end_handshake(&dataset_summary, (id, offset), &mut request);
+    if is_partial.map_err(|reason| refusal(&reason, server.cluster.is_some()))? {
+        let next = offset + 1;
+        let line = format!("Trying a partial resynchronization (request {id}:{next}).");
+        server.host.log(log_event::PRIMARY_SYNC_STARTED, &line);
+    }
+    send_bytes(server, ticket, &request);
+    Ok(())
+}
+
+/// The data that this replica would lose in a full resync.
+fn dataset_summary(server: &ServerState) -> DatasetSummary {
+    let (replication, settings) = (&server.replication, &server.config.replication);
+    let primary = replication.primary.as_deref();
+    let keys: usize = server.keyspace.iter().map(|db| db.len()).sum();
+    // Leave out expired keys: a replica still stores them, because it does not delete them itself.
+    let expired = server.keyspace.overdue().keys;
+    DatasetSummary {
+        source: primary.and_then(|primary| primary.run_id.clone()),
+        place: replication
+            .last_change
+            .map(|end| (replication.history.id, end)),
+        ancestors: replication.ancestors,
+        keys: keys.saturating_sub(expired) as u64,
+        keys_min_percent: u64::from(settings.replica_min_keys_percent),
+        are_acknowledged: replication.would_wait_for_acks()
+            && primary.is_some_and(|primary| primary.was_online),
+    }
+}
+
+/// Why this replica does not follow its primary, and what an operator can do.
+pub(super) fn refusal(reason: &str, is_in_cluster: bool) -> PrimaryLost {
+    let ways = if is_in_cluster {
+        "CLUSTER FAILOVER TAKEOVER makes it the primary"
+    } else {
+        "REPLICAOF NO ONE makes it the primary. To follow MASTER in spite of that, send it REPLICAOF HOST PORT \
+             afterwards"
+    };
+    PrimaryLost::new(format!(
+        "MASTER has lost data: {reason}. This replica keeps its own data. {ways}"
+    ))
+}

@@ -1,0 +1,129 @@
+//! Sends the expiry times (deadlines) of hash fields and set members to replicas that cannot read them in a
+//! snapshot.
+//!
+//! Redis 7.4 and later and Valkey 9 encode these deadlines differently, and older servers have none. Such a replica
+//! gets the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the
+//! server tells the replica to remove the elements that expire.
+
+use crate::server_state::ServerState;
+use dovetail_base::DbIndex;
+use dovetail_base::number::Digits;
+use dovetail_dataset::keyspace::Entry;
+use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
+use dovetail_dataset::value::rebuild::ExpireTimeCommand;
+use dovetail_dataset::value::{Kind, kind_of};
+
+/// How many hash-table buckets, of keys or of elements, the search for deadlines visits in a turn.
+const STEPS_PER_TURN: u32 = 64;
+
+/// The position of the scan that sends replicas the expiry times of hash fields and set members.
+#[derive(Debug, Default)]
+struct DeadlineWalk {
+    /// The database where the search for keys continues.
+    db: DbIndex,
+    /// The position among the keys of the database.
+    cursor: u64,
+    /// The keys found so far whose elements have deadlines to send.
+    found: Vec<FoundKey>,
+}
+
+/// A key with deadlines that are still to be sent.
+#[derive(Debug)]
+struct FoundKey {
+    /// The database of the key. The search may have gone on to the next one.
+    db: DbIndex,
+    key: Box<[u8]>,
+    /// The scan cursor among the key's elements.
+    cursor: u64,
+}
+
+/// Sends the expiry times of hash fields and set members to replicas whose snapshot has left them out.
+#[derive(Debug, Default)]
+pub(crate) struct Deadlines {
+    walk: Option<DeadlineWalk>,
+}
+
+impl Deadlines {
+    /// Begins to send the deadlines of all elements to the replicas.
+    pub(crate) fn begin_walk(&mut self) {
+        self.walk = Some(DeadlineWalk::default());
+    }
+
+    /// Whether [`Self::send_some`] has something to do: to send deadlines, or to give up because there is no stream.
+    pub(crate) fn has_work(&self, server: &ServerState) -> bool {
+        self.walk.is_some() && (!has_deadline_stream(server) || !must_deadlines_wait(server))
+    }
+
+    /// Records some deadlines of elements as commands. It reads their current values, so it can run at any time
+    /// between other changes.
+    pub(super) fn send_some(&mut self, server: &mut ServerState) {
+        let Some(mut walk) = self.walk.take() else {
+            return;
+        };
+        if !has_deadline_stream(server) {
+            return;
+        }
+        for _ in 0..STEPS_PER_TURN {
+            if must_deadlines_wait(server) {
+                break;
+            }
+            if let Some(mut found) = walk.found.pop() {
+                found.cursor = record_deadlines(server, &found);
+                if found.cursor != 0 {
+                    walk.found.push(found);
+                }
+                continue;
+            }
+            let db = walk.db;
+            if db.index() >= server.keyspace.count() {
+                return;
+            }
+            let mut look = |entry: Entry<'_>| {
+                if is_expiring_tag(entry.tag()) {
+                    walk.found.push(FoundKey {
+                        db,
+                        key: entry.key().into(),
+                        cursor: 0,
+                    });
+                }
+            };
+            walk.cursor = server.keyspace.peek_db(db).scan(walk.cursor, &mut look);
+            if walk.cursor == 0 {
+                walk.db.0 += 1;
+            }
+        }
+        self.walk = Some(walk);
+    }
+}
+
+/// Whether this server is a primary with a replication stream, through which the deadlines of elements can be sent.
+fn has_deadline_stream(server: &ServerState) -> bool {
+    let replication = &server.replication;
+    replication.streams() && !replication.is_replica() && server.propagation.is_recording()
+}
+
+/// Whether sending the deadlines of elements must wait: while no replica is connected (one may come back and resume
+/// from the backlog), and while writes are paused (in a failover the stream must stop growing).
+fn must_deadlines_wait(server: &ServerState) -> bool {
+    server.replication.replicas.is_empty() || server.clients.are_writes_paused()
+}
+
+/// Records the deadlines of some elements of a key. Returns the next cursor, 0 at the end.
+fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
+    let (db, key, cursor) = (found.db, &*found.key, found.cursor);
+    let name = server.keyspace.key(key);
+    let entry = server.keyspace.peek_db(db).peek(&name);
+    let Some(entry) = entry.filter(|entry| is_expiring_tag(entry.tag())) else {
+        return 0;
+    };
+    let command = match kind_of(entry) {
+        Kind::Hash => ExpireTimeCommand::FIELDS,
+        _ => ExpireTimeCommand::MEMBERS,
+    };
+    let propagation = &mut server.propagation;
+    scan_expire_times(entry, cursor, &mut |element, at| {
+        let at = Digits::of_u64(at);
+        let (name, keyword) = (command.name.as_bytes(), command.keyword.as_bytes());
+        propagation.record_optional(db, &[name, key, at.as_bytes(), keyword, b"1", element]);
+    })
+}

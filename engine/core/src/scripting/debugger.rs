@@ -1,0 +1,252 @@
+//! The conversation with the client of a debugged script: SCRIPT DEBUG, then EVAL.
+//!
+//! Shape: a debugged script is a suspended script. It continues when its client has sent a command for the debugger,
+//! which runs in the VM of the script (`dovetail_lua`). With SCRIPT DEBUG SYNC this happens in the server, and the
+//! other clients wait. With SCRIPT DEBUG YES it happens in a child process, so other clients are served
+//! and the changes of the script are lost with the child. The server then only passes on what the client and the child
+//! send to each other.
+//! Invariant: the child never returns to the event loop.
+
+use super::eval::{RunningScript, SuspendedScript, time_of_slice};
+use crate::NEVER;
+use crate::client::{Partial, SessionFlags};
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::server_state::ServerState;
+use dovetail_base::{ConnId, Micros};
+use dovetail_lua::{KillReason, Resume, ScriptRun, Words};
+use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, Stop};
+use dovetail_seam::host::DebugOutput;
+use dovetail_seam::log_event;
+
+/// The longest command for the debugger, in bytes.
+const COMMAND_BYTES_MAX: usize = 1 << 20;
+/// The delay before retrying to pass input to a process forked for SCRIPT DEBUG that has not read it yet.
+const RELAY_AGAIN: Micros = Micros::from_millis(1);
+/// How long a script may run without a stop if `busy-reply-threshold` is 0, in milliseconds.
+const DEFAULT_LIMIT_MS: u64 = 5000;
+
+/// The state of the debugger of a script.
+#[derive(Debug, Default)]
+pub(super) struct Debugging {
+    /// The script has stopped at a line.
+    is_stopped: bool,
+    /// The client has not sent the next command yet.
+    waits: bool,
+    /// The client has gone: the script runs to its end without the debugger.
+    is_detached: bool,
+    /// How long the script has run since its last stop in the debugger, in nanoseconds.
+    ran: u64,
+}
+
+impl SuspendedScript {
+    /// Whether the script can only go on when its client sends something.
+    pub(super) fn waits_for_client(&self) -> bool {
+        let debugging = self.running.debugging.as_ref();
+        debugging.is_some_and(|debugging| debugging.waits)
+    }
+
+    /// Lets a debugged script run to its end.
+    pub(crate) fn detach_debugger(&mut self) {
+        if let Some(debugging) = &mut self.running.debugging {
+            debugging.is_detached = true;
+        }
+    }
+}
+
+/// Whether this script must run in the debugger, because its client has turned on SCRIPT DEBUG.
+pub(super) fn is_debugged(ctx: &mut ServerCtx<'_>, run: &ScriptRun) -> bool {
+    let flags = ctx.session().flags;
+    flags.intersects(SessionFlags::DEBUGGER) && run.is_script() && !ctx.replays_records()
+}
+
+/// Adds bytes to the input of the client that debugs its script.
+pub(super) fn add_input(ctx: &mut ServerCtx<'_>, bytes: &[u8]) {
+    if let Some(conn) = ctx.server.clients.get_mut(ctx.conn) {
+        let partial = conn.input.partial.get_or_insert_default();
+        partial.bytes.extend_from_slice(bytes);
+    }
+}
+
+/// The next step of a debugged script; `None` if its client has not sent the next command yet.
+pub(super) fn next_debugger_step(
+    ctx: &mut ServerCtx<'_>,
+    script: &mut SuspendedScript,
+) -> Option<Resume> {
+    let running = &mut script.running;
+    let is_gone = ctx.session().flags.intersects(SessionFlags::GONE);
+    let debugging = running.debugging.as_mut()?;
+    debugging.waits = false;
+    if !debugging.is_stopped {
+        let limit = match ctx.config.limits.busy_reply_threshold_ms {
+            0 => DEFAULT_LIMIT_MS,
+            limit => limit,
+        };
+        let is_over = debugging.ran >= limit.saturating_mul(1_000_000);
+        // In a process forked for SCRIPT DEBUG whose client has gone, nobody could kill the script.
+        let is_abandoned = debugging.is_detached && ctx.server.persistence.is_debug_child();
+        return Some(match (is_over, is_abandoned) {
+            (true, true) => Resume::Kill(KillReason::ByUser),
+            (true, false) => Resume::TimeUp,
+            (false, _) => Resume::Continue,
+        });
+    }
+    let step = match take_debugger_command(ctx, &mut running.vm.buffers().words.borrow_mut()) {
+        _ if debugging.is_detached || is_gone => Resume::Detach,
+        Ok(true) => Resume::Command,
+        Err(()) => Resume::Kill(KillReason::BadInput),
+        Ok(false) if has_input_ended(ctx) => Resume::Detach,
+        Ok(false) => {
+            debugging.waits = true;
+            return None;
+        }
+    };
+    if step == Resume::Detach && !debugging.is_detached && !ctx.server.persistence.is_debug_child()
+    {
+        let line = "The client that has debugged a script is gone. All other clients wait until the script ends. \
+                        SCRIPT KILL ends it at once.";
+        ctx.host.log(log_event::SCRIPT_BLOCKS, line);
+    }
+    debugging.is_detached |= step == Resume::Detach;
+    (debugging.is_stopped, debugging.ran) = (false, 0);
+    Some(step)
+}
+
+/// Whether the client has closed its sending side, so that no more debugger commands can come.
+fn has_input_ended(ctx: &mut ServerCtx<'_>) -> bool {
+    let flags = ctx.session().flags;
+    flags.intersects(SessionFlags::HALF_CLOSED)
+}
+
+/// Moves the next command that the client has sent for the debugger to `words`. Returns false if there is none,
+/// and an error if the input is no command.
+fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut Words) -> Result<bool, ()> {
+    let Some(conn) = ctx.server.clients.get_mut(ctx.conn) else {
+        return Ok(false);
+    };
+    let Some(mut partial) = conn.input.partial.take() else {
+        return Ok(false);
+    };
+    let limits = Limits {
+        word_bytes_max: LARGE_WORD_BYTES as u64 - 1,
+        authenticated: true,
+    };
+    let Partial { bytes, parser, .. } = &mut *partial;
+    let is_complete = match parser.advance(bytes, &limits) {
+        Stop::Request => true,
+        Stop::NeedMore if bytes.len() <= COMMAND_BYTES_MAX => false,
+        _ => return Err(()),
+    };
+    if is_complete {
+        let range = parser.finish();
+        let (spans, large) = parser.words();
+        words.clear();
+        for word in Args::new(bytes, &spans[range], large).iter_from(0) {
+            if !words.push(word) {
+                return Err(());
+            }
+        }
+        let end = parser.position();
+        parser.cut(end);
+        bytes.drain(..end);
+    }
+    if !bytes.is_empty() {
+        conn.input.partial = Some(partial);
+    }
+    ctx.server.clients.update_memory(ctx.conn);
+    Ok(is_complete)
+}
+
+/// Sends the client the debugger's output since the last stop, when the script has stopped at a line.
+pub(super) fn show_stop(ctx: &mut ServerCtx<'_>, running: &mut RunningScript) {
+    if let Some(debugging) = &mut running.debugging {
+        debugging.is_stopped = true;
+    }
+    let buffers = running.vm.buffers();
+    buffers.transcript.borrow_mut().send(&mut ctx.reply);
+}
+
+/// Adds the time of the slice that has just ended to the running time of a debugged script.
+pub(super) fn note_pause(ctx: &ServerCtx<'_>, running: &mut RunningScript) {
+    let passed = time_of_slice(ctx, running);
+    if let Some(debugging) = &mut running.debugging {
+        debugging.ran = debugging.ran.saturating_add(passed);
+    }
+}
+
+/// Ends the debugging session: the script's reply follows the last lines of the debugger, and then the connection is
+/// closed.
+pub(super) fn end_debugging(ctx: &mut ServerCtx<'_>, running: &RunningScript) {
+    let mut transcript = running.vm.buffers().transcript.borrow_mut();
+    transcript.push("<endsession>");
+    transcript.send(&mut ctx.reply);
+    ctx.server.clients.close_after_reply(ctx.conn);
+    // Resume the other clients, whose requests were postponed during the debugging session.
+    ctx.server.clients.postponed.wake();
+}
+
+/// Relays bytes in both directions between clients and the processes forked for their SCRIPT DEBUG sessions.
+pub(crate) fn relay_to_children(server: &mut ServerState) {
+    for id in server.debug_children.clone() {
+        relay_input(server, id);
+        relay_output(server, id);
+    }
+}
+
+fn relay_input(server: &mut ServerState, id: ConnId) {
+    let Some(conn) = server.clients.get_mut(id) else {
+        return;
+    };
+    if let Some(mut partial) = conn.input.partial.take() {
+        let taken = server.host.send_to_debug_child(id, &partial.bytes);
+        partial.bytes.drain(..taken);
+        conn.input.partial = Some(partial).filter(|partial| !partial.bytes.is_empty());
+    }
+    let is_over = conn.session.flags.intersects(SessionFlags::HALF_CLOSED);
+    if is_over && conn.input.is_empty() {
+        server.host.end_input_of_debug_child(id);
+    }
+    server.clients.update_memory(id);
+}
+
+/// When to retry passing input to a process forked for SCRIPT DEBUG that has not read it yet.
+pub(crate) fn next_relay(server: &ServerState) -> Micros {
+    let mut clients = server.debug_children.iter();
+    let has_input = |id| {
+        server
+            .clients
+            .get(id)
+            .is_some_and(|conn| !conn.input.is_empty())
+    };
+    if clients.any(|id| has_input(*id)) {
+        server.now.monotonic.plus(RELAY_AGAIN)
+    } else {
+        NEVER
+    }
+}
+
+fn relay_output(server: &mut ServerState, id: ConnId) {
+    loop {
+        match server.host.take_from_debug_child(id) {
+            DebugOutput::Nothing => return,
+            DebugOutput::Bytes(bytes) => {
+                let mut output = server.take_output(id);
+                output.tail().extend_from_slice(&bytes);
+                server.return_output(id, output);
+            }
+            DebugOutput::Ended => {
+                server.debug_children.retain(|client| *client != id);
+                server.clients.unblock(id, server.now.monotonic);
+                server.clients.close_after_reply(id);
+                return;
+            }
+        }
+    }
+}
+
+/// Ends the process forked for this client's SCRIPT DEBUG session, if there is one.
+pub(crate) fn end_debug_child(server: &mut ServerState, id: ConnId) {
+    if server.debug_children.contains(&id) {
+        server.debug_children.retain(|client| *client != id);
+        server.host.end_debug_child(id);
+    }
+}

@@ -1,0 +1,698 @@
+//! Running scripts and functions, and suspending slow ones so that the server can still reply. Here a script is
+//! whatever EVAL or FCALL runs.
+//!
+//! Shape: EVAL runs the script until it ends or `busy-reply-threshold` has passed. Then the script is
+//! suspended, its client is blocked, and every turn runs another slice of it. Meanwhile other clients get
+//! BUSY errors, and nothing else changes the dataset.
+//! Invariant: the time that commands of a script see does not change, however long the script runs.
+//!
+//! The stopwatch decides when a script is slow. In a simulation it never moves: there each tick of the Lua
+//! VM counts as [`TICK_NANOS`].
+
+use super::debugger::{
+    Debugging, add_input, end_debugging, is_debugged, next_debugger_step, note_pause, show_stop,
+};
+use super::reply::{pass_on_result, sort_elements};
+use crate::blocking::{ReplyStart, end_late_reply, note_reply_start};
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx, Subsystems};
+use crate::dispatch::{
+    Dispatcher, ScriptLimits, ScriptSlots, Source, end_record, find_command, is_allowed_by_rules,
+};
+use crate::server_state::ServerState;
+use crate::stats::{CommandStart, finish_command, reply_with_error};
+use crate::transaction::{InterruptedTransaction, TransactionStart, begin_unit, end_unit};
+use bytes::Bytes;
+use dovetail_base::{ConnId, DbIndex, Now};
+use dovetail_command::budget::request_input;
+use dovetail_command::spec::{Flags, Traits};
+use dovetail_command::{CmdError, CommandId, Outcome};
+use dovetail_lua::{
+    BusyFunction, BusyScript, Callee, KillReason, LuaVm, Resume, ScriptOutcome, ScriptRun, Yield,
+};
+use dovetail_resp::{Args, OwnedArgs, Reply, ReplyBuf};
+use dovetail_seam::host::{Conversation, DebugFork};
+use dovetail_seam::log_event::{self, LogValue};
+use dovetail_seam::replication::ChangeTargets;
+
+/// How long a slow script runs in a turn, in nanoseconds.
+const SLICE_NANOS: u64 = 2_000_000;
+/// The time that a tick of the Lua VM stands for if the stopwatch does not move, in nanoseconds.
+const TICK_NANOS: u64 = 100_000;
+/// Reply buffers larger than this are freed between two calls.
+pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
+
+/// A script with the VM in which it will run.
+struct BegunScript {
+    pub(super) run: ScriptRun,
+    pub(super) vm: Box<LuaVm>,
+    pub(super) debugging: Option<Debugging>,
+}
+
+/// A script that has begun and not ended.
+#[derive(Debug)]
+pub(super) struct RunningScript {
+    pub(super) vm: Box<LuaVm>,
+    /// Present if the client debugs the script. The VM is then only for this script.
+    pub(super) debugging: Option<Debugging>,
+    run: ScriptRun,
+    /// The database of the client, which is selected again when the script ends.
+    db: DbIndex,
+    /// Whether the client runs the script inside a transaction.
+    is_inside_unit: bool,
+    /// The offset of the client's last write before the script.
+    last_write: u64,
+    has_written: bool,
+    /// In a cluster: the hash slots that the script may use.
+    pub(super) slots: ScriptSlots,
+    /// The script is subject to OOM errors: it began while memory was over `maxmemory` with no key to evict, and it
+    /// did not declare `allow-oom`.
+    is_out_of_memory: bool,
+    /// The stopwatch reading when the script or its current slice began, and the ticks of the Lua VM since then.
+    since: u64,
+    ticks: u64,
+    /// How the Lua VM continues after its last tick (a periodic interruption): normally, or with `Hurry` if that
+    /// tick came late.
+    after_tick: Resume,
+    /// The stopwatch reading when the script began.
+    begun: u64,
+}
+
+impl RunningScript {
+    /// The limits that apply to the script's next command.
+    fn script_limits(&self) -> ScriptLimits<'_> {
+        ScriptLimits {
+            is_read_only: self.run.read_only,
+            // After its first write a script ignores `maxmemory`, so that it is not applied only in part.
+            lacks_memory: self.is_out_of_memory && !self.has_written,
+            slots: &self.slots,
+        }
+    }
+}
+
+/// A slow script that was interrupted and continues in the next turn.
+#[derive(Debug)]
+pub(crate) struct SuspendedScript {
+    pub(super) running: RunningScript,
+    /// The client that called the script and is blocked until it ends.
+    pub(crate) conn: ConnId,
+    /// The EVAL command, for the statistics and the slow log.
+    command: CommandId,
+    args: OwnedArgs,
+    /// The transaction that continues after the script.
+    pub(crate) transaction: Option<InterruptedTransaction>,
+    /// Messages for the client itself, which are sent after its reply.
+    own_messages: ReplyBuf,
+}
+
+/// Why the Lua VM has stopped running.
+enum VmEnd {
+    Finished(ScriptOutcome),
+    /// The script has used up its time and can continue later.
+    TimeUp,
+    /// The debugger has stopped the script at a line.
+    Stopped,
+    /// The VM has failed and cannot be used again.
+    Failed,
+}
+
+/// The result of starting a script: its command has ended, or the script was suspended.
+pub(crate) enum ScriptEnd {
+    /// The command has ended, with this outcome.
+    Over(Outcome),
+    /// The command has not ended: the script was suspended.
+    Suspended,
+}
+
+impl Dispatcher<'_> {
+    /// Begins to debug a script, here or in a child process.
+    fn debug_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+        begun: u64,
+    ) -> ScriptEnd {
+        let flags = self.ctx.session().flags;
+        if flags.intersects(SessionFlags::EXECUTING) {
+            let text = "ERR A script cannot be debugged inside a transaction";
+            return ScriptEnd::Over(Err(CmdError::fixed(text)));
+        }
+        let peer = self.ctx.server.clients.peer_text(self.ctx.conn);
+        if flags.intersects(SessionFlags::DEBUGS_SYNC) {
+            let line = format!("Debugging a script of client {peer}. All other clients wait");
+            self.ctx.host.log(log_event::SCRIPT_BLOCKS, &line);
+            return self.begin_debugging(command, args, run, begun);
+        }
+        // Copy the arguments: the poller's buffers may not be mapped in the forked child.
+        let owned = OwnedArgs::copy_of(args);
+        match self.ctx.host.fork_debug_child(self.ctx.conn) {
+            Ok(DebugFork::Child(conversation)) => {
+                self.debug_in_child(conversation, command, &owned.args(), run)
+            }
+            Ok(DebugFork::Server { stopped_us, pid }) => {
+                let line = format!("Debugging a script of client {peer} in process {pid}");
+                self.ctx.host.log(log_event::SCRIPT_DEBUGGED, &line);
+                self.ctx.server.persistence.note_fork(stopped_us);
+                self.ctx.server.clients.block(self.ctx.conn, false);
+                self.debug_children.push(self.ctx.conn);
+                // Set this so that the executor checks the effects, and notices that the client is blocked.
+                self.ctx.server.effects.any = true;
+                ScriptEnd::Over(Ok(()))
+            }
+            Err(refusal) => {
+                let text =
+                    format!("ERR Fork() failed: can't run EVAL in debugging mode: {refusal}");
+                ScriptEnd::Over(Err(CmdError::text(text)))
+            }
+        }
+    }
+
+    /// Runs the script to its first line.
+    fn begin_debugging(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+        begun: u64,
+    ) -> ScriptEnd {
+        let vm = match self.ctx.server.scripts.vm_for_debugger(&run) {
+            Ok(vm) => vm,
+            Err(error) => return ScriptEnd::Over(Err(CmdError::fixed(error))),
+        };
+        let script = BegunScript {
+            run,
+            vm,
+            debugging: Some(Debugging::default()),
+        };
+        self.begin_script(command, args, script, begun)
+    }
+
+    /// Debugs the script in the forked child process, which exits when the script ends.
+    fn debug_in_child(
+        &mut self,
+        mut conversation: Box<dyn Conversation>,
+        command: CommandId,
+        args: &Args<'_>,
+        run: ScriptRun,
+    ) -> ! {
+        self.ctx
+            .server
+            .persistence
+            .become_debug_child(self.ctx.keyspace);
+        // Discard the earlier replies in the child: the parent process sends them.
+        self.ctx.reply.buf.clear(0);
+        let start = CommandStart {
+            began_ns: (self.ctx.stopwatch)(),
+            reply_bytes: 0,
+            db: self.ctx.db,
+        };
+        let end = self.begin_debugging(command, args, run, start.began_ns);
+        if let ScriptEnd::Over(outcome) = end {
+            finish_command(&mut self.ctx, command, args, outcome, start);
+        }
+        loop {
+            conversation.send(&self.ctx.reply.buf.to_vec());
+            self.ctx.reply.buf.clear(0);
+            let Some(mut suspended) = self.suspended_script.take() else {
+                conversation.end();
+            };
+            if suspended.waits_for_client() {
+                let mut input = Vec::new();
+                if conversation.receive(&mut input) {
+                    add_input(&mut self.ctx, &input)
+                } else {
+                    suspended.detach_debugger()
+                }
+            }
+            self.ctx.now = conversation.now();
+            self.continue_script(suspended);
+        }
+    }
+
+    /// Runs the script that EVAL's handler has prepared.
+    #[cold]
+    pub(crate) fn run_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        begun: u64,
+    ) -> ScriptEnd {
+        self.ctx.server.effects.run_script = false;
+        debug_assert!(
+            self.ctx.server.scripts.busy.is_none() && !self.ctx.server.scripts.is_running,
+            "only one script runs at a time"
+        );
+        let nothing = || ScriptEnd::Over(Err(CmdError::fixed("ERR there is no script to run")));
+        let Some(run) = self.ctx.server.scripts.next.take() else {
+            return nothing();
+        };
+        if is_debugged(&mut self.ctx, &run) {
+            return self.debug_script(command, args, run, begun);
+        }
+        let Some(vm) = self.ctx.server.scripts.vm_of(&run.callee).take() else {
+            return nothing();
+        };
+        let script = BegunScript {
+            run,
+            vm,
+            debugging: None,
+        };
+        self.begin_script(command, args, script, begun)
+    }
+
+    /// Runs a script until it ends or must be suspended.
+    fn begin_script(
+        &mut self,
+        command: CommandId,
+        args: &Args<'_>,
+        script: BegunScript,
+        begun: u64,
+    ) -> ScriptEnd {
+        let BegunScript { run, vm, debugging } = script;
+        self.ctx.server.scripts.is_running = true;
+        let db = self.ctx.db;
+        let declared = self.ctx.server.scripts.declared_by(&run.callee);
+        let is_limited = self.ctx.config.memory.maxmemory.bytes != 0 && !declared.allow_oom;
+        let slots = if declared.any && !declared.allow_cross_slot_keys {
+            ScriptSlots::one_of(args, run.keys)
+        } else {
+            ScriptSlots::Any
+        };
+        let session = self.ctx.session();
+        let last_write = session.last_write_offset;
+        let is_inside_unit = session.flags.intersects(SessionFlags::EXECUTING);
+        if !is_inside_unit {
+            // Pass no flags: the script might never write, so the checks for writing are made at its first write.
+            begin_unit(&mut self.ctx, Flags::none());
+        }
+        let room = self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES);
+        vm.buffers().result.borrow_mut().limit(room);
+        give_budget(&mut self.ctx, &vm, args);
+        let with = run.begin(self.ctx.reply.protocol, self.ctx.replays_records());
+        let mut running = RunningScript {
+            vm,
+            debugging,
+            run,
+            db,
+            is_inside_unit,
+            last_write,
+            has_written: false,
+            slots,
+            is_out_of_memory: self.eviction.has_found_no_room() && is_limited,
+            since: begun,
+            ticks: 0,
+            after_tick: Resume::Continue,
+            begun,
+        };
+        let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
+            // No time limit for a script from the log or the primary: no client can kill it, and later changes must
+            // wait anyway.
+            _ if self.ctx.replays_records() => u64::MAX,
+            0 => u64::MAX,
+            millis => millis.saturating_mul(1_000_000),
+        };
+        match self.run_vm(&mut running, with, limit) {
+            end @ (VmEnd::TimeUp | VmEnd::Stopped) => {
+                if matches!(end, VmEnd::Stopped) {
+                    show_stop(&mut self.ctx, &mut running);
+                }
+                self.suspend(running, command, args);
+                ScriptEnd::Suspended
+            }
+            driven => ScriptEnd::Over(self.finish_script(command, running, &driven)),
+        }
+    }
+
+    /// Runs the Lua VM until the script ends or `limit` nanoseconds have passed.
+    fn run_vm(&mut self, running: &mut RunningScript, mut with: Resume, limit: u64) -> VmEnd {
+        let mut last_tick = 0;
+        loop {
+            let Some(step) = running.vm.resume(with) else {
+                return VmEnd::Failed;
+            };
+            with = match step {
+                Yield::Call => {
+                    self.run_script_command(running);
+                    Resume::Reply
+                }
+                Yield::Tick => {
+                    running.ticks += 1;
+                    let used = time_of_slice(&self.ctx, running);
+                    let is_late = used.saturating_sub(last_tick) >= SLICE_NANOS;
+                    last_tick = used;
+                    running.after_tick = if is_late {
+                        Resume::Hurry
+                    } else {
+                        Resume::Continue
+                    };
+                    if used >= limit {
+                        return VmEnd::TimeUp;
+                    }
+                    running.after_tick.clone()
+                }
+                Yield::Log { level, line } => {
+                    if level.is_logged_at(self.ctx.config.logging.loglevel) {
+                        self.ctx.host.log(log_event::SCRIPT_LINE.at(level), &line);
+                    }
+                    Resume::Continue
+                }
+                Yield::AclCheck => {
+                    let words = running.vm.buffers().words.borrow();
+                    let args = words.args();
+                    let command = self.ctx.commands.resolve(&args).ok();
+                    Resume::Permission(
+                        command.map(|command| is_allowed_by_rules(&self.ctx, command, &args)),
+                    )
+                }
+                Yield::Clock => Resume::Clock((self.ctx.stopwatch)()),
+                Yield::Finished(end) => return VmEnd::Finished(end),
+                Yield::Stopped => return VmEnd::Stopped,
+                Yield::Ready | Yield::Compiled(_) => Resume::Continue,
+            };
+        }
+    }
+
+    /// Runs one command that the script calls. The reply goes back to the script.
+    fn run_script_command(&mut self, running: &mut RunningScript) {
+        let buffers = running.vm.buffers();
+        let (words, mut buf) = (buffers.words.take(), buffers.reply.take());
+        buf.clear(REPLY_KEPT_BYTES);
+        buf.limit(self.ctx.reply.buf.most().max(REPLY_KEPT_BYTES));
+        let reply = Reply {
+            buf: &mut buf,
+            protocol: buffers.protocol.get(),
+        };
+        let mut nested = self.nested(self.ctx.conn, self.ctx.db, reply);
+        nested.ctx.propagation.targets = buffers.change_targets.get();
+        // Do not count hot keys here: the request that has called the script counts its keys.
+        let counting = nested.ctx.server.stats.hot_keys.pause();
+        let called = nested.call_from_script(running.script_limits(), &words.args());
+        if let Err(error) = &called {
+            reply_with_error(&mut nested.ctx, error);
+            buffers.is_refused.set(true);
+        }
+        if called.is_ok() && nested.ctx.reply.buf.len() > REPLY_KEPT_BYTES {
+            // The script may hold the largest value that it reads.
+            let input = usize::try_from(nested.ctx.input(&words.args())).unwrap_or(usize::MAX);
+            (buffers.budget_bytes).update(|bytes| bytes.map(|bytes| bytes.max(input)));
+        }
+        let ServerCtx {
+            db,
+            measured_ns,
+            server: Subsystems {
+                mut own_messages, ..
+            },
+            ..
+        } = nested.ctx;
+        let ctx = &mut self.ctx;
+        (ctx.db, ctx.measured_ns) = (db, measured_ns);
+        if !own_messages.is_empty() {
+            ctx.server.own_messages.append(&mut own_messages);
+        }
+        ctx.server.stats.hot_keys.resume(counting);
+        ctx.propagation.targets = ChangeTargets::ALL;
+        buffers.reply.replace(buf);
+        buffers.words.replace(words);
+        running.has_written |= called.is_ok_and(|flags| flags.intersects(Flags::WRITE));
+    }
+
+    /// Runs a command of a script, and returns the flags of the command.
+    ///
+    /// # Errors
+    /// Why the script may not call it.
+    fn call_from_script(
+        &mut self,
+        limits: ScriptLimits<'_>,
+        args: &Args<'_>,
+    ) -> Result<Flags, CmdError> {
+        let is_replay = self.ctx.replays_records();
+        let Ok(command) = find_command(&self.ctx, args) else {
+            if is_replay {
+                self.ctx.server.scripts.unknown_command = Some(args.get(0).into());
+            }
+            return Err(CmdError::fixed(
+                "ERR Unknown Redis command called from script",
+            ));
+        };
+        let ran = self.run(Source::Script(limits), command, args);
+        let ctx = &mut self.ctx;
+        ran.inspect_err(|_| ctx.server.stats.commands[usize::from(command)].rejected += 1)?;
+        if ctx.reply.buf.is_cut() {
+            ctx.reply.buf.clear(REPLY_KEPT_BYTES);
+            reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
+        }
+        let row = ctx.commands.row(command);
+        // Sort unordered replies during replay. Redis 6 and older may record a script instead of its changes, and it
+        // makes the same changes only if it gets the same replies.
+        if is_replay && row.spec.traits.intersects(Traits::LISTS_UNORDERED) {
+            sort_elements(ctx.reply.buf);
+        }
+        Ok(row.flags)
+    }
+
+    /// Suspends a slow script and blocks its client.
+    fn suspend(&mut self, running: RunningScript, command: CommandId, args: &Args<'_>) {
+        debug_assert!(
+            !self.ctx.replays_records(),
+            "the changes after this script would overtake it"
+        );
+        let millis = (self.ctx.stopwatch)().saturating_sub(running.begun) / 1_000_000;
+        let name = self.ctx.server.scripts.name_of(&running.run.callee);
+        let (function, kill) = match &running.run.callee {
+            Callee::Script(_) => (None, "SCRIPT KILL"),
+            Callee::Function(function) => {
+                let busy = BusyFunction {
+                    name: function.name.clone(),
+                    words: args.iter_from(0).map(Bytes::copy_from_slice).collect(),
+                    since: self.ctx.now,
+                };
+                (Some(busy), "FUNCTION KILL")
+            }
+        };
+        let is_debugged = running.debugging.is_some();
+        if !is_debugged {
+            let line = format!(
+                "Slow script detected: still in execution after {millis} milliseconds. You can try \
+                 killing the script using the {kill} command. Script name is: {name}."
+            );
+            let fields = [
+                ("script", LogValue::Text(&name)),
+                ("millis", LogValue::Number(millis)),
+            ];
+            self.ctx
+                .host
+                .log_with(log_event::SCRIPT_BLOCKS, &line, &fields);
+        }
+        self.ctx.server.scripts.busy = Some(BusyScript {
+            has_written: running.has_written,
+            is_killed: false,
+            is_debugged,
+            now: self.ctx.now,
+            function,
+        });
+        self.ctx.server.clients.block(self.ctx.conn, false);
+        debug_assert!(
+            self.suspended_script.is_none(),
+            "another suspended script would never end"
+        );
+        *self.suspended_script = Some(Box::new(SuspendedScript {
+            running,
+            conn: self.ctx.conn,
+            command,
+            args: OwnedArgs::copy_of(args),
+            transaction: None,
+            own_messages: std::mem::take(&mut self.ctx.server.own_messages),
+        }));
+    }
+
+    /// Ends a script: restores the client's state and passes the script's reply on.
+    fn finish_script(
+        &mut self,
+        command: CommandId,
+        running: RunningScript,
+        driven: &VmEnd,
+    ) -> Outcome {
+        self.ctx.command = command;
+        self.ctx.server.scripts.busy = None;
+        self.ctx.server.scripts.is_running = false;
+        self.ctx.db = running.db;
+        let session = self.ctx.session();
+        session.db = running.db;
+        if !running.is_inside_unit {
+            end_unit(&mut self.ctx);
+        }
+        if running.debugging.is_some() {
+            end_debugging(&mut self.ctx, &running);
+        }
+        let VmEnd::Finished(end) = driven else {
+            if running.debugging.is_none() {
+                self.ctx
+                    .server
+                    .scripts
+                    .forget_failed_vm(&running.run.callee);
+            }
+            return Err(CmdError::fixed("ERR the Lua VM has failed"));
+        };
+        let buffers = running.vm.buffers();
+        let outcome = pass_on_result(
+            &mut self.ctx,
+            command,
+            &running.vm,
+            &running.run.callee,
+            end,
+        );
+        if running.debugging.is_some() {
+            return outcome;
+        }
+        buffers.clear_and_shrink();
+        let home = self.ctx.server.scripts.vm_of(&running.run.callee);
+        debug_assert!(
+            home.is_none(),
+            "scripts that were compiled meanwhile would be lost"
+        );
+        *home = Some(running.vm);
+        outcome
+    }
+
+    /// Runs a slice of a suspended script. If it ends, continues its transaction. The client stays blocked
+    /// while `suspended_script` is set afterwards.
+    fn continue_script(&mut self, mut suspended: Box<SuspendedScript>) {
+        debug_assert!(
+            self.ctx.server.scripts.busy.is_some(),
+            "other clients would not know that the server is busy"
+        );
+        let is_killed = (self.ctx.server.scripts.busy.as_ref()).is_some_and(|busy| busy.is_killed);
+        let with = match (is_killed, suspended.running.debugging.is_some()) {
+            (true, _) => Resume::Kill(KillReason::ByUser),
+            (false, false) => suspended.running.after_tick.clone(),
+            (false, true) => match next_debugger_step(&mut self.ctx, &mut suspended) {
+                Some(step) => step,
+                None => {
+                    *self.suspended_script = Some(suspended);
+                    return;
+                }
+            },
+        };
+        self.ctx.server.own_messages = std::mem::take(&mut suspended.own_messages);
+        // All commands of the script see the time at which it began. Otherwise they could find a key that still
+        // exists although its time to live is over.
+        let now = std::mem::replace(&mut self.ctx.now, self.ctx.keyspace.now());
+        if let Some(busy) = &mut self.ctx.server.scripts.busy {
+            busy.now = now;
+        }
+        let running = &mut suspended.running;
+        (running.since, running.ticks) = (self.ctx.measured_ns, 0);
+        let driven = self.run_vm(running, with, SLICE_NANOS);
+        if matches!(driven, VmEnd::TimeUp | VmEnd::Stopped) {
+            match driven {
+                VmEnd::Stopped => show_stop(&mut self.ctx, running),
+                _ => note_pause(&self.ctx, running),
+            }
+            if let Some(busy) = &mut self.ctx.server.scripts.busy {
+                busy.has_written = running.has_written;
+            }
+            suspended.own_messages = std::mem::take(&mut self.ctx.server.own_messages);
+            *self.suspended_script = Some(suspended);
+            return;
+        }
+        self.finish_suspended_script(*suspended, &driven, now);
+    }
+
+    /// Ends a script that was suspended, and continues its transaction. `now` is the time that other commands see
+    /// afterwards.
+    fn finish_suspended_script(&mut self, suspended: SuspendedScript, driven: &VmEnd, now: Now) {
+        // Unblock the client before its transaction continues: another slow script there may block it again.
+        self.ctx.session().flags.clear(SessionFlags::UNBLOCKED);
+        let was_waiting = self.ctx.server.clients.end_wait(self.ctx.conn);
+        debug_assert!(was_waiting, "the client of a suspended script is blocked");
+        let SuspendedScript {
+            running,
+            command,
+            args,
+            mut transaction,
+            ..
+        } = suspended;
+        let mark = self.ctx.reply.buf.mark();
+        let reply_start = note_reply_start(&mut self.ctx);
+        let mut last_write = running.last_write;
+        if let Some(transaction) = &mut transaction {
+            last_write = transaction.last_write;
+            self.ctx.reply.buf.append(&mut transaction.reply);
+        }
+        let start = CommandStart {
+            began_ns: running.begun,
+            reply_bytes: self.ctx.reply.buf.len(),
+            db: self.ctx.db,
+        };
+        let outcome = self.finish_script(command, running, driven);
+        finish_command(&mut self.ctx, command, &args.args(), outcome, start);
+        if self.ctx.propagation.is_recording() {
+            // The script's commands were recorded when they ran, so only its unit (the MULTI/EXEC around them) must
+            // be closed.
+            let changes = self.ctx.keyspace.change_count();
+            end_record(&mut self.ctx, command, &args.args(), changes, start.db);
+        }
+        if let Some(InterruptedTransaction { multi, next, .. }) = transaction {
+            let start = TransactionStart {
+                last_write,
+                output: mark,
+            };
+            self.run_queue(multi, next, start);
+        }
+        if self.ctx.server.scripts.busy.is_none() {
+            self.ctx.now = now;
+            self.ctx.keyspace.set_now(now);
+            let reply_start = reply_start.map(|start| ReplyStart {
+                last_write,
+                ..start
+            });
+            end_late_reply(&mut self.ctx, command, mark, reply_start);
+            self.ctx.session().flags.clear(SessionFlags::REPLY_SKIP);
+            self.serve_ready_keys();
+        }
+    }
+}
+
+/// How long the script or its current slice has run, in nanoseconds.
+pub(super) fn time_of_slice(ctx: &ServerCtx<'_>, running: &RunningScript) -> u64 {
+    match (ctx.stopwatch)().saturating_sub(running.since) {
+        0 => running.ticks.saturating_mul(TICK_NANOS),
+        measured => measured,
+    }
+}
+
+/// Whether there is a suspended script that can continue now: it does not wait for a debugger command.
+pub(crate) fn is_script_ready(server: &ServerState) -> bool {
+    let script = server.suspended_script.as_ref();
+    script.is_some_and(|script| !script.waits_for_client())
+}
+
+/// Runs this turn's slice of the suspended script. Returns its client if the script has ended.
+pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
+    let suspended = server.suspended_script.take()?;
+    let conn = suspended.conn;
+    server.as_client(conn, |dispatcher| dispatcher.continue_script(suspended));
+    if server.suspended_script.is_some() {
+        return None;
+    }
+    if let Some(row) = server.clients.get_mut(conn) {
+        row.session.last_active = server.now.monotonic;
+    }
+    Some(conn)
+}
+
+/// Tells `vm` the limits of the script that it runs next.
+fn give_budget(ctx: &mut ServerCtx<'_>, vm: &LuaVm, args: &Args<'_>) {
+    let (limits, buffers) = (ctx.limits(), vm.buffers());
+    let bytes = limits.memory.saturating_add(request_input(args));
+    let most = limits
+        .memory
+        .saturating_add(ctx.config.memory.maxmemory.bytes);
+    let free = ctx.growth_limit(most).saturating_sub(limits.memory);
+    buffers.budget_bytes.set(usize::try_from(bytes).ok());
+    buffers
+        .free_bytes
+        .set(usize::try_from(free).unwrap_or(usize::MAX));
+    buffers.budget_steps.set(usize::try_from(limits.steps).ok());
+}

@@ -1,0 +1,10 @@
+//! Lua scripts and functions: EVAL, FCALL and the debugger. The VM is in `dovetail_lua`.
+
+pub(crate) mod commands;
+mod debugger;
+mod eval;
+pub(crate) mod function_commands;
+mod reply;
+
+pub(crate) use debugger::{end_debug_child, next_relay, relay_to_children};
+pub(crate) use eval::{ScriptEnd, SuspendedScript, is_script_ready, run_script_slice};

@@ -1,0 +1,100 @@
+//! Writes the reply of a script, and counts its errors in the statistics.
+
+use super::eval::REPLY_KEPT_BYTES;
+use crate::ctx::ServerCtx;
+use dovetail_base::number::parse_i64;
+use dovetail_command::{CmdError, CommandId, Outcome};
+use dovetail_lua::{Callee, LuaVm, NestedErrors, ScriptOutcome};
+use dovetail_resp::ReplyBuf;
+
+/// Gives the result of a script that has ended to its client.
+pub(super) fn pass_on_result(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    vm: &LuaVm,
+    callee: &Callee,
+    end: &ScriptOutcome,
+) -> Outcome {
+    let buffers = vm.buffers();
+    match end {
+        ScriptOutcome::Replied => {
+            ctx.reply.buf.append(&mut buffers.result.borrow_mut());
+            count_nested(ctx, command, &buffers.nested.take());
+            Ok(())
+        }
+        ScriptOutcome::RepliedError { counted } => {
+            let line = buffers.result.borrow().to_vec();
+            let line = line.strip_prefix(b"-").unwrap_or(&line);
+            let line = line.strip_suffix(b"\r\n").unwrap_or(line);
+            reply_with_script_error(ctx, command, line.to_vec(), *counted)
+        }
+        ScriptOutcome::Failed { counted } => {
+            let mut line = buffers.text.borrow().clone();
+            if let Some((name, at)) = buffers.place.borrow_mut().take() {
+                let script = ctx.server.scripts.name_of(callee);
+                line.extend_from_slice(format!(" script: {script}, on {name}:{at}.").as_bytes());
+            }
+            reply_with_script_error(ctx, command, line, *counted)
+        }
+    }
+}
+
+/// Counts errors inside the script's reply as failures: one for each error that came from a command,
+/// and one for all errors that the script made itself.
+fn count_nested(ctx: &mut ServerCtx<'_>, command: CommandId, nested: &NestedErrors) {
+    let stats = &mut *ctx.server.stats;
+    stats.commands[usize::from(command)].failed +=
+        nested.counted + u64::from(!nested.uncounted.is_empty());
+    for word in &nested.uncounted {
+        stats.counters.count_error(&String::from_utf8_lossy(word));
+    }
+}
+
+/// Replies with the script's error. `counted` says that it came from a command of the script and is in
+/// the statistics already.
+fn reply_with_script_error(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    line: Vec<u8>,
+    counted: bool,
+) -> Outcome {
+    if counted {
+        ctx.server.stats.commands[usize::from(command)].failed += 1;
+        ctx.reply.error(&line);
+        return Ok(());
+    }
+    Err(CmdError::Bytes(line.into()))
+}
+
+/// Sorts the elements of a reply whose order is not defined. Redis 6 and older do this when they record a script
+/// itself, so that it behaves the same on every server.
+pub(super) fn sort_elements(reply: &mut ReplyBuf) {
+    let text = reply.to_vec();
+    let mut elements = Vec::new();
+    let Some(header) = text
+        .iter()
+        .position(|byte| *byte == b'\n')
+        .map(|end| end + 1)
+    else {
+        return;
+    };
+    let mut rest = &text[header..];
+    // Each element is a bulk string: `$<length>`, and the bytes in a line of their own.
+    while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
+        let len = parse_i64(&rest[1..end.saturating_sub(1).max(1)]);
+        let len = len.and_then(|len| usize::try_from(len).ok());
+        let Some((element, after)) = len.and_then(|len| rest.split_at_checked(end + 1 + len + 2))
+        else {
+            return;
+        };
+        elements.push((&element[end + 1..element.len() - 2], element));
+        rest = after;
+    }
+    elements.sort_unstable();
+    reply.clear(REPLY_KEPT_BYTES);
+    reply.tail().extend_from_slice(&text[..header]);
+    for (_, element) in elements {
+        reply.tail().extend_from_slice(element);
+    }
+    debug_assert_eq!(reply.len(), text.len(), "the reply has lost an element");
+}

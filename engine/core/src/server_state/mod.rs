@@ -1,0 +1,442 @@
+//! The state that all parts of the engine share.
+//!
+//! A part keeps its own state to itself, and gets the [`ServerState`] when it has an event or its turn. Commands see the same state
+//! through a [`ServerCtx`].
+
+mod output;
+mod slice;
+
+pub(crate) use slice::{Pace, TimeSlice, cron_period};
+
+use crate::EngineOptions;
+use crate::blocking::Blocked;
+use crate::client::{Clients, SessionFlags, WritePause, pause_writes, resume_writes};
+use crate::cluster::SlotMigrations;
+use crate::ctx::{ServerCtx, ServerSpec, Subsystems};
+use crate::dispatch::{Dispatcher, Effects, Reload};
+use crate::evict::Eviction;
+use crate::migrate::Migration;
+use crate::outbound::Outgoing;
+use crate::persistence::PersistenceState;
+use crate::pubsub::Pubsub;
+use crate::replication::{Replication, ReplicationId};
+use crate::scripting::SuspendedScript;
+use crate::stats::Stats;
+use crate::tiering::Fetching;
+use crate::tracking::Tracking;
+use dovetail_acl::Acl;
+use dovetail_base::crc64::checksum;
+use dovetail_base::ids::PRIMARY;
+use dovetail_base::rng::Rng;
+use dovetail_base::{ConnId, Micros, Now};
+use dovetail_cluster::{ClusterBus, NodeId};
+use dovetail_command::ctx::Stopwatch;
+use dovetail_command::module::shards::Fanout;
+use dovetail_command::module::{self, Module, ModuleStates};
+use dovetail_command::{CommandTable, Propagation, Spec};
+use dovetail_config::{Config, ShutdownOptions};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_lua::Scripts;
+use dovetail_memory::PageSource;
+use dovetail_resp::{Reply, ReplyBuf};
+use dovetail_seam::eviction::PolicyEntry;
+use dovetail_seam::host::{Host, HostError, ProcessInfo};
+use dovetail_seam::log_event::LogLevel;
+use dovetail_seam::machine::Outbox;
+use dovetail_seam::outbound::OutboundConnections;
+use output::Outputs;
+use slice::Budget;
+use std::path::Path;
+use std::rc::Rc;
+
+/// The connection id under which the server acts without a client.
+const INTERNAL: ConnId = ConnId {
+    slot: u32::MAX,
+    generation: u32::MAX,
+};
+
+/// The state of the shutdown of the process.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Shutdown {
+    /// There is no shutdown.
+    #[default]
+    Running,
+    /// The process ends after this turn.
+    Requested(ShutdownOptions),
+    /// The event loop may end.
+    Done,
+    /// The event loop ends because of this error.
+    Failed(String),
+}
+
+/// The work that commands leave for other parts, which do it at the end of the turn.
+#[derive(Debug, Default)]
+pub(crate) struct PendingWork {
+    /// A MIGRATE that has not begun yet, and its client.
+    pub(crate) migration: Option<(Box<Migration>, ConnId)>,
+    /// The inquiries that have not begun yet, each with its client and the number of that client's request.
+    pub(crate) fanouts: Vec<(ConnId, u64, Box<Fanout>)>,
+    /// The nodes that have got slots from this one, and have not been sent the states of the modules yet.
+    pub(crate) migration_targets: Vec<NodeId>,
+    /// A DEBUG RELOAD or DEBUG LOADAOF, and its client.
+    pub(crate) reload: Option<(Reload, ConnId)>,
+    /// Whether DEBUG PAUSE-CRON has stopped the periodic work.
+    pub(crate) is_cron_paused: bool,
+    pub(crate) shutdown: Shutdown,
+}
+
+/// The shared state of the engine: everything that a part may use besides its own state.
+pub(crate) struct ServerState {
+    /// When the present turn began.
+    pub(crate) now: Now,
+    pub(crate) stopwatch: Stopwatch,
+    pub(crate) budget: Budget,
+
+    // The following fields are documented in `ServerCtx`.
+    pub(crate) keyspace: Keyspace,
+    pub(crate) clients: Clients,
+    pub(crate) pubsub: Pubsub,
+    pub(crate) tracking: Tracking,
+    pub(crate) acl: Acl,
+    pub(crate) scripts: Scripts,
+    pub(crate) config: Config,
+    pub(crate) cluster: Option<Box<ClusterBus>>,
+    pub(crate) migrations: SlotMigrations,
+    pub(crate) commands: CommandTable,
+    pub(crate) modules: ModuleStates,
+    pub(crate) stats: Stats,
+    pub(crate) rng: Rng,
+    pub(crate) host: Box<dyn Host>,
+    identity: ProcessInfo,
+    pub(crate) effects: Effects,
+    pub(crate) propagation: Propagation,
+    pub(crate) persistence: PersistenceState,
+    pub(crate) replication: Replication,
+
+    // The following fields are documented in `Dispatcher`.
+    pub(crate) blocked: Blocked,
+    pub(crate) eviction: Eviction,
+    pub(crate) fetching: Fetching,
+    pub(crate) suspended_script: Option<Box<SuspendedScript>>,
+    pub(crate) debug_children: Vec<ConnId>,
+    pub(crate) outbound: OutboundConnections<Outgoing>,
+    pub(crate) out: Outbox,
+    pub(crate) pending: PendingWork,
+
+    pub(crate) outputs: Outputs,
+    /// The primary's snapshot is being loaded while the old dataset is still served.
+    pub(crate) is_loading_beside: bool,
+    /// The reply buffer for when the server acts without a client. It stays empty.
+    no_replies: ReplyBuf,
+}
+
+impl ServerState {
+    /// Creates a world with an empty dataset.
+    ///
+    /// # Errors
+    /// If a `rename-command` directive or the ACL rules of a user are invalid.
+    pub(crate) fn new(options: EngineOptions) -> Result<Self, String> {
+        let commands = command_table(&options)?;
+        let mut config = options.config;
+        let mut host = options.host;
+        let seed = options.seed;
+        let acl = users(&commands, &config, &mut *host)?;
+        let mut rng = Rng::new(seed);
+        let tracking = Tracking::new(seed, Rc::clone(&options.pages));
+        let is_node = options.cluster.is_some();
+        let pages = options.pages;
+        let mut keyspace = empty_keyspace(&config, is_node, rng.bits(), pages, options.policies);
+        keyspace.set_module_types(module::types_of(options.modules)?);
+        let mut persistence = PersistenceState::new(
+            options.persistence,
+            options.disk,
+            &mut config,
+            options.identity.pid,
+        )?;
+        if let Some(mut store) = options.cold {
+            let limits = keyspace.limits(&config.encodings);
+            let program = Path::new(&options.identity.executable);
+            persistence
+                .start_cold_store(&mut *store, &config, program, &limits.modules)
+                .map_err(|why| format!("Can't start the store for cold values: {why}"))?;
+            let min_bytes = config.tiered.min_value_size as usize;
+            Tier::attach(&mut keyspace, store, min_bytes, limits);
+        }
+        keyspace.configure(&config);
+        let mut stats = Stats::new(commands.len());
+        stats.apply(&config);
+        let id = ReplicationId::draw(&mut rng);
+        let mut replication = Replication::new(id, options.ack_policies, &config);
+        replication.add_links(options.replication_links);
+        Ok(Self {
+            now: keyspace.now(),
+            stopwatch: options.stopwatch,
+            budget: Budget::default(),
+            keyspace,
+            clients: Clients::new(rng.bits()),
+            pubsub: Pubsub::new(rng.bits()),
+            tracking,
+            acl,
+            blocked: Blocked::new(rng.bits()),
+            scripts: Scripts::new(rng.bits()).with_debugger(options.open_debugger),
+            config,
+            cluster: options.cluster,
+            migrations: SlotMigrations::default(),
+            commands,
+            modules: ModuleStates::open(options.modules, options.indexes, !seed),
+            stats,
+            rng,
+            host,
+            identity: options.identity,
+            effects: Effects::default(),
+            propagation: Propagation::default(),
+            persistence,
+            replication,
+            eviction: Eviction::default(),
+            fetching: Fetching::default(),
+            suspended_script: None,
+            debug_children: Vec::new(),
+            outbound: OutboundConnections::default(),
+            out: Outbox::default(),
+            pending: PendingWork::default(),
+            outputs: Outputs::default(),
+            is_loading_beside: false,
+            no_replies: ReplyBuf::new(),
+        })
+    }
+
+    /// The context of the server itself, without a client.
+    pub(crate) fn ctx(&mut self) -> ServerCtx<'_> {
+        self.lend(INTERNAL, None, 0).ctx
+    }
+
+    /// A runner for the server itself, without a client.
+    pub(crate) fn own_dispatcher(&mut self) -> Dispatcher<'_> {
+        self.lend(INTERNAL, None, (self.stopwatch)())
+    }
+
+    /// A runner for the commands of `conn`, which writes their replies to `replies`.
+    pub(crate) fn dispatcher<'a>(
+        &'a mut self,
+        conn: ConnId,
+        replies: &'a mut ReplyBuf,
+    ) -> Dispatcher<'a> {
+        self.lend(conn, Some(replies), (self.stopwatch)())
+    }
+
+    /// Calls `run` with a runner for a client. The replies are sent to the client.
+    pub(crate) fn as_client<T>(
+        &mut self,
+        id: ConnId,
+        run: impl FnOnce(&mut Dispatcher<'_>) -> T,
+    ) -> T {
+        let mut output = self.take_output(id);
+        let result = run(&mut self.dispatcher(id, &mut output));
+        self.return_output(id, output);
+        result
+    }
+
+    /// Like [`Self::dispatcher`], for a caller that has just read the stopwatch.
+    #[inline]
+    pub(crate) fn lend<'a>(
+        &'a mut self,
+        conn: ConnId,
+        replies: Option<&'a mut ReplyBuf>,
+        measured_ns: u64,
+    ) -> Dispatcher<'a> {
+        let (db, protocol, touching) = match self.clients.get(conn) {
+            Some(row) => {
+                let no_touch = row.session.flags.intersects(SessionFlags::NO_TOUCH);
+                (row.session.db, row.session.protocol, !no_touch)
+            }
+            None => Default::default(),
+        };
+        debug_assert!(
+            db.index() < self.keyspace.count(),
+            "{conn:?} has selected a database that does not exist"
+        );
+        self.keyspace.set_touching(touching);
+        let buf = replies.unwrap_or(&mut self.no_replies);
+        Dispatcher {
+            ctx: ServerCtx {
+                reply: Reply { buf, protocol },
+                db,
+                conn,
+                now: self.keyspace.now().max_of(self.now),
+                keyspace: &mut self.keyspace,
+                acl: &mut self.acl,
+                config: &mut self.config,
+                rng: &mut self.rng,
+                propagation: &mut self.propagation,
+                commands: &self.commands,
+                modules: &self.modules,
+                host: &mut *self.host,
+                command: u16::MAX,
+                first_key_hash: None,
+                stopwatch: self.stopwatch,
+                measured_ns,
+                server: Subsystems {
+                    clients: &mut self.clients,
+                    pubsub: &mut self.pubsub,
+                    tracking: &mut self.tracking,
+                    scripts: &mut self.scripts,
+                    cluster: &mut self.cluster,
+                    migrations: &mut self.migrations,
+                    stats: &mut self.stats,
+                    identity: &self.identity,
+                    effects: &mut self.effects,
+                    persistence: &mut self.persistence,
+                    replication: &mut self.replication,
+                    own_messages: ReplyBuf::new(),
+                },
+            },
+            blocked: &mut self.blocked,
+            eviction: &mut self.eviction,
+            fetching: &mut self.fetching,
+            suspended_script: &mut self.suspended_script,
+            debug_children: &mut self.debug_children,
+            outbound: &mut self.outbound,
+            out: &mut self.out,
+            pending: &mut self.pending,
+        }
+    }
+
+    /// Turns on or off the recording of writes for the log and the replicas.
+    pub(crate) fn set_recording(&mut self, is_wanted: bool) {
+        self.propagation.set_recording(is_wanted);
+        self.keyspace.records_removed = is_wanted || self.tracking.is_on();
+    }
+
+    /// Begins or ends the write pause of the operation `by`. Does nothing if the pause is in that state already.
+    pub(crate) fn set_write_pause(&mut self, by: WritePause, is_wanted: bool) {
+        match (self.clients.has_write_pause(by), is_wanted) {
+            (false, true) => pause_writes(&mut self.ctx(), by),
+            (true, false) => resume_writes(&mut self.ctx(), by),
+            _ => {}
+        }
+    }
+
+    /// Recomputes which commands are refused because of the state of replication.
+    pub(crate) fn update_restriction(&mut self) {
+        self.replication
+            .update_restriction(self.now.monotonic, &self.config);
+    }
+
+    /// The memory in use: the bytes that the process has allocated, minus the free space in the keyspace's pages.
+    pub(crate) fn used_memory(&mut self) -> u64 {
+        let held = self.host.used_memory();
+        held.saturating_sub(self.keyspace.idle_memory())
+    }
+
+    /// Whether there is no dataset to serve, because it is being loaded.
+    pub(crate) const fn is_loading(&self) -> bool {
+        self.persistence.is_loading()
+    }
+
+    /// Whether a dataset is being loaded, perhaps beside one that is served.
+    pub(crate) const fn is_loading_any(&self) -> bool {
+        self.is_loading() || self.is_loading_beside
+    }
+
+    /// The value of `repl-timeout`, as a duration.
+    pub(crate) fn repl_timeout(&self) -> Micros {
+        Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
+    }
+
+    /// Whether changes from the primary or from a move of slots must wait: for a slow script, a pause, or a long
+    /// computation. They run before the next long computation begins.
+    pub(crate) fn must_stream_wait(&self) -> bool {
+        self.scripts.busy.is_some()
+            || (self.clients.pause.is_some() && self.replication.is_replica())
+            // The write pause after a restart does not count: it holds back only clients, while the server gets its
+            // lost changes back.
+            || self.clients.has_other_write_pause(WritePause::RestartCheck)
+            || (self.clients.computation().is_some() && !self.clients.has_result_for(PRIMARY))
+    }
+
+    /// Whether lines of this level are logged.
+    pub(crate) fn is_level_logged(&self, level: LogLevel) -> bool {
+        level.is_logged_at(self.config.logging.loglevel)
+    }
+
+    /// Whether `nodes.conf` is up to date with the state of the cluster.
+    #[inline]
+    pub(crate) fn is_cluster_settled(&self) -> bool {
+        let bus = self.cluster.as_deref();
+        bus.is_none_or(ClusterBus::is_settled)
+    }
+
+    /// The version of `nodes.conf` that is on disk.
+    pub(crate) fn saved_cluster_version(&self) -> u64 {
+        let bus = self.cluster.as_deref();
+        bus.map_or(u64::MAX, ClusterBus::saved_version)
+    }
+
+    /// Whether a hash slot has keys here.
+    pub(crate) fn has_keys_in(&self, slot: u16) -> bool {
+        let mut dbs = self.keyspace.iter().filter(|db| !db.is_empty());
+        dbs.any(|db| db.count_in_slot(slot) > 0)
+    }
+
+    /// Whether the process ends after this turn: no further request is run.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        matches!(self.pending.shutdown, Shutdown::Requested(_))
+    }
+}
+
+/// All commands, with the names that the configuration gives them.
+fn command_table(options: &EngineOptions) -> Result<CommandTable, &'static str> {
+    let config = &options.config;
+    let mut commands =
+        CommandTable::new(options.server_families, options.families, options.modules);
+    for rename in &config.security.rename_command.0 {
+        commands.rename(&rename.from, &rename.to)?;
+    }
+    debug_assert!(
+        commands.len() < usize::from(u16::MAX),
+        "the last number stands for no command"
+    );
+    Ok(commands)
+}
+
+/// The users that the configuration or the ACL file defines.
+fn users(commands: &CommandTable, config: &Config, host: &mut dyn Host) -> Result<Acl, String> {
+    let security = &config.security;
+    let mut acl = Acl::new(commands.catalog(), security)?;
+    if !security.aclfile.is_empty() {
+        let loaded = acl.load_file(security, |path| {
+            let text = host.read_acl_file(path);
+            text.map_err(|HostError(why)| why)
+        });
+        loaded.map_err(|why| format!("Aborting Redis startup because of ACL errors: {why}"))?;
+    }
+    Ok(acl)
+}
+
+/// Databases without keys, with the configured notifications. `is_node`: whether the server is a
+/// node of a cluster. `seed` decides the hashing, unless `hash-seed` does.
+fn empty_keyspace(
+    config: &Config,
+    is_node: bool,
+    seed: u64,
+    pages: Rc<dyn PageSource>,
+    policies: &'static [PolicyEntry],
+) -> Keyspace {
+    let databases = config.databases();
+    let chosen = &config.memory.hash_seed;
+    let seed = if chosen.is_empty() {
+        seed
+    } else {
+        checksum(chosen.expose())
+    };
+    let mut keyspace = if is_node {
+        Keyspace::with_slots(databases, seed, pages)
+    } else {
+        Keyspace::new(databases, seed, pages)
+    };
+    keyspace.set_notify(config.observe.notify_keyspace_events);
+    keyspace.set_available_policies(policies);
+
+    keyspace
+}

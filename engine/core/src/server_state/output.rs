@@ -1,0 +1,138 @@
+//! The output of connections: the buffers that replies are written to, and closing a connection with a reason.
+
+use super::ServerState;
+use crate::client::{ClientLimit, SessionFlags};
+use dovetail_base::ConnId;
+use dovetail_resp::ReplyBuf;
+use dovetail_seam::log_event::{self, LogEvent, LogValue};
+
+/// Empty output buffers larger than this are freed.
+const SPARE_BYTES_MAX: usize = 64 * 1024;
+/// The number of empty output buffers that are kept for reuse.
+const SPARES_MAX: usize = 1024;
+
+/// The state of output that all connections share.
+#[derive(Debug, Default)]
+pub(crate) struct Outputs {
+    /// Empty buffers, for the next connections that get a reply.
+    pub(crate) spare: Vec<ReplyBuf>,
+    /// The connections whose replies wait for the log or for replicas.
+    pub(crate) delayed: Vec<ConnId>,
+    pub(crate) limit: ClientLimit,
+}
+
+impl ServerState {
+    /// Closes a connection whose replies were truncated because they exceeded the output limit.
+    #[cold]
+    fn close_after_cut(&mut self, id: ConnId, output: ReplyBuf) {
+        drop(output);
+        // Otherwise the allocator would keep the pages of this buffer, and use new pages for the next buffer.
+        self.host.purge_memory();
+        self.stats.counters.output_limit_closes += 1;
+        let (room, directive) = self
+            .outputs
+            .limit
+            .output_room(id, &self.clients, &self.config);
+        let reason = format!("output of more than {room} bytes is over {directive}");
+        self.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
+    }
+
+    /// Logs why and closes a connection at the end of the turn, without sending its replies.
+    pub(crate) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
+        if let Some(conn) = self.clients.get(id) {
+            if self.is_level_logged(event.level) {
+                let peer = conn.session.peer_text();
+                let line = format!("Closing client addr={peer}: {reason}");
+                let fields = [
+                    ("client", LogValue::Text(&peer)),
+                    ("reason", LogValue::Text(reason)),
+                ];
+                self.host.log_with(event, &line, &fields);
+            }
+            self.clients.close_now(id);
+        }
+    }
+
+    /// Adds bytes to the output of a connection, if it exists.
+    pub(crate) fn append_output(&mut self, id: ConnId, bytes: &[u8]) {
+        if let Some(conn) = self.clients.conn_to_write_to(id) {
+            conn.output.tail().extend_from_slice(bytes);
+        }
+    }
+
+    /// Whether a connection has less than `most` bytes of unsent output, so that it can be given more.
+    pub(crate) fn has_output_room(&self, id: ConnId, most: usize) -> bool {
+        let conn = self.clients.get(id);
+        conn.is_some_and(|conn| {
+            conn.output_bytes() < most && !conn.session.flags.intersects(SessionFlags::CLOSE_ASAP)
+        })
+    }
+
+    /// Takes the connection's output buffer, or a spare one if that is empty, to write replies to.
+    pub(crate) fn take_output(&mut self, id: ConnId) -> ReplyBuf {
+        let mut output = self.take_unlimited_output(id);
+        let (room, _) = self
+            .outputs
+            .limit
+            .output_room(id, &self.clients, &self.config);
+        output.limit(room);
+        output
+    }
+
+    #[inline]
+    fn take_unlimited_output(&mut self, id: ConnId) -> ReplyBuf {
+        let own = self
+            .clients
+            .get_mut(id)
+            .map(|conn| std::mem::take(&mut conn.output));
+        match own {
+            Some(output) if !output.is_empty() => {
+                self.clients.note_replies(output.capacity(), 0);
+                output
+            }
+            _ => match self.outputs.spare.pop() {
+                Some(output) => {
+                    debug_assert!(
+                        output.is_empty(),
+                        "{id:?} would get the reply of another client"
+                    );
+                    self.clients.note_spare_used(output.capacity());
+                    output
+                }
+                None => ReplyBuf::new(),
+            },
+        }
+    }
+
+    /// Gives the output buffer back. What it contains is sent at the end of the turn.
+    pub(crate) fn return_output(&mut self, id: ConnId, mut output: ReplyBuf) {
+        if output.is_cut() {
+            return self.close_after_cut(id, output);
+        }
+        if output.is_empty() {
+            self.keep_spare_buffer(output);
+            return;
+        }
+        if let Some(conn) = self.clients.conn_to_write_to(id) {
+            // Messages may have been written to the connection while its buffer was taken: they follow the replies.
+            let before = conn.output.capacity();
+            output.append(&mut conn.output);
+            let now = output.capacity();
+            conn.output = output;
+            self.clients.note_replies(before, now);
+        }
+    }
+
+    /// Keeps an output buffer for reuse, unless it is large or enough are kept.
+    pub(crate) fn keep_spare_buffer(&mut self, mut output: ReplyBuf) {
+        if self.outputs.spare.len() < SPARES_MAX {
+            output.clear(SPARE_BYTES_MAX);
+            debug_assert!(
+                output.capacity() <= SPARE_BYTES_MAX,
+                "idle buffers would use much memory"
+            );
+            self.clients.note_spare(output.capacity());
+            self.outputs.spare.push(output);
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! SHUTDOWN: ends the process.
+
+use crate::ctx::{ServerCtx, ServerSpec, server_spec};
+use crate::replication::roles;
+use dovetail_command::ctx::BlockedOn;
+use dovetail_command::options::is;
+use dovetail_command::rows::ADMIN;
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Flags, Group, Outcome, Server as _, Wait, refuse};
+use dovetail_config::ShutdownOptions;
+use dovetail_resp::Args;
+
+pub(crate) const SPECS: &[ServerSpec] = &[server_spec("shutdown", -1, shutdown)
+    .traits(Traits::SAVES_UNLESS_NOSAVE.union(Traits::LEAVES_PRIMARY))
+    .of(Group::Server, "1.0.0", "O(1)")
+    .flags(ADMIN.union(Flags::NO_MULTI).union(Flags::ALLOW_BUSY))
+    .history(&[("7.0.0", "`NOW`, `FORCE` and `ABORT`.")])
+    .doc(
+        "[NOSAVE | SAVE] [NOW] [FORCE] [SAFE] [FAILOVER] [ABORT]",
+        "Ends the server; ABORT cancels a shutdown in progress.",
+    )];
+
+/// Replies: nothing when the server exits. Errors: ABORT finds no shutdown in progress; the dataset cannot be saved;
+/// SAFE forbids the shutdown. FORCE overrides the last two.
+fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let mut options = ShutdownOptions::default();
+    let mut abort = false;
+    for word in args.iter_from(1) {
+        match options.named(word) {
+            Some(option) => *option = true,
+            None if is(word, "abort") => abort = true,
+            None => return Err(CmdError::Syntax),
+        }
+    }
+    let contradicts = abort && options != ShutdownOptions::default();
+    if contradicts || (options.save && options.nosave) {
+        return Err(CmdError::Syntax);
+    }
+    if abort {
+        let waits_for_log = ctx.server.persistence.take_deferred_shutdown().is_some();
+        if ctx.server.replication.pending_shutdown().is_none() && !waits_for_log {
+            return refuse("ERR No shutdown in progress.");
+        }
+        ctx.server.effects().abort_shutdown = true;
+        ctx.reply.ok();
+    } else if roles::defer_shutdown(ctx, options) {
+        debug_assert!(
+            ctx.server.replication.pending_shutdown().is_some(),
+            "the client would wait for a shutdown that never comes"
+        );
+        ctx.server.wait(Wait::Event(BlockedOn::Shutdown, None));
+    } else {
+        ctx.server.effects().shutdown = Some(options);
+    }
+    Ok(())
+}

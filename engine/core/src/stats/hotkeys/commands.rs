@@ -1,0 +1,231 @@
+//! HOTKEYS: the keys that clients use most.
+//!
+//! Source: redis.io/commands/hotkeys, and replies of Redis 8.6. LIST is an addition: its entries are those of HOTKEYS GET
+//! in Valkey 9.2.
+
+use super::top_keys::TopKey;
+use super::tracker::{Session, SessionOptions, SessionUsage};
+use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};
+use dovetail_base::Micros;
+use dovetail_command::options::{Options, is, parse_as, parse_positive};
+use dovetail_command::rows::SPECIAL;
+use dovetail_command::{CmdError, Flags, Group, Outcome, refuse};
+use dovetail_resp::{Args, Reply};
+
+const COST: &str = "O(K) where K is the number of keys";
+
+/// The default COUNT of HOTKEYS START: how many keys are reported.
+const COUNT: usize = 10;
+const COUNT_MAX: u64 = 64;
+/// The largest DURATION that HOTKEYS START accepts, in seconds.
+const DURATION_MAX: u64 = 1_000_000;
+const SAMPLE_MAX: u64 = i32::MAX as u64;
+
+const fn sub(name: &'static str, arity: i16, run: ServerHandler) -> ServerSpec {
+    server_spec(name, arity, run)
+        .of(Group::Server, "8.6.0", "O(1)")
+        .flags(Flags::ADMIN.union(Flags::NOSCRIPT))
+        .tips(&["request_policy:special"])
+}
+
+pub(crate) const SPECS: &[ServerSpec] = &[container("hotkeys", Group::Server, "8.6.0")
+    .doc("", "Shows the keys that clients use most.")
+    .subcommands(&[
+        sub("get", 2, get)
+            .cost(COST)
+            .tips(SPECIAL)
+            .doc("", "Returns what the session has counted so far."),
+        help(Group::Server, "8.6.0"),
+        sub("list", 2, list)
+            .cost(COST)
+            .tips(&["nondeterministic_output", "request_policy:special"])
+            .doc(
+                "",
+                "Returns the keys that each get at least 1% of the requests now, without a session.",
+            ),
+        sub("reset", 2, reset).doc("", "Forgets the results of a session that has ended."),
+        sub("start", -2, start).doc(
+            "METRICS count [CPU] [NET] [COUNT k] [DURATION seconds] [SAMPLE ratio] \
+             [SLOTS count slot [slot ...]]",
+            "Starts a session, which counts the time and the bytes that each key costs.",
+        ),
+        sub("stop", 2, stop).doc("", "Ends the session, and keeps its results."),
+    ])];
+
+fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    let session = ctx.server.stats.hot_keys.session.as_ref();
+    if session.is_some_and(|session| session.is_active()) {
+        return refuse("ERR hotkey tracking session already in progress");
+    }
+    let mut words = Options::from(args, 2);
+    if !words.take("metrics") || words.left() == 0 {
+        return refuse("ERR METRICS parameter is required");
+    }
+    let mut options = metrics(&mut words)?;
+    while let Some(word) = words.next() {
+        let mut number = |most: u64, refusal: &'static str| {
+            let number = parse_as(words.value()?).filter(|number| (1..=most).contains(number));
+            number.ok_or(CmdError::fixed(refusal))
+        };
+        if is(word, "count") {
+            let count = number(COUNT_MAX, "ERR COUNT must be between 1 and 64")?;
+            options.count = usize::try_from(count).unwrap_or(COUNT);
+        } else if is(word, "duration") {
+            let refusal = "ERR DURATION must be between 1 and 1000000";
+            options.duration = Some(Micros::from_secs(number(DURATION_MAX, refusal)?));
+        } else if is(word, "sample") {
+            options.sample_ratio = number(SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
+        } else if is(word, "slots") && words.left() > 0 {
+            return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
+        } else {
+            return Err(CmdError::Syntax);
+        }
+    }
+    let cpu = ctx.host.process_stats().cpu;
+    ctx.server
+        .stats
+        .hot_keys
+        .start_session(options, ctx.now, cpu);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Parses the option METRICS of HOTKEYS START: a count, followed by CPU, NET or both. The other options get their
+/// defaults.
+fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
+    let count = parse_positive(words.value()?).filter(|count| *count <= 2);
+    let count = count.ok_or("ERR METRICS count must be > 0 and <= 2")?;
+    if words.left() < count {
+        return refuse("ERR METRICS count does not match number of metric types provided");
+    }
+    let (mut cpu, mut net) = (false, false);
+    for _ in 0..count {
+        let word = words.value()?;
+        let (metric, twice) = if is(word, "cpu") {
+            (&mut cpu, "ERR METRICS CPU defined more than once!")
+        } else if is(word, "net") {
+            (&mut net, "ERR METRICS NET defined more than once!")
+        } else {
+            return refuse("ERR METRICS no valid metrics passed. Supported: CPU|NET");
+        };
+        if *metric {
+            return refuse(twice);
+        }
+        *metric = true;
+    }
+    Ok(SessionOptions {
+        cpu,
+        net,
+        count: COUNT,
+        duration: None,
+        sample_ratio: 1,
+    })
+}
+
+/// Replies: OK, or null if no session is running.
+fn stop(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let cpu = ctx.host.process_stats().cpu;
+    if ctx
+        .server
+        .stats
+        .hot_keys
+        .stop_session(ctx.now.monotonic, cpu)
+    {
+        ctx.reply.ok()
+    } else {
+        ctx.reply.null()
+    }
+    Ok(())
+}
+
+fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let session = &mut ctx.server.stats.hot_keys.session;
+    if session.as_ref().is_some_and(|session| session.is_active()) {
+        return refuse("ERR hotkey tracking session in progress, stop tracking first");
+    }
+    *session = None;
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Replies: an array with a map for each key, the hottest one first.
+fn list(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let keys = ctx.server.stats.hot_keys.hottest(ctx.now.monotonic);
+    ctx.reply.array(keys.len());
+    for key in keys {
+        ctx.reply.map(3);
+        ctx.reply.field("key").bulk(key.name);
+        ctx.reply.field("db").unsigned(u64::from(key.db.0));
+        ctx.reply.field("qps").unsigned(key.rate);
+    }
+    Ok(())
+}
+
+/// Replies: an array with one map, or null if there was no session.
+fn get(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let cpu = ctx.host.process_stats().cpu;
+    let Some(session) = ctx.server.stats.hot_keys.session.as_ref() else {
+        ctx.reply.null();
+        return Ok(());
+    };
+    let usage = session.usage(ctx.now.monotonic, cpu);
+    write_session(&mut ctx.reply, session, usage);
+    Ok(())
+}
+
+fn write_session(reply: &mut Reply<'_>, session: &Session, usage: SessionUsage) {
+    let (by_cpu, by_net) = (session.by_cpu(), session.by_net());
+    let fields = 7 + 3 * usize::from(by_cpu.is_some()) + 2 * usize::from(by_net.is_some());
+    reply.array(1);
+    reply.map(fields);
+    let (is_active, ratio) = (session.is_active(), session.options.sample_ratio);
+    reply.field("tracking-active").unsigned(is_active.into());
+    reply.field("sample-ratio").unsigned(ratio);
+    // Outside of a cluster, all slots are selected.
+    reply.field("selected-slots").array(1);
+    reply.array(2);
+    reply.integer(0);
+    reply.integer(16383);
+    let all_micros = session.all_nanos.div_ceil(1000);
+    for (name, number) in [
+        ("all-commands-all-slots-us", all_micros),
+        ("net-bytes-all-commands-all-slots", session.all_bytes),
+        ("collection-start-time-unix-ms", session.started.unix_ms()),
+        ("collection-duration-ms", usage.duration.as_millis()),
+    ] {
+        reply.field(name).unsigned(number);
+    }
+    if by_cpu.is_some() {
+        let [system, user] = usage.cpu.map(millis);
+        reply.field("total-cpu-time-user-ms").unsigned(user);
+        reply.field("total-cpu-time-sys-ms").unsigned(system);
+    }
+    if let Some((_, total)) = &by_net {
+        reply.field("total-net-bytes").unsigned(*total);
+    }
+    if let Some(keys) = by_cpu {
+        let micros = |nanos: u64| nanos.div_ceil(1000);
+        write_keys(reply, "by-cpu-time-us", &keys, micros);
+    }
+    if let Some((keys, _)) = by_net {
+        write_keys(reply, "by-net-bytes", &keys, |bytes| bytes);
+    }
+}
+
+/// Writes the field `name` with a flat array: each key, followed by its measured value.
+fn write_keys(reply: &mut Reply<'_>, name: &str, keys: &[TopKey<'_>], shown: fn(u64) -> u64) {
+    reply.field(name).array(2 * keys.len());
+    for key in keys {
+        reply.bulk(key.name);
+        reply.unsigned(shown(key.weight));
+    }
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a time since the start of a session, in milliseconds"
+)]
+fn millis(seconds: f64) -> u64 {
+    (seconds * 1000.0) as u64
+}

@@ -1,0 +1,88 @@
+//! Counts the keys of commands, to know which ones are used most.
+
+use crate::ctx::ServerCtx;
+use crate::dispatch::first_slot;
+use crate::server_state::ServerState;
+use crate::stats::slot_usage::SlotUsage;
+use crate::stats::slowlog::log::RunCost;
+use dovetail_base::hash_slot::slot_of;
+use dovetail_command::CommandId;
+use dovetail_command::keys::find_key;
+use dovetail_command::spec::KeyFlags;
+use dovetail_resp::Args;
+
+/// Counts the keys of a command that has just run.
+#[cold]
+pub(in crate::stats) fn count_keys(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    cost: RunCost,
+) {
+    count_if_incompatible(ctx, command, args);
+
+    let spec = ctx.commands.row(command).spec;
+    let mut keys = 0;
+    let visit = |found: &mut dyn FnMut(usize)| {
+        // Ignore the error: a request with invalid key arguments was refused, so it has used no keys.
+        let _ignored = find_key(spec, args, |word| {
+            if !word.flags.intersects(KeyFlags::NOT_KEY) {
+                found(word.index);
+            }
+            false
+        });
+    };
+    let mut first = None;
+    visit(&mut |word| {
+        keys += 1;
+        first.get_or_insert(word);
+    });
+    if let (Some(usages), Some(word)) = (&mut ctx.server.stats.slot_usages, first) {
+        let usage = SlotUsage {
+            nanos: cost.nanos,
+            bytes_in: args.wire_bytes() as u64,
+            bytes_out: cost.reply_bytes as u64,
+        };
+        usages.add(slot_of(args.get(word)), usage);
+    }
+    let session = ctx.server.stats.hot_keys.session.as_ref();
+    let cost = if session.is_some_and(|session| session.is_active()) {
+        RunCost {
+            request_bytes: args.wire_bytes(),
+            ..cost
+        }
+    } else {
+        cost
+    };
+    let number = ctx.server.stats.counters.commands;
+    let share = (ctx.server.stats.hot_keys).count(number, keys, cost, ctx.rng);
+    visit(&mut |word| {
+        let key = ctx.keyspace.key(args.get(word));
+        (ctx.server.stats.hot_keys).add(ctx.db, key.bytes, key.hash, share);
+    });
+    if let Some(session) = &mut ctx.server.stats.hot_keys.session
+        && session.is_active()
+    {
+        let counted_ns = (ctx.stopwatch)();
+        session.counting_nanos += counted_ns.saturating_sub(ctx.measured_ns);
+        // Do not charge the time for counting to the next command.
+        ctx.measured_ns = counted_ns;
+    }
+}
+
+/// Ages the hot-key counts, so that old requests weigh less, and ends a HOTKEYS session whose time is over.
+pub(crate) fn age_hot_keys(server: &mut ServerState) {
+    let (hot_keys, now) = (&mut server.stats.hot_keys, server.now.monotonic);
+    hot_keys.tick(server.stats.counters.commands, now);
+    if hot_keys.is_session_over(now) {
+        hot_keys.stop_session(now, server.host.process_stats().cpu);
+    }
+}
+
+/// If this request is sampled and its keys are in different hash slots, counts it as one that a cluster would
+/// refuse.
+pub(crate) fn count_if_incompatible(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if ctx.server.stats.samples_compatibility() && first_slot(ctx, command, args).1 {
+        ctx.server.stats.count_incompatible();
+    }
+}

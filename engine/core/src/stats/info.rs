@@ -1,0 +1,251 @@
+//! The sections stats, commandstats, errorstats, latencystats, keyspace and debug.
+
+use super::jobs::Job;
+use crate::admin::{InfoFields, View};
+use crate::pubsub::Topic;
+use dovetail_config::ExpiryCycle;
+use dovetail_dataset::keyspace::Db;
+use dovetail_dataset::keyspace::expire::Overdue;
+
+/// Writes the `stats` section of INFO: counters since the start or the last CONFIG RESETSTAT.
+pub(crate) fn stats(view: &View<'_, '_>, out: &mut InfoFields) {
+    traffic(view, out);
+    keys(view, out);
+    replies(view, out);
+    event_loop(view, out);
+    limits(view, out);
+}
+
+fn traffic(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    let kilobytes = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
+    out.put("total_connections_received", stats.connections);
+    out.put("total_commands_processed", stats.commands);
+    out.put("instantaneous_ops_per_sec", stats.ops_rate.mean());
+    out.put("total_net_input_bytes", stats.bytes_in);
+    out.put("total_net_output_bytes", stats.bytes_out);
+    out.put("total_net_repl_input_bytes", stats.repl_bytes_in);
+    out.put("total_net_repl_output_bytes", stats.repl_bytes_out);
+    let rates = [
+        ("instantaneous_input_kbps", &stats.in_rate),
+        ("instantaneous_output_kbps", &stats.out_rate),
+        ("instantaneous_input_repl_kbps", &stats.repl_in_rate),
+        ("instantaneous_output_repl_kbps", &stats.repl_out_rate),
+    ];
+    for (name, rate) in rates {
+        out.put(name, kilobytes(rate.mean()));
+    }
+    out.put("rejected_connections", stats.rejected_connections);
+    let served = view.ctx.server.replication.resyncs();
+    out.put("sync_full", served.full);
+    out.put("sync_partial_ok", served.partial);
+    out.put("sync_partial_err", served.refused);
+}
+
+fn keys(view: &View<'_, '_>, out: &mut InfoFields) {
+    let (ctx, keyspace) = (view.ctx, &view.ctx.keyspace.stats);
+    out.put("expired_subkeys", keyspace.expired_elements);
+    out.put("expired_keys", keyspace.expired);
+    let backlog = ctx.keyspace.overdue();
+    let (stats, stale) = (&ctx.server.stats.counters, stale_percent(view, backlog));
+    let millis = |job| stats.jobs.nanos(job) / 1_000_000;
+    out.put("expired_stale_perc", format_args!("{stale:.2}"));
+    out.put("expired_time_cap_reached_count", stats.expire_cut_short);
+    out.put("expire_cycle_cpu_milliseconds", millis(Job::Expiry));
+    out.put("expire_backlog", backlog.keys);
+    out.put("expire_oldest_overdue_ms", backlog.overdue_ms);
+    out.put("evicted_keys", keyspace.evicted);
+    out.put("evicted_clients", stats.evicted_clients);
+    out.put("evicted_scripts", view.ctx.server.scripts.evicted);
+    let since = stats.over_limit_since;
+    let current = since.map_or(0, |since| ctx.now.monotonic.minus(since).0);
+    let total = stats.over_limit_us + current;
+    out.put("total_eviction_exceeded_time", total / 1000);
+    out.put("current_eviction_exceeded_time", current / 1000);
+    out.put("keyspace_hits", keyspace.hits);
+    out.put("keyspace_misses", keyspace.misses);
+    out.put("pubsub_channels", ctx.server.pubsub.count(Topic::Channel));
+    out.put("pubsub_patterns", ctx.server.pubsub.count(Topic::Pattern));
+    out.put(
+        "pubsubshard_channels",
+        ctx.server.pubsub.count(Topic::Shard),
+    );
+    out.put(
+        "latest_fork_usec",
+        view.ctx.server.persistence.last_fork_us(),
+    );
+    out.put("total_forks", view.ctx.server.persistence.forks());
+    out.put("migrate_cached_sockets", stats.migration_connections);
+    out.put("slave_expires_tracked_keys", 0);
+    out.put("active_defrag_hits", stats.defrag_moved);
+    out.put("active_defrag_misses", 0);
+    out.put("active_defrag_key_hits", stats.defrag_moved);
+    out.put("active_defrag_key_misses", 0);
+    out.put("total_active_defrag_time", millis(Job::Defrag));
+    out.put("current_active_defrag_time", 0);
+    out.put("tracking_total_keys", ctx.server.tracking.read_keys.len());
+    out.put(
+        "tracking_total_items",
+        ctx.server.tracking.read_keys.pairs(),
+    );
+    out.put(
+        "tracking_total_prefixes",
+        ctx.server.tracking.broadcasts.len(),
+    );
+}
+
+fn replies(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    out.put("unexpected_error_replies", stats.failed_changes);
+    out.put("total_error_replies", stats.errors);
+    out.put("dump_payload_sanitizations", 0);
+    out.put("total_reads_processed", stats.reads);
+    out.put("total_writes_processed", stats.writes);
+    let calls = &stats.counters.calls;
+    out.put("io_threaded_reads_processed", calls.threaded_events);
+    out.put("io_threaded_writes_processed", calls.threaded_replies);
+}
+
+/// Writes the counters of the event loop and the poller. They mean the same for every kind of poller.
+fn event_loop(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    let counters = &stats.counters;
+    let per_wait = counters.events as f64 / counters.waits.max(1) as f64;
+    out.put("eventloop_cycles", stats.turns);
+    out.put("eventloop_duration_sum", stats.turn_us);
+    out.put("eventloop_duration_cmd_sum", stats.command_nanos / 1000);
+    let (cycles, micros) = (stats.turn_rate.mean(), stats.turn_time_rate.mean());
+    out.put("instantaneous_eventloop_cycles_per_sec", cycles);
+    out.put("instantaneous_eventloop_duration_usec", micros);
+    out.put("poller_waits", counters.waits);
+    out.put("poller_events", counters.events);
+    out.put("poller_events_per_wait", format_args!("{per_wait:.2}"));
+    out.put("poller_syscalls", counters.calls.syscalls);
+    out.put("poller_sqes", counters.calls.sqes);
+    out.put("poller_cqes", counters.calls.cqes);
+}
+
+/// Writes the `debug` section of INFO: event loop timings for developers.
+pub(crate) fn debug(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    out.put("eventloop_duration_aof_sum", stats.log_nanos / 1000);
+    out.put("eventloop_duration_cron_sum", stats.cron_nanos / 1000);
+    for &(job, name) in Job::ALL {
+        out.put(name, stats.jobs.nanos(job) / 1000);
+    }
+    out.put("eventloop_duration_max", stats.turn_us_max);
+    out.put("eventloop_cmd_per_cycle_max", stats.turn_commands_max);
+}
+
+fn limits(view: &View<'_, '_>, out: &mut InfoFields) {
+    let stats = &view.ctx.server.stats.counters;
+    let (query, output) = (stats.query_limit_closes, stats.output_limit_closes);
+    out.put("client_query_buffer_limit_disconnections", query);
+    out.put("client_output_buffer_limit_disconnections", output);
+    out.put("reply_buffer_shrinks", 0);
+    out.put("reply_buffer_expands", 0);
+    out.put("acl_access_denied_auth", stats.auth_failures);
+    out.put("acl_access_denied_cmd", stats.denied_commands);
+    out.put("acl_access_denied_key", stats.denied_keys);
+    out.put("acl_access_denied_channel", stats.denied_channels);
+    out.put("acl_access_denied_tls_cert", stats.denied_certificates);
+    out.put("acl_access_denied_db", stats.denied_databases);
+    if let Some(commands) = view.ctx.server.stats.incompatible_commands() {
+        out.put("cluster_incompatible_ops", commands);
+    }
+}
+
+/// Writes the `commandstats` section of INFO: a line for each command that was called or rejected.
+pub(crate) fn commandstats(view: &View<'_, '_>, out: &mut InfoFields) {
+    for (name, stats) in view.used_commands() {
+        debug_assert!(
+            stats.calls > 0 || stats.nanos == 0,
+            "{name} has taken time but was never called"
+        );
+        let micros = stats.nanos / 1000;
+        let each = stats.nanos as f64 / 1000.0 / stats.calls.max(1) as f64;
+        out.put(
+            format_args!("cmdstat_{name}"),
+            format_args!(
+                "calls={},usec={micros},usec_per_call={each:.2},rejected_calls={},failed_calls={}",
+                stats.calls, stats.rejected, stats.failed
+            ),
+        );
+    }
+}
+
+/// Writes the state of HOTKEYS tracking, if there is a session, and the milliseconds that the tracking itself has
+/// cost.
+pub(crate) fn hotkeys(view: &View<'_, '_>, out: &mut InfoFields) {
+    if let Some(session) = &view.ctx.server.stats.hot_keys.session {
+        out.put("hotkeys-tracking-active", u8::from(session.is_active()));
+        let millis = session.counting_nanos / 1_000_000;
+        out.put("hotkeys-cmd-cpu-time", millis);
+    }
+}
+
+/// Writes the `errorstats` section of INFO: the number of error replies for each prefix, such as ERR.
+pub(crate) fn errorstats(view: &View<'_, '_>, out: &mut InfoFields) {
+    let mut errors: Vec<_> = view
+        .ctx
+        .server
+        .stats
+        .counters
+        .errors_by_prefix
+        .iter()
+        .collect();
+    errors.sort_unstable();
+    for (prefix, count) in errors {
+        // Errors such as "CMS: key does not exist" have no code. In INFO, `:` ends a name and `#` begins a comment.
+        let prefix = prefix.replace([':', '#'], "_");
+        out.put(format!("errorstat_{prefix}"), format!("count={count}"));
+    }
+}
+
+/// Writes the `latencystats` section of INFO: percentiles of each command's duration, in microseconds.
+pub(crate) fn latencystats(view: &View<'_, '_>, out: &mut InfoFields) {
+    let percentiles = &view.ctx.config.observe.latency_tracking_info_percentiles.0;
+    for (id, row) in view.ctx.commands.rows() {
+        let Some(times) = &view.ctx.server.stats.commands[usize::from(id)].times else {
+            continue;
+        };
+        let figures: Vec<String> = percentiles
+            .iter()
+            .map(|percent| format!("p{percent}={:.3}", times.quantile(*percent) as f64 / 1000.0))
+            .collect();
+        let name = format_args!("latency_percentiles_usec_{}", row.full_name);
+        out.put(name, figures.join(","));
+    }
+}
+
+/// Writes the `keyspace` section of INFO: a line for each database that has keys.
+pub(crate) fn keyspace(view: &View<'_, '_>, out: &mut InfoFields) {
+    let all = view.ctx.keyspace.iter().enumerate();
+    for (index, db) in all.filter(|(_, db)| !db.is_empty()) {
+        debug_assert!(
+            db.with_ttl() <= db.len(),
+            "more keys of database {index} expire than there are"
+        );
+        out.put(
+            format_args!("db{index}"),
+            format_args!(
+                "keys={},expires={},avg_ttl={},subexpiry={}",
+                db.len(),
+                db.with_ttl(),
+                db.mean_ttl_ms(),
+                db.store().with_ttls_inside()
+            ),
+        );
+    }
+}
+
+/// The percentage of keys with an expire time that have expired but are not removed yet. It is an estimate if active
+/// expiry samples keys, and exact if it visits them in order of expire time.
+fn stale_percent(view: &View<'_, '_>, backlog: Overdue) -> f64 {
+    let ctx = view.ctx;
+    if ctx.config.memory.expiry_cycle == ExpiryCycle::Sampled {
+        return ctx.server.stats.counters.expire_stale_share * 100.0;
+    }
+    let all: usize = ctx.keyspace.iter().map(Db::with_ttl).sum();
+    backlog.keys as f64 * 100.0 / all.max(1) as f64
+}

@@ -1,0 +1,29 @@
+//! Statistics: counters for INFO, the slow log, the latency monitor, hot keys and MONITOR.
+
+mod commandstats;
+mod counters;
+mod histogram;
+pub(crate) mod hotkeys;
+pub(crate) mod info;
+mod jobs;
+pub(crate) mod latency;
+mod monitor;
+mod redact;
+mod slot_usage;
+mod slow_replies;
+mod slow_reply_log;
+pub(crate) mod slowlog;
+mod state;
+
+pub(crate) use commandstats::{CommandStart, error_text, finish_command, reply_with_error};
+pub(crate) use counters::CommandStats;
+pub(crate) use histogram::Histogram;
+pub(crate) use hotkeys::sample::{age_hot_keys, count_if_incompatible};
+pub(crate) use jobs::Job;
+pub(crate) use monitor::{feed_monitors, show_script_to_monitors};
+pub(crate) use slow_reply_log::{
+    begin_fetched_requests, begin_late_requests, end_late_requests, log_late_replies,
+    note_disk_time,
+};
+pub(crate) use slowlog::log::{RequestTimes, SlowEntry};
+pub(crate) use state::Stats;

@@ -1,0 +1,110 @@
+//! The lines that MONITOR clients get.
+
+use super::redact::redacted;
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use dovetail_command::CommandId;
+use dovetail_command::spec::Flags;
+use dovetail_resp::{Args, OwnedArgs};
+use dovetail_seam::poller::Endpoint;
+use std::fmt::Write;
+
+/// Sends a command to all MONITOR clients. The line names `origin`, or the client's address if there is none.
+#[cold]
+pub(crate) fn feed_monitors(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    origin: Option<&str>,
+) {
+    let row = ctx.commands.row(command);
+    let skipped = row
+        .flags
+        .intersects(Flags::SKIP_MONITOR.union(Flags::ADMIN));
+    if skipped {
+        return;
+    }
+    let redacted = redacted(row, args);
+    write_to_monitors(
+        ctx,
+        &redacted.as_ref().map_or(*args, OwnedArgs::args),
+        origin,
+    );
+}
+
+/// Shows a command that runs a script to all MONITOR clients, before the commands of the script. It is shown even if
+/// the script does not exist.
+pub(crate) fn show_script_to_monitors(
+    ctx: &mut ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) {
+    let flags = ctx.commands.row(command).flags;
+    if flags.intersects(Flags::SKIP_MONITOR) {
+        write_to_monitors(ctx, args, None);
+    }
+}
+
+/// Sends a line to all MONITOR clients. It names `origin`, or the client's address if there is none.
+#[cold]
+fn write_to_monitors(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) {
+    let line = monitor_line(ctx, args, origin);
+    for monitor in ctx.server.clients.monitors.clone() {
+        let conn = ctx.server.clients.get(monitor);
+        if conn.is_none_or(|conn| conn.session.flags.intersects(SessionFlags::REPLY_OFF)) {
+            continue;
+        }
+        debug_assert!(
+            conn.is_some_and(|conn| conn.session.flags.intersects(SessionFlags::MONITOR)),
+            "{monitor:?} would see the commands of all clients"
+        );
+        if monitor == ctx.conn {
+            ctx.server
+                .own_messages
+                .tail()
+                .extend_from_slice(line.as_bytes());
+        } else if let Some(conn) = ctx.server.clients.conn_to_write_to(monitor) {
+            let before = conn.output.capacity();
+            conn.output.tail().extend_from_slice(line.as_bytes());
+            let now = conn.output.capacity();
+            ctx.server.clients.note_replies(before, now);
+        }
+    }
+}
+
+fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) -> String {
+    let now = ctx.now.unix_us;
+    let (secs, micros) = (now / 1_000_000, now % 1_000_000);
+    let from = match &ctx.session().socket_info.peer {
+        _ if origin.is_some() => origin.unwrap_or_default().to_owned(),
+        Endpoint::Unix(_) => {
+            let Endpoint::Unix(path) = &ctx.session().socket_info.local else {
+                return String::new();
+            };
+            format!("unix:{path}")
+        }
+        ip @ Endpoint::Ip(_) => ip.to_string(),
+    };
+    let mut line = format!("+{secs}.{micros:06} [{} {from}]", ctx.db.0);
+    for word in args.iter_from(0) {
+        line.push_str(" \"");
+        for byte in word {
+            match byte {
+                b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
+                b'\n' => line.push_str("\\n"),
+                b'\r' => line.push_str("\\r"),
+                b'\t' => line.push_str("\\t"),
+                0x07 => line.push_str("\\a"),
+                0x08 => line.push_str("\\b"),
+                b' '..=b'~' => line.push(char::from(*byte)),
+                _ => {
+                    // Writing to a string cannot fail.
+                    let _ = write!(line, "\\x{byte:02x}");
+                }
+            }
+        }
+        line.push('"');
+    }
+    line.push_str("\r\n");
+    line
+}

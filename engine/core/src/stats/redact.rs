@@ -1,0 +1,120 @@
+//! Passwords in the arguments of commands, which MONITOR and the slow log must not show.
+
+use dovetail_command::options::is;
+use dovetail_command::table::Row;
+use dovetail_config::Kind;
+use dovetail_resp::{Args, OwnedArgs};
+
+/// The text that replaces a password.
+const REDACTED: &[u8] = b"(redacted)";
+
+/// The request with its passwords replaced; `None` if this command never has any.
+pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
+    let is_secret: fn(&Args<'_>, usize) -> bool = match &*row.full_name {
+        "auth" | "nodeauth" => |_, index| index > 0,
+        "acl|setuser" | "acl|getuser" | "acl|deluser" => |_, index| index > 1,
+        "hello" => is_hello_password,
+        "migrate" => is_migrate_password,
+        "config|set" => is_secret_setting,
+        _ => return None,
+    };
+    let words = (0..args.len()).map(|index| {
+        if is_secret(args, index) {
+            REDACTED
+        } else {
+            args.get(index)
+        }
+    });
+    Some(OwnedArgs::from_words(&words.collect::<Vec<_>>()))
+}
+
+/// Whether this argument of HELLO is the user or password that follows AUTH.
+fn is_hello_password(args: &Args<'_>, index: usize) -> bool {
+    let follows_auth = |by: usize| index >= by + 2 && is(args.get(index - by), "auth");
+    follows_auth(1) || follows_auth(2)
+}
+
+/// Whether this argument of MIGRATE is a user or password for the target server.
+fn is_migrate_password(args: &Args<'_>, index: usize) -> bool {
+    // All arguments after KEYS are keys, even if one is called "auth".
+    let mut at = 6;
+    while at < index {
+        let word = args.get(at);
+        let secrets = if is(word, "auth") {
+            1
+        } else if is(word, "auth2") {
+            2
+        } else if is(word, "keys") {
+            return false;
+        } else {
+            0
+        };
+        if index <= at + secrets {
+            return true;
+        }
+        at += 1 + secrets;
+    }
+    false
+}
+
+/// Whether this argument of CONFIG SET is the value of a secret directive.
+fn is_secret_setting(args: &Args<'_>, index: usize) -> bool {
+    if index < 3 || index.is_multiple_of(2) {
+        return false;
+    }
+    let directive = dovetail_config::find(args.get(index - 1));
+    directive.is_some_and(|(_, row)| matches!(row.kind, Kind::Secret) || row.name == "masteruser")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::commands::SERVER_FAMILIES;
+    use dovetail_command::CommandTable;
+    use dovetail_commands::FAMILIES;
+
+    fn shown(request: &str) -> Option<String> {
+        let words: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+        let owned = OwnedArgs::from_words(&words);
+        let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
+        let id = table.resolve(&owned.args()).unwrap();
+        let redacted = redacted(table.row(id), &owned.args())?;
+        let words: Vec<&[u8]> = redacted.args().iter_from(0).collect();
+        Some(String::from_utf8(words.join(&b' ')).unwrap())
+    }
+
+    #[test]
+    fn passwords_are_not_shown() {
+        for (request, expected) in [
+            ("AUTH pw", "AUTH (redacted)"),
+            ("auth user pw", "auth (redacted) (redacted)"),
+            (
+                "HELLO 3 AUTH u p SETNAME n",
+                "HELLO 3 AUTH (redacted) (redacted) SETNAME n",
+            ),
+            ("HELLO 3", "HELLO 3"),
+            ("ACL setuser bob >pw", "ACL setuser (redacted) (redacted)"),
+            (
+                "MIGRATE h 1 k 0 5 COPY AUTH auth2 REPLACE AUTH2 u p",
+                "MIGRATE h 1 k 0 5 COPY AUTH (redacted) REPLACE AUTH2 (redacted) (redacted)",
+            ),
+            (
+                "migrate auth 1 auth 0 auth KEYS auth k",
+                "migrate auth 1 auth 0 auth KEYS auth k",
+            ),
+        ] {
+            assert_eq!(shown(request).as_deref(), Some(expected));
+        }
+        assert_eq!(shown("GET auth"), None);
+    }
+
+    #[test]
+    fn values_of_secret_directives_are_not_shown() {
+        let request = "CONFIG SET maxmemory 0 requirepass pw";
+        let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
+        if table.find_full(b"config|set").is_some() {
+            let expected = "CONFIG SET maxmemory 0 requirepass (redacted)";
+            assert_eq!(shown(request).as_deref(), Some(expected));
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Records requests whose replies were late, and what they waited for.
+//!
+//! Shape: each slow command is timed until its reply is sent. Of the fast commands whose replies are delayed at the
+//! same time, only one is timed. So a slow disk causes one log entry, not one for each client.
+
+use super::slowlog::log::{RequestTimes, SlowEntry, SlowLog};
+use dovetail_base::{ConnId, Micros};
+
+/// A request that is being timed until its reply is sent.
+#[derive(Debug)]
+pub(crate) struct Watched {
+    /// The client that has sent it.
+    pub(super) client: ConnId,
+    /// The log entry for the request, if its command was slow.
+    pub(super) entry: Option<SlowEntry>,
+    /// Where the time of the request went until now.
+    pub(super) times: RequestTimes,
+    /// The offset of the changes that the reply waits for. `None` until the reply is delayed.
+    until: Option<u64>,
+    /// When `times` was last updated.
+    since: Micros,
+    /// Whether the request's changes were on disk at time `since`. If so, further waiting is attributed to the
+    /// replicas.
+    was_logged: bool,
+}
+
+/// The log of late replies.
+#[derive(Debug)]
+pub(crate) struct SlowReplies {
+    /// The entries. The `amount` of each is how long the client waited, in microseconds.
+    pub(super) log: SlowLog,
+    watched: Vec<Watched>,
+    /// A reply counts as late if the client has waited at least this many microseconds.
+    limit: u64,
+    /// How long the requests that run now were postponed by a pause, in microseconds. It counts as their queue time.
+    pub(super) paused: u64,
+    /// How long the requests that run now have waited for the store for cold values, in microseconds. It counts as
+    /// their disk time.
+    pub(super) for_store: u64,
+}
+
+impl Default for SlowReplies {
+    fn default() -> Self {
+        Self {
+            log: SlowLog::default(),
+            watched: Vec::new(),
+            limit: u64::MAX,
+            paused: 0,
+            for_store: 0,
+        }
+    }
+}
+
+impl SlowReplies {
+    pub(super) fn configure(&mut self, limit: u64, len_max: usize) {
+        self.limit = limit;
+        self.log.set_len_max(len_max);
+    }
+
+    /// Whether a wait of `micros` microseconds makes a reply late.
+    #[must_use]
+    pub(crate) const fn is_late(&self, micros: u64) -> bool {
+        micros >= self.limit
+    }
+
+    /// Whether any request is being timed until its reply is sent.
+    #[must_use]
+    #[inline]
+    pub(crate) const fn is_watching(&self) -> bool {
+        !self.watched.is_empty()
+    }
+
+    /// Starts to time a request of this turn until its reply is sent.
+    pub(crate) fn watch(&mut self, client: ConnId, entry: Option<SlowEntry>, times: RequestTimes) {
+        self.watched.push(Watched {
+            client,
+            entry,
+            times,
+            until: None,
+            since: Micros(0),
+            was_logged: false,
+        });
+    }
+
+    /// Starts to time a request of `client` as a sample, unless another request is being timed already.
+    pub(crate) fn sample(&mut self, client: ConnId, times: RequestTimes) {
+        if !self.is_watching() && self.limit != u64::MAX {
+            self.watch(client, None, times);
+        }
+    }
+
+    /// Adds the time that the event loop spent writing to disk before it could send the replies of this turn.
+    pub(crate) fn add_disk_time(&mut self, micros: u64) {
+        for watched in self.watched.iter_mut().filter(|it| it.until.is_none()) {
+            watched.times.disk += micros;
+        }
+    }
+
+    /// Removes the timed requests whose replies are sent in this turn, and returns the late ones. The recorded
+    /// changes end at offset `end`, are on disk up to `logged`, and hold back no replies up to `released`.
+    /// `is_delayed` says whether a client has delayed replies.
+    pub(crate) fn take_answered(
+        &mut self,
+        now: Micros,
+        end: u64,
+        (logged, released): (u64, u64),
+        is_delayed: &dyn Fn(ConnId) -> bool,
+    ) -> Vec<Watched> {
+        let limit = self.limit;
+        let answered = self.watched.extract_if(.., |it| {
+            if it.until.is_some() {
+                let waited = now.minus(it.since).0;
+                if it.was_logged {
+                    it.times.replicas += waited
+                } else {
+                    it.times.disk += waited
+                }
+            }
+            let until = *it.until.get_or_insert(end);
+            (it.since, it.was_logged) = (now, logged >= until);
+            released >= until || !is_delayed(it.client)
+        });
+        let answered = answered.filter(|it| it.times.total() >= limit);
+        answered.collect()
+    }
+}

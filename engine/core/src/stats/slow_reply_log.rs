@@ -1,0 +1,110 @@
+//! Finds out what delayed the replies that were late. See `super::slow_replies`.
+
+use super::slow_replies::Watched;
+use super::slowlog::log::{EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry};
+use crate::client::SessionFlags;
+use crate::server_state::ServerState;
+use dovetail_base::{ConnId, Now};
+use dovetail_resp::OwnedArgs;
+
+/// Notes how long the requests of a paused client have waited. Call it just before the client is resumed.
+pub(crate) fn begin_late_requests(server: &mut ServerState, client: ConnId) {
+    let conn = server.clients.get(client);
+    let since = conn.map_or(server.now.monotonic, |conn| conn.session.last_active);
+    server.stats.late.paused = server.now.monotonic.minus(since).0;
+}
+
+/// Like [`begin_late_requests`], for a client that has waited for the store for cold values.
+pub(crate) fn begin_fetched_requests(server: &mut ServerState, client: ConnId) {
+    begin_late_requests(server, client);
+    let late = &mut server.stats.late;
+    late.for_store = std::mem::take(&mut late.paused);
+}
+
+/// Records a late reply for a client whose postponed requests have now run, if they had waited too long.
+pub(crate) fn end_late_requests(server: &mut ServerState, client: ConnId) {
+    let queue = std::mem::take(&mut server.stats.late.paused);
+    let disk = std::mem::take(&mut server.stats.late.for_store);
+    let conn = server.clients.get(client);
+    let has_run = conn.is_some_and(|it| !it.session.flags.intersects(SessionFlags::PAUSED));
+    // In a pipeline of cold reads, the next request is waiting already when the last one has run.
+    if (has_run || disk > 0) && server.stats.late.is_late(queue + disk) {
+        let times = RequestTimes {
+            queue,
+            disk,
+            ..RequestTimes::default()
+        };
+        server.stats.late.sample(client, times);
+    }
+}
+
+/// Notes that writing the append-only file has taken `micros` microseconds. The replies of this turn have waited for
+/// that.
+pub(crate) fn note_disk_time(server: &mut ServerState, micros: u64) {
+    let late = &mut server.stats.late;
+    if late.is_late(micros)
+        && let Some(writer) = server.clients.first_writer()
+    {
+        late.sample(writer, RequestTimes::default());
+    }
+    if late.is_watching() {
+        late.add_disk_time(micros);
+    }
+}
+
+/// Called after a turn. Adds an entry to the log of late replies for each timed request that was answered too late.
+#[cold]
+pub(crate) fn log_late_replies(server: &mut ServerState, now: Now) {
+    let end = server.propagation.last_record_end();
+    let logged = if server.persistence.keeps_log() {
+        server.persistence.progress().released
+    } else {
+        u64::MAX
+    };
+    let clients = &server.clients;
+    let is_delayed = |client| {
+        let conn = clients.get(client);
+        conn.is_some_and(|conn| !conn.delayed.is_empty())
+    };
+    let reached = (logged, logged.min(server.replication.released()));
+    let late = &mut server.stats.late;
+    for Watched {
+        client,
+        entry,
+        times,
+        ..
+    } in late.take_answered(now.monotonic, end, reached, &is_delayed)
+    {
+        let Some(mut entry) = entry.or_else(|| last_request(server, client)) else {
+            continue;
+        };
+        (entry.amount, entry.times) = (times.total(), times);
+        server.stats.late.log.add(entry);
+    }
+}
+
+/// A slow log entry for a client's last request. It has only the command name: the arguments are gone by now.
+fn last_request(server: &ServerState, client: ConnId) -> Option<SlowEntry> {
+    let session = &server.clients.get(client)?.session;
+    let command = session.last_command;
+    if usize::from(command) >= server.commands.len() {
+        return None;
+    }
+    let name = &server.commands.row(command).full_name;
+    let words = OwnedArgs::from_words(&[name.as_bytes()]);
+    let request = LoggedRun {
+        args: &words.args(),
+        limits: EntryLimits::of(&server.config),
+        cost: RunCost {
+            nanos: 0,
+            request_bytes: 0,
+            reply_bytes: 0,
+        },
+        unix_secs: server.now.unix_secs(),
+        client: session.peer_text(),
+        name: &session.name,
+        is_fast: false,
+        stalled_ns: 0,
+    };
+    Some(SlowEntry::new(&request, 0))
+}

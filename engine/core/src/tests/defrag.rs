@@ -1,0 +1,40 @@
+//! Active defragmentation.
+
+use super::{Rig, parts_with};
+
+/// Fills an engine with values and removes nine of ten. Returns the idle memory before and after `seconds`.
+fn idle_before_and_after(config: &[(&[u8], &[u8])], seconds: u64) -> (u64, u64) {
+    let mut rig = Rig::with(parts_with(config));
+    let conn = rig.connect();
+    let value = "v".repeat(200);
+    for n in 0..20_000 {
+        rig.run(conn, &[&format!("SET k{n} {value}")]);
+    }
+    for n in (0..20_000).filter(|n| n % 10 != 0) {
+        rig.run(conn, &[&format!("DEL k{n}")]);
+    }
+    let before = rig.engine.server.keyspace.idle_memory();
+    for _turn in 0..seconds * 100 {
+        rig.advance_ms(10);
+        rig.end_turn();
+    }
+    let last = rig.run(conn, &["GET k19990"]);
+    assert_eq!(last, format!("$200\r\n{value}\r\n"));
+    (before, rig.engine.server.keyspace.idle_memory())
+}
+
+#[test]
+fn memory_of_deleted_keys_is_released_in_the_background() {
+    let (before, after) = idle_before_and_after(&[(b"active-defrag-ignore-bytes", b"1")], 10);
+    assert!(after * 2 < before, "{before} idle bytes became {after}");
+}
+
+#[test]
+fn activedefrag_no_moves_nothing() {
+    let config: &[(&[u8], &[u8])] = &[
+        (b"active-defrag-ignore-bytes", b"1"),
+        (b"activedefrag", b"no"),
+    ];
+    let (before, after) = idle_before_and_after(config, 10);
+    assert_eq!(before, after);
+}

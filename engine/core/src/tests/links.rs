@@ -1,0 +1,260 @@
+//! Connections with replication links. The test plays a log between the servers.
+
+use super::replication::{HISTORY, answers, info, rig_with};
+use super::*;
+use dovetail_base::DbIndex;
+use dovetail_seam::replication::{
+    Boundary, ChangeBatch, LINK_HOST, LinkConnection, LinkEvent, LinkNotice, LinkRole, LinkStatus,
+    ReplicationLink,
+};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// What a link and the engine have sent each other.
+#[derive(Debug, Default)]
+struct Wire {
+    events: VecDeque<LinkEvent>,
+    received: Vec<u8>,
+    boundary: Option<Boundary>,
+    unsent: usize,
+    is_closed: bool,
+}
+
+#[derive(Debug, Default)]
+struct FakeLog {
+    /// Connections that the engine has not accepted yet.
+    opened: Vec<Connection>,
+    /// The one that the engine has opened last.
+    followed: Option<Rc<RefCell<Wire>>>,
+    roles: Vec<LinkRole>,
+}
+
+#[derive(Debug)]
+struct Connection(Rc<RefCell<Wire>>);
+
+impl LinkConnection for Connection {
+    fn next_event(&mut self) -> Option<LinkEvent> {
+        self.0.borrow_mut().events.pop_front()
+    }
+
+    fn send(&mut self, output: &ReplyBuf, boundary: Option<Boundary>) {
+        let mut wire = self.0.borrow_mut();
+        wire.received.extend(output.to_vec());
+        wire.boundary = boundary;
+    }
+
+    fn unsent(&self) -> usize {
+        self.0.borrow().unsent
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.0.borrow_mut().is_closed = true;
+    }
+}
+
+#[derive(Debug)]
+struct FakeLink(Rc<RefCell<FakeLog>>);
+
+impl ReplicationLink for FakeLink {
+    fn name(&self) -> &'static str {
+        "fake"
+    }
+
+    fn is_active(&self) -> bool {
+        false
+    }
+
+    fn send(&mut self, _changes: ChangeBatch<'_>) {}
+
+    fn set_role(&mut self, role: LinkRole) {
+        self.0.borrow_mut().roles.push(role);
+    }
+
+    fn accept(&mut self) -> Option<Box<dyn LinkConnection>> {
+        Some(Box::new(self.0.borrow_mut().opened.pop()?))
+    }
+
+    fn connect(&mut self) -> Option<Box<dyn LinkConnection>> {
+        let wire = Rc::default();
+        self.0.borrow_mut().followed = Some(Rc::clone(&wire));
+        Some(Box::new(Connection(wire)))
+    }
+
+    fn status(&self) -> Option<LinkStatus> {
+        Some(LinkStatus {
+            state: "testing",
+            sequence: 7,
+            problem: String::new(),
+        })
+    }
+
+    fn take_notice(&mut self) -> Option<LinkNotice> {
+        None
+    }
+}
+
+/// An engine with a link, and a client.
+fn rig_with_link() -> (Rig, usize, Rc<RefCell<FakeLog>>) {
+    let (mut rig, client) = rig_with(&[(b"repl-diskless-sync-delay", b"0")]);
+    let log = Rc::default();
+    let link = Box::new(FakeLink(Rc::clone(&log)));
+    rig.engine.server.replication.add_links(vec![link]);
+    rig.end_turn();
+    (rig, client, log)
+}
+
+fn send(wire: &Rc<RefCell<Wire>>, bytes: &[u8]) {
+    let event = LinkEvent::Received(bytes.to_vec());
+    wire.borrow_mut().events.push_back(event);
+}
+
+fn received(wire: &Rc<RefCell<Wire>>) -> String {
+    let bytes = std::mem::take(&mut wire.borrow_mut().received);
+    String::from_utf8_lossy(&bytes).into_owned()
+}
+
+/// The link asks for the changes behind the present position, as a replica.
+fn subscribe(rig: &mut Rig, log: &Rc<RefCell<FakeLog>>) -> Rc<RefCell<Wire>> {
+    let wire = Rc::default();
+    log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
+    let id = rig.engine.server.replication.id();
+    let next = (rig.engine.server.replication.backlog().end() + 1).to_string();
+    send(
+        &wire,
+        &super::wire(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]),
+    );
+    send(
+        &wire,
+        &super::wire(&[b"PSYNC", id.as_bytes(), next.as_bytes()]),
+    );
+    rig.end_turn();
+    wire
+}
+
+#[test]
+fn a_link_gets_the_stream_as_a_replica_but_does_not_count_as_one() {
+    let (mut rig, client, log) = rig_with_link();
+    assert_eq!(log.borrow().roles, [LinkRole::ReturnedPrimary]);
+    let wire = subscribe(&mut rig, &log);
+    let id = rig.engine.server.replication.id();
+    assert_eq!(received(&wire), format!("+OK\r\n+CONTINUE {id}\r\n"));
+    assert_eq!(rig.run(client, &["SET a 1"]), "+OK\r\n");
+    let changes = received(&wire);
+    assert!(
+        changes.ends_with("*3\r\n$3\r\nSET\r\n$1\r\na\r\n$1\r\n1\r\n"),
+        "{changes}"
+    );
+    let (offset, db) = (rig.engine.server.replication.backlog().end(), DbIndex(0));
+    assert_eq!(wire.borrow().boundary, Some(Boundary { offset, db }));
+    assert_eq!(info(&mut rig, client, "connected_slaves"), "0");
+    assert_eq!(info(&mut rig, client, "replication_log_state"), "testing");
+    assert_eq!(rig.run(client, &["WAIT 1 1"]), "");
+    rig.advance_ms(2);
+    assert_eq!(rig.received(client), ":0\r\n");
+}
+
+#[test]
+fn changes_stay_in_the_backlog_until_the_link_needs_them_no_more() {
+    let (mut rig, client, log) = rig_with_link();
+    assert_eq!(
+        rig.run(client, &["CONFIG SET repl-backlog-size 1"]),
+        "+OK\r\n"
+    );
+    let wire = subscribe(&mut rig, &log);
+    let value = "v".repeat(50_000);
+    for _ in 0..10 {
+        rig.run(client, &[&format!("SET a {value}")]);
+        let mut wire = wire.borrow_mut();
+        wire.unsent += std::mem::take(&mut wire.received).len();
+    }
+    assert!(rig.engine.server.replication.backlog().len() >= 500_000);
+    wire.borrow_mut().unsent = 0;
+    rig.end_turn();
+    rig.run(client, &["SET a 1"]);
+    assert!(rig.engine.server.replication.backlog().len() < 100_000);
+}
+
+#[test]
+fn a_link_that_closes_is_forgotten_and_one_that_the_engine_closes_learns_it() {
+    let (mut rig, client, log) = rig_with_link();
+    let wire = subscribe(&mut rig, &log);
+    wire.borrow_mut().events.push_back(LinkEvent::Closed);
+    rig.end_turn();
+    rig.end_turn();
+    assert!(wire.borrow().is_closed && rig.engine.server.replication.replicas().is_empty());
+    let wire = subscribe(&mut rig, &log);
+    assert_eq!(rig.run(client, &["REPLICAOF 127.0.0.1 7000"]), "+OK\r\n");
+    rig.end_turn();
+    rig.end_turn();
+    assert!(wire.borrow().is_closed && rig.engine.server.replication.replicas().is_empty());
+    assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Replica));
+}
+
+#[test]
+fn a_server_follows_a_link_like_a_primary() {
+    let (mut rig, client, log) = rig_with_link();
+    let line = format!("REPLICAOF {LINK_HOST} 0");
+    assert_eq!(rig.run(client, &[&line]), "+OK\r\n");
+    rig.end_turn();
+    let wire = log.borrow().followed.clone().unwrap();
+    let greetings = received(&wire);
+    send(&wire, answers(&greetings, "").as_bytes());
+    rig.end_turn();
+    assert!(received(&wire).contains("PSYNC"));
+    send(&wire, format!("+CONTINUE {HISTORY}\r\n").as_bytes());
+    send(&wire, &super::wire(&[b"SET", b"a", b"1"]));
+    rig.end_turn();
+    assert_eq!(info(&mut rig, client, "master_link_status"), "up");
+    assert_eq!(rig.run(client, &["GET a"]), "$1\r\n1\r\n");
+    // What arrives together with the end is executed.
+    send(&wire, &super::wire(&[b"SET", b"a", b"2"]));
+    wire.borrow_mut().events.push_back(LinkEvent::Closed);
+    rig.end_turn();
+    assert_eq!(rig.run(client, &["GET a"]), "$1\r\n2\r\n");
+    assert!(wire.borrow().is_closed);
+    assert_eq!(rig.run(client, &["REPLICAOF NO ONE"]), "+OK\r\n");
+    // The log may have more than this server has read.
+    assert_eq!(log.borrow().roles.last(), Some(&LinkRole::ReturnedPrimary));
+}
+
+#[test]
+fn a_server_without_data_reads_the_log_before_it_writes_to_it() {
+    let (mut rig, client, log) = rig_with_link();
+    let wire = Rc::default();
+    log.borrow_mut().opened.push(Connection(Rc::clone(&wire)));
+    rig.end_turn();
+    let position = format!("{HISTORY}:100");
+    send(
+        &wire,
+        &super::wire(&[b"REPLCONF", b"keeps-data", position.as_bytes()]),
+    );
+    rig.end_turn();
+    assert_eq!(received(&wire), "+OK\r\n");
+    rig.advance_ms(2_000);
+    rig.end_turn();
+    let wire = log.borrow().followed.clone().unwrap();
+    let refusal = rig.run(client, &["GET a"]);
+    assert!(refusal.starts_with("-NOREPLICAS "), "{refusal}");
+    send(&wire, answers(&received(&wire), "").as_bytes());
+    rig.end_turn();
+    let changes = super::wire(&[b"SET", b"a", b"1"]);
+    let begin = 100 - changes.len();
+    let snapshot = snapshot_loading::snapshot(&["SET b 2"]);
+    let reply = format!("+FULLRESYNC {HISTORY} {begin}\r\n${}\r\n", snapshot.len());
+    send(&wire, &[reply.as_bytes(), &snapshot].concat());
+    rig.end_turn();
+    rig.end_turn();
+    assert_eq!(info(&mut rig, client, "role"), "slave");
+    send(&wire, &changes);
+    rig.end_turn();
+    rig.end_turn();
+    assert_eq!(info(&mut rig, client, "role"), "master");
+    assert_eq!(
+        rig.run(client, &["MGET a b"]),
+        "*2\r\n$1\r\n1\r\n$1\r\n2\r\n"
+    );
+    assert_eq!(log.borrow().roles.last(), Some(&LinkRole::Primary));
+}

@@ -1,0 +1,171 @@
+//! What was received is executed, whatever it waits for and however its connection ends.
+//! `tests/simulation/tiering/endings.rs` crosses these at random, and with cold values.
+
+use super::replication::{HISTORY, follow_primary, greet, info, rig_with, stream_position};
+use super::*;
+
+const SET: [&[u8]; 3] = [b"SET", b"a", b"1"];
+
+#[test]
+fn changes_that_arrive_in_the_turn_of_a_promotion_are_executed() {
+    let (mut rig, client) = rig_with(&[(b"replica-read-only", b"no")]);
+    let primary = follow_primary(&mut rig, client);
+    rig.send(primary, &wire(&SET));
+    let replies = rig.run(client, &["REPLICAOF NO ONE", "GET a"]);
+    assert_eq!(replies, "+OK\r\n$1\r\n1\r\n");
+}
+
+#[test]
+fn a_paused_replica_reconnects_only_after_it_has_executed_what_it_has_received() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    rig.run(client, &["CLIENT PAUSE 5000 WRITE"]);
+    rig.send(primary, &wire(&SET));
+    rig.closed(primary);
+    let peers = rig.peers.len();
+    rig.advance_ms(2000);
+    assert_eq!(rig.run(client, &["EXISTS a"]), ":0\r\n");
+    assert_eq!(info(&mut rig, client, "slave_repl_offset"), "0");
+    assert_eq!(info(&mut rig, client, "slave_read_repl_offset"), "27");
+    assert_eq!(rig.peers.len(), peers);
+    assert_ne!(rig.engine.wait_options(rig.now()).timeout, Some(Micros(0)));
+    rig.advance_ms(3000);
+    assert_eq!(rig.run(client, &["EXISTS a"]), ":1\r\n");
+    let (_, asked) = greet(&mut rig);
+    assert!(
+        asked.ends_with(&format!("{HISTORY}\r\n$2\r\n28\r\n")),
+        "{asked}"
+    );
+}
+
+#[test]
+fn the_resync_of_a_sub_replica_does_not_end_a_pause() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    rig.run(client, &["CLIENT PAUSE 5000 WRITE"]);
+    rig.send(primary, &wire(&SET));
+    let replica = rig.connect();
+    let answer = rig.run(replica, &[&format!("PSYNC {HISTORY} 1")]);
+    assert!(answer.starts_with("+CONTINUE"), "{answer}");
+    assert_eq!(stream_position(&rig).1, 0);
+}
+
+#[test]
+fn only_a_command_that_makes_a_replica_leave_its_primary_ends_its_pause() {
+    let (mut rig, client) = rig_with(&[]);
+    let primary = follow_primary(&mut rig, client);
+    rig.run(client, &["CLIENT PAUSE 5000 WRITE"]);
+    rig.send(primary, &wire(&SET));
+    for request in [
+        &["REPLICAOF x y"][..],
+        &["REPLICAOF x 65536"],
+        &["REPLICAOF 127.0.0.1 7000"],
+        &["MULTI", "SLAVEOF x y", "EXEC"],
+        &["FAILOVER"],
+        &["FAILOVER ABORT"],
+        &["FAILOVER FENCE x"],
+        &["PSYNC other 1 FAILOVER"],
+        &["SHUTDOWN ABORT"],
+        &["SHUTDOWN SAVE NOSAVE"],
+    ] {
+        assert_ne!(rig.run(client, request), "");
+        assert_eq!(rig.run(client, &["EXISTS a"]), ":0\r\n", "{request:?}");
+    }
+    rig.run(client, &["MULTI", "REPLICAOF 127.0.0.1 7001", "EXEC"]);
+    assert_eq!(rig.run(client, &["EXISTS a"]), ":1\r\n");
+}
+
+#[test]
+fn clients_that_have_left_during_a_pause_do_not_lock_out_new_ones() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin) = rig_with(&[(b"maxclients", b"3"), (b"maxclients-reserved", b"0")]);
+        rig.run(admin, &["CLIENT PAUSE 1000 WRITE"]);
+        for _ in 0..9 {
+            let client = rig.connect();
+            assert_eq!(rig.run(client, &["EXISTS n", "INCR n"]), ":0\r\n");
+            leave(&mut rig, client);
+        }
+        for is_refused in [false, false, true] {
+            let client = rig.connect();
+            rig.end_turn();
+            assert_eq!(rig.is_closed(client), is_refused);
+        }
+        rig.advance_ms(2000);
+        assert_eq!(rig.run(admin, &["GET n"]), "$1\r\n9\r\n");
+        assert_eq!(rig.engine.server.clients.counted(), 3);
+    }
+}
+
+#[test]
+fn a_half_closed_client_gets_the_replies_that_have_waited_for_a_pause() {
+    let (mut rig, admin) = rig_with(&[]);
+    let client = rig.connect();
+    rig.run(admin, &["CLIENT PAUSE 1000 ALL"]);
+    rig.run(client, &["SET k v", "GET k"]);
+    rig.finish(client);
+    rig.advance_ms(2000);
+    assert_eq!(rig.received(client), "+OK\r\n$1\r\nv\r\n");
+    assert!(rig.is_closed(client));
+}
+
+#[test]
+fn a_blocking_command_takes_nothing_for_a_client_that_has_left_during_a_pause() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, admin) = rig_with(&[]);
+        let client = rig.connect();
+        rig.run(admin, &["RPUSH l x", "CLIENT PAUSE 1000 WRITE"]);
+        rig.run(client, &["SET k v", "BLPOP l 0"]);
+        leave(&mut rig, client);
+        rig.advance_ms(2000);
+        assert_eq!(rig.run(admin, &["EXISTS k l"]), ":2\r\n");
+        assert_eq!(rig.engine.server.clients.len(), 1);
+    }
+}
+
+#[test]
+fn a_blocked_client_gets_no_element_that_is_pushed_in_the_turn_of_its_end() {
+    let (mut rig, other) = rig_with(&[]);
+    let client = rig.connect();
+    rig.run(client, &["BLPOP l 0"]);
+    let conn = rig.peers[client].id;
+    rig.event(Event::EndOfInput { conn });
+    assert_eq!(rig.run(other, &["RPUSH l x", "LLEN l"]), ":1\r\n:1\r\n");
+}
+
+#[test]
+fn writes_behind_a_wait_for_replicas_outlive_their_connection() {
+    for leave in [Rig::finish, Rig::closed] {
+        let (mut rig, other) = rig_with(&[]);
+        let client = rig.connect();
+        rig.run(
+            client,
+            &["INCR n", "WAIT 1 0", "INCR n", "WAIT 1 0", "INCR n"],
+        );
+        leave(&mut rig, client);
+        rig.end_turn();
+        rig.end_turn();
+        assert_eq!(rig.run(other, &["GET n"]), "$1\r\n3\r\n");
+        assert_eq!(rig.engine.server.clients.len(), 1);
+    }
+}
+
+#[test]
+fn the_requests_of_a_client_that_has_left_end_with_its_user_or_by_client_kill() {
+    for order in ["ACL DELUSER ann", "CLIENT KILL USER ann"] {
+        let (mut rig, admin) = rig_with(&[]);
+        let client = rig.connect();
+        rig.run(
+            admin,
+            &[
+                "ACL SETUSER ann on nopass ~* +@all",
+                "CLIENT PAUSE 1000 WRITE",
+            ],
+        );
+        rig.run(client, &["AUTH ann any", "SET k v"]);
+        rig.closed(client);
+        assert_eq!(rig.run(admin, &[order]), ":1\r\n");
+        rig.advance_ms(2000);
+        assert_eq!(rig.run(admin, &["EXISTS k"]), ":0\r\n", "{order}");
+        assert_eq!(rig.engine.server.clients.len(), 1);
+    }
+}

@@ -1,0 +1,91 @@
+//! Snapshots that the engine writes in slices, for a replica that reads slowly.
+
+use super::evict::{FAR, LIMIT, MemoryHost, OOM, rig as rig_with_memory};
+use super::*;
+
+const KEYS: usize = 800;
+const VALUE_BYTES: usize = 10_000;
+
+/// An engine with 8 MB of data, a client, and a replica that reads nothing of its snapshot.
+fn rig() -> (Rig, usize, usize) {
+    let (rig, client, replica, _) = rig_filled_by(&|rig, client| put(rig, client, b"x"));
+    (rig, client, replica)
+}
+
+/// The same with other data, and the host that reports the memory in use.
+fn rig_filled_by(fill: &dyn Fn(&mut Rig, usize)) -> (Rig, usize, usize, MemoryHost) {
+    let (mut rig, client, host) = rig_with_memory("noeviction");
+    let directives = "snapshot-method slices rdbcompression no repl-diskless-sync-delay 0";
+    let set = rig.run(client, &[&format!("CONFIG SET {directives}")]);
+    assert_eq!(set, "+OK\r\n");
+    fill(&mut rig, client);
+    let replica = rig.connect();
+    rig.run(replica, &["REPLCONF capa eof capa psync2"]);
+    rig.peers[replica].unread_bytes = Some(0);
+    rig.run(replica, &["PSYNC ? -1"]);
+    (0..10).for_each(|_| rig.end_turn());
+    let save = rig.engine.server.persistence.running_save();
+    assert!(save.is_some_and(|save| save.is_in_slices()));
+    (rig, client, replica, host)
+}
+
+/// Writes all keys. A running snapshot copies their old values.
+fn put(rig: &mut Rig, client: usize, letter: &[u8]) {
+    for key in 0..KEYS {
+        let (key, value) = (format!("key{key}"), letter.repeat(VALUE_BYTES));
+        rig.send(client, &wire(&[b"SET", key.as_bytes(), &value]));
+    }
+    rig.end_turn();
+    assert_eq!(rig.received(client), "+OK\r\n".repeat(KEYS));
+}
+
+#[test]
+fn what_waits_for_a_replica_does_not_count_towards_maxmemory() {
+    let (mut rig, client, _) = rig();
+    let before = rig.transient();
+    put(&mut rig, client, b"y");
+    let copied = rig.transient() - before;
+    assert!(copied > 4_000_000, "{copied}");
+}
+
+/// Flushes the database, of which the snapshot still needs 4 MB. Then there is room for these 4 MB beyond `maxmemory`,
+/// and for no more.
+fn check_flush(fill: &dyn Fn(&mut Rig, usize)) {
+    let (mut rig, client, _, host) = rig_filled_by(fill);
+    rig.limit(client, LIMIT);
+    rig.set_excess(&host, 0);
+    let before = host.held.get();
+    assert_eq!(rig.run(client, &["FLUSHDB"]), "+OK\r\n");
+    for (more, reply) in [(4_000_000, "+OK\r\n"), (FAR, OOM)] {
+        host.held.set(before + more);
+        assert_eq!(rig.run(client, &["SET a 1"]), reply, "{more} bytes more");
+    }
+}
+
+#[test]
+fn a_flushed_database_that_a_snapshot_needs_does_not_count_towards_maxmemory() {
+    check_flush(&|rig, client| put(rig, client, b"x"));
+    check_flush(&|rig, client| {
+        let element = "e".repeat(1000);
+        for key in 0..KEYS / 4 {
+            let push = format!("RPUSH list{key}{}", format!(" {element}").repeat(40));
+            rig.run(client, &[&push]);
+        }
+    });
+}
+
+#[test]
+fn a_slow_replica_gets_small_pieces() {
+    let (mut rig, client, replica) = rig();
+    put(&mut rig, client, b"y");
+    let conn = rig.peers[replica].id;
+    let mut total = 0;
+    while rig.engine.server.persistence.running_save().is_some() {
+        let unread = rig.peers[replica].unread_bytes.replace(0).unwrap_or(0);
+        assert!(unread < 3_000_000, "{unread} bytes at once");
+        total += unread;
+        rig.event(Event::Drained { conn });
+        rig.end_turn();
+    }
+    assert!(total > 5_000_000, "{total}");
+}

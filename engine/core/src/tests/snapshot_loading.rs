@@ -1,0 +1,125 @@
+//! Snapshots that a replica loads while it receives them. The test plays the primary.
+
+use super::replication::{HISTORY, greet, info, rig_with};
+use super::*;
+use dovetail_base::DbIndex;
+use dovetail_dataset::keyspace::AfterVisit;
+use dovetail_dataset::rdb::{Compression, Format, WriteChecksum, WriteOptions, Writer};
+
+/// The snapshot of a primary that has run these commands.
+pub(super) fn snapshot(lines: &[&str]) -> Vec<u8> {
+    let mut rig = Rig::new();
+    let client = rig.connect();
+    rig.run(client, lines);
+    snapshot_of(&mut rig)
+}
+
+/// The snapshot that a primary sends to a replica.
+pub(super) fn snapshot_of(rig: &mut Rig) -> Vec<u8> {
+    let options = WriteOptions {
+        compression: Compression::Off,
+        checksum: WriteChecksum::On,
+    };
+    let mut writer = Writer::new(Vec::new(), options);
+    let keyspace = &mut rig.engine.server.keyspace;
+    let format = keyspace.snapshot_format(Format::Redis7);
+    writer.begin_format(format).unwrap();
+    let count = keyspace.db(DbIndex(0)).len() as u64;
+    writer.select(0, count, 0).unwrap();
+    let mut write = |entry: dovetail_dataset::keyspace::Entry<'_>| writer.key(entry, None);
+    keyspace
+        .walk(DbIndex(0), AfterVisit::Keep, &mut write)
+        .unwrap();
+    writer.finish().unwrap().0
+}
+
+/// Lets a replica wait for a snapshot of `len` bytes at offset 1000. Returns the primary's connection.
+pub(super) fn await_snapshot(rig: &mut Rig, client: usize, len: usize) -> usize {
+    rig.run(client, &["REPLICAOF 127.0.0.1 7000"]);
+    let (primary, _) = greet(rig);
+    let line = format!("+FULLRESYNC {HISTORY} 1000\r\n${len}\r\n");
+    rig.send(primary, line.as_bytes());
+    rig.end_turn();
+    primary
+}
+
+fn info_line(rig: &mut Rig, peer: usize, line: &str) -> bool {
+    let text = rig.run(peer, &["INFO persistence"]);
+    text.lines().any(|known| known == line)
+}
+
+#[test]
+fn an_empty_replica_loads_the_snapshot_while_receiving_and_shows_it_when_complete() {
+    let bytes = snapshot(&["MSET a 1 b 2", "RPUSH l x y"]);
+    let (mut rig, client) = rig_with(&[]);
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    let (first, last) = bytes.split_at(bytes.len() - 1);
+    for piece in first.chunks(7) {
+        rig.send(primary, piece);
+        rig.end_turn();
+        assert_eq!(rig.run(client, &["DBSIZE"]), ":0\r\n");
+    }
+    assert_eq!(info(&mut rig, client, "master_sync_in_progress"), "1");
+    // The first change arrives together with the end of the snapshot.
+    let change = wire(&[b"INCR", b"a"]);
+    rig.send(primary, &[last, &change].concat());
+    rig.end_turn();
+    rig.end_turn();
+    assert_eq!(rig.run(client, &["DBSIZE", "GET a"]), ":3\r\n$1\r\n2\r\n");
+    let offset = (1000 + change.len()).to_string();
+    assert_eq!(info(&mut rig, client, "slave_repl_offset"), offset);
+}
+
+#[test]
+fn swapdb_serves_the_old_data_until_the_new_data_is_complete() {
+    let bytes = snapshot(&["MSET a 1 b 2"]);
+    let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
+    let watching = rig.connect();
+    rig.run(client, &["SET old 1"]);
+    rig.run(watching, &["WATCH old"]);
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    rig.send(primary, &bytes[..20]);
+    rig.end_turn();
+    assert!(info_line(&mut rig, client, "async_loading:1"));
+    assert!(info_line(&mut rig, client, "loading:0"));
+    assert_eq!(rig.run(client, &["GET old"]), "$1\r\n1\r\n");
+    for words in [
+        "REPLICAOF NO ONE",
+        "CONFIG SET appendonly yes",
+        "CONFIG SET appendonly no",
+    ] {
+        let refusal = rig.run(client, &[words]);
+        assert!(refusal.starts_with("-LOADING "), "{words}: {refusal}");
+    }
+    rig.send(primary, &bytes[20..]);
+    rig.end_turn();
+    rig.end_turn();
+    assert!(info_line(&mut rig, client, "async_loading:0"));
+    assert_eq!(rig.run(client, &["GET old", "DBSIZE"]), "$-1\r\n:2\r\n");
+    let discarded = "+OK\r\n+QUEUED\r\n*-1\r\n";
+    assert_eq!(rig.run(watching, &["MULTI", "PING", "EXEC"]), discarded);
+}
+
+#[test]
+fn a_damaged_or_incomplete_snapshot_leaves_the_old_data() {
+    let bytes = snapshot(&["MSET a 1 b 2"]);
+    let (mut rig, client) = rig_with(&[(b"repl-diskless-load", b"swapdb")]);
+    rig.run(client, &["SET old 1"]);
+    let mut damaged = bytes.clone();
+    damaged[bytes.len() - 10] ^= 1;
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    rig.send(primary, &damaged);
+    rig.end_turn();
+    rig.end_turn();
+    assert!(rig.is_closed(primary));
+    assert_eq!(rig.run(client, &["KEYS *"]), "*1\r\n$3\r\nold\r\n");
+    assert!(info_line(&mut rig, client, "async_loading:0"));
+    rig.run(client, &["REPLICAOF NO ONE"]);
+    let primary = await_snapshot(&mut rig, client, bytes.len());
+    rig.send(primary, &bytes[..bytes.len() - 10]);
+    rig.end_turn();
+    rig.closed(primary);
+    rig.end_turn();
+    assert_eq!(rig.run(client, &["KEYS *"]), "*1\r\n$3\r\nold\r\n");
+    assert!(info_line(&mut rig, client, "async_loading:0"));
+}

@@ -1,0 +1,384 @@
+//! Brings the cold values that a command needs into memory, before the command runs.
+//!
+//! The request of a client waits while the store reads its values, and other clients are served. Then it runs from its
+//! beginning, and may find that another value has become cold. After a few such waits, and for commands that cannot
+//! wait (those of scripts, for example), the values are read at once while all clients wait.
+//! A script or a transaction may need only some of its keys, and never all at once. So it waits for a [`Share`] of
+//! `maxmemory` at most, and each of its commands fetches the rest that it needs.
+//! Invariant: nothing is spilled between the last check of a command's keys and its handler.
+
+use crate::client::Awaited;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::{commands_of_exec, runs_queue};
+use crate::evict::{Eviction, note_time};
+use crate::server_state::ServerState;
+use crate::stats::Job;
+use dovetail_base::{ConnId, DbIndex, Micros};
+use dovetail_command::cold::{make_hot, unreadable};
+use dovetail_command::keys::{find_key, resolved_flags};
+use dovetail_command::options::db_index;
+use dovetail_command::spec::Traits;
+use dovetail_command::table::Row;
+use dovetail_command::{CmdError, CommandId, Group, KeyFlags};
+use dovetail_dataset::keyspace::Key;
+use dovetail_dataset::keyspace::cold::{Share, Tier, Tiering};
+use dovetail_resp::Args;
+use dovetail_seam::cold::{ColdError, Handle, Refusal};
+use dovetail_seam::log_event;
+use std::rc::Rc;
+
+/// A request starts reads and waits for them at most this many times.
+const WAITS_MAX: u8 = 3;
+/// No reads are started for later requests of a pipeline while this many are running.
+const READS_AHEAD_MAX: usize = 1024;
+/// The cold values of one command may take half of `maxmemory`, or this many bytes if that is more.
+const DEMAND_BYTES_MIN: u64 = 4 << 20;
+/// With `tiered-spill-all`, a collection with more elements is spilled at the end of the turn, not before each command.
+const SPILLED_ELEMENTS_MAX: usize = 200;
+/// The shortest time between two lines in the server's log about failed reads.
+const LOG_PAUSE: Micros = Micros::from_secs(1);
+
+/// Says whether the request of a client can run now.
+#[derive(Debug)]
+pub(crate) enum Values {
+    /// All values that it needs are hot.
+    Hot,
+    /// The request must wait. [`Fetching::take_ready`] names the client when it can run again.
+    Awaited,
+    /// A value cannot be read, or the values do not fit into memory together. This is the reply.
+    Unreadable(CmdError),
+}
+
+/// The clients that wait for the store, apart from those that the tier lists with their reads.
+#[derive(Debug, Default)]
+pub(crate) struct Fetching {
+    /// The clients whose request needs memory, and that wait until the store takes values again.
+    writers: Vec<ConnId>,
+    /// The reads that have failed in this turn.
+    failures: Vec<(Handle, ColdError)>,
+    /// The earliest time for the next line in the server's log about a failed read.
+    next_log: Micros,
+}
+
+impl Fetching {
+    /// Starts to fetch the cold values of a client's request; for EXEC, also some of the queued commands. Call it
+    /// after the check of `maxmemory`, and only if there is a tier.
+    #[inline]
+    pub(crate) fn ask(
+        &mut self,
+        ctx: &mut ServerCtx<'_>,
+        eviction: &mut Eviction,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Values {
+        let is_plain = !ctx.config.tiered.spill_all && !eviction.waits_for_store();
+        // Most requests have one key, whose value is hot.
+        if is_plain
+            && let word @ 1.. = usize::from(ctx.commands.row(command).only_key)
+            && let key = ctx.key(args.get(word))
+            && let store = ctx.keyspace.peek_db(ctx.db).store()
+            && !store
+                .find(key.hash, key.bytes)
+                .is_some_and(|it| it.is_cold())
+        {
+            ctx.server.stats.tiered.begin_request(true);
+            return Values::Hot;
+        }
+        self.ask_for_all(ctx, eviction, command, args)
+    }
+
+    #[inline(never)]
+    fn ask_for_all(
+        &mut self,
+        ctx: &mut ServerCtx<'_>,
+        eviction: &mut Eviction,
+        command: CommandId,
+        args: &Args<'_>,
+    ) -> Values {
+        let Some(tier) = ctx.keyspace.tier().map(Rc::clone) else {
+            return Values::Hot;
+        };
+        if eviction.end_wait_for_store() {
+            self.writers.push(ctx.conn);
+            ctx.server.stats.tiered.writers.begin(ctx.now.monotonic);
+            return Values::Awaited;
+        }
+        // The result of a long computation would be lost if its request waited again.
+        let waits = if ctx.server.clients.has_result_for(ctx.conn) {
+            WAITS_MAX
+        } else {
+            ctx.session().cold_waits()
+        };
+        if ctx.config.tiered.spill_all && waits == 0 {
+            spill_keys(ctx, command, args);
+        }
+        let needed = match needed_values(ctx, command, args) {
+            Ok(needed) => needed,
+            Err(error) => return Values::Unreadable(error),
+        };
+        let (mut last, mut has_started, mut failure) = (None, false, None);
+        let mut fetch = |db, key: &[u8], handle| {
+            if let Some((_, error)) = self.failures.iter().find(|(failed, _)| *failed == handle) {
+                failure = Some(unreadable(key, error));
+            } else if waits < WAITS_MAX {
+                has_started |= tier.start_fetch(db, handle);
+            }
+            last = Some(handle);
+        };
+        for (word, handle) in needed {
+            fetch(ctx.db, args.get(word), handle);
+        }
+        let mut share = Share::default();
+        each_cold_of_unit(ctx, command, args, &mut |db, key, handle| {
+            if share.take(&tier, handle) {
+                fetch(db, key.bytes, handle);
+            }
+        });
+        ctx.server.stats.tiered.misses += u64::from(has_started && waits == 0);
+        if let Some(handle) = last.filter(|_| failure.is_none() && waits < WAITS_MAX) {
+            tier.wait_for(handle, ctx.conn);
+            ctx.server.stats.tiered.readers.begin(ctx.now.monotonic);
+            ctx.session().note_cold_wait(has_started);
+            return Values::Awaited;
+        }
+        let has_keys = !ctx.commands.row(command).spec.keys.is_empty() || runs_queue(ctx, command);
+        ctx.server.stats.tiered.begin_request(has_keys);
+        let result = match (last, failure) {
+            (None, _) => Ok(()),
+            (_, Some(error)) => Err(error),
+            (Some(_), None) => fetch_now(ctx, eviction, command, args),
+        };
+        result.map_or_else(Values::Unreadable, |()| Values::Hot)
+    }
+
+    /// Makes the values hot whose reads have ended. Returns the clients whose request can run again; some may have
+    /// disconnected.
+    pub(crate) fn take_ready(server: &mut ServerState) -> Vec<ConnId> {
+        // Writers do not need the store any more after keys were deleted, or `maxmemory` was raised.
+        let has_room = server.fetching.has_writers() && server.ctx().excess_memory() == 0;
+        let (this, mut ready) = (&mut server.fetching, Vec::new());
+        this.failures.clear();
+        let Some(mut tiering) = Tiering::of(&mut server.keyspace) else {
+            return ready;
+        };
+        tiering.finish_fetches(&mut ready, &mut this.failures);
+        let (counts, now) = (&mut server.stats.tiered, server.now.monotonic);
+        counts.readers.end(ready.len(), now);
+        if has_room || this.can_resume_writers(server.keyspace.tier()) {
+            counts.writers.end(this.writers.len(), now);
+            ready.append(&mut this.writers);
+        }
+        if let Some((_, error)) = this.failures.first()
+            && server.now.monotonic >= this.next_log
+        {
+            this.next_log = server.now.monotonic.plus(LOG_PAUSE);
+            let line = format!("Can't read a cold value: {error}. Check the disk. {REMEDY}");
+            server.host.log(log_event::TIERED_READ_FAILED, &line);
+        }
+        ready
+    }
+
+    /// Whether clients wait for memory.
+    pub(crate) const fn has_writers(&self) -> bool {
+        !self.writers.is_empty()
+    }
+
+    /// Whether clients wait until the store takes values again, and it no longer asks them to wait.
+    pub(super) fn can_resume_writers(&self, tier: Option<&Rc<Tier>>) -> bool {
+        self.has_writers() && tier.is_some_and(|it| it.refusal() != Some(Refusal::Busy))
+    }
+
+    /// The number of connected clients that wait for the store.
+    pub(crate) fn waiting_clients(server: &ServerState) -> usize {
+        let readers = server.keyspace.tier().map(|tier| tier.waiting_clients());
+        let all = readers.iter().flatten().chain(&server.fetching.writers);
+        all.filter(|conn| server.clients.awaits(**conn, Awaited::Store))
+            .count()
+    }
+}
+
+const REMEDY: &str =
+    "A restart or a replica has the value again if the server saves or replicates its data";
+
+/// Keeps memory within `maxmemory` by spilling, and makes the values of one command hot while all clients wait. Call
+/// it only if there is a tier.
+///
+/// # Errors
+/// When a value cannot be read, or the values do not fit into memory together.
+#[inline(never)]
+pub(crate) fn fetch_now(
+    ctx: &mut ServerCtx<'_>,
+    eviction: &mut Eviction,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<(), CmdError> {
+    eviction.spill_excess(ctx);
+    if ctx.config.tiered.spill_all {
+        spill_keys(ctx, command, args);
+    }
+    // A decoded collection may take several times the bytes that it has in the store.
+    let mut demand = Demand::default();
+    for (word, _) in needed_values(ctx, command, args)? {
+        let (begun, used) = ((ctx.stopwatch)(), ctx.host.used_memory());
+        let fetched = make_hot(ctx, args.get(word));
+        let nanos = note_time(ctx, Job::BlockingRead, "tiered-blocking-read", begun);
+        ctx.server.stats.tiered.add_blocking_read(nanos);
+        fetched?;
+        let bytes = ctx.host.used_memory().saturating_sub(used);
+        demand.add(ctx, bytes)?;
+    }
+    Ok(())
+}
+
+/// The memory for the cold values of one command. The largest does not count, so that any single value can be used.
+#[derive(Debug, Default)]
+struct Demand {
+    largest: u64,
+    others: u64,
+}
+
+impl Demand {
+    /// Adds a value.
+    ///
+    /// # Errors
+    /// When the values take too much of `maxmemory`. A change that was accepted once is never refused.
+    fn add(&mut self, ctx: &ServerCtx<'_>, bytes: u64) -> Result<(), CmdError> {
+        self.others += bytes.min(self.largest);
+        self.largest = bytes.max(self.largest);
+        let limit = ctx.config.memory.maxmemory.bytes;
+        if limit == 0 || self.others <= (limit / 2).max(DEMAND_BYTES_MIN) || ctx.replays_records() {
+            return Ok(());
+        }
+        Err(CmdError::fixed(
+            "OOM the cold values of this command need more than half of 'maxmemory'. Use fewer keys at a time",
+        ))
+    }
+}
+
+/// The cold values that must be hot for the handler of a command, each with the index of its key among the words.
+///
+/// # Errors
+/// When they do not fit into memory together.
+fn needed_values(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+) -> Result<Vec<(usize, Handle)>, CmdError> {
+    let mut needed = Vec::new();
+    if !is_script(ctx, command) {
+        each_cold(ctx, ctx.db, command, args, &mut |word, _, handle| {
+            needed.push((word, handle));
+        });
+    }
+    if let Some(tier) = ctx.keyspace.tier().filter(|_| needed.len() > 1) {
+        // A key may be named more than once.
+        needed.sort_unstable_by_key(|(word, handle)| (*handle, *word));
+        needed.dedup_by_key(|(_, handle)| *handle);
+        needed.sort_unstable();
+        let mut demand = Demand::default();
+        for (_, handle) in &needed {
+            demand.add(ctx, tier.value_bytes(*handle))?;
+        }
+    }
+    Ok(needed)
+}
+
+fn is_script(ctx: &ServerCtx<'_>, command: CommandId) -> bool {
+    ctx.commands.row(command).spec.group == Group::Scripting
+}
+
+/// Starts to fetch the cold values of a request that will run soon, so that the reads of a pipeline overlap.
+pub(crate) fn fetch_ahead(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if let Some(tier) = ctx.keyspace.tier()
+        && tier.pending_reads() < READS_AHEAD_MAX
+        && ctx.commands.row(command).spec.accepts(args)
+    {
+        let mut has_started = false;
+        each_cold(ctx, ctx.db, command, args, &mut |_, _, handle| {
+            has_started |= tier.fetch_ahead(ctx.db, handle);
+        });
+        ctx.server.stats.tiered.misses += u64::from(has_started);
+    }
+}
+
+/// Calls `visit` for each cold value that the commands inside a request may need, with the database and the key: for
+/// those of the declared keys of a script, and of the commands that EXEC runs.
+fn each_cold_of_unit(
+    ctx: &ServerCtx<'_>,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(DbIndex, &Key<'_>, Handle),
+) {
+    let mut db = ctx.db;
+    if is_script(ctx, command) {
+        each_cold(ctx, db, command, args, &mut |_, key, handle| {
+            visit(db, key, handle)
+        });
+    }
+    for queued in commands_of_exec(ctx, command) {
+        let (spec, args) = (ctx.commands.row(queued.command).spec, queued.args.args());
+        if spec.traits.intersects(Traits::SELECTS_DATABASE) {
+            db = db_index(ctx, args.get(1)).unwrap_or(db);
+        }
+        each_cold(ctx, db, queued.command, &args, &mut |_, key, handle| {
+            visit(db, key, handle)
+        });
+    }
+}
+
+/// Calls `visit` for each cold value in `db` that one command needs, with the index of its key among the words.
+pub(super) fn each_cold(
+    ctx: &ServerCtx<'_>,
+    db: DbIndex,
+    command: CommandId,
+    args: &Args<'_>,
+    visit: &mut dyn FnMut(usize, &Key<'_>, Handle),
+) {
+    let (row, db) = (ctx.commands.row(command), ctx.keyspace.peek_db(db));
+    let spec = row.spec;
+    if db.store().cold_counts().cold == 0 || spec.traits.intersects(Traits::IGNORES_VALUES) {
+        return;
+    }
+    // With an invalid number of keys, the command replies with an error before it looks at any value.
+    let _invalid = find_key(spec, args, |word| {
+        let key = ctx.keyspace.key(args.get(word.index));
+        if let Some(handle) = db.cold_handle(&key)
+            && needs_value(row, word.flags, args)
+        {
+            visit(word.index, &key, handle);
+        }
+        false
+    });
+}
+
+/// Whether a command looks at the value of a key that has these flags, instead of only replacing or removing it.
+fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
+    let flags = resolved_flags(row.spec, flags, args);
+    let discards = match row.module {
+        // The flags of a module's command do not tell: BF.LOADCHUNK adds to the value that it says it overwrites.
+        Some(_) => KeyFlags::NOT_KEY,
+        None => KeyFlags::OW.union(KeyFlags::RM).union(KeyFlags::NOT_KEY),
+    };
+    !flags.intersects(discards) || flags.intersects(KeyFlags::ACCESS)
+}
+
+/// For `tiered-spill-all`: spills the values of a command's keys, so that it finds them cold. Leaves long values to
+/// the end of the turn, because a test that fills one would take too long.
+#[cold]
+fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    if ctx.server.clients.computation().is_some() {
+        return;
+    }
+    let _invalid = find_key(ctx.commands.row(command).spec, args, |word| {
+        let key = ctx.keyspace.key(args.get(word.index));
+        let is_long = ctx
+            .keyspace
+            .peek_db(ctx.db)
+            .large(&key)
+            .is_some_and(|value| value.is_long() || value.elements() > Some(SPILLED_ELEMENTS_MAX));
+        if let Some(mut tiering) = Tiering::of(ctx.keyspace).filter(|_| !is_long) {
+            tiering.spill_key(ctx.db, &key);
+        }
+        false
+    });
+}

@@ -1,0 +1,89 @@
+//! Fetches values for work that sends one key after the other in the background: MIGRATE, and moves of hash slots.
+
+use dovetail_base::DbIndex;
+use dovetail_command::CmdError;
+use dovetail_command::cold::unreadable;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::keyspace::cold::{Tier, Tiering};
+use dovetail_seam::cold::Handle;
+use std::rc::Rc;
+
+/// Keeps the value of one key hot: the key that is sent next, or that is being sent in parts.
+#[derive(Debug, Default)]
+pub(crate) struct HeldValue(Option<Hold>);
+
+#[derive(Debug)]
+struct Hold {
+    tier: Rc<Tier>,
+    /// The hash of the key.
+    hash: u64,
+    /// The handle of the value, if a read was started for it.
+    read: Option<Handle>,
+}
+
+impl Drop for Hold {
+    fn drop(&mut self) {
+        self.tier.unpin(self.hash);
+    }
+}
+
+impl HeldValue {
+    /// Keeps the value of the key `name` hot from now on, instead of the previous one. Returns false if the value is
+    /// still being fetched: call it again when [`Self::is_awaited`] returns false.
+    ///
+    /// # Errors
+    /// When the value cannot be read.
+    pub(crate) fn hold(
+        &mut self,
+        keyspace: &mut Keyspace,
+        db: DbIndex,
+        name: &[u8],
+    ) -> Result<bool, CmdError> {
+        let Some(tier) = keyspace.tier().map(Rc::clone) else {
+            return Ok(true);
+        };
+        let key = keyspace.key(name);
+        self.0.take_if(|hold| hold.hash != key.hash);
+        let hold = self.0.get_or_insert_with(|| {
+            tier.pin(key.hash);
+            Hold {
+                tier: Rc::clone(&tier),
+                hash: key.hash,
+                read: None,
+            }
+        });
+        let Some(handle) = keyspace.peek_db(db).cold_handle(&key) else {
+            return Ok(true);
+        };
+        if hold.read.replace(handle) != Some(handle) {
+            tier.start_fetch(db, handle);
+        }
+        if tier.is_reading(handle) {
+            return Ok(false);
+        }
+        // The read has ended and the value is still cold, so the read has failed. A second attempt gets the reason.
+        let fetched = Tiering::of(keyspace).map(|mut tiering| tiering.fetch_now(db, &key));
+        let fetched = fetched.unwrap_or(Ok(())).map(|()| true);
+        fetched.map_err(|error| unreadable(name, &error))
+    }
+
+    /// Whether the value is being fetched. The store wakes the event loop when that has ended.
+    pub(crate) fn is_awaited(&self) -> bool {
+        let hold = self.0.as_ref();
+        hold.is_some_and(|hold| hold.read.is_some_and(|read| hold.tier.is_reading(read)))
+    }
+
+    /// Lets the value be spilled again.
+    pub(crate) fn release(&mut self) {
+        self.0 = None;
+    }
+}
+
+/// Starts to fetch the value of the key `name` if it is cold, because it will be sent soon.
+pub(crate) fn fetch_soon(keyspace: &Keyspace, db: DbIndex, name: &[u8]) {
+    if let Some(tier) = keyspace.tier()
+        && let Some(handle) = keyspace.peek_db(db).cold_handle(&keyspace.key(name))
+    {
+        tier.fetch_ahead(db, handle);
+    }
+}

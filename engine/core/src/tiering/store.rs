@@ -1,0 +1,135 @@
+//! The turn of the store for cold values: its reads and writes begin, and its failures are logged.
+
+use crate::server_state::ServerState;
+use crate::{AT_ONCE, NEVER};
+use dovetail_base::{DbIndex, Micros};
+use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
+use dovetail_seam::cold::Refusal;
+use dovetail_seam::log_event;
+
+/// With `tiered-spill-all`, each turn looks at this many buckets of the table of each database.
+const BUCKETS_PER_TURN: usize = 256;
+/// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many turns.
+const TURNS_OF_REST: u8 = 16;
+
+/// Gives the store its turn.
+#[derive(Debug, Default)]
+pub(crate) struct StoreTurns {
+    /// When the store wants its next turn; `None` if it only waits for events.
+    due: Option<Micros>,
+    /// Set while the store cannot write, once that is in the server's log.
+    has_failed: bool,
+    /// For `tiered-spill-all`: the search for hot values in each database.
+    searches: Vec<Search>,
+}
+
+/// How far `tiered-spill-all` has got in one database.
+#[derive(Clone, Copy, Debug, Default)]
+struct Search {
+    /// The cursor at which the scan continues.
+    cursor: u64,
+    /// The number of hot values when the scan began, unless it has spilled one since.
+    hot_at_start: Option<usize>,
+    /// The number of hot values after a scan that has spilled none.
+    unspillable: usize,
+    /// For how many more turns no scan begins, unless the number of hot values differs from `unspillable`.
+    turns_of_rest: u8,
+}
+
+impl StoreTurns {
+    /// Runs after all duties that spill or fetch values.
+    pub(crate) fn turn(&mut self, server: &mut ServerState) {
+        if server.keyspace.tier().is_none() {
+            return;
+        }
+        if server.scripts.busy.is_none() {
+            let mut dispatcher = server.own_dispatcher();
+            dispatcher.eviction.spill_some(&mut dispatcher.ctx);
+            drop(dispatcher);
+            if server.config.tiered.spill_all {
+                self.spill_all(server);
+            }
+        }
+        let Some(tier) = server.keyspace.tier() else {
+            return;
+        };
+        self.due = Some(tier.turn(server.now.monotonic));
+        match (tier.refusal(), self.has_failed) {
+            (Some(Refusal::Failed(error)), false) => {
+                self.has_failed = true;
+                server.stats.tiered.write_failures += 1;
+                let line = format!(
+                    "Can't write cold values: {error}. They stay in memory, and writes are refused while \
+                     memory is full. Free some space in tiered-dir, or repair its disk"
+                );
+                server.host.log(log_event::TIERED_WRITE_FAILED, &line);
+            }
+            (None, true) => {
+                self.has_failed = false;
+                server
+                    .host
+                    .log(log_event::TIERED_NOTE, "Cold values can be written again");
+            }
+            _ => {}
+        }
+    }
+
+    /// When the store or the clients that wait for it need the next turn.
+    pub(crate) fn due(&self, server: &ServerState) -> Micros {
+        if server.fetching.can_resume_writers(server.keyspace.tier()) {
+            AT_ONCE
+        } else {
+            self.due.unwrap_or(NEVER)
+        }
+    }
+
+    /// Spills the next hot values of all databases, unless requests still wait for some of their values.
+    #[cold]
+    fn spill_all(&mut self, server: &mut ServerState) {
+        let is_reading = server
+            .keyspace
+            .tier()
+            .is_some_and(|it| it.pending_reads() > 0);
+        if is_reading || server.clients.computation().is_some() {
+            return;
+        }
+        self.searches
+            .resize(server.keyspace.count(), Search::default());
+        for (index, search) in (0..).map(DbIndex).zip(&mut self.searches) {
+            search.spill_next(server, index);
+        }
+    }
+}
+
+impl Search {
+    /// Spills the hot values in the next buckets of the database `index`.
+    fn spill_next(&mut self, server: &mut ServerState, index: DbIndex) {
+        let (store, mut names) = (server.keyspace.peek_db(index).store(), Vec::new());
+        let hot = store.cold_counts().movable;
+        self.turns_of_rest = self.turns_of_rest.saturating_sub(1);
+        if hot == 0 || (hot == self.unspillable && self.turns_of_rest > 0) {
+            return;
+        }
+        if self.cursor == 0 {
+            (self.hot_at_start, self.turns_of_rest) = (Some(hot), 0);
+        }
+        for _ in 0..BUCKETS_PER_TURN {
+            self.cursor = store.scan(self.cursor, &mut |entry| {
+                names.extend((!entry.is_cold()).then(|| entry.key().to_vec()));
+            });
+            if self.cursor == 0 {
+                break;
+            }
+        }
+        for name in names {
+            let key = server.keyspace.key(&name);
+            let spilled = Tiering::of(&mut server.keyspace).map(|mut it| it.spill_key(index, &key));
+            if spilled != Some(Spilled::Nothing) {
+                self.hot_at_start = None;
+            }
+        }
+        if self.cursor == 0 && self.hot_at_start == Some(hot) {
+            (self.unspillable, self.turns_of_rest) = (hot, TURNS_OF_REST);
+        }
+    }
+}

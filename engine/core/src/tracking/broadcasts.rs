@@ -1,0 +1,200 @@
+//! CLIENT TRACKING BCAST: the key prefixes, and the clients that get an invalidation for each change under a prefix.
+//!
+//! The changes of a turn are collected, so that a client gets one message for each of its prefixes.
+
+use dovetail_base::{ConnId, DbIndex};
+use std::collections::BTreeMap;
+
+/// The changed keys of each database, each with the client that changed it.
+pub(crate) type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
+
+/// The origin of a key's changes in this turn. With NOLOOP, a client gets no invalidation for its own changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writer {
+    /// Only this client.
+    One(ConnId),
+    /// Several clients, or the server itself.
+    Several,
+}
+
+/// The clients that track one prefix, and the changed keys with that prefix.
+#[derive(Debug, Default)]
+struct Audience {
+    /// The clients that track the prefix, by CLIENT ID.
+    clients: BTreeMap<u64, ConnId>,
+    /// The keys that have changed in this turn.
+    changed: ChangedKeys,
+}
+
+/// The changed keys of one prefix, and the clients to tell at the end of the turn.
+#[derive(Debug)]
+pub(crate) struct Broadcast {
+    /// The clients, in the order of their CLIENT IDs.
+    pub(super) clients: Vec<ConnId>,
+    /// The changed keys.
+    pub(super) changed: ChangedKeys,
+}
+
+/// All prefixes that clients track with BCAST.
+#[derive(Debug, Default)]
+pub(crate) struct Broadcasts {
+    audiences: BTreeMap<Box<[u8]>, Audience>,
+    /// The number of prefixes of each length. To find the prefixes that match a key, only these lengths are tried.
+    lengths: BTreeMap<usize, usize>,
+    has_changes: bool,
+}
+
+impl Broadcasts {
+    /// The number of different prefixes.
+    #[must_use]
+    pub(crate) fn len(&self) -> usize {
+        self.audiences.len()
+    }
+
+    /// Whether no client uses CLIENT TRACKING BCAST.
+    #[must_use]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.audiences.is_empty()
+    }
+
+    /// Whether a key with a tracked prefix has changed since the last [`Self::take`].
+    #[must_use]
+    pub(crate) const fn has_changes(&self) -> bool {
+        self.has_changes
+    }
+
+    pub(super) fn add(&mut self, prefix: &[u8], client_id: u64, conn: ConnId) {
+        if !self.audiences.contains_key(prefix) {
+            self.audiences.insert(prefix.into(), Audience::default());
+            *self.lengths.entry(prefix.len()).or_default() += 1;
+        }
+        if let Some(audience) = self.audiences.get_mut(prefix) {
+            audience.clients.insert(client_id, conn);
+        }
+    }
+
+    pub(super) fn remove(&mut self, prefix: &[u8], client_id: u64) {
+        let Some(audience) = self.audiences.get_mut(prefix) else {
+            return;
+        };
+        audience.clients.remove(&client_id);
+        if !audience.clients.is_empty() {
+            return;
+        }
+        self.audiences.remove(prefix);
+        if let Some(count) = self.lengths.get_mut(&prefix.len()) {
+            *count -= 1;
+            if *count == 0 {
+                self.lengths.remove(&prefix.len());
+            }
+        }
+    }
+
+    /// Notes that a client, or the server itself, has changed a key.
+    pub(crate) fn note(&mut self, db: DbIndex, key: &[u8], by: Option<ConnId>) {
+        for len in self.lengths.range(..=key.len()).map(|(len, _)| *len) {
+            let Some(audience) = self.audiences.get_mut(&key[..len]) else {
+                continue;
+            };
+            self.has_changes = true;
+            let writer = by.map_or(Writer::Several, Writer::One);
+            let changed = audience.changed.entry(db).or_default();
+            match changed.get_mut(key) {
+                Some(known) if *known != writer => *known = Writer::Several,
+                Some(_) => {}
+                None => {
+                    changed.insert(key.into(), writer);
+                }
+            }
+        }
+    }
+
+    /// Removes and returns the changes collected since the last call, one entry for each prefix.
+    pub(crate) fn take(&mut self) -> Vec<Broadcast> {
+        self.has_changes = false;
+        let audiences = self.audiences.values_mut();
+        let concerned = audiences.filter(|audience| !audience.changed.is_empty());
+        let broadcasts = concerned.map(|audience| Broadcast {
+            clients: audience.clients.values().copied().collect(),
+            changed: std::mem::take(&mut audience.changed),
+        });
+        broadcasts.collect()
+    }
+
+    /// Asserts that no changed keys are left over from the turn, and that `lengths` matches the prefixes.
+    pub(super) fn check(&self) {
+        let mut lengths = BTreeMap::new();
+        for (prefix, audience) in &self.audiences {
+            *lengths.entry(prefix.len()).or_default() += 1;
+            assert!(!audience.clients.is_empty(), "a prefix without clients");
+            assert!(
+                audience.changed.is_empty(),
+                "clients are told of a change in a later turn"
+            );
+        }
+        assert_eq!(self.lengths, lengths, "the lengths of the prefixes");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn conn(slot: u32) -> ConnId {
+        ConnId {
+            slot,
+            generation: 0,
+        }
+    }
+
+    #[test]
+    fn a_change_is_collected_for_each_prefix_of_the_key() {
+        let mut all = Broadcasts::default();
+        for (prefix, client) in [(&b""[..], 1), (b"us", 2), (b"user:", 3), (b"user:", 1)] {
+            all.add(prefix, client, conn(10 - u32::try_from(client).unwrap()));
+        }
+        let (one, two) = (DbIndex(1), DbIndex(2));
+        all.note(one, b"user:7", Some(conn(9)));
+        all.note(one, b"u", None);
+        all.note(one, b"user:7", Some(conn(9)));
+        all.note(one, b"user:1", Some(conn(9)));
+        all.note(one, b"user:1", Some(conn(8)));
+        all.note(two, b"user:1", None);
+        assert!(all.has_changes());
+        let got = all.take();
+        let shown = got.iter().map(|it| {
+            assert!(it.changed[&two].keys().eq([&b"user:1"[..].into()]));
+            let keys = it.changed[&one].iter();
+            let keys = keys.map(|(key, writer)| (&**key, *writer));
+            (it.clients.clone(), keys.collect::<Vec<_>>())
+        });
+        let users = [
+            (&b"user:1"[..], Writer::Several),
+            (b"user:7", Writer::One(conn(9))),
+        ];
+        let everything = [vec![(&b"u"[..], Writer::Several)], users.to_vec()].concat();
+        let wanted = [
+            (vec![conn(9)], everything),
+            (vec![conn(8)], users.to_vec()),
+            (vec![conn(9), conn(7)], users.to_vec()),
+        ];
+        assert_eq!(shown.collect::<Vec<_>>(), wanted);
+        assert!(!all.has_changes() && all.take().is_empty());
+        all.check();
+    }
+
+    #[test]
+    fn prefixes_without_clients_are_removed() {
+        let mut all = Broadcasts::default();
+        all.add(b"a", 1, conn(1));
+        all.add(b"b", 1, conn(1));
+        all.remove(b"a", 1);
+        all.remove(b"a", 1);
+        all.check();
+        assert_eq!(all.len(), 1);
+        all.note(DbIndex(0), b"ab", None);
+        assert!(!all.has_changes());
+        all.remove(b"b", 1);
+        assert!(all.is_empty() && all.lengths.is_empty());
+    }
+}

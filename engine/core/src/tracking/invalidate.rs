@@ -1,0 +1,315 @@
+//! Client-side caching: remembers which keys clients read, and tells them when these keys change.
+//!
+//! `pass_on_changes` reports every change here. Clients that have read the key are told at once, and clients in
+//! broadcast mode at the end of the turn.
+//! Invariant: a message names only keys that its receivers may read. If a client may have cached a key that it may
+//! no longer read, it is told that all keys have changed.
+
+use super::broadcasts::{Broadcast, ChangedKeys, Writer};
+use super::table::CHANNEL;
+use crate::client::{SessionFlags, stop_tracking};
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::pubsub::{EncodedMessage, send_message};
+use dovetail_base::ids::LOADER;
+use dovetail_base::{ConnId, DbIndex};
+use dovetail_command::keys::keys_of;
+use dovetail_command::options::is;
+use dovetail_command::spec::{Find, Traits};
+use dovetail_command::{CommandId, CommandInfo, Flags, KeyFlags};
+use dovetail_resp::{Args, Protocol, Reply};
+use std::collections::BTreeMap;
+
+/// A key that has changed.
+#[derive(Clone, Copy)]
+struct ChangedKey<'k> {
+    db: DbIndex,
+    name: &'k [u8],
+}
+
+/// Notes a new request of a client that caches keys, because CLIENT CACHING applies to one request only. `command`
+/// is `None` if the request is malformed.
+pub(crate) fn begin_tracked_request(ctx: &mut ServerCtx<'_>, command: Option<CommandId>) {
+    if ctx.session().flags.intersects(SessionFlags::MULTI) {
+        return;
+    }
+    let is_about_client = command.is_some_and(|command| {
+        let row = ctx.commands.row(command);
+        let top = row.container.map_or(row, |id| ctx.commands.row(id));
+        top.spec.traits.intersects(Traits::KEEPS_CACHING_CHOICE)
+    });
+    if let Some(client) = ctx.server.tracking.get_mut(ctx.conn) {
+        client.begin_request(is_about_client);
+    }
+}
+
+/// Prefetches the entry of the tracking table in which a key of this command will be remembered.
+#[inline]
+pub(crate) fn prefetch_read_key(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    let first_key = usize::from(ctx.commands.row(command).first_key);
+    if first_key > 0
+        && let Some(word) = args.try_get(first_key)
+    {
+        let key = ctx.key(word);
+        ctx.server.tracking.read_keys.prefetch(ctx.db, &key);
+    }
+}
+
+/// Remembers the keys of a command that has just run, if the client may cache their values. Call
+/// this before another command can change them.
+pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
+    let client = ctx.server.tracking.get(ctx.conn);
+    let Some(client) = client.filter(|client| client.is_reading()) else {
+        return;
+    };
+    let no_loop = client.options.no_loop;
+    let row = ctx.commands.row(command);
+    if row.flags.intersects(Flags::SKIP_MONITOR) {
+        // The command ran a script. The keys were already tracked for each command that the script called.
+        return;
+    }
+    let only_reads = row.flags.intersects(Flags::READONLY);
+    // With NOLOOP, a client may also cache the keys that it has written itself.
+    let has_all = only_reads || (no_loop && row.flags.intersects(Flags::WRITE));
+    if !has_all && !row.spec.traits.intersects(Traits::MAY_ONLY_READ) {
+        return;
+    }
+    if row.only_key > 0 {
+        return note_read_key(ctx, args.get(usize::from(row.only_key)));
+    }
+    let reads_others = reads_unnamed_keys(row.spec, args);
+    for word in keys_of(row.spec, args).unwrap_or_default() {
+        let shows_data = word.flags.intersects(KeyFlags::ACCESS);
+        if !(has_all || shows_data) || word.flags.intersects(KeyFlags::NOT_KEY) {
+            continue;
+        }
+        let name = args.get(word.index);
+        if reads_others {
+            // The reply depends on untracked keys (SORT with BY or GET): invalidate it at once, so it is not cached.
+            let key = ChangedKey { db: ctx.db, name };
+            send_changed_keys(ctx, &[ctx.conn], Some(&[key]));
+        } else {
+            note_read_key(ctx, name)
+        }
+    }
+}
+
+fn note_read_key(ctx: &mut ServerCtx<'_>, word: &[u8]) {
+    let key = ctx.key(word);
+    let (conn, db) = (ctx.conn, ctx.db);
+    ctx.server.tracking.note_read(conn, db, &key);
+    // Remove up to two keys for the one added, so that the table shrinks after `tracking-table-max-keys` was
+    // lowered.
+    limit_read_keys(ctx, 2);
+}
+
+/// Removes up to `most` random keys from the tracking table while it exceeds `tracking-table-max-keys`. Clients get
+/// an invalidation message for each.
+pub(crate) fn limit_read_keys(ctx: &mut ServerCtx<'_>, most: usize) {
+    let limit = ctx.config.limits.tracking_table_max_keys;
+    for _ in 0..most {
+        let tracking = &*ctx.server.tracking;
+        if limit == 0 || tracking.read_keys.len() as u64 <= limit {
+            return;
+        }
+        let random = ctx.rng.bits();
+        if let Some((db, key)) = tracking.read_keys.sample(random) {
+            tell_readers(ctx, db, &key, None);
+        }
+    }
+}
+
+/// Sends an invalidation message to the clients that may have cached `key`. `by` is the client that has changed it,
+/// or `None` if the key has expired or was evicted.
+pub(crate) fn announce_change(
+    ctx: &mut ServerCtx<'_>,
+    db: DbIndex,
+    key: &[u8],
+    by: Option<ConnId>,
+) {
+    // Nothing to send if no client uses tracking, or during loading: all caches were invalidated before it began.
+    if !ctx.server.tracking.is_on() || ctx.conn == LOADER {
+        return;
+    }
+    ctx.server.tracking.broadcasts.note(db, key, by);
+    if ctx.server.tracking.broadcasts.has_changes() {
+        ctx.keyspace.collect_until_end_of_turn(true);
+    }
+    tell_readers(ctx, db, key, by);
+}
+
+fn tell_readers(ctx: &mut ServerCtx<'_>, db: DbIndex, name: &[u8], by: Option<ConnId>) {
+    let hashed = ctx.keyspace.key(name);
+    let readers = ctx.server.tracking.take_readers(db, &hashed, by);
+    if !readers.is_empty() {
+        send_changed_keys(ctx, &readers, Some(&[ChangedKey { db, name }]));
+    }
+}
+
+/// Tells the clients that may have cached keys of these databases that all keys there have changed.
+pub(crate) fn announce_replaced(ctx: &mut ServerCtx<'_>, dbs: &[DbIndex]) {
+    let readers = ctx.server.tracking.take_readers_of_dbs(dbs);
+    send_changed_keys(ctx, &readers, None);
+}
+
+/// Ends tracking for a disconnected client. Its keys are no longer invalidated, so its REDIRECT connection is told
+/// to empty the cache.
+pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
+    if ctx
+        .server
+        .tracking
+        .get(conn)
+        .is_some_and(|it| it.has_cached_keys())
+    {
+        send_changed_keys(ctx, &[conn], None);
+    }
+    stop_tracking(ctx, conn);
+}
+
+/// Tells the clients in broadcast mode which keys have changed in this turn.
+pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
+    for Broadcast { clients, changed } in ctx.server.tracking.broadcasts.take() {
+        let (mut all_told, mut others) = (Vec::new(), Vec::new());
+        for client in clients {
+            let caching = ctx.server.tracking.get(client);
+            let writer = caching.filter(|caching| caching.options.no_loop);
+            let writer = writer.map(|_| Writer::One(client));
+            let mut writers = changed.values().flat_map(BTreeMap::values);
+            let has_written = writer.is_some_and(|writer| writers.any(|by| *by == writer));
+            if has_written
+                || ctx
+                    .server
+                    .clients
+                    .has_flag(client, SessionFlags::RESTRICTED)
+            {
+                others.push((client, writer))
+            } else {
+                all_told.push(client)
+            }
+        }
+        let keys = list_changed(&changed, |_, _| true);
+        send_changed_keys(ctx, &all_told, Some(&keys));
+        for (client, writer) in others {
+            let session = ctx.server.clients.get(client).map(|conn| &conn.session);
+            let keys = list_changed(&changed, |key, by| {
+                Some(by) != writer && session.is_some_and(|it| it.may_read(key.db, key.name))
+            });
+            if !keys.is_empty() {
+                send_changed_keys(ctx, &[client], Some(&keys));
+            }
+        }
+    }
+    ctx.keyspace.collect_until_end_of_turn(false);
+}
+
+/// Whether the ACL rules allow a client to learn the names of these keys.
+fn may_be_told(ctx: &ServerCtx<'_>, conn: ConnId, keys: &[ChangedKey<'_>]) -> bool {
+    let session = ctx.server.clients.get(conn).map(|conn| &conn.session);
+    let may_read = |key: &ChangedKey<'_>| session.is_some_and(|it| it.may_read(key.db, key.name));
+    !ctx.server.clients.has_flag(conn, SessionFlags::RESTRICTED) || keys.iter().all(may_read)
+}
+
+/// Sends `clients` an invalidation message for `keys`; `None` invalidates all keys.
+fn send_changed_keys(ctx: &mut ServerCtx<'_>, clients: &[ConnId], keys: Option<&[ChangedKey<'_>]>) {
+    let (mut named, mut unnamed) = (EncodedMessage::default(), EncodedMessage::default());
+    for client in clients {
+        let Some((receiver, is_redirected)) = receiver_for(ctx, *client) else {
+            continue;
+        };
+        let Some(conn) = ctx.server.clients.get(receiver) else {
+            continue;
+        };
+        let protocol = conn.session.protocol;
+        let is_subscribed = conn.session.flags.intersects(SessionFlags::PUBSUB);
+        // In RESP2, only a subscribed connection can distinguish an invalidation message from a reply.
+        if protocol != Protocol::Resp3 && !(is_redirected && is_subscribed) {
+            continue;
+        }
+        let keys = keys.filter(|keys| {
+            may_be_told(ctx, receiver, keys) && (!is_redirected || may_be_told(ctx, *client, keys))
+        });
+        let encoded = match keys {
+            Some(_) => &mut named,
+            None => &mut unnamed,
+        };
+        let message = encoded.in_protocol(protocol, &|reply| write_message(reply, keys));
+        send_message(ctx, receiver, message);
+    }
+}
+
+/// The connection that gets a client's invalidation messages, and whether it was chosen with REDIRECT. If that
+/// connection is closed, tells the client so and returns `None`.
+fn receiver_for(ctx: &mut ServerCtx<'_>, client: ConnId) -> Option<(ConnId, bool)> {
+    let Some(redirect) = ctx.server.tracking.get(client)?.options.redirect else {
+        return Some((client, false));
+    };
+    if let Some(receiver) = ctx
+        .server
+        .clients
+        .find(redirect)
+        .filter(|conn| !ctx.server.clients.is_closing(*conn))
+    {
+        return Some((receiver, true));
+    }
+    let session = &mut ctx.server.clients.get_mut(client)?.session;
+    session.flags.set(SessionFlags::TRACKING_REDIRECT_LOST);
+    let protocol = session.protocol;
+    if protocol == Protocol::Resp3 {
+        let mut encoded = EncodedMessage::default();
+        let message = encoded.in_protocol(protocol, &|reply| {
+            reply.push(2);
+            reply.bulk(b"tracking-redir-broken");
+            reply.integer(i64::try_from(redirect).unwrap_or(i64::MAX));
+        });
+        send_message(ctx, client, message);
+    }
+    None
+}
+
+/// The names of the changed keys for which `is_wanted` returns true. Each name appears once, because caches do not
+/// distinguish databases.
+fn list_changed(
+    changed: &ChangedKeys,
+    is_wanted: impl Fn(ChangedKey<'_>, Writer) -> bool,
+) -> Vec<ChangedKey<'_>> {
+    let mut wanted = Vec::new();
+    for (db, keys) in changed {
+        let keys = keys
+            .iter()
+            .map(|(name, by)| (ChangedKey { db: *db, name }, *by));
+        let keys = keys.filter(|(key, by)| is_wanted(*key, *by));
+        wanted.extend(keys.map(|(key, _)| key));
+    }
+    wanted.sort_by(|one, other| one.name.cmp(other.name));
+    wanted.dedup_by(|one, other| one.name == other.name);
+    wanted
+}
+
+/// Writes an invalidation message for `keys`; `None` invalidates all keys.
+fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
+    match reply.protocol {
+        Protocol::Resp3 => {
+            reply.push(2);
+            reply.bulk(b"invalidate");
+        }
+        Protocol::Resp2 => {
+            reply.push(3);
+            reply.bulk(b"message");
+            reply.bulk(CHANNEL.as_bytes());
+        }
+    }
+    let Some(keys) = keys else {
+        reply.null();
+        return;
+    };
+    reply.array(keys.len());
+    for key in keys {
+        reply.bulk(key.name);
+    }
+}
+
+/// Whether a command reads keys that the request does not list: those that SORT finds through BY and GET.
+fn reads_unnamed_keys(spec: &CommandInfo, args: &Args<'_>) -> bool {
+    let is_pattern = |word: &[u8]| is(word, "by") || is(word, "get");
+    let mut keys = spec.keys.iter();
+    keys.any(|keys| keys.find == Find::Unknown) && args.iter_from(2).any(is_pattern)
+}

@@ -1,0 +1,13 @@
+//! Client-side caching: the keys that clients track, invalidation messages, and CLIENT TRACKING.
+
+mod broadcasts;
+pub(crate) mod commands;
+mod invalidate;
+mod read_keys;
+mod table;
+
+pub(crate) use invalidate::{
+    announce_change, announce_replaced, begin_tracked_request, forget_caching_client,
+    limit_read_keys, note_read_keys, prefetch_read_key, send_broadcasts,
+};
+pub(crate) use table::Tracking;

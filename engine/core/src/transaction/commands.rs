@@ -1,0 +1,213 @@
+//! Transactions: MULTI, EXEC, DISCARD, WATCH, UNWATCH.
+//!
+//! Not here: queueing commands and running the queue (`exec`).
+
+use super::queue::Multi;
+use crate::client::{SessionFlags, unwatch_all};
+use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec};
+use dovetail_command::options::{choice, is};
+use dovetail_command::rows::{CLIENTS_ONLY, PER_KEY};
+use dovetail_command::spec::{Categories, Traits};
+use dovetail_command::string_edits::text_of;
+use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Options, Outcome, refuse};
+use dovetail_dataset::keyspace::Watched;
+use dovetail_resp::Args;
+
+/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+const fn row(
+    name: &'static str,
+    arity: i16,
+    since: &'static str,
+    flags: Flags,
+    run: ServerHandler,
+) -> ServerSpec {
+    let spec = server_spec(name, arity, run).flags(flags);
+    spec.of(Group::Transactions, since, "O(1)")
+}
+
+const ALWAYS: Flags = CLIENTS_ONLY.union(Flags::FAST).union(Flags::ALLOW_BUSY);
+
+pub(crate) const SPECS: &[ServerSpec] = &[
+    row("discard", 1, "2.0.0", ALWAYS, discard)
+        .traits(Traits::RUNS_INSIDE_MULTI)
+        .cost("O(N) where N is the number of queued commands")
+        .doc("", "Discards the queued commands and ends the transaction."),
+    server_spec("exec", -1, exec)
+        .traits(Traits::RUNS_QUEUE.union(Traits::RUNS_INSIDE_MULTI))
+        .of(
+            Group::Transactions,
+            "1.2.0",
+            "As much as the queued commands cost",
+        )
+        .flags(CLIENTS_ONLY.union(Flags::SKIP_SLOWLOG))
+        .categories(Categories::SLOW)
+        .doc(
+            "[<IFEQ key value|IFNE key value|NX key|XX key> [<IFEQ key value|IFNE key value|NX key|XX key> ...]]",
+            "Runs the queued commands as one transaction, if all conditions hold.",
+        )
+        .history(&[("9.2.0", "Conditions.")]),
+    row("multi", 1, "1.2.0", ALWAYS.union(Flags::NO_MULTI), multi)
+        .traits(Traits::RUNS_INSIDE_MULTI)
+        .doc("", "Begins a transaction: later commands are queued."),
+    row("unwatch", 1, "2.2.0", ALWAYS, unwatch)
+        .cost("O(N) where N is the number of watched keys")
+        .doc("", "Stops watching all keys."),
+    row("watch", -2, "2.2.0", ALWAYS.union(Flags::NO_MULTI), watch)
+        .traits(Traits::RUNS_INSIDE_MULTI.union(Traits::IGNORES_VALUES))
+        .cost(PER_KEY)
+        .keys(&[Keys::all(KeyFlags::RO)])
+        .doc(
+            "key [key ...]",
+            "Watches keys: EXEC runs nothing if one of them has changed since.",
+        ),
+];
+
+fn discard(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let session = ctx.session();
+    if session.multi.is_none() {
+        return refuse("ERR DISCARD without MULTI");
+    }
+    debug_assert!(
+        session.flags.intersects(SessionFlags::MULTI),
+        "commands after MULTI were run and not queued"
+    );
+    discard_transaction(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Replies: an array with the reply of each command; null when a watched key has changed, or a condition does not
+/// hold.
+fn exec(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if !has_valid_conditions(args) {
+        discard_transaction(ctx);
+        // EXEC has no conditions in Redis, which refuses any argument with this error.
+        return refuse(
+            "EXECABORT Transaction discarded because of: wrong number of arguments for 'exec' command",
+        );
+    }
+    let session = ctx.session();
+    let Some(multi) = &session.multi else {
+        return refuse("ERR EXEC without MULTI");
+    };
+    let is_broken = multi.broken;
+    debug_assert!(
+        session.flags.intersects(SessionFlags::MULTI),
+        "commands after MULTI were run and not queued"
+    );
+    if is_broken {
+        discard_transaction(ctx);
+        return refuse("EXECABORT Transaction discarded because of previous errors.");
+    }
+    let is_dirty = session.flags.intersects(SessionFlags::DIRTY_WATCH) || watched_key_expired(ctx);
+    if !is_dirty && conditions_hold(ctx, args).inspect_err(|_| discard_transaction(ctx))? {
+        unwatch_all(ctx);
+        ctx.server.effects().run_transaction = true;
+    } else {
+        discard_transaction(ctx);
+        ctx.reply.null_array();
+    }
+    Ok(())
+}
+
+/// Ends the transaction without running its commands.
+fn discard_transaction(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    session.multi = None;
+    session.flags.clear(SessionFlags::MULTI);
+    unwatch_all(ctx);
+    ctx.server.clients.update_memory(ctx.conn);
+}
+
+/// Whether each argument of EXEC belongs to a condition: `NX key`, `XX key`, `IFEQ key value` or `IFNE key value`.
+fn has_valid_conditions(args: &Args<'_>) -> bool {
+    let lengths = [("nx", 2), ("xx", 2), ("ifeq", 3), ("ifne", 3)];
+    let mut at = 1;
+    while let Some(length) = args.try_get(at).and_then(|word| choice(word, &lengths)) {
+        at += length;
+    }
+    at == args.len()
+}
+
+/// Whether all conditions of EXEC hold; they must be valid. As in SET, a missing key differs from every string.
+fn conditions_hold(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    let mut options = Options::from(args, 1);
+    while let Some(word) = options.next() {
+        let key = ctx.key(options.value()?);
+        let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
+        let holds = if is(word, "nx") || is(word, "xx") {
+            entry.is_some() == is(word, "xx")
+        } else {
+            let (text, value) = (entry.map(text_of).transpose()?, options.value()?);
+            text.is_some_and(|text| text.as_bytes() == value) == is(word, "ifeq")
+        };
+        if !holds {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+fn multi(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    let session = ctx.session();
+    if session.multi.is_some() {
+        return refuse("ERR MULTI calls can not be nested");
+    }
+    debug_assert!(
+        !session.flags.intersects(SessionFlags::EXECUTING),
+        "EXEC and scripts run no MULTI"
+    );
+    session.multi = Some(Box::<Multi>::default());
+    session.flags.set(SessionFlags::MULTI);
+    ctx.server.clients.update_memory(ctx.conn);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn unwatch(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
+    unwatch_all(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.session().multi.is_some() {
+        return refuse("ERR WATCH inside MULTI is not allowed");
+    }
+    for word in args.iter_from(1) {
+        let (db, conn) = (ctx.db, ctx.conn);
+        let key = ctx.key(word);
+        if let Some(was_there) = ctx.keyspace.watch(db, &key, conn) {
+            let session = ctx.session();
+            session.watched_bytes += word.len();
+            session.watched.push(Watched {
+                db,
+                key: word.into(),
+                was_there,
+            });
+        }
+    }
+    debug_assert!(
+        !ctx.session().watched.is_empty(),
+        "EXEC would not notice changes of the keys"
+    );
+    ctx.server.clients.update_memory(ctx.conn);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Whether a key that existed at the time of WATCH has since expired, and is not removed yet.
+fn watched_key_expired(ctx: &mut ServerCtx<'_>) -> bool {
+    let watched = std::mem::take(&mut ctx.session().watched);
+    let expired = watched.iter().any(|watched| {
+        let key = ctx.keyspace.key(&watched.key);
+        watched.was_there && ctx.keyspace.peek_db(watched.db).peek(&key).is_none()
+    });
+    let session = ctx.session();
+    debug_assert!(
+        session.watched.is_empty(),
+        "keys that were watched meanwhile are lost"
+    );
+    session.watched = watched;
+    expired
+}

@@ -1,0 +1,168 @@
+//! Transactions: queueing commands after MULTI, and running them at EXEC.
+
+use super::queue::{Multi, QueuedCommand};
+use crate::client::SessionFlags;
+use crate::ctx::{Caller as _, ServerCtx};
+use crate::dispatch::{Dispatcher, Flow, Source, flags_of_all, refuse};
+use crate::replication::roles;
+use crate::stats::reply_with_error;
+use dovetail_command::options::db_index;
+use dovetail_command::spec::{Flags, Traits};
+use dovetail_command::{CmdError, CommandId};
+use dovetail_config::Text;
+use dovetail_resp::{Args, Mark, OwnedArgs, ReplyBuf};
+
+/// The client's state before EXEC.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TransactionStart {
+    /// The offset of the client's last write.
+    pub(crate) last_write: u64,
+    /// The position in the client's output at which the reply to EXEC begins.
+    pub(crate) output: Mark,
+}
+
+/// A transaction that continues when its slow script has ended.
+#[derive(Debug)]
+pub(crate) struct InterruptedTransaction {
+    pub(crate) multi: Box<Multi>,
+    /// The index of the next command.
+    pub(crate) next: usize,
+    /// The offset of the client's last write before EXEC.
+    pub(crate) last_write: u64,
+    /// The first part of EXEC's reply. It must not be sent alone: an error may still replace the whole reply.
+    pub(crate) reply: ReplyBuf,
+}
+
+impl Dispatcher<'_> {
+    /// Runs the queued commands after EXEC has allowed it. Their replies form one array.
+    pub(crate) fn run_transaction(&mut self) {
+        let session = self.ctx.session();
+        let Some(multi) = session.multi.take() else {
+            return;
+        };
+        session.flags.clear(SessionFlags::MULTI);
+        debug_assert!(!multi.broken, "a transaction runs that lacks a command");
+        debug_assert!(
+            session.watched.is_empty(),
+            "changes by this transaction would count for the next one"
+        );
+        let start = TransactionStart {
+            last_write: session.last_write_offset,
+            output: self.ctx.reply.buf.mark(),
+        };
+        let flags = flags_of_all(&self.ctx, &multi.queue).any;
+        begin_unit(&mut self.ctx, flags);
+        self.ctx.reply.array(multi.queue.len());
+        self.ctx.propagation.begin_unit();
+        self.run_queue(multi, 0, start);
+    }
+
+    /// Runs the queued commands from index `next` on.
+    pub(crate) fn run_queue(&mut self, multi: Box<Multi>, next: usize, start: TransactionStart) {
+        debug_assert!(next <= multi.queue.len(), "a queue has no command {next}");
+        for (index, queued) in multi.queue.iter().enumerate().skip(next) {
+            let args = queued.args.args();
+            self.ctx.session().last_command = queued.command;
+            let followed = followed_primary(&self.ctx, queued.command);
+            if let Err(error) = self.run(Source::Transaction, queued.command, &args) {
+                reply_with_error(&mut self.ctx, &error);
+            }
+            if followed_primary(&self.ctx, queued.command) != followed {
+                forget_history_before(&mut self.ctx, &multi.queue[index + 1..]);
+            }
+            if let Some(suspended) = self.suspended_script {
+                suspended.transaction = Some(InterruptedTransaction {
+                    multi,
+                    next: index + 1,
+                    last_write: start.last_write,
+                    reply: self.ctx.reply.buf.split_off(start.output),
+                });
+                return;
+            }
+        }
+        end_unit(&mut self.ctx);
+        self.ctx.server.clients.update_memory(self.ctx.conn);
+        self.ctx.propagation.end_unit();
+    }
+}
+
+/// Begins a unit: a transaction, or a script outside a transaction. `flags` are those of the commands admitted for
+/// it.
+pub(crate) fn begin_unit(ctx: &mut ServerCtx<'_>, flags: Flags) {
+    let is_stale = ctx.server.replication.has_stale_data();
+    let session = ctx.session();
+    debug_assert!(
+        !session.flags.intersects(SessionFlags::UNIT),
+        "the end of this unit would also end the one around it"
+    );
+    session.flags.set(SessionFlags::EXECUTING);
+    let may_write = flags.intersects(Flags::WRITE);
+    session.flags.put(SessionFlags::MAY_WRITE, may_write);
+    session.flags.put(SessionFlags::DATA_IS_STALE, is_stale);
+}
+
+/// Ends the transaction or the script.
+pub(crate) fn end_unit(ctx: &mut ServerCtx<'_>) {
+    let session = ctx.session();
+    debug_assert!(
+        session.flags.intersects(SessionFlags::EXECUTING),
+        "a transaction or a script ends that has not begun"
+    );
+    session.flags.clear(SessionFlags::UNIT);
+}
+
+/// Queues a command of a transaction.
+pub(crate) fn queue_command(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Flow {
+    let row = ctx.commands.row(command);
+    if row.flags.intersects(Flags::NO_MULTI) {
+        let error = CmdError::fixed("ERR Command not allowed inside a transaction");
+        return refuse(ctx, command, &error);
+    }
+    let selected = if row.spec.traits.intersects(Traits::SELECTS_DATABASE) {
+        db_index(ctx, args.get(1)).ok()
+    } else {
+        None
+    };
+    let session = ctx.session();
+    debug_assert!(
+        session.multi.is_some(),
+        "a command is lost: there is no transaction to queue it in"
+    );
+    if let Some(multi) = &mut session.multi
+        && !multi.broken
+    {
+        multi.db = selected.or(multi.db);
+        multi.push(QueuedCommand {
+            command,
+            args: OwnedArgs::copy_of(args),
+        });
+        ctx.server.clients.update_memory(ctx.conn);
+    }
+    let session = ctx.session();
+    let silent = SessionFlags::REPLY_OFF | SessionFlags::REPLY_SKIP_NEXT;
+    if session.flags.intersects(silent) {
+        session.flags.clear(SessionFlags::REPLY_SKIP_NEXT);
+    } else {
+        ctx.reply.raw(b"+QUEUED\r\n");
+    }
+    Flow::Continue
+}
+
+/// Prevents a partial resync if a transaction has writes queued after a REPLICAOF. These writes still run, but their
+/// changes are not in the stream of the new primary.
+fn forget_history_before(ctx: &mut ServerCtx<'_>, rest: &[QueuedCommand]) {
+    let writes = Flags::WRITE.union(Flags::MAY_REPLICATE);
+    let is_read_only = ctx.config.replication.replica_read_only;
+    if ctx.server.replication.is_replica()
+        && is_read_only
+        && flags_of_all(ctx, rest).any.intersects(writes)
+    {
+        roles::forget_history(ctx);
+    }
+}
+
+/// The address of this server's primary, if `command` is an admin command and so might change it.
+fn followed_primary(ctx: &ServerCtx<'_>, command: CommandId) -> Option<(Text, u16)> {
+    let is_admin = ctx.commands.row(command).flags.intersects(Flags::ADMIN);
+    is_admin.then(|| ctx.config.replication.replicaof.0.clone())?
+}

@@ -1,0 +1,139 @@
+//! Reads hashes and sets whose elements have TTLs, in the RDB encodings of Redis and of Valkey.
+//!
+//! Redis writes the earliest expire time first. In the hash table encoding, the other expire times are relative to it.
+
+use super::error::StepResult;
+use super::input::Input;
+use super::value_types;
+use super::values::with_copied_string;
+use crate::value::expiring::ElementLoader;
+use crate::value::restore::{BuiltValue, InvalidValue, Limits};
+use crate::value::{Item, Kind, hash, with_text};
+use dovetail_memory::listpack::{Listpack, foreign};
+
+/// Whether the RDB type byte `kind` stands for a hash or set whose elements may have TTLs.
+pub(super) const fn may_have_expire_times(kind: u8) -> bool {
+    matches!(
+        kind,
+        value_types::HASH_EXPIRE_TIMES_VALKEY
+            | value_types::HASH_EXPIRE_TIMES
+            | value_types::HASH_EXPIRE_TIMES_LISTPACK
+            | value_types::SET_EXPIRE_TIMES_LISTPACK
+            | value_types::SET_EXPIRE_TIMES
+    )
+}
+
+/// The limits up to which a collection of this kind stays a listpack.
+fn limits_of(kind: Kind, limits: &Limits) -> hash::Limits {
+    match kind {
+        Kind::Hash => limits.hash.clone(),
+        _ => limits.set.of_listpack(),
+    }
+}
+
+/// A collection that is being read element by element.
+#[derive(Debug)]
+pub(super) struct ElementReader {
+    loader: ElementLoader,
+    limits: hash::Limits,
+    /// The earliest expire time of the collection. The other expire times are stored relative to it.
+    earliest: u64,
+}
+
+impl ElementReader {
+    /// Reads the earliest expire time, which Redis writes before the number of elements. Returns 0 if there is none.
+    pub(super) fn earliest(kind: u8, input: &mut Input<'_>) -> StepResult<u64> {
+        if !may_have_expire_times(kind) || kind == value_types::HASH_EXPIRE_TIMES_VALKEY {
+            return Ok(0);
+        }
+        // A negative number means that no element has a TTL.
+        Ok(u64::try_from(i64::from_le_bytes(input.array()?)).unwrap_or(0))
+    }
+
+    /// Creates a reader for a hash or set of which `left` elements are to be read.
+    pub(super) fn new(collection: Kind, left: u64, earliest: u64, limits: &Limits) -> Self {
+        let limits = limits_of(collection, limits);
+        Self {
+            loader: ElementLoader::new(collection, left, &limits),
+            limits,
+            earliest,
+        }
+    }
+
+    pub(super) fn add(
+        &mut self,
+        kind: u8,
+        input: &mut Input<'_>,
+        out: &mut Vec<u8>,
+    ) -> StepResult<()> {
+        let mut expire_time = None;
+        if kind != value_types::HASH_EXPIRE_TIMES_VALKEY
+            && let Some(behind) = input.length()?.checked_sub(1)
+        {
+            let at = self.earliest.checked_add(behind);
+            expire_time = Some(at.ok_or(InvalidValue::ExpireTime)?);
+        }
+        let Self { loader, limits, .. } = self;
+        if kind == value_types::SET_EXPIRE_TIMES {
+            return Ok(loader.add(input.string()?, &[], expire_time, limits)?);
+        }
+        with_copied_string(input, out, |input, field| {
+            let value = input.string()?;
+            if kind != value_types::HASH_EXPIRE_TIMES_VALKEY {
+                return Ok(loader.add(field, value, expire_time, limits)?);
+            }
+            // Copy the value: reading the expire time that follows overwrites the input buffer.
+            let value = value.to_vec();
+            let at = i64::from_le_bytes(input.array()?);
+            let expire_time = match at {
+                -1 => None,
+                _ => Some(u64::try_from(at).map_err(|_| InvalidValue::ExpireTime)?),
+            };
+            Ok(loader.add(field, &value, expire_time, limits)?)
+        })
+    }
+
+    /// Returns the finished hash or set. If it is small enough for a compact encoding, its bytes are appended to
+    /// `out`.
+    pub(super) fn finish(self, out: &mut Vec<u8>) -> Result<BuiltValue, InvalidValue> {
+        self.loader.finish(out)
+    }
+}
+
+/// Builds a collection from a listpack in which an expire time follows each field-value pair or each member; 0 means no
+/// TTL.
+pub(super) fn from_listpack(
+    kind: u8,
+    pack: &[u8],
+    limits: &Limits,
+    out: &mut Vec<u8>,
+) -> StepResult<BuiltValue> {
+    let (collection, width) = match kind {
+        value_types::HASH_EXPIRE_TIMES_LISTPACK => (Kind::Hash, 3),
+        _ => (Kind::Set, 2),
+    };
+    let readable = foreign::examine(pack, &|_| false, &mut |_| {})?;
+    if !readable.count.is_multiple_of(width) {
+        return Err(InvalidValue::Unpaired.into());
+    }
+    let limits = limits_of(collection, limits);
+    let mut loader = ElementLoader::new(collection, (readable.count / width) as u64, &limits);
+    let mut items = Listpack::new(pack).iter();
+    while let Some(element) = items.next() {
+        let value = match collection {
+            Kind::Hash => items.next().ok_or(InvalidValue::Unpaired)?,
+            _ => Item::Bytes(&[]),
+        };
+        let expire_time = match items.next() {
+            Some(Item::Int(0)) => None,
+            Some(Item::Int(at)) => Some(u64::try_from(at).map_err(|_| InvalidValue::ExpireTime)?),
+            _ => return Err(InvalidValue::ExpireTime.into()),
+        };
+        with_text(element, |element| {
+            with_text(value, |value| {
+                loader.add(element, value, expire_time, &limits)
+            })
+        })?;
+    }
+    Ok(loader.finish(out)?)
+}

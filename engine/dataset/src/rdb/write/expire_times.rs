@@ -1,0 +1,117 @@
+//! Writes hashes and sets whose elements have TTLs, in the forms of Redis and of Valkey.
+
+use super::Encoder;
+use super::parts::PART_BYTES;
+use crate::rdb::{Format, value_types};
+use crate::value::expiring::{buckets_of, each_in_bucket, len_and_earliest};
+use crate::value::{Item, Kind, Value, kind_of};
+use dovetail_memory::listpack::{EMPTY, Encoded, push};
+use dovetail_memory::{Body, EntryRef};
+
+impl Encoder<'_> {
+    /// The RDB type byte for a hash or set with TTLs. Call it before writing any part of the value.
+    pub(super) fn elements_type(&mut self, entry: EntryRef<'_, Value>) -> u8 {
+        // Fix the cutoff time now, so that all parts of the value omit the same elements even if more expire
+        // meanwhile.
+        self.hidden_until = self.expired.hidden_until(entry);
+        let is_small = matches!(entry.body(), Body::Bytes(_));
+        let has_ttls = self.summary(entry).1.is_some();
+        match (kind_of(entry), has_ttls, is_small) {
+            (Kind::Hash, false, _) => value_types::HASH,
+            (Kind::Hash, true, _) if self.format == Format::Valkey9 => {
+                value_types::HASH_EXPIRE_TIMES_VALKEY
+            }
+            (Kind::Hash, true, true) => value_types::HASH_EXPIRE_TIMES_LISTPACK,
+            (Kind::Hash, true, false) => value_types::HASH_EXPIRE_TIMES,
+            (_, false, _) => value_types::SET,
+            (_, true, true) => value_types::SET_EXPIRE_TIMES_LISTPACK,
+            (_, true, false) => value_types::SET_EXPIRE_TIMES,
+        }
+    }
+
+    /// The number of elements to write, and their earliest expire time. `None` if no expire times are written.
+    fn summary(&self, entry: EntryRef<'_, Value>) -> (usize, Option<u64>) {
+        let (len, earliest) = len_and_earliest(entry, self.hidden_until);
+        let has_ttls = self.format.has_ttls(kind_of(entry));
+        (len, earliest.filter(|_| has_ttls))
+    }
+
+    /// Writes about [`PART_BYTES`] of a collection with TTLs, starting at bucket `from`. Returns the next
+    /// bucket; `None` at the end.
+    pub(super) fn elements_part(
+        &mut self,
+        entry: EntryRef<'_, Value>,
+        from: usize,
+    ) -> Option<usize> {
+        let (len, earliest) = self.summary(entry);
+        debug_assert!(len > 0, "a reader skips an empty collection");
+        if from == 0 {
+            if let Some(earliest) = earliest
+                && self.format != Format::Valkey9
+            {
+                self.raw(&earliest.to_le_bytes());
+                if matches!(entry.body(), Body::Bytes(_)) {
+                    self.small(entry);
+                    return None;
+                }
+            }
+            self.length(len as u64);
+        }
+        let is_hash = kind_of(entry) == Kind::Hash;
+        let (until, buckets) = (self.written() + PART_BYTES, buckets_of(entry));
+        let mut next = from;
+        while next < buckets && self.written() < until {
+            each_in_bucket(entry, next, self.hidden_until, |element, value, at| {
+                self.element(earliest, element, is_hash.then_some(value), at);
+            });
+            next += 1;
+        }
+        (next < buckets).then_some(next)
+    }
+
+    /// Writes a field and its value, or a member, with its expire time (0 for none). `earliest`: the earliest expire
+    /// time in the collection; `None` if no expire times are written.
+    fn element(
+        &mut self,
+        earliest: Option<u64>,
+        element: Item<'_>,
+        value: Option<Item<'_>>,
+        at: u64,
+    ) {
+        let is_valkey = self.format == Format::Valkey9;
+        if let Some(earliest) = earliest
+            && !is_valkey
+        {
+            // Store the distance from the earliest expire time plus 1, because 0 means no TTL.
+            self.length(if at == 0 { 0 } else { at - earliest + 1 });
+        }
+        self.write_item(element);
+        if let Some(value) = value {
+            self.write_item(value);
+        }
+        if earliest.is_some() && is_valkey {
+            self.time((at > 0).then_some(at));
+        }
+    }
+
+    /// Writes a listpack in which each element is followed by its expire time. Elements with the earliest expire times
+    /// come first.
+    fn small(&mut self, entry: EntryRef<'_, Value>) {
+        let is_hash = kind_of(entry) == Kind::Hash;
+        let mut elements = Vec::new();
+        each_in_bucket(entry, 0, self.hidden_until, |element, value, at| {
+            elements.push((at, element, value));
+        });
+        elements.sort_by_key(|(at, ..)| at.wrapping_sub(1));
+        let mut pack = EMPTY.to_vec();
+        for (at, element, value) in elements {
+            push(&mut pack, &Encoded::new(element));
+            if is_hash {
+                push(&mut pack, &Encoded::new(value));
+            }
+            let at = i64::try_from(at).unwrap_or(i64::MAX);
+            push(&mut pack, &Encoded::new(Item::Int(at)));
+        }
+        self.pack(&pack);
+    }
+}

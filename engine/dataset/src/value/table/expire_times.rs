@@ -1,0 +1,124 @@
+//! The expire times of elements in a hash table: a tree of the elements that have one, ordered by time.
+
+use super::Table;
+use dovetail_memory::Shape;
+
+/// The tree stores expire times as `f64` scores, which represent integers exactly up to this number.
+const EXACT_MAX: u64 = 1 << f64::MANTISSA_DIGITS;
+
+#[expect(clippy::cast_precision_loss, reason = "deadlines are below 2^53")]
+fn score_of(expire_time: u64) -> f64 {
+    debug_assert!(expire_time <= EXACT_MAX, "the deadline would be rounded");
+    expire_time as f64
+}
+
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "it was made from a deadline"
+)]
+fn expire_time_of(score: f64) -> u64 {
+    score as u64
+}
+
+impl Table {
+    #[inline]
+    pub(in crate::value) fn has_ttls(&self) -> bool {
+        self.expire_times.is_some()
+    }
+
+    /// The value of `element`, which is empty for a member of a set; `None` if there is no such element.
+    pub(in crate::value) fn value_of(&self, element: &[u8]) -> Option<&[u8]> {
+        match self.fields.shape() {
+            Shape::Pairs => self.get(element),
+            Shape::Members => self.contains(element).then_some(&[]),
+        }
+    }
+
+    pub(in crate::value) fn expire_time(&self, element: &[u8]) -> Option<u64> {
+        let expire_times = self.expire_times.as_ref()?;
+        let score = expire_times.score(self.hash(element), element);
+        score.map(expire_time_of)
+    }
+
+    /// Sets or removes the TTL of `element`, which must exist.
+    pub(in crate::value) fn set_expire_time(&mut self, element: &[u8], expire_time: Option<u64>) {
+        debug_assert!(
+            expire_time.is_none() || self.contains(element),
+            "a deadline without an element would never pass"
+        );
+        let Some(at) = expire_time else {
+            return self.forget_expire_time(element);
+        };
+        let hasher = &self.hasher;
+        let rehash = |element: &[u8]| hasher.hash_one(element);
+        let expire_times = self.expire_times.get_or_insert_default();
+        expire_times.insert(rehash(element), element, score_of(at), &rehash);
+    }
+
+    pub(super) fn forget_expire_time(&mut self, element: &[u8]) {
+        let Some(expire_times) = &mut self.expire_times else {
+            return;
+        };
+        let hasher = &self.hasher;
+        let rehash = |element: &[u8]| hasher.hash_one(element);
+        expire_times.remove(rehash(element), element, &rehash);
+        if expire_times.is_empty() {
+            self.expire_times = None;
+        }
+    }
+
+    /// The expire time at position `rank` in the order of time. Rank 0 is the earliest expire time.
+    pub(in crate::value) fn expire_time_at(&self, rank: usize) -> Option<u64> {
+        let (_, score) = self.expire_times.as_ref()?.at(rank)?;
+        Some(expire_time_of(score))
+    }
+
+    /// How many elements have an expire time of `now_ms` or earlier.
+    pub(in crate::value) fn due_len(&self, now_ms: u64) -> usize {
+        let due = score_of(now_ms.min(EXACT_MAX));
+        let expire_times = self.expire_times.as_ref();
+        expire_times.map_or(0, |tree| tree.partition_point(&|score, _| score <= due))
+    }
+
+    /// Removes up to `most` elements whose expire time is `now_ms` or earlier, the earliest first, after calling `seen`
+    /// with each.
+    pub(in crate::value) fn take_due(
+        &mut self,
+        now_ms: u64,
+        most: usize,
+        seen: &mut dyn FnMut(&[u8]),
+    ) {
+        let due = self.due_len(now_ms).min(most);
+        let Some(expire_times) = &mut self.expire_times else {
+            return;
+        };
+        let (hasher, fields) = (&self.hasher, &mut self.fields);
+        let rehash = |element: &[u8]| hasher.hash_one(element);
+        expire_times.remove_range(0..due, &rehash, &mut |element, _| {
+            seen(element);
+            let was_there = fields.remove(rehash(element), element);
+            debug_assert!(was_there, "a deadline is left without its element");
+        });
+        if expire_times.is_empty() {
+            self.expire_times = None;
+        }
+    }
+
+    /// Asserts that each expire time belongs to an element.
+    pub(super) fn check_expire_times(&self) {
+        let Some(expire_times) = &self.expire_times else {
+            return;
+        };
+        expire_times.check(&|element| self.hash(element));
+        assert!(
+            !expire_times.is_empty(),
+            "a tree without deadlines takes memory"
+        );
+        let mut elements = expire_times.iter_from(0);
+        assert!(
+            elements.all(|(element, _)| self.contains(element)),
+            "a deadline is left without its element"
+        );
+    }
+}

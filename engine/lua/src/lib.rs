@@ -1,0 +1,128 @@
+//! Server-side scripts and functions: the Lua VM, its environment, the script cache, and the libraries.
+//!
+//! Shape: [`LuaVm`] runs Lua on a stack of its own and can be suspended in the middle of a script. It
+//! yields requests to the executor ([`Yield`]) and is resumed with answers ([`Resume`]); larger data is
+//! in [`SharedBuffers`]. [`Scripts`] is the part that commands use: the cache of sources, the libraries of
+//! [`Functions`], and whether a slow script blocks the server. A function runs as a script does. The executor checks
+//! and runs the commands that both call.
+//! Invariant: nothing here reads a clock; the executor decides how long a script may run.
+
+#![forbid(unsafe_code)]
+
+mod api;
+mod cache;
+mod call;
+mod convert;
+mod debugger;
+mod exchange;
+mod functions;
+mod libraries;
+mod lua_vm;
+mod pace;
+mod raise;
+mod random;
+mod register;
+pub mod shebang;
+#[cfg(test)]
+mod tests;
+
+pub use cache::{ScriptId, Scripts, Sha};
+pub use debugger::{OpenLua, Transcript};
+pub use exchange::{
+    KillReason, NestedErrors, Registration, Resume, ScriptOutcome, SharedBuffers, Words, Yield,
+};
+pub use functions::{Function, Functions, Library, Loader, RestorePolicy};
+pub use lua_vm::{Environment, LuaVm};
+pub use shebang::Declared;
+
+use bytes::Bytes;
+use dovetail_base::Now;
+use dovetail_resp::Protocol;
+use std::rc::Rc;
+
+/// A script that has run longer than `busy-reply-threshold`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct BusyScript {
+    /// The script has changed the dataset, so SCRIPT KILL is refused.
+    pub has_written: bool,
+    /// SCRIPT KILL was called; the script ends at the next opportunity.
+    pub is_killed: bool,
+    /// The script runs in the debugger: other clients wait until the debugging session ends.
+    pub is_debugged: bool,
+    /// The real current time, which only TIME returns, so that a script can wait for the clock to advance. The
+    /// script's other commands see a frozen time.
+    pub now: Now,
+    /// The details of the running function for FUNCTION STATS. `None` for an EVAL script.
+    pub function: Option<BusyFunction>,
+}
+
+/// A function that has run longer than `busy-reply-threshold`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BusyFunction {
+    /// The name of the function.
+    pub name: Bytes,
+    /// The words of the FCALL.
+    pub words: Vec<Bytes>,
+    /// When the function began.
+    pub since: Now,
+}
+
+impl BusyScript {
+    /// The BUSY error that other clients get while the script runs.
+    #[must_use]
+    pub const fn error(&self) -> &'static str {
+        match self.function {
+            None => {
+                "BUSY Redis is busy running a script. You can only call SCRIPT KILL or SHUTDOWN NOSAVE."
+            }
+            Some(_) => {
+                "BUSY Redis is busy running a script. You can only call FUNCTION KILL or SHUTDOWN NOSAVE."
+            }
+        }
+    }
+}
+
+/// The script or function that a client has called.
+#[derive(Clone, Debug)]
+pub enum Callee {
+    /// A script of the cache.
+    Script(ScriptId),
+    /// A function of a library.
+    Function(Rc<Function>),
+}
+
+/// A script or a function that is ready to run. Its keys and arguments are in [`SharedBuffers::words`].
+#[derive(Clone, Debug)]
+pub struct ScriptRun {
+    /// The script or function to run.
+    pub callee: Callee,
+    /// How many of the words are keys; the others are arguments.
+    pub keys: usize,
+    /// Whether write commands are refused.
+    pub read_only: bool,
+}
+
+impl ScriptRun {
+    /// Whether this is an EVAL script rather than a function of FCALL.
+    #[must_use]
+    pub const fn is_script(&self) -> bool {
+        matches!(self.callee, Callee::Script(_))
+    }
+
+    /// The message that makes the VM start this run. For `restarts_random`, see [`Resume::Run`].
+    #[must_use]
+    pub fn begin(&self, protocol: Protocol, restarts_random: bool) -> Resume {
+        let (id, may_keep_arguments) = match &self.callee {
+            // An EVAL script cannot keep its KEYS and ARGV tables, because none of its variables outlives the call.
+            Callee::Script(id) => (*id, false),
+            Callee::Function(function) => (function.id, function.may_keep_arguments),
+        };
+        Resume::Run {
+            id,
+            keys: self.keys,
+            may_keep_arguments,
+            protocol,
+            restarts_random,
+        }
+    }
+}

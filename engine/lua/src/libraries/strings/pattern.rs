@@ -1,0 +1,388 @@
+//! Matches the patterns of Lua 5.1, and counts the steps.
+//!
+//! A pattern has no alternatives, so it is matched from left to right. Each item with a quantifier pushes a
+//! [`Choice`], and a mismatch backtracks to the latest one. As in Lua, an error in a pattern is found only when
+//! matching reaches it, and a pattern ends at its first zero byte.
+
+use crate::pace::Steps;
+use crate::raise;
+use mlua::Lua;
+use std::ops::Range;
+
+/// How many captures a pattern may have.
+const CAPTURES_MAX: usize = 32;
+/// The maximum number of backtracking points that a match may have at a time.
+const CHOICES_MAX: usize = 32 * 1024;
+
+/// What a pair of parentheses has captured.
+pub(super) enum Capture<'a> {
+    Text(&'a [u8]),
+    /// The position of `()`, counted from 1.
+    Position(usize),
+}
+
+/// The state of a match in progress: its positions in the text and in the pattern, and its captures.
+#[derive(Clone, Copy, Default)]
+struct Place {
+    /// The next byte of the text.
+    at: usize,
+    /// The next item of the pattern.
+    item: usize,
+    /// How many captures have begun.
+    captures: usize,
+    /// A bit for each capture that has not ended.
+    open: u32,
+}
+
+/// A backtracking point. `place` is the match state just after a quantified item that can also match another length.
+struct Choice {
+    place: Place,
+    change: Change,
+}
+
+enum Change {
+    /// A greedy item: retry with one byte fewer, but not before this offset in the text.
+    Fewer(usize),
+    /// A lazy item (`-`): retry with one more byte, if it is in the class at this range of the pattern.
+    More(Range<usize>),
+}
+
+/// Searches one text for one pattern.
+pub(super) struct Matcher<'a> {
+    lua: &'a Lua,
+    text: &'a [u8],
+    pattern: &'a [u8],
+    /// Whether the pattern begins with the anchor `^`, and so matches only where the search begins.
+    is_anchored: bool,
+    /// The start and end offsets of each capture. A position capture `()` has no end.
+    spans: [(usize, Option<usize>); CAPTURES_MAX],
+    /// The state at the end of the last successful match.
+    last: Place,
+    choices: Vec<Choice>,
+    steps: Steps<'a>,
+    done: usize,
+}
+
+impl<'a> Matcher<'a> {
+    /// `may_anchor` says whether a `^` at the beginning is an anchor; for `gmatch` it is an ordinary byte.
+    pub(super) fn new(lua: &'a Lua, text: &'a [u8], pattern: &'a [u8], may_anchor: bool) -> Self {
+        let pattern = &pattern[..memchr::memchr(0, pattern).unwrap_or(pattern.len())];
+        let is_anchored = may_anchor && pattern.starts_with(b"^");
+        Self {
+            lua,
+            text,
+            pattern: &pattern[usize::from(is_anchored)..],
+            is_anchored,
+            spans: [(0, None); CAPTURES_MAX],
+            last: Place::default(),
+            choices: Vec::new(),
+            steps: Steps::new(lua),
+            done: 0,
+        }
+    }
+
+    /// Whether the pattern is anchored by `^`, so that it matches at most once.
+    pub(super) const fn is_anchored(&self) -> bool {
+        self.is_anchored
+    }
+
+    /// The first match that begins at `from` or later.
+    pub(super) fn search(&mut self, from: usize) -> mlua::Result<Option<Range<usize>>> {
+        for at in from..=self.text.len() {
+            if self.matches_at(at)? {
+                return Ok(Some(at..self.last.at));
+            }
+            if self.is_anchored {
+                break;
+            }
+        }
+        Ok(None)
+    }
+
+    /// How many captures the last match has.
+    pub(super) const fn captures(&self) -> usize {
+        self.last.captures
+    }
+
+    /// Capture `index` of the last match, whose range is `whole`. If the pattern has no captures, capture 0 is the
+    /// whole match.
+    pub(super) fn capture(&self, index: usize, whole: &Range<usize>) -> mlua::Result<Capture<'a>> {
+        if index >= self.last.captures {
+            return match index {
+                0 => Ok(Capture::Text(&self.text[whole.clone()])),
+                _ => Err(self.error("invalid capture index")),
+            };
+        }
+        if self.last.open & 1 << index != 0 {
+            return Err(self.error("unfinished capture"));
+        }
+        Ok(match self.spans[index] {
+            (start, Some(end)) => Capture::Text(&self.text[start..end]),
+            (start, None) => Capture::Position(start + 1),
+        })
+    }
+
+    /// Counts `steps` of work, so that a long match yields to the executor. Returns an error if the script is
+    /// killed.
+    #[inline]
+    pub(super) fn count(&mut self, steps: usize) -> mlua::Result<()> {
+        self.done += steps;
+        self.steps.reach(self.done)
+    }
+
+    fn error(&self, text: &str) -> mlua::Error {
+        raise::text(self.lua, text)
+    }
+
+    fn matches_at(&mut self, at: usize) -> mlua::Result<bool> {
+        let mut place = Place {
+            at,
+            ..Place::default()
+        };
+        self.choices.clear();
+        while place.item < self.pattern.len() {
+            self.count(1)?;
+            if !self.advance(&mut place)? {
+                match self.go_back()? {
+                    Some(earlier) => place = earlier,
+                    None => return Ok(false),
+                }
+            }
+        }
+        self.last = place;
+        Ok(true)
+    }
+
+    /// Backtracks to the last choice that has an alternative left. `None` if there is none.
+    fn go_back(&mut self) -> mlua::Result<Option<Place>> {
+        while let Some(Choice { mut place, change }) = self.choices.pop() {
+            match &change {
+                Change::Fewer(least) if place.at > *least => place.at -= 1,
+                Change::More(class) if self.has_class(place.at, class.clone())? => place.at += 1,
+                _ => continue,
+            }
+            self.choices.push(Choice { place, change });
+            return Ok(Some(place));
+        }
+        Ok(None)
+    }
+
+    /// Matches one item of the pattern and moves past it. False if the text does not match.
+    #[inline]
+    fn advance(&mut self, place: &mut Place) -> mlua::Result<bool> {
+        let (len, end) = match self.pattern[place.item..] {
+            [b'(', b')', ..] => (2, self.begin_capture(place, false)?),
+            [b'(', ..] => (1, self.begin_capture(place, true)?),
+            [b')', ..] => (1, self.end_capture(place)?),
+            [b'$'] => (1, (place.at == self.text.len()).then_some(place.at)),
+            [b'%', b'b', first, last, ..] => (4, self.balanced(place.at, first, last)?),
+            [b'%', b'b', ..] => return Err(self.error("unbalanced pattern")),
+            [b'%', b'f', b'[', ..] => {
+                let set = self.class_at(place.item + 2)?;
+                self.count(set.len())?;
+                (2 + set.len(), self.frontier(place.at, set))
+            }
+            [b'%', b'f', ..] => return Err(self.error("missing '[' after '%f' in pattern")),
+            [b'%', digit @ b'0'..=b'9', ..] => (2, self.again(place, digit)?),
+            _ => return self.repeat(place),
+        };
+        place.item += len;
+        place.at = end.unwrap_or(place.at);
+        Ok(end.is_some())
+    }
+
+    /// Matches a class of bytes with its optional quantifier (`*`, `+`, `-` or `?`).
+    #[inline]
+    fn repeat(&mut self, place: &mut Place) -> mlua::Result<bool> {
+        let class = self.class_at(place.item)?;
+        place.item = class.end;
+        let (least, most) = match self.pattern.get(class.end) {
+            Some(b'?') => (0, 1),
+            Some(b'*') => (0, usize::MAX),
+            Some(b'+') => (1, usize::MAX),
+            Some(b'-') => {
+                place.item += 1;
+                self.count(class.len())?;
+                return self.choose(*place, Change::More(class));
+            }
+            _ => {
+                place.at += 1;
+                return self.has_class(place.at - 1, class);
+            }
+        };
+        place.item += 1;
+        let start = place.at;
+        while place.at - start < most && self.has_class(place.at, class.clone())? {
+            place.at += 1;
+        }
+        if place.at > start + least {
+            self.choose(*place, Change::Fewer(start + least))
+        } else {
+            Ok(place.at == start + least)
+        }
+    }
+
+    fn choose(&mut self, place: Place, change: Change) -> mlua::Result<bool> {
+        if self.choices.len() == CHOICES_MAX {
+            return Err(self.error("pattern too complex"));
+        }
+        self.choices.push(Choice { place, change });
+        Ok(true)
+    }
+
+    /// The range of the class that begins at `start`: a byte, `%` with a byte, or a set.
+    #[inline]
+    fn class_at(&self, start: usize) -> mlua::Result<Range<usize>> {
+        let end = class_end(self.pattern, start).map_err(|why| self.error(why))?;
+        Ok(start..end)
+    }
+
+    /// Whether the byte at offset `at` of the text is in `class`, a range of the pattern.
+    #[inline]
+    fn has_class(&mut self, at: usize, class: Range<usize>) -> mlua::Result<bool> {
+        self.count(class.len())?;
+        let class = &self.pattern[class];
+        Ok(self.text.get(at).is_some_and(|byte| is_in(class, *byte)))
+    }
+
+    fn begin_capture(&mut self, place: &mut Place, is_open: bool) -> mlua::Result<Option<usize>> {
+        if place.captures == CAPTURES_MAX {
+            return Err(self.error("too many captures"));
+        }
+        self.spans[place.captures] = (place.at, None);
+        place.open |= u32::from(is_open) << place.captures;
+        place.captures += 1;
+        Ok(Some(place.at))
+    }
+
+    fn end_capture(&mut self, place: &mut Place) -> mlua::Result<Option<usize>> {
+        let Some(innermost) = place.open.checked_ilog2() else {
+            return Err(self.error("invalid pattern capture"));
+        };
+        place.open &= !(1 << innermost);
+        self.spans[innermost as usize].1 = Some(place.at);
+        Ok(Some(place.at))
+    }
+
+    /// `%1` to `%9`: matches the text of that capture again, and returns the end of the match.
+    fn again(&mut self, place: &Place, digit: u8) -> mlua::Result<Option<usize>> {
+        let index = usize::from(digit).wrapping_sub(usize::from(b'1'));
+        if index >= place.captures || place.open & 1 << index != 0 {
+            return Err(self.error("invalid capture index"));
+        }
+        let (start, Some(end)) = self.spans[index] else {
+            return Ok(None);
+        };
+        self.count(end - start)?;
+        let is_there = self.text[place.at..].starts_with(&self.text[start..end]);
+        Ok(is_there.then_some(place.at + end - start))
+    }
+
+    /// `%b`: the end of a text that begins with `first` and ends with the `last` that balances it.
+    fn balanced(&mut self, at: usize, first: u8, last: u8) -> mlua::Result<Option<usize>> {
+        if self.text.get(at) != Some(&first) {
+            return Ok(None);
+        }
+        let mut depth = 1_usize;
+        for end in at + 1..self.text.len() {
+            self.count(1)?;
+            match self.text[end] {
+                byte if byte == last && depth == 1 => return Ok(Some(end + 1)),
+                byte if byte == last => depth -= 1,
+                byte if byte == first => depth += 1,
+                _ => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// `%f`: returns `at` if a run of bytes of the set begins there. The text counts as surrounded by zero bytes.
+    fn frontier(&self, at: usize, set: Range<usize>) -> Option<usize> {
+        let is_in_set = |at| is_in(&self.pattern[set.clone()], *self.text.get(at).unwrap_or(&0));
+        (!is_in_set(at.wrapping_sub(1)) && is_in_set(at)).then_some(at)
+    }
+}
+
+/// The end of the class that begins at `start`. The error is Lua's message.
+#[inline]
+fn class_end(pattern: &[u8], start: usize) -> Result<usize, &'static str> {
+    let mut end = match pattern[start..] {
+        [b'%'] => return Err("malformed pattern (ends with '%')"),
+        [b'%', ..] => return Ok(start + 2),
+        [b'[', b'^', ..] => start + 2,
+        [b'[', ..] => start + 1,
+        _ => return Ok(start + 1),
+    };
+    // Check for `]` only after the first byte: a `]` at the start of a set is an ordinary member.
+    while let Some(byte) = pattern.get(end) {
+        end += 1 + usize::from(*byte == b'%');
+        if pattern.get(end) == Some(&b']') {
+            return Ok(end + 1);
+        }
+    }
+    Err("malformed pattern (missing ']')")
+}
+
+/// An upper bound for the number of items in a pattern that can cause backtracking.
+pub(super) fn choices(pattern: &[u8]) -> usize {
+    let (mut at, mut choices) = (0, 0);
+    let last = pattern.iter().rposition(|byte| *byte != b')').unwrap_or(0);
+    while at < pattern.len() {
+        // Nothing can fail after the last item, so it never backtracks.
+        let is_sign = b"*+-?".contains(&pattern[at]) && at < last;
+        let is_scan = matches!(pattern[at..], [b'%', b'b' | b'0'..=b'9', ..]);
+        choices += usize::from(is_sign || is_scan);
+        at = match pattern[at..] {
+            [b'%', b'b', ..] => at + 4,
+            _ => class_end(pattern, at).unwrap_or(pattern.len()),
+        };
+    }
+    choices
+}
+
+#[inline]
+fn is_in(class: &[u8], byte: u8) -> bool {
+    match class {
+        [b'.'] => true,
+        [b'%', name] => is_named(*name, byte),
+        [b'[', b'^', set @ ..] => !is_in_set(set, byte),
+        [b'[', set @ ..] => is_in_set(set, byte),
+        _ => class[0] == byte,
+    }
+}
+
+/// Whether `byte` is in a set such as `[a-z]`. The slice `set` includes the closing `]`.
+#[inline]
+fn is_in_set(mut set: &[u8], byte: u8) -> bool {
+    loop {
+        let (is_member, len) = match *set {
+            [] | [_] => return false,
+            [b'%', name, ..] => (is_named(name, byte), 2),
+            [low, b'-', high, _, ..] => ((low..=high).contains(&byte), 3),
+            [member, ..] => (member == byte, 1),
+        };
+        if is_member {
+            return true;
+        }
+        set = &set[len..];
+    }
+}
+
+/// Whether `byte` is in the class `%name`, such as `%d`. An upper-case name means the complement.
+#[inline]
+fn is_named(name: u8, byte: u8) -> bool {
+    let is_member = match name.to_ascii_lowercase() {
+        b'a' => byte.is_ascii_alphabetic(),
+        b'c' => byte.is_ascii_control(),
+        b'd' => byte.is_ascii_digit(),
+        b'l' => byte.is_ascii_lowercase(),
+        b'p' => byte.is_ascii_punctuation(),
+        b's' => matches!(byte, b' ' | b'\t'..=b'\r'),
+        b'u' => byte.is_ascii_uppercase(),
+        b'w' => byte.is_ascii_alphanumeric(),
+        b'x' => byte.is_ascii_hexdigit(),
+        b'z' => byte == 0,
+        _ => return name == byte,
+    };
+    is_member != name.is_ascii_uppercase()
+}

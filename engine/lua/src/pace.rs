@@ -1,0 +1,61 @@
+//! How often a script yields a [`Yield::Tick`](super::Yield::Tick), at which the server can answer other clients or
+//! kill it.
+//!
+//! Lua code yields after a certain number of instructions. Instructions on long strings are slow, so this number
+//! shrinks when the script gets a long string, or when a tick comes late. Library functions that are written in Rust
+//! count their own [`Steps`].
+
+use super::lua_vm::call_from_hook;
+use mlua::Lua;
+
+/// The maximum number of Lua instructions between two ticks (yields to the executor).
+pub(super) const INSTRUCTIONS_MAX: u32 = 10_000;
+/// The number of Lua instructions between two ticks while instructions are slow. It doubles after each tick that is
+/// on time.
+pub(super) const INSTRUCTIONS_MIN: u32 = 20;
+/// A script that gets a string of at least this length yields more often, because instructions on it may be slow.
+pub(super) const LONG_BYTES: usize = 128 * 1024;
+/// A script also yields after creating this many coroutines, because each new one counts its instructions from zero.
+pub(super) const COROUTINES: u32 = 32;
+/// How many steps a library function written in Rust makes between two ticks (yields to the executor).
+const STEPS: usize = 16 * 1024;
+/// The name in the Lua registry of the function that yields to the executor. Its argument asks for the next yield
+/// soon.
+pub(super) const TICK: &str = "tick";
+
+/// Counts the work of one call of a Rust library function, so that it yields regularly. A step is one byte matched,
+/// read or written, and takes about as long as a Lua instruction.
+pub(super) struct Steps<'a> {
+    lua: &'a Lua,
+    next_tick: usize,
+}
+
+impl<'a> Steps<'a> {
+    pub(super) const fn new(lua: &'a Lua) -> Self {
+        Self {
+            lua,
+            next_tick: STEPS,
+        }
+    }
+
+    /// Notes that the function has made `done` steps in total, and yields a tick if one is due. An error if the
+    /// script is killed.
+    #[inline]
+    pub(super) fn reach(&mut self, done: usize) -> mlua::Result<()> {
+        if done < self.next_tick {
+            return Ok(());
+        }
+        self.next_tick = done + STEPS;
+        call_from_hook(self.lua, TICK, false)
+    }
+}
+
+/// Notes that a function gives the script a string of `len` bytes; a long one makes ticks more frequent. An error if
+/// the script is killed.
+pub(super) fn note_string(lua: &Lua, len: usize) -> mlua::Result<()> {
+    if len < LONG_BYTES {
+        Ok(())
+    } else {
+        call_from_hook(lua, TICK, true)
+    }
+}

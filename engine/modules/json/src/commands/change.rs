@@ -1,0 +1,248 @@
+//! The steps of a command that changes a document: it locates the matches, plans its edits, and then commits them.
+//!
+//! Only planning can fail, so a command changes all its matches or none.
+
+use super::access::{budget_of, check_growth, depth_max, parse_path, peek, scan_steps};
+use super::errors::{NO_KEY, TOO_DEEP};
+use crate::JSON;
+use crate::document::edit::{self, Action, Edit};
+use crate::document::tree::PACKED_MAX;
+use crate::document::{Document, ValueRef};
+use crate::path::{Path, PathBudget};
+use dovetail_command::collections::notify_write;
+use dovetail_command::module::changed;
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_dataset::keyspace::{EventClasses, ExpireTime, Key};
+use dovetail_dataset::value::module;
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::value_type::ModuleValue;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+/// The steps for planning, sorting and applying the edit of one match.
+const EDIT_STEPS: usize = 40;
+
+#[derive(Debug)]
+pub(super) struct Match<'a> {
+    pub(super) value: ValueRef<'a>,
+    /// The position of one child for each level, from the root down.
+    pub(super) location: Vec<usize>,
+}
+
+impl<'a> Match<'a> {
+    /// Makes the match that is the whole document `value`.
+    pub(super) fn root(value: ValueRef<'a>) -> Self {
+        let location = Vec::new();
+        Self { value, location }
+    }
+
+    /// Moves the match down to a child, given with its position.
+    pub(super) fn descend(&mut self, (position, child): (usize, ValueRef<'a>)) {
+        self.location.push(position);
+        self.value = child;
+    }
+
+    pub(super) fn edit(self, action: Action<'_>) -> Edit<'_> {
+        let location = self.location;
+        Edit { location, action }
+    }
+
+    /// Checks that a value with `depth` levels may replace the match.
+    pub(super) fn check_depth(&self, ctx: &Ctx<'_>, depth: usize) -> Outcome {
+        if depth == 0 || self.location.len() + depth <= depth_max(ctx) {
+            Ok(())
+        } else {
+            Err(TOO_DEEP)
+        }
+    }
+}
+
+/// Returns the matches of `path`, in order.
+pub(super) fn locate<'a>(
+    path: &Path<'_>,
+    root: ValueRef<'a>,
+    budget: &PathBudget,
+) -> Result<Vec<Match<'a>>, CmdError> {
+    let mut matches = Vec::new();
+    path.select(root, budget, &mut |value, location| {
+        let location = location.to_vec();
+        matches.push(Match { value, location });
+        ControlFlow::Continue(())
+    })?;
+    budget.spend(root, matches.len() * EDIT_STEPS)?;
+    Ok(matches)
+}
+
+/// Puts `matches` into the order of the document, in which each is followed by those inside it.
+pub(super) fn sort(matches: &mut [Match<'_>]) {
+    matches.sort_unstable_by(|one, other| one.location.cmp(&other.location));
+}
+
+/// Keeps only the matches that are not inside another one, each once, in the order of the document.
+pub(super) fn keep_outermost(matches: &mut Vec<Match<'_>>) {
+    sort(matches);
+    matches.dedup_by(|later, earlier| later.location.starts_with(&earlier.location));
+}
+
+/// The matches of a path in a document that must exist.
+pub(super) struct Targets<'a> {
+    pub(super) matches: Vec<Match<'a>>,
+    pub(super) is_legacy: bool,
+    root: ValueRef<'a>,
+    budget: PathBudget,
+}
+
+impl<'a> Targets<'a> {
+    /// Finds the matches of the path `word` in the document at `key`.
+    pub(super) fn find(
+        ctx: &'a Ctx<'_>,
+        args: &Args<'_>,
+        key: &Key<'_>,
+        word: &[u8],
+    ) -> Result<Self, CmdError> {
+        let root = peek(ctx, key)?.ok_or(NO_KEY)?;
+        let path = parse_path(word)?;
+        let budget = budget_of(ctx, args);
+        Ok(Self {
+            matches: locate(&path, root, &budget)?,
+            is_legacy: path.is_legacy(),
+            root,
+            budget,
+        })
+    }
+
+    /// Checks that the command may add `bytes` at each match.
+    pub(super) fn check_growth(&self, ctx: &Ctx<'_>, bytes: usize) -> Outcome {
+        check_growth(ctx, &self.budget, self.root, self.matches.len(), bytes)
+    }
+
+    /// Takes the steps for passing the packed piece in which each match has its children.
+    pub(super) fn afford_lookups(&self) -> Outcome {
+        let steps = self.matches.iter().map(|it| scan_steps(it.value));
+        Ok(self.budget.spend(self.root, steps.sum())?)
+    }
+
+    /// Calls `step` for each match, to add its edits and to return its result: `None` for a value of the wrong type.
+    ///
+    /// A path such as `$[0,0]` matches a value twice, which is then changed twice. So `step` also gets the result of
+    /// the previous call for the same value, if there was one.
+    pub(super) fn plan<'e, R>(
+        self,
+        mut step: impl FnMut(Match<'a>, Option<&R>, &mut Vec<Edit<'e>>) -> Result<Option<R>, CmdError>,
+    ) -> Result<Plan<'e, R>, CmdError> {
+        let repeats = self.repeats();
+        let (mut results, mut edits) = (Vec::<Option<R>>::new(), Vec::new());
+        for (index, found) in self.matches.into_iter().enumerate() {
+            let previous = repeats.get(index).and_then(|it| results[(*it)?].as_ref());
+            results.push(step(found, previous, &mut edits)?);
+        }
+        let is_legacy = self.is_legacy;
+        Ok(Plan {
+            results,
+            edits,
+            is_legacy,
+        })
+    }
+
+    /// Returns for each match the index of the previous match of the same value. May be empty if there are none.
+    fn repeats(&self) -> Vec<Option<usize>> {
+        if (self.matches).is_sorted_by(|one, next| one.location < next.location) {
+            return Vec::new();
+        }
+        let mut last_seen = BTreeMap::new();
+        let indexed = self.matches.iter().enumerate();
+        indexed
+            .map(|(index, found)| last_seen.insert(&found.location, index))
+            .collect()
+    }
+}
+
+/// The edits of a command, and its result for each match.
+pub(super) struct Plan<'e, R> {
+    pub(super) results: Vec<Option<R>>,
+    pub(super) edits: Vec<Edit<'e>>,
+    pub(super) is_legacy: bool,
+}
+
+impl<'e, R> Plan<'e, R> {
+    /// Replaces each result by what `convert` makes of it and of all edits.
+    pub(super) fn map<T>(self, convert: impl Fn(R, &[Edit<'_>]) -> T) -> Plan<'e, T> {
+        let convert = |result: Option<R>| Some(convert(result?, &self.edits));
+        Plan {
+            results: self.results.into_iter().map(convert).collect(),
+            edits: self.edits,
+            is_legacy: self.is_legacy,
+        }
+    }
+
+    /// Replies with the results, each written by `write`: an array for a JSONPath, and the last result for a legacy
+    /// path. Fails with `no_result` if a legacy path has none.
+    pub(super) fn reply(
+        &self,
+        reply: &mut Reply<'_>,
+        no_result: CmdError,
+        write: impl Fn(&mut Reply<'_>, &R),
+    ) -> Outcome {
+        if self.is_legacy {
+            let last = self.results.iter().flatten().last();
+            write(reply, last.ok_or(no_result)?);
+            return Ok(());
+        }
+        reply.array(self.results.len());
+        for result in &self.results {
+            match result {
+                Some(result) => write(reply, result),
+                None => reply.null(),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Applies `edits` to the document at `key`, counts the change and notifies `event`. Does nothing without edits.
+pub(super) fn commit(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    mut edits: Vec<Edit<'_>>,
+    event: &'static str,
+) {
+    if edits.is_empty() {
+        return;
+    }
+    edit::sort(&mut edits);
+    let db = ctx.keyspace.db(ctx.db);
+    let mut entry = db.edit(key).expect("the edits are for a key that exists");
+    let mut new = Vec::new();
+    if let Some(old) = module::packed(entry.as_ref(), &JSON) {
+        new.reserve(old.len() + 64);
+        edit::rewrite(old, &edits, 0, &mut new);
+        if new.len() <= PACKED_MAX
+            && let Some(bytes) = module::resize_packed(&mut entry, new.len())
+        {
+            bytes.copy_from_slice(&new);
+            return changed(ctx, key, event);
+        }
+    } else if let Some(document) = module::boxed_mut::<Document>(&mut entry) {
+        let garbage = document.apply(&edits);
+        new.extend_from_slice(document.packed().unwrap_or_default());
+        if let Some(garbage) = garbage {
+            db.discard_module(Box::new(garbage));
+        }
+        if new.is_empty() {
+            return changed(ctx, key, event);
+        }
+    }
+    // The document has changed its form, from packed to a tree or back.
+    store(ctx, key, &new, event);
+}
+
+/// Makes the packed `value` the whole document at `key`, counts the change and notifies `event`. Keeps the expire time.
+pub(super) fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, value: &[u8], event: &'static str) {
+    let db = ctx.keyspace.db(ctx.db);
+    let stored = if value.len() <= PACKED_MAX {
+        db.put_packed(key, &JSON, value, ExpireTime::Keep)
+    } else {
+        db.put_module(key, Box::new(Document::new(value)), ExpireTime::Keep)
+    };
+    notify_write(ctx, key, stored, EventClasses::MODULE, event);
+}

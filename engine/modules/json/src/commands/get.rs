@@ -1,0 +1,258 @@
+//! The commands that return values: `JSON.GET`, `JSON.MGET` and `JSON.RESP`.
+
+use super::access::{
+    DEFAULT_PATH, afford_reply, budget_of, follow, parse_path, path_word, read, utf8, with_values,
+};
+use super::errors::{FORMAT_NEEDS_RESP3, NO_PATH, WRONG_KEY_TYPE};
+use super::replies::{
+    WriteValue, expanded_format, reply_each, reply_nested, reply_text, text_limit,
+};
+use crate::document::ValueRef;
+use crate::path::{Path, PathBudget};
+use crate::text::{Printer, Style};
+use dovetail_command::batch::each_key;
+use dovetail_command::budget::OverBudget;
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Ctx, Options, Outcome};
+use dovetail_resp::{Args, Reply};
+use std::collections::BTreeSet;
+
+/// Usual white space makes a text at most this many times longer than its document. With more memory left, the document is not measured.
+const WHITE_SPACE_FACTOR: usize = 256;
+
+/// The arguments of `JSON.GET` after the key.
+#[derive(Default)]
+struct GetRequest<'a> {
+    style: Style<'a>,
+    /// Set by the options FORMAT EXPAND and FORMAT EXPAND1, with which values are RESP3 instead of text.
+    expand: Option<WriteValue>,
+    first_path: Option<&'a [u8]>,
+    /// The paths after the first one. They are apart from it so that the usual request needs no allocation.
+    more_paths: Vec<&'a [u8]>,
+}
+
+impl<'a> GetRequest<'a> {
+    fn read(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
+        let mut request = Self::default();
+        let mut options = Options::from(args, 2);
+        while let Some(word) = options.next() {
+            let mut value = || options.next().ok_or_else(|| ctx.arity_error());
+            if is(word, "indent") {
+                request.style.indent = utf8(value()?)?.as_bytes();
+            } else if is(word, "newline") {
+                request.style.newline = utf8(value()?)?.as_bytes();
+            } else if is(word, "space") {
+                request.style.space = utf8(value()?)?.as_bytes();
+            } else if is(word, "format") {
+                if !ctx.reply.is_resp3() {
+                    return Err(FORMAT_NEEDS_RESP3);
+                }
+                request.expand = match value()? {
+                    format if is(format, "string") => None,
+                    format => Some(expanded_format(format)?),
+                };
+            } else if !is(word, "noescape") {
+                match request.first_path {
+                    None => request.first_path = Some(word),
+                    Some(_) => request.more_paths.push(word),
+                }
+            }
+        }
+        Ok(request)
+    }
+
+    /// Whether the request asks for the compact text of one path.
+    fn is_plain(&self) -> bool {
+        self.style.is_compact() && self.expand.is_none() && self.more_paths.is_empty()
+    }
+
+    fn paths(&self) -> impl Iterator<Item = &'a [u8]> {
+        let first = self.first_path.unwrap_or(DEFAULT_PATH);
+        [first].into_iter().chain(self.more_paths.iter().copied())
+    }
+}
+
+/// Replies: JSON text. For several paths it is an object whose names are the paths.
+pub(super) fn get(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let request = GetRequest::read(ctx, args)?;
+    let (key, limit) = (ctx.key(args.get(1)), text_limit(ctx));
+    let path = parse_path(request.first_path.unwrap_or(DEFAULT_PATH));
+    if request.is_plain()
+        && let Ok(path) = &path
+        && let Some(steps) = path.steps()
+    {
+        // The usual request shows one value once, so it needs no budget.
+        return read(ctx, &key, &mut |root, reply| {
+            let Some(root) = root else {
+                reply.null();
+                return Ok(());
+            };
+            let mut printer = Printer::new(request.style, limit);
+            let found = follow(steps.clone(), root);
+            print_values(&mut printer, found.as_slice(), path.is_legacy())?;
+            reply_text(reply, printer)
+        });
+    }
+    let budget = budget_of(ctx, args);
+    read(ctx, &key, &mut |root, reply| {
+        let Some(root) = root else {
+            reply.null();
+            return Ok(());
+        };
+        if let Some(write) = request.expand {
+            return get_expanded(reply, root, &request, &budget, write);
+        }
+        // White space can multiply the size of the text, which is then copied to the reply.
+        let affordable = if request.style.is_compact() {
+            usize::MAX
+        } else {
+            if root.memory() > budget.memory_left() / WHITE_SPACE_FACTOR {
+                budget.allow_for(root);
+            }
+            budget.memory_left() / 2
+        };
+        let mut printer = Printer::new(request.style, limit.min(affordable));
+        if request.more_paths.is_empty() {
+            let path = path.as_ref().map_err(CmdError::clone)?;
+            print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
+        } else {
+            print_object(&mut printer, root, &request, &budget)?;
+        }
+        if affordable < limit && printer.is_cut() {
+            return Err(OverBudget::Memory.into());
+        }
+        reply_text(reply, printer)
+    })
+}
+
+/// Prints the first of `values` if `is_legacy`, otherwise an array of all.
+fn print_values(printer: &mut Printer<'_>, values: &[ValueRef<'_>], is_legacy: bool) -> Outcome {
+    if is_legacy {
+        printer.value(*values.first().ok_or(NO_PATH)?);
+    } else {
+        printer.array(values);
+    }
+    Ok(())
+}
+
+/// Returns those of `values` that a reply shows: for a legacy path only the first.
+fn shown<'v, 'a>(values: &'v [ValueRef<'a>], is_legacy: bool) -> &'v [ValueRef<'a>] {
+    match values {
+        [first, ..] if is_legacy => std::slice::from_ref(first),
+        _ => values,
+    }
+}
+
+/// Prints the first match of `path` if `is_legacy`, otherwise an array of all matches.
+fn print_matches(
+    printer: &mut Printer<'_>,
+    path: &Path<'_>,
+    root: ValueRef<'_>,
+    budget: &PathBudget,
+    is_legacy: bool,
+) -> Outcome {
+    with_values(path, root, budget, &mut |values| {
+        afford_reply(budget, root, shown(values, is_legacy))?;
+        print_values(printer, values, is_legacy)
+    })
+}
+
+/// Prints an object with a member for each different path. If one path is a JSONPath, all are treated as such.
+fn print_object(
+    printer: &mut Printer<'_>,
+    root: ValueRef<'_>,
+    request: &GetRequest<'_>,
+    budget: &PathBudget,
+) -> Outcome {
+    let mut is_legacy = true;
+    for word in request.paths() {
+        is_legacy &= parse_path(word)?.is_legacy();
+    }
+    let mut seen = BTreeSet::new();
+    printer.open(true);
+    for word in request.paths().filter(|word| seen.insert(*word)) {
+        if printer.is_cut() {
+            break;
+        }
+        printer.entry(Some(word));
+        print_matches(printer, &parse_path(word)?, root, budget, is_legacy)?;
+    }
+    printer.close(true);
+    Ok(())
+}
+
+/// Replies with an array that has an array of matches for each path.
+fn get_expanded(
+    reply: &mut Reply<'_>,
+    root: ValueRef<'_>,
+    request: &GetRequest<'_>,
+    budget: &PathBudget,
+    write: WriteValue,
+) -> Outcome {
+    let mark = reply.buf.mark();
+    reply.array(1 + request.more_paths.len());
+    let outcome = request.paths().try_for_each(|word| {
+        with_values(&parse_path(word)?, root, budget, &mut |values| {
+            afford_reply(budget, root, values)?;
+            reply_each(reply, values, &write);
+            Ok(())
+        })
+    });
+    outcome.inspect_err(|_| reply.buf.truncate(mark))
+}
+
+/// Replies: for each key the text that `JSON.GET` returns, and null where the key has no document or the path no match. An
+/// exceeded limit is an error of the whole command: a null would say that nothing matches.
+pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let last = args.len() - 1;
+    let (path, limit) = (Path::parse(utf8(args.get(last))?), text_limit(ctx));
+    let budget = budget_of(ctx, args);
+    let mark = ctx.reply.buf.mark();
+    let mut failure = None;
+    ctx.reply.array(last - 1);
+    each_key(ctx, args, 1..last, 1, |ctx, key, _| {
+        if failure.is_some() {
+            return;
+        }
+        budget.set_document(key.hash);
+        let outcome = read(ctx, key, &mut |root, reply| {
+            let (Some(root), Ok(path), false) = (root, &path, reply.buf.is_cut()) else {
+                return Err(NO_PATH);
+            };
+            let mut printer = Printer::new(Style::default(), limit);
+            print_matches(&mut printer, path, root, &budget, path.is_legacy())?;
+            reply_text(reply, printer)
+        });
+        match outcome {
+            Ok(()) => {}
+            Err(error) if error == NO_PATH || error == WRONG_KEY_TYPE => ctx.reply.null(),
+            Err(error) => failure = Some(error),
+        }
+    });
+    failure.map_or(Ok(()), |error| {
+        ctx.reply.buf.truncate(mark);
+        Err(error)
+    })
+}
+
+/// Replies: the matches as nested arrays, each of which begins with `{` or `[`.
+pub(super) fn resp(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let budget = budget_of(ctx, args);
+    read(ctx, &key, &mut |root, reply| {
+        let Some(root) = root else {
+            reply.null();
+            return Ok(());
+        };
+        let path = parse_path(path_word(args))?;
+        with_values(&path, root, &budget, &mut |values| {
+            afford_reply(&budget, root, shown(values, path.is_legacy()))?;
+            if path.is_legacy() {
+                reply_nested(reply, *values.first().ok_or(NO_PATH)?)
+            } else {
+                reply_each(reply, values, &reply_nested)
+            }
+            Ok(())
+        })
+    })
+}

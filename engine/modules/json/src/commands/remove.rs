@@ -1,0 +1,62 @@
+//! The commands that remove values: `JSON.DEL` and `JSON.CLEAR`.
+
+use super::access::{budget_of, parse_path, path_word, peek};
+use super::change::{Targets, commit, keep_outermost, locate};
+use crate::document::edit::Action;
+use crate::document::packed::{self, Shape};
+use crate::path::{Node, Number, View};
+use dovetail_command::{Ctx, Outcome};
+use dovetail_dataset::keyspace::EventClasses;
+use dovetail_resp::Args;
+
+/// Removes the key instead if the path is the root, or if the root would be left empty.
+///
+/// Replies: the number of removed values, not counting those inside another one.
+pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let Some(root) = peek(ctx, &key)? else {
+        ctx.reply.integer(0);
+        return Ok(());
+    };
+    let mut matches = locate(&parse_path(path_word(args))?, root, &budget_of(ctx, args))?;
+    keep_outermost(&mut matches);
+    let count = matches.len();
+    let children = matches.iter().filter(|it| it.location.len() == 1).count();
+    let is_root = matches.first().is_some_and(|it| it.location.is_empty());
+    if is_root || (children > 0 && children == root.child_count()) {
+        ctx.keyspace.db(ctx.db).remove(&key);
+        ctx.notify(EventClasses::MODULE, "json.del", key.bytes);
+        // With the path of the request, older versions of the module would keep an empty document.
+        ctx.propagate_as(&[args.get(0), key.bytes, b"$"]);
+    } else {
+        let edits = matches.into_iter().map(|it| it.edit(Action::Remove(1)));
+        let edits = edits.collect();
+        commit(ctx, &key, edits, "json.del");
+    }
+    ctx.reply.count(count);
+    Ok(())
+}
+
+/// Replies: the number of values that were not empty or zero before, not counting those inside another match.
+pub(super) fn clear(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let mut matches = Targets::find(ctx, args, &key, path_word(args))?.matches;
+    keep_outermost(&mut matches);
+    let mut edits = Vec::new();
+    for found in matches {
+        let mut cleared = Vec::new();
+        match found.value.view() {
+            View::Number(Number::Signed(0) | Number::Float(0.0)) => continue,
+            View::Number(_) => packed::push_number(&mut cleared, Number::Signed(0)),
+            _ if found.value.children().next().is_none() => continue,
+            view => {
+                let start = packed::open(&mut cleared);
+                packed::close(&mut cleared, start, Shape::container(view == View::Object));
+            }
+        }
+        edits.push(found.edit(Action::Set(cleared.into())));
+    }
+    ctx.reply.count(edits.len());
+    commit(ctx, &key, edits, "json.clear");
+    Ok(())
+}

@@ -1,0 +1,158 @@
+//! The commands that change numbers, booleans and strings.
+
+use super::access::{DEFAULT_PATH, parse_json};
+use super::change::{Targets, commit};
+use super::errors::{EXPECTED_STRING, error};
+use super::replies::reply_number;
+use crate::document::edit::Action;
+use crate::document::packed;
+use crate::path::{Node, Number, View};
+use crate::text;
+use dovetail_command::string_edits::LengthLimit;
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_resp::Args;
+
+/// The calculation of `JSON.NUMINCRBY`, `JSON.NUMMULTBY` or `JSON.NUMPOWBY`.
+pub(super) struct Operation {
+    event: &'static str,
+    /// Returns `None` if the result is no 64-bit integer.
+    on_integers: fn(i64, i64) -> Option<i64>,
+    on_floats: fn(f64, f64) -> f64,
+}
+
+impl Operation {
+    fn apply(&self, left: Number, right: Number) -> Result<Number, CmdError> {
+        if let (Number::Signed(left), Number::Signed(right)) = (left, right) {
+            let result = (self.on_integers)(left, right).ok_or(error("ERR numeric overflow"));
+            return result.map(Number::Signed);
+        }
+        match (self.on_floats)(left.float(), right.float()) {
+            result if result.is_finite() => Ok(Number::Float(result)),
+            _ => Err(error("ERR result is not a number")),
+        }
+    }
+}
+
+pub(super) const ADD: Operation = Operation {
+    event: "json.numincrby",
+    on_integers: i64::checked_add,
+    on_floats: |left, right| left + right,
+};
+
+pub(super) const MULTIPLY: Operation = Operation {
+    event: "json.nummultby",
+    on_integers: i64::checked_mul,
+    on_floats: |left, right| left * right,
+};
+
+pub(super) const POWER: Operation = Operation {
+    event: "json.numpowby",
+    on_integers: |base, exponent| base.checked_pow(exponent.try_into().ok()?),
+    on_floats: f64::powf,
+};
+
+/// Replies: the new numbers. In RESP3 they are an array for either dialect of paths, in RESP2 they are JSON text.
+pub(super) fn calculate(ctx: &mut Ctx<'_>, args: &Args<'_>, operation: &Operation) -> Outcome {
+    const NO_NUMBER: CmdError = error("ERR Path does not exist or does not contains a number");
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, args, &key, args.get(2))?;
+    // As in Redis, an invalid operand is an error only if a number is matched.
+    let parsed = parse_json(ctx, args.get(3), "ERR ");
+    let operand = parsed.and_then(|it| match packed::view(&it.bytes) {
+        View::Number(number) => Ok(number),
+        _ => Err(error("bad input number")),
+    });
+    let mut plan = targets.plan(|found, previous, edits| {
+        let View::Number(old) = found.value.view() else {
+            return Ok(None);
+        };
+        let new = operation.apply(*previous.unwrap_or(&old), operand.clone()?)?;
+        let mut bytes = Vec::with_capacity(9);
+        packed::push_number(&mut bytes, new);
+        edits.push(found.edit(Action::Set(bytes.into())));
+        Ok(Some(new))
+    })?;
+    if ctx.reply.is_resp3() {
+        plan.is_legacy = false;
+        plan.reply(&mut ctx.reply, NO_NUMBER, |reply, new| {
+            reply_number(reply, *new)
+        })?;
+    } else {
+        let mut json = Vec::with_capacity(32);
+        match plan.results.iter().flatten().last() {
+            last if plan.is_legacy => text::print_number(*last.ok_or(NO_NUMBER)?, &mut json),
+            _ => print_array(&plan.results, &mut json),
+        }
+        ctx.reply.bulk(&json);
+    }
+    commit(ctx, &key, plan.edits, operation.event);
+    Ok(())
+}
+
+/// Appends the JSON text of an array of numbers and nulls.
+fn print_array(numbers: &[Option<Number>], out: &mut Vec<u8>) {
+    out.push(b'[');
+    for (index, number) in numbers.iter().enumerate() {
+        out.extend((index > 0).then_some(b','));
+        match number {
+            Some(number) => text::print_number(*number, out),
+            None => out.extend_from_slice(b"null"),
+        }
+    }
+    out.push(b']');
+}
+
+/// Replies: the new values; as 1 and 0 for a JSONPath, as `true` or `false` for a legacy path.
+pub(super) fn toggle(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let key = ctx.key(args.get(1));
+    let plan = Targets::find(ctx, args, &key, args.get(2))?.plan(|found, previous, edits| {
+        let View::Bool(old) = found.value.view() else {
+            return Ok(None);
+        };
+        let (new, mut bytes): (bool, _) = (!*previous.unwrap_or(&old), Vec::new());
+        packed::push_bool(&mut bytes, new);
+        edits.push(found.edit(Action::Set(bytes.into())));
+        Ok(Some(new))
+    })?;
+    let no_bool = error("ERR Path does not exist or not a bool");
+    plan.reply(&mut ctx.reply, no_bool, |reply, new| {
+        if plan.is_legacy {
+            reply.bulk(if *new { b"true" } else { b"false" })
+        } else {
+            reply.integer((*new).into())
+        }
+    })?;
+    commit(ctx, &key, plan.edits, "json.toggle");
+    Ok(())
+}
+
+/// Replies: the new lengths, in bytes.
+pub(super) fn strappend(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (path, json) = match args.try_get(3) {
+        Some(json) => (args.get(2), json),
+        None => (DEFAULT_PATH, args.get(2)),
+    };
+    let key = ctx.key(args.get(1));
+    let targets = Targets::find(ctx, args, &key, path)?;
+    // As in Redis, an invalid argument is an error only if a string is matched.
+    let parsed = parse_json(ctx, json, "ERR ");
+    let more = match parsed.as_ref().map(|it| packed::view(&it.bytes)) {
+        Ok(View::String(more)) => Ok(more),
+        Ok(_) => Err(EXPECTED_STRING),
+        Err(error) => Err(error.clone()),
+    };
+    targets.check_growth(ctx, json.len())?;
+    let plan = targets.plan(|found, previous, edits| {
+        let View::String(old) = found.value.view() else {
+            return Ok(None);
+        };
+        let more = more.clone()?;
+        let len = LengthLimit::of(ctx).check_sum(*previous.unwrap_or(&old.len()), more.len())?;
+        edits.push(found.edit(Action::Extend(more)));
+        Ok(Some(len))
+    })?;
+    let no_string = error("ERR Path does not exist or not a string");
+    plan.reply(&mut ctx.reply, no_string, |reply, len| reply.count(*len))?;
+    commit(ctx, &key, plan.edits, "json.strappend");
+    Ok(())
+}

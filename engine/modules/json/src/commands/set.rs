@@ -1,0 +1,312 @@
+//! The commands that store values: `JSON.SET`, `JSON.MSET` and `JSON.MERGE`.
+
+use super::access::{budget_of, check_growth, parse_json, parse_path, peek};
+use super::change::{Match, commit, locate, store};
+use super::errors::{GROWS_TOO_MUCH, NOT_AT_ROOT, error};
+use super::patch::{self, Patch};
+use crate::document::edit::{self, Action, Edit};
+use crate::document::{Document, ValueRef, packed};
+use crate::path::{Node, Path, PathBudget, Step, View};
+use crate::text::{self, Narrow, Parsed};
+use dovetail_command::budget::{Budget, Limits};
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Ctx, Options, Outcome};
+use dovetail_dataset::keyspace::Key;
+use dovetail_resp::Args;
+
+/// The options NX and XX.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Condition {
+    Always,
+    IfMissing,
+    IfExists,
+}
+
+/// The change that a command of this file makes at one key.
+enum Write<'v> {
+    Nothing,
+    /// The packed value becomes the whole document.
+    Whole(&'v [u8]),
+    /// The document gets these edits, at least one.
+    Edits(Vec<Edit<'v>>),
+}
+
+impl Write<'_> {
+    /// Makes the change, and returns true unless there was nothing to do.
+    fn perform(self, ctx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str) -> bool {
+        match self {
+            Self::Nothing => return false,
+            Self::Whole(value) => store(ctx, key, value, event),
+            Self::Edits(edits) => commit(ctx, key, edits, event),
+        }
+        true
+    }
+}
+
+/// Replies: OK, or null if the condition does not hold or the parent of the path is missing.
+pub(super) fn set(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (condition, narrow) = set_options(ctx, args)?;
+    let key = ctx.key(args.get(1));
+    let root = peek(ctx, &key)?;
+    let mut value = parse_json(ctx, args.get(3), "")?;
+    if let Some(narrow) = narrow {
+        let mut rounded = Vec::new();
+        let fits = narrow.round_arrays(&value.bytes, &mut rounded);
+        fits.ok_or(error("ERR value out of range for the FPHA type"))?;
+        value.bytes = rounded;
+    }
+    let write = plan_set(
+        ctx,
+        &budget_of(ctx, args),
+        root,
+        args.get(2),
+        &value,
+        condition,
+    )?;
+    let is_done = write.perform(ctx, &key, "json.set");
+    if is_done && args.iter_from(4).any(|word| is(word, "fpha")) {
+        // Servers before Redis 8.8 do not know the option.
+        let json = text::text_of(ValueRef::packed(&value.bytes));
+        ctx.propagate_as(&[args.get(0), key.bytes, args.get(2), &json]);
+    }
+    reply_done(ctx, is_done)
+}
+
+fn reply_done(ctx: &mut Ctx<'_>, is_done: bool) -> Outcome {
+    if is_done {
+        ctx.reply.ok()
+    } else {
+        ctx.reply.null()
+    }
+    Ok(())
+}
+
+/// Returns the condition of `JSON.SET`, and the format to which the option FPHA rounds arrays of floats.
+fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narrow>), CmdError> {
+    let (mut condition, mut narrow) = (Condition::Always, None);
+    let mut options = Options::from(args, 4);
+    while let Some(word) = options.next() {
+        if is(word, "nx") && condition == Condition::Always {
+            condition = Condition::IfMissing;
+        } else if is(word, "xx") && condition == Condition::Always {
+            condition = Condition::IfExists;
+        } else if is(word, "fpha") {
+            narrow = match options.next().ok_or_else(|| ctx.arity_error())? {
+                name if is(name, "bf16") => Some(Narrow::BF16),
+                name if is(name, "fp16") => Some(Narrow::F16),
+                name if is(name, "fp32") => Some(Narrow::F32),
+                name if is(name, "fp64") => None,
+                _ => return Err(error("ERR invalid FPHA type")),
+            };
+        } else {
+            format_option(ctx, word, &mut options)?;
+        }
+    }
+    Ok((condition, narrow))
+}
+
+/// Checks that `word` is the option FORMAT, and that the next argument says that the value is JSON text.
+fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outcome {
+    if !is(word, "format") {
+        return Err(CmdError::Syntax);
+    }
+    match options.next().ok_or_else(|| ctx.arity_error())? {
+        format if is(format, "json") || is(format, "string") => Ok(()),
+        _ => Err(error("ERR wrong format")),
+    }
+}
+
+/// Plans to store `value` at the path `word` of the document `root`, which is `None` if the key does not exist.
+fn plan_set<'v>(
+    ctx: &Ctx<'_>,
+    budget: &PathBudget,
+    root: Option<ValueRef<'_>>,
+    word: &[u8],
+    value: &'v Parsed,
+    condition: Condition,
+) -> Result<Write<'v>, CmdError> {
+    let Some(root) = root else {
+        return match condition {
+            Condition::IfExists => Ok(Write::Nothing),
+            _ => create(word, value),
+        };
+    };
+    let path = parse_path(word)?;
+    if path.is_root() && condition != Condition::IfMissing {
+        return Ok(Write::Whole(&value.bytes));
+    }
+    let matches = locate(&path, root, budget)?;
+    match (matches.is_empty(), condition) {
+        (true, Condition::IfExists) => return Ok(Write::Nothing),
+        (false, Condition::IfMissing) if path.steps().is_some() => return Ok(Write::Nothing),
+        (true, _) | (_, Condition::IfMissing) => return add_member(ctx, root, &path, value),
+        (false, _) => check_growth(ctx, budget, root, matches.len(), value.bytes.len())?,
+    }
+    let mut edits = Vec::with_capacity(matches.len());
+    for found in matches {
+        found.check_depth(ctx, value.depth)?;
+        edits.push(found.edit(Action::Set(value.bytes.as_slice().into())));
+    }
+    Ok(Write::Edits(edits))
+}
+
+/// Plans to create a key. A new key accepts only the path of the root.
+fn create<'v>(word: &[u8], value: &'v Parsed) -> Result<Write<'v>, CmdError> {
+    match word {
+        b"$" | b"." => Ok(Write::Whole(&value.bytes)),
+        _ => Err(NOT_AT_ROOT),
+    }
+}
+
+/// Plans to add `value` at a path that has no match, as the last member of the object that the path leads through.
+fn add_member<'v>(
+    ctx: &Ctx<'_>,
+    root: ValueRef<'_>,
+    path: &Path<'_>,
+    value: &Parsed,
+) -> Result<Write<'v>, CmdError> {
+    let steps = path.steps().ok_or(error("Err wrong static path"))?;
+    let Some((parents, Step::Name(name))) = steps.clone().enumerate().last() else {
+        return Err(error("ERR array index out of range"));
+    };
+    let mut parent = Match::root(root);
+    for step in steps.take(parents) {
+        let Some(child) = step.follow(parent.value) else {
+            return Ok(Write::Nothing);
+        };
+        parent.descend(child);
+    }
+    if parent.value.view() != View::Object {
+        return Ok(Write::Nothing);
+    }
+    parent.check_depth(ctx, 1 + value.depth)?;
+    let mut member = Vec::with_capacity(name.len() + value.bytes.len() + 2);
+    packed::push_string(&mut member, name);
+    member.extend_from_slice(&value.bytes);
+    parent.location.push(Edit::END);
+    let edit = parent.edit(Action::Insert(member.into()));
+    Ok(Write::Edits(vec![edit]))
+}
+
+/// Checks all writes against the documents as they are, then performs them in order. A write whose path has no place
+/// is skipped: either at the check, or because an earlier write has removed that place.
+pub(super) fn mset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() % 3 != 1 {
+        return Err(ctx.arity_error());
+    }
+    let budget = budget_of(ctx, args);
+    let mut writes = Vec::with_capacity(args.len() / 3);
+    for at in (1..args.len()).step_by(3) {
+        let (key, word) = (ctx.key(args.get(at)), args.get(at + 1));
+        let root = peek(ctx, &key)?;
+        let value = parse_json(ctx, args.get(at + 2), "")?;
+        budget.set_document(key.hash);
+        let write = plan_set(ctx, &budget, root, word, &value, Condition::Always)?;
+        if !matches!(write, Write::Nothing) {
+            writes.push((at, value));
+        }
+    }
+    if !ctx.replays_records() {
+        rehearse(ctx, args, &budget, &writes)?;
+    }
+    // The writes are paid for. From here on, running out of budget would leave some of them undone.
+    let paid = PathBudget::new(Budget::new(Limits::NONE));
+    let mut performed = vec![args.get(0)];
+    for (at, value) in &writes {
+        let (key, word) = (ctx.key(args.get(*at)), args.get(at + 1));
+        let plan = |root| plan_set(ctx, &paid, root, word, value, Condition::Always);
+        if let Ok(write) = peek(ctx, &key).and_then(plan)
+            && write.perform(ctx, &key, "json.mset")
+        {
+            performed.extend(args.iter_from(*at).take(3));
+        }
+    }
+    if (2..args.len()).contains(&performed.len()) {
+        // A replica has other limits, so it might not skip the same writes.
+        ctx.propagate_as(&performed);
+    }
+    reply_done(ctx, true)
+}
+
+/// Tries the `writes` of `JSON.MSET` on a copy of each document whose cost the check could not see: a path with several matches
+/// follows another write, which may have multiplied them. Each write has the index of its key in `args`.
+fn rehearse(
+    ctx: &Ctx<'_>,
+    args: &Args<'_>,
+    budget: &PathBudget,
+    writes: &[(usize, Parsed)],
+) -> Outcome {
+    let is_query = |at: usize| parse_path(args.get(at + 1)).is_ok_and(|it| it.steps().is_none());
+    if !writes.iter().skip(1).any(|(at, _)| is_query(*at)) {
+        return Ok(());
+    }
+    let mut by_key: Vec<_> = writes.iter().collect();
+    by_key.sort_by_key(|(at, _)| args.get(*at));
+    for writes in by_key.chunk_by(|one, next| args.get(one.0) == args.get(next.0)) {
+        let key = ctx.key(args.get(writes[0].0));
+        if !writes[1..].iter().any(|(at, _)| is_query(*at)) {
+            continue;
+        }
+        // A new key accepts only the path of the root.
+        let Some(root) = peek(ctx, &key)? else {
+            continue;
+        };
+        budget.set_document(key.hash);
+        // The original is measured now, so that the copy cannot raise the limits by growing.
+        budget.allow_for(root);
+        budget.reserve(root, 2 * root.memory())?;
+        let mut copy = Document::new(&root.to_packed());
+        for (at, value) in writes {
+            let word = args.get(at + 1);
+            match plan_set(
+                ctx,
+                budget,
+                Some(copy.root()),
+                word,
+                value,
+                Condition::Always,
+            ) {
+                Ok(Write::Whole(value)) => copy = Document::new(value),
+                Ok(Write::Edits(mut edits)) => {
+                    edit::sort(&mut edits);
+                    copy.apply(&edits);
+                }
+                Err(error) if error.is_over_budget() || error == GROWS_TOO_MUCH => {
+                    return Err(error);
+                }
+                Ok(Write::Nothing) | Err(_) => {}
+            }
+        }
+        budget.release(2 * root.memory());
+    }
+    Ok(())
+}
+
+/// Replies: OK, or null if the parent of the path is missing.
+pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let mut options = Options::from(args, 4);
+    while let Some(word) = options.next() {
+        format_option(ctx, word, &mut options)?;
+    }
+    let (key, word) = (ctx.key(args.get(1)), args.get(2));
+    let root = peek(ctx, &key)?;
+    let value = parse_json(ctx, args.get(3), "")?;
+    let patch = Patch::new(&value.bytes);
+    let write = match root {
+        None => create(word, &value)?,
+        Some(root) => {
+            let path = parse_path(word)?;
+            let budget = budget_of(ctx, args);
+            let matches = locate(&path, root, &budget)?;
+            check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;
+            (matches.iter()).try_for_each(|found| found.check_depth(ctx, value.depth))?;
+            if matches.is_empty() {
+                add_member(ctx, root, &path, &value)?
+            } else {
+                Write::Edits(patch.edits(matches))
+            }
+        }
+    };
+    let is_done = write.perform(ctx, &key, "json.merge");
+    reply_done(ctx, is_done)
+}

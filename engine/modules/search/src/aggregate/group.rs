@@ -1,0 +1,169 @@
+//! The stage of `GROUPBY`. It gives the groups in the order of their values.
+
+use super::reducers::{Reducer, Role, State};
+use super::row::{Around, Costs, Next, Row};
+use crate::expression::Value;
+use dovetail_base::map::{Map, map};
+use dovetail_command::{CmdError, Outcome};
+use std::collections::BTreeMap;
+
+/// The most groups in the hash table. A larger table would pause the server when it grows, so further groups go to a
+/// tree.
+const FEW_MAX: usize = 1792;
+/// The most groups that one row may belong to.
+const COMBINATIONS_MAX: usize = 65_536;
+
+#[derive(Debug)]
+pub(super) struct Group {
+    columns: Vec<usize>,
+    reducers: Vec<Reducer>,
+    /// The first [`FEW_MAX`] groups. After the last row, they move to `many` to be sorted.
+    few: Map<Box<[Value]>, Box<[State]>>,
+    many: BTreeMap<Box<[Value]>, Box<[State]>>,
+    /// While rows come in, the key of the group that is looked up. Afterwards, the results of the reducers for the next
+    /// group.
+    scratch: Vec<Value>,
+    /// The number of groups that [`Self::pop`] has returned.
+    given: u64,
+    seed: u64,
+}
+
+/// About how much memory a group takes, without the values that its reducers keep.
+fn bytes_of(key: &[Value], states: &[State]) -> usize {
+    size_of_val(states) + key.iter().map(Value::bytes).sum::<usize>()
+}
+
+impl Group {
+    pub(super) fn new(columns: Vec<usize>, reducers: Vec<Reducer>, seed: u64) -> Self {
+        Self {
+            columns,
+            reducers,
+            few: map(seed),
+            many: BTreeMap::new(),
+            scratch: Vec::new(),
+            given: 0,
+            seed,
+        }
+    }
+
+    /// Divides the grouping for a cluster, if all reducers can work with summaries. Returns the stage with which a
+    /// shard makes the summaries; `self` then merges them.
+    pub(super) fn split_off_part(&mut self) -> Option<Self> {
+        if !self.reducers.iter().all(Reducer::is_summable) {
+            return None;
+        }
+        let width = self.columns.len();
+        let columns = std::mem::replace(&mut self.columns, (0..width).collect());
+        let mut parts = self.reducers.clone();
+        for (at, (merge, part)) in self.reducers.iter_mut().zip(&mut parts).enumerate() {
+            (merge.of, merge.role, part.role) = (Some(width + at), Role::Merge, Role::Part);
+        }
+        Some(Self::new(columns, parts, self.seed))
+    }
+
+    /// Adds a row to its group. If it has lists in the columns, it belongs to one group for each combination of their
+    /// items.
+    pub(super) fn push(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+        let items = |column: &usize| match row.get(*column) {
+            Some(Value::List(items)) if !items.is_empty() => &items[..],
+            Some(Value::List(_)) | None => &[Value::Null],
+            Some(value) => std::slice::from_ref(value),
+        };
+        let lens = self.columns.iter().map(|column| items(column).len());
+        let combinations = lens.fold(1, usize::saturating_mul);
+        if combinations > COMBINATIONS_MAX {
+            return Err(CmdError::text("The lists of a row make too many groups"));
+        }
+        for mut combination in 0..combinations {
+            self.scratch.clear();
+            for items in self.columns.iter().map(items) {
+                self.scratch.push(items[combination % items.len()].clone());
+                combination /= items.len();
+            }
+            self.add(row, around)?;
+        }
+        self.scratch.clear();
+        Ok(())
+    }
+
+    /// Adds a row to the group of the values in `scratch`.
+    fn add(&mut self, row: &Row, around: &mut Around<'_>) -> Outcome {
+        let (key, reducers) = (&self.scratch[..], &self.reducers);
+        let reduce = |states: &mut [State], around: &mut Around<'_>| {
+            let values = reducers.iter().flat_map(|it| [it.of, it.by]).flatten();
+            let mut values = values.filter_map(|column| row.get(column)).chain(key);
+            around.costs.spend(5 + 3 * reducers.len())?;
+            values.try_for_each(|it| around.costs.spend(it.bytes() / 16))?;
+            let mut pairs = reducers.iter().zip(states);
+            pairs.try_for_each(|(reducer, state)| reducer.add(state, row, around))
+        };
+        if let Some(states) = self.few.get_mut(key) {
+            return reduce(states, around);
+        }
+        around.costs.steps += 10 * u64::from((self.many.len() + 1).ilog2());
+        if let Some(states) = self.many.get_mut(key) {
+            return reduce(states, around);
+        }
+        let mut states: Box<[State]> = reducers.iter().map(|_| State::default()).collect();
+        reduce(&mut states, around)?;
+        around.costs.steps += 20;
+        around.costs.hold(bytes_of(key, &states))?;
+        if self.few.len() < FEW_MAX {
+            self.few.insert(key.into(), states)
+        } else {
+            self.many.insert(key.into(), states)
+        };
+        Ok(())
+    }
+
+    /// The number of groups; `None` once [`Self::pop`] has returned one.
+    pub(super) fn len_before_first(&self) -> Option<usize> {
+        (self.given == 0).then(|| self.few.len() + self.many.len())
+    }
+
+    /// Moves one group from `few` to `many`. Returns false if `few` is empty.
+    fn settle(&mut self) -> bool {
+        let next = self.few.extract_if(|_, _| true).next();
+        next.map(|(key, states)| self.many.insert(key, states))
+            .is_some()
+    }
+
+    /// Gives the next group as a row: its values, then the results of the reducers.
+    pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
+        costs.steps += 20;
+        if self.settle() {
+            return Next::Later;
+        }
+        let Some(mut first) = self.many.first_entry() else {
+            return Next::End;
+        };
+        let pairs = self.reducers.iter().zip(first.get_mut());
+        for (reducer, state) in pairs.skip(self.scratch.len()) {
+            let Some(result) = reducer.finish(state) else {
+                return Next::Later;
+            };
+            costs.copy(result.bytes());
+            self.scratch.push(result);
+        }
+        self.given += 1;
+        row.reset(0, self.given);
+        let (key, states) = first.remove_entry();
+        costs.release(bytes_of(&key, &states));
+        row.values
+            .extend(key.into_iter().chain(self.scratch.drain(..)).map(Some));
+        Next::Row
+    }
+
+    /// Frees a group, or a value of one. Returns false if there is none.
+    pub(super) fn free(&mut self) -> bool {
+        if self.many.is_empty() {
+            return self.settle();
+        }
+        if let Some(mut first) = self.many.first_entry()
+            && !first.get_mut().iter_mut().any(State::free)
+        {
+            first.remove();
+        }
+        true
+    }
+}

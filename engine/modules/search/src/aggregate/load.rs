@@ -1,0 +1,134 @@
+//! The stage that gives a row values of its document.
+
+use super::row::{Around, Row};
+use crate::budget::RowBudget;
+use crate::catalog::{Index, Source};
+use crate::expression::Value;
+use crate::schema::KeyType;
+use dovetail_command::CmdError;
+use dovetail_seam::index::DocId;
+use std::rc::Rc;
+
+/// The memory of a field in a row, besides its bytes.
+const FIELD_BYTES: usize = 64;
+
+/// Where a value comes from.
+#[derive(Debug)]
+pub(super) enum Origin {
+    /// The name of the key.
+    Key,
+    /// The terms and tags by which the document matches the query.
+    Terms,
+    /// The value that the index keeps for sorting by this field of the schema.
+    Sorted(usize),
+    /// The same for a JSONPath. If that gives a list, the index lacks most of it, so it is read from the key.
+    SortedOrList(usize, Vec<u8>),
+    /// A field of the hash, or a JSONPath.
+    Path(Vec<u8>),
+    /// A field of the hash that counts as a number, but is shown as it is stored.
+    Digits(Vec<u8>),
+}
+
+/// Loads some columns. The key is read at most once.
+#[derive(Debug)]
+pub(super) struct Load {
+    pub(super) columns: Vec<(usize, Origin)>,
+    /// `LOAD *`.
+    pub(super) loads_all: bool,
+    pub(super) dialect: u8,
+}
+
+impl Load {
+    /// Whether it needs the values of the keys.
+    pub(super) fn reads_values(&self) -> bool {
+        let reads =
+            |it: &(_, Origin)| !matches!(it.1, Origin::Key | Origin::Terms | Origin::Sorted(_));
+        self.loads_all || self.columns.iter().any(reads)
+    }
+
+    /// Fills `row`. Returns false if it needs the value of a key that had expired.
+    pub(super) fn run(&self, row: &mut Row, around: &mut Around<'_>) -> Result<bool, CmdError> {
+        let (index, keyspace) = (around.index, around.keyspace);
+        let (doc, mut reads_key) = (row.doc, self.loads_all);
+        for (column, origin) in &self.columns {
+            match origin {
+                Origin::Key => row.set(*column, index.document(doc).map(|it| Value::text(it.key))),
+                Origin::Terms => row.set(*column, terms(doc, around)?),
+                Origin::SortedOrList(field, _) if index.has_list(*field, doc) => reads_key = true,
+                Origin::Sorted(field) | Origin::SortedOrList(field, _) => {
+                    row.set(*column, index.sort_value(*field, doc))
+                }
+                Origin::Path(_) | Origin::Digits(_) => reads_key = true,
+            }
+            let bytes = row.get(*column).map_or(0, Value::bytes);
+            around.costs.row.reserve(bytes).map_err(CmdError::text)?;
+        }
+        if !reads_key {
+            return Ok(true);
+        }
+        let (budget, mut steps) = (&around.costs.row, 0);
+        let fill = |source: Source<'_>| self.read(&source, index, row, budget);
+        let read = (around.view).read((index, keyspace), doc, false, (budget, &mut steps), fill)?;
+        around
+            .costs
+            .spend(usize::try_from(steps).unwrap_or(usize::MAX))?;
+        Ok(read.transpose().map_err(CmdError::text)?.is_some())
+    }
+
+    /// Fills the columns that come from the key.
+    fn read(
+        &self,
+        source: &Source<'_>,
+        index: &Index,
+        row: &mut Row,
+        budget: &RowBudget,
+    ) -> Result<(), String> {
+        let key_type = index.schema().key_type;
+        let shown_as = |plain: Option<Value>, shown: Value| match plain {
+            Some(plain) => Value::Shown(Rc::new((plain, shown))),
+            None => shown,
+        };
+        for (column, origin) in &self.columns {
+            let path = match origin {
+                Origin::Path(path) | Origin::Digits(path) => path,
+                Origin::SortedOrList(field, path) if index.has_list(*field, row.doc) => path,
+                _ => continue,
+            };
+            let Some(value) = source.load(path, self.dialect, budget)? else {
+                row.set(*column, None);
+                continue;
+            };
+            let value = match origin {
+                Origin::Digits(_) => shown_as(value.number().map(Value::Number), value),
+                // From dialect 3 on, replies show all values of a path, but only the first one counts.
+                _ if key_type == KeyType::Json && self.dialect >= 3 => {
+                    shown_as(source.load(path, 2, budget)?, value)
+                }
+                _ => value,
+            };
+            row.set(*column, Some(value));
+        }
+        let mut outcome = Ok(());
+        if self.loads_all {
+            source.each(self.dialect, &mut |name, value| {
+                if outcome.is_ok() {
+                    outcome = budget.reserve(FIELD_BYTES + name.len() + value.len());
+                }
+                if outcome.is_ok() {
+                    row.fields.push((name.into(), Value::text(value)));
+                }
+            });
+        }
+        outcome
+    }
+}
+
+/// The value of [`Origin::Terms`], if there are any.
+fn terms(doc: DocId, around: &mut Around<'_>) -> Result<Option<Value>, CmdError> {
+    let Some(search) = around.search.as_mut() else {
+        return Ok(None);
+    };
+    let (terms, steps) = search.matched_terms(around.index, doc)?;
+    around.costs.steps += steps;
+    Ok((!terms.is_empty()).then(|| Value::List(terms.iter().map(|it| Value::text(it)).collect())))
+}

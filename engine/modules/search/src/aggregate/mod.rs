@@ -1,0 +1,403 @@
+//! The steps of FT.AGGREGATE.
+//!
+//! Each hit of the search becomes a row, and passes through the stages until one of them holds it: a sorting or a
+//! grouping. When the search is done, each such stage in turn gives its rows to those after it. Rows that pass the last
+//! stage are written to a page. The work can pause after each row, for other clients or until the next read of a
+//! cursor.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `row` | a row, and what the stages share |
+//! | `load` | the values of documents |
+//! | `sort` | `SORTBY`, and document order |
+//! | `reducers`, `group` | `GROUPBY` |
+//! | `stage` | all kinds of stages |
+//! | `request` | reads the arguments of a request |
+//! | `plan` | makes the stages for a request |
+//! | `page` | the rows of one reply |
+//! | `split` | in a cluster: divides the stages between the shards and the coordinator |
+//! | `wire`, `feed` | the rows on their way between them |
+
+mod feed;
+mod group;
+mod load;
+mod page;
+mod plan;
+mod reducers;
+mod request;
+mod row;
+mod sort;
+mod split;
+mod stage;
+mod wire;
+
+pub(crate) use feed::Batch;
+pub(crate) use page::Page;
+pub(crate) use request::{Paging, Request};
+
+use crate::budget::RowBudget;
+use crate::catalog::{Catalog, Claim, Remainder, SharedIndex};
+use crate::expression::Value;
+use crate::matching::Search;
+use dovetail_base::Micros;
+use dovetail_command::budget::Budget;
+use dovetail_command::module::shards::NodeId;
+use dovetail_command::module::state;
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_seam::index::{Progress, Steps};
+use feed::Feed;
+use plan::Plan;
+use row::{Around, Costs, Next, Row};
+use split::{counting, split};
+use stage::Stage;
+use std::fmt;
+use std::mem::take;
+
+/// The steps of taking a row from the search or from a stage.
+const ROW_STEPS: u64 = 3;
+
+/// Which of the stages an aggregation runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Whole,
+    Shard,
+    Coordinator,
+}
+
+/// A running aggregation.
+pub(crate) struct Aggregation {
+    pub(crate) index: SharedIndex,
+    /// A coordinator does not run this search: its rows come from `feed`.
+    pub(crate) search: Search,
+    pub(crate) side: Side,
+    feed: Option<Feed>,
+    /// On a coordinator: the number from which the shards compute the ids of their cursors, and when they were last
+    /// asked.
+    pub(crate) token: u64,
+    pub(crate) asked_at: Micros,
+    /// The number of loaded columns. A shard compares it with the coordinator's, to detect that their schemas differ.
+    pub(crate) loads: u64,
+    pub(crate) paging: Option<Paging>,
+    adds_scores: bool,
+    costs: Costs,
+    pipeline: Pipeline,
+}
+
+/// The stages, and how far the rows have come.
+struct Pipeline {
+    stages: Vec<Stage>,
+    /// The number of rows that have left each stage.
+    counters: Vec<u64>,
+    /// The columns after the last stage.
+    names: Vec<Vec<u8>>,
+    /// The position of the stage from which [`Self::pull`] takes rows at present.
+    giving: usize,
+    /// The total of a reply is the number of rows that enter the stages at this position. After a grouping, it is the
+    /// number of groups instead.
+    counted: usize,
+    /// The position of the last stage that reads documents.
+    last_load: Option<usize>,
+}
+
+impl Pipeline {
+    /// Sends a row through the stages, beginning with the one at `from`. It has a budget of its own for that.
+    fn push(
+        &mut self,
+        from: usize,
+        row: &mut Row,
+        around: &mut Around<'_>,
+        page: &mut Page,
+    ) -> Outcome {
+        around.costs.row = RowBudget::new(around.costs.limits);
+        if !row.values.is_empty() || !row.fields.is_empty() {
+            around.costs.row.allow(row.bytes() as u64);
+        }
+        let outcome = self.pass(from, row, around, page);
+        around.costs.steps += around.costs.row.steps();
+        outcome
+    }
+
+    fn pass(
+        &mut self,
+        from: usize,
+        row: &mut Row,
+        around: &mut Around<'_>,
+        page: &mut Page,
+    ) -> Outcome {
+        page.count = page.count.saturating_add((from == self.counted).into());
+        for (at, stage) in self.stages.iter_mut().enumerate().skip(from) {
+            let passes = stage.push(row, around)?;
+            if self.last_load == Some(at) {
+                // A client that changes each document that its cursor has returned must not make the index keep them.
+                around.view.release(row.doc);
+            }
+            if !passes {
+                return Ok(());
+            }
+            self.counters[at] += 1;
+            if let Stage::Limit { left: 0, .. } = stage {
+                // The limit is reached, so the earlier stages need not give their remaining rows.
+                self.giving = at;
+            }
+        }
+        page.add(row, &self.names, around.costs)
+    }
+
+    /// Whether a limit is reached, so that the source need not give more rows.
+    fn has_enough(&self) -> bool {
+        (self.stages.iter()).any(|it| matches!(it, Stage::Limit { left: 0, .. }))
+    }
+
+    /// Takes the rows of the shards, and then goes on like [`Self::pull`].
+    fn read_feed(
+        &mut self,
+        feed: &mut Feed,
+        around: &mut Around<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let mut row = Row::default();
+        while !page.is_full() && !self.has_enough() {
+            if feed.has_row() {
+                feed.next_row(&mut row, around.costs)?;
+                self.push(0, &mut row, around, page)?;
+            } else if feed.open_shards().next().is_none() {
+                break;
+            } else {
+                return Ok(Progress::More);
+            }
+            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+                return Ok(Progress::More);
+            }
+        }
+        self.pull(around, page, steps)
+    }
+
+    /// Takes rows from the stages that hold them, until the page is full or all are empty.
+    fn pull(
+        &mut self,
+        around: &mut Around<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        let mut row = Row::default();
+        while !page.is_full()
+            && let Some(stage) = self.stages.get_mut(self.giving)
+        {
+            if let Stage::Group(group) = stage
+                && let Some(groups) = group.len_before_first()
+            {
+                page.count = groups as u64;
+            }
+            match stage.pop(&mut row, around) {
+                Next::Row => {
+                    self.counters[self.giving] += 1;
+                    self.push(self.giving + 1, &mut row, around, page)?;
+                }
+                Next::Later => {}
+                Next::End => self.giving += 1,
+            }
+            if !steps.spend(ROW_STEPS + take(&mut around.costs.steps)) {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+}
+
+impl Aggregation {
+    /// Prepares the aggregation of `index` that `request` asks for. Its stages may hold `room` bytes.
+    pub(crate) fn start(
+        ctx: &mut Ctx<'_>,
+        index: SharedIndex,
+        request: Request<'_>,
+        side: Side,
+        room: usize,
+        budget: Budget,
+    ) -> Result<Self, String> {
+        let (options, adds_scores) = (&request.matching, request.adds_scores);
+        let config = &ctx.config.search;
+        let mut search = options.start(ctx, &index, request.query, adds_scores, budget)?;
+        let mut names = search.distance_names().to_vec();
+        names.extend(adds_scores.then(|| b"__score".to_vec()));
+        let hits_have_values = !names.is_empty();
+        let borrowed = index.borrow();
+        let dialect = options.dialect(config);
+        let mut plan = Plan::new(borrowed.schema(), names, dialect, ctx.rng.bits());
+        for step in request.steps {
+            plan.add(step, search.budget())?;
+        }
+        let nearest = search.query().knn.as_ref().map(|knn| knn.count);
+        let orders_hits = plan.order_hits(nearest, hits_have_values);
+        // Like Redis, it counts only the documents that were needed up to the first row, unless WITHCOUNT is given.
+        let counted = usize::from(orders_hits && !request.counts_all);
+        let local = usize::from(orders_hits && nearest.is_none());
+        let (stages, counted, feed) = match side {
+            Side::Whole => (plan.stages, counted, None),
+            Side::Shard => (split(plan.stages, local, plan.width).0, 0, None),
+            Side::Coordinator => {
+                let (_, stages) = split(plan.stages, local, plan.width);
+                let (counted, hits) = counting(&stages, counted == 1, nearest);
+                (stages, counted, Some(Feed::new(hits)))
+            }
+        };
+        if let [Stage::Count] = stages[..] {
+            search.only_count();
+        }
+        let (names, loads) = (plan.names, plan.loads);
+        drop(borrowed);
+        let aggregation = Self {
+            index,
+            search,
+            side,
+            feed,
+            token: 0,
+            asked_at: Micros(0),
+            loads,
+            paging: request.paging,
+            adds_scores,
+            costs: Costs {
+                steps: 0,
+                room,
+                claim: Claim::new(ctx),
+                limits: ctx.limits(),
+                row: RowBudget::new(ctx.limits()),
+            },
+            pipeline: Pipeline {
+                counters: vec![0; stages.len()],
+                last_load: stages.iter().rposition(|it| matches!(it, Stage::Load(_))),
+                stages,
+                names,
+                giving: 0,
+                counted,
+            },
+        };
+        if aggregation.paging.is_some() || side == Side::Shard {
+            // A cursor lasts long. If its view is pinned from the start, the search narrows it to the hits.
+            aggregation.before_pause(ctx);
+        }
+        Ok(aggregation)
+    }
+
+    /// Continues until `page` is full, or there are no more rows. A coordinator also stops when [`Self::wants_rows`] is
+    /// true.
+    pub(crate) fn advance(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        page: &mut Page,
+        steps: &mut Steps,
+    ) -> Result<Progress, CmdError> {
+        if self.costs.claim.is_large() {
+            let catalog = state::<Catalog>(ctx);
+            if catalog.borrow_mut().cursors.free_discarded(steps) == Progress::More {
+                return Ok(Progress::More);
+            }
+        }
+        let (view, index) = (self.search.shared_view(), self.index.borrow());
+        let mut around = Around {
+            view: &view,
+            index: &index,
+            keyspace: ctx.keyspace,
+            rng: ctx.rng,
+            costs: &mut self.costs,
+            search: None,
+        };
+        if let Some(feed) = &mut self.feed {
+            return self.pipeline.read_feed(feed, &mut around, page, steps);
+        }
+        let (mut row, mut outcome) = (Row::default(), Ok(()));
+        let progress = self
+            .search
+            .advance(around.keyspace, steps, &mut |index, hit| {
+                row.reset(hit.doc, index.sequence_of(hit.doc));
+                let distances = hit.distances.iter().map(|it| it.map(Value::Number));
+                row.values.extend(distances);
+                if self.adds_scores {
+                    row.values.push(Some(Value::Number(hit.score)));
+                }
+                if outcome.is_ok() {
+                    outcome = self.pipeline.push(0, &mut row, &mut around, page);
+                }
+                // Only on a shard can a hit pass all stages at once. When that fills the page, or fails, report enough steps to end
+                // the time slice.
+                let ending = if page.is_full() || outcome.is_err() {
+                    u64::MAX / 2
+                } else {
+                    0
+                };
+                ROW_STEPS + ending + take(&mut around.costs.steps)
+            });
+        outcome?;
+        if progress? == Progress::More && !page.is_full() {
+            return Ok(Progress::More);
+        }
+        if let [Stage::Count] = self.pipeline.stages[..] {
+            page.count = self.search.hits();
+        }
+        let has_all_hits = self.search.is_done();
+        around.search = Some(&mut self.search);
+        let progress = self.pipeline.pull(&mut around, page, steps)?;
+        if has_all_hits && (self.pipeline.last_load).is_none_or(|at| at < self.pipeline.giving) {
+            view.close();
+        }
+        Ok(progress)
+    }
+
+    /// Must be called before other commands can change the index.
+    pub(crate) fn before_pause(&self, ctx: &mut Ctx<'_>) {
+        if self.feed.is_none() {
+            let reads = |it: &Stage| matches!(it, Stage::Load(load) if load.reads_values());
+            (self.search.shared_view()).pin(ctx, self.pipeline.stages.iter().any(reads));
+        }
+    }
+
+    /// The shards that have more rows for this coordinator.
+    pub(crate) fn open_shards(&self) -> Vec<NodeId> {
+        self.feed.iter().flat_map(Feed::open_shards).collect()
+    }
+
+    /// Whether it is a coordinator that cannot go on without more rows.
+    pub(crate) fn wants_rows(&self) -> bool {
+        let is_dry = |feed: &Feed| !feed.has_row() && feed.open_shards().next().is_some();
+        self.feed.as_ref().is_some_and(is_dry) && !self.pipeline.has_enough()
+    }
+
+    /// Gives a coordinator an answer of a shard.
+    pub(crate) fn receive(&mut self, batch: Batch, page: &mut Page) -> Outcome {
+        if let Some(feed) = &mut self.feed {
+            let hits = feed.receive(batch, &mut self.costs)?;
+            page.count = page.count.saturating_add(hits);
+        }
+        Ok(())
+    }
+
+    /// The stages as FT.PROFILE names them, each with the number of rows that have left it.
+    pub(crate) fn stages(&self) -> impl ExactSizeIterator<Item = (&'static str, u64)> {
+        let names = self.pipeline.stages.iter().map(Stage::name);
+        names.zip(self.pipeline.counters.iter().copied())
+    }
+}
+
+impl Remainder for Aggregation {
+    fn drain(&mut self, steps: &mut Steps) -> Progress {
+        self.search.shared_view().close();
+        for stage in &mut self.pipeline.stages {
+            while stage.free() {
+                if !steps.spend(10) {
+                    return Progress::More;
+                }
+            }
+        }
+        Progress::Done
+    }
+
+    fn bytes(&self) -> usize {
+        self.costs.claim.bytes() + usize::try_from(self.search.budget().memory()).unwrap_or(0)
+    }
+}
+
+impl fmt::Debug for Aggregation {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.debug_list().entries(self.stages()).finish()
+    }
+}

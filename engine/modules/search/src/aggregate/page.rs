@@ -1,0 +1,85 @@
+//! The rows of one reply. They are written as they come, so that the reply itself is only a copy.
+
+use super::row::{Costs, Row};
+use super::wire::pack;
+use crate::matching::{Rows, named};
+use dovetail_command::{CmdError, Outcome};
+use dovetail_resp::{Protocol, Reply};
+
+#[derive(Debug)]
+pub(crate) struct Page {
+    rows: Rows,
+    protocol: Protocol,
+    rows_max: usize,
+    /// The documents or groups that were counted since the page began.
+    pub(super) count: u64,
+    /// The value of `count` when the first row was added.
+    total: Option<u64>,
+    /// On a shard: the packed rows, and the length in bytes at which the page is full.
+    batch: Option<(Vec<u8>, usize)>,
+}
+
+impl Page {
+    /// An empty page for at most `rows_max` rows, in the protocol of `reply`.
+    pub(crate) fn new(reply: &Reply<'_>, rows_max: usize) -> Self {
+        Self {
+            rows: Rows::new(reply),
+            protocol: reply.protocol,
+            rows_max,
+            count: 0,
+            total: None,
+            batch: None,
+        }
+    }
+
+    /// An empty page of a shard, which is full once its rows have `bytes` bytes.
+    pub(crate) fn for_batch(reply: &Reply<'_>, bytes: usize) -> Self {
+        Self {
+            batch: Some((Vec::new(), bytes)),
+            ..Self::new(reply, usize::MAX)
+        }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.rows.len >= self.rows_max || (self.batch.as_ref()).is_some_and(|it| it.0.len() >= it.1)
+    }
+
+    /// Adds a row with the columns `names`.
+    pub(super) fn add(&mut self, row: &Row, names: &[Vec<u8>], costs: &mut Costs) -> Outcome {
+        let name_bytes: usize = names.iter().map(Vec::len).sum();
+        (costs.row.reserve(row.bytes() + name_bytes)).map_err(CmdError::text)?;
+        costs.spend(row.fields.len() * names.len() / 2)?;
+        if let Some((batch, _)) = &mut self.batch {
+            pack(row, batch);
+            return Ok(());
+        }
+        let mut reply = Reply {
+            buf: &mut self.rows.buf,
+            protocol: self.protocol,
+        };
+        if reply.is_resp3() {
+            reply.map(2);
+        }
+        row.reply(names, named("extra_attributes", &mut reply));
+        if reply.is_resp3() {
+            named("values", &mut reply).array(0);
+        }
+        self.total.get_or_insert(self.count);
+        costs.steps += 15 * row.values.len() as u64;
+        self.rows.end_row(&mut costs.claim)
+    }
+
+    /// Writes the answer of a shard: the count, whether more may follow, and the packed rows.
+    pub(crate) fn reply_batch(&self, reply: &mut Reply<'_>) {
+        reply.array(3);
+        reply.unsigned(self.count);
+        reply.integer(self.is_full().into());
+        reply.bulk_or_null(self.batch.as_ref().map(|it| &it.0));
+    }
+
+    /// Writes the total and the rows: see [`Rows::reply`].
+    pub(crate) fn reply(&mut self, is_profiled: bool, reply: &mut Reply<'_>) {
+        let total = self.total.unwrap_or(self.count);
+        self.rows.reply(total, 1, is_profiled, reply);
+    }
+}

@@ -1,0 +1,292 @@
+//! Turns the steps of a request into stages, and the names of properties into columns.
+
+use super::group::Group;
+use super::load::{Load, Origin};
+use super::reducers::{Reducer, Role};
+use super::request::{Arrange, Reduce, Step};
+use super::sort::{Order, Sort};
+use super::stage::{Formula, Stage};
+use crate::budget::refusal;
+use crate::expression::{Expression, MATCHED_TERMS};
+use crate::schema::{FieldKind, KeyType, Schema};
+use crate::text::shown;
+use dovetail_command::budget::Budget;
+
+/// The rows that `SORTBY` gives without `MAX` or `LIMIT`.
+const SORTED_ROWS: usize = 10;
+/// About the memory for a property that a step names.
+const NAME_BYTES: u64 = 128;
+/// The most columns of a row.
+const COLUMNS_MAX: usize = 2048;
+
+/// The stages so far.
+pub(super) struct Plan<'s> {
+    pub(super) stages: Vec<Stage>,
+    /// The names of the columns that a row has after the last of `stages`.
+    pub(super) names: Vec<Vec<u8>>,
+    /// The most columns that the row of a document has at any stage.
+    pub(super) width: usize,
+    /// The number of columns that `stages` load from documents.
+    pub(super) loads: u64,
+    /// The columns that hold the index's value for sorting (such as text in lower case). A later `LOAD` replaces it
+    /// with the stored value.
+    normalized: Vec<usize>,
+    schema: &'s Schema,
+    dialect: u8,
+    seed: u64,
+    /// Whether the rows are groups, which have no document.
+    is_grouped: bool,
+    loads_all: bool,
+    /// Whether a stage needs `matched_terms()`, which can only be computed when the search is done.
+    asks_search: bool,
+}
+
+/// The error `before`, the name in quotes, and `after`.
+fn about(before: &str, name: &[u8], after: &str) -> String {
+    format!("{before} `{}`{after}", shown(name))
+}
+
+impl<'s> Plan<'s> {
+    /// A plan without stages, for rows that begin with the columns `names`.
+    pub(super) const fn new(
+        schema: &'s Schema,
+        names: Vec<Vec<u8>>,
+        dialect: u8,
+        seed: u64,
+    ) -> Self {
+        Self {
+            stages: Vec::new(),
+            width: names.len(),
+            loads: 0,
+            names,
+            normalized: Vec::new(),
+            schema,
+            dialect,
+            seed,
+            is_grouped: false,
+            loads_all: false,
+            asks_search: false,
+        }
+    }
+
+    pub(super) fn add(&mut self, step: Step<'_>, budget: &Budget) -> Result<(), String> {
+        let names = match &step {
+            Step::Load(paths) => paths.len(),
+            Step::Apply(expression, _) | Step::Filter(expression) => expression.properties().len(),
+            Step::Group(names, reducers) => names.len() + reducers.len(),
+            Step::LoadAll | Step::Arrange(_) => 0,
+        };
+        // Each name is compared with all columns.
+        let comparisons = names * (self.names.len() + names);
+        budget.spend(comparisons as u64 / 4).map_err(refusal)?;
+        budget.reserve(names as u64 * NAME_BYTES).map_err(refusal)?;
+        match step {
+            Step::LoadAll | Step::Load(_) if self.is_grouped => {
+                return Err("LOAD cannot be applied after projectors or reducers".into());
+            }
+            Step::LoadAll if self.loads_all => {}
+            Step::LoadAll => {
+                self.loads_all = true;
+                self.load_stage(|load| load.loads_all = true);
+                if self.schema.key_type == KeyType::Hash {
+                    for column in self.normalized.clone() {
+                        let name = self.names[column].clone();
+                        self.load(&name, &name, true);
+                    }
+                }
+            }
+            Step::Load(paths) => {
+                for (path, name) in paths {
+                    self.load(path, name, false);
+                }
+            }
+            Step::Apply(expression, name) => {
+                let (formula, column) = (self.formula(expression)?, self.written(name));
+                self.stages.push(Stage::Apply(formula, column));
+            }
+            Step::Filter(expression) => {
+                let formula = self.formula(expression)?;
+                self.stages.push(Stage::Filter(formula));
+            }
+            Step::Arrange(step) => self.arrange(step)?,
+            Step::Group(names, reducers) => self.group(&names, reducers)?,
+        }
+        if self.names.len() > COLUMNS_MAX {
+            Err(format!("Cannot have more than {COLUMNS_MAX} properties"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Inserts a first stage that sorts the hits, unless the first `SORTBY` or `GROUPBY` makes their order irrelevant.
+    /// Returns whether it did. With KNN, the stage sorts by the distance in column 0, and keeps `nearest` rows.
+    pub(super) fn order_hits(&mut self, nearest: Option<usize>, hits_have_values: bool) -> bool {
+        let mut most = usize::MAX;
+        let is_load = |stage: &Stage| matches!(stage, Stage::Load(_));
+        for (at, stage) in self.stages.iter().enumerate() {
+            match stage {
+                Stage::Load(_) | Stage::Apply(..) | Stage::Filter(_) => continue,
+                Stage::Limit { skip, left } if self.stages[..at].iter().all(is_load) => {
+                    most = skip.saturating_add(*left);
+                }
+                Stage::Limit { .. } => {}
+                _ if nearest.is_none() && !self.asks_search => return false,
+                _ => {}
+            }
+            break;
+        }
+        let stage = if hits_have_values {
+            Stage::Sort(Sort::new(
+                nearest.iter().map(|_| (0, false)).collect(),
+                most.min(nearest.unwrap_or(most)),
+            ))
+        } else {
+            Stage::Order(Order::new(most))
+        };
+        self.stages.insert(0, stage);
+        true
+    }
+
+    fn column(&self, name: &[u8]) -> Option<usize> {
+        self.names.iter().position(|it| it == name)
+    }
+
+    /// The column to which a stage writes `name`.
+    fn written(&mut self, name: &[u8]) -> usize {
+        let column = self.column(name).unwrap_or(self.names.len());
+        if column == self.names.len() {
+            self.names.push(name.to_vec());
+            self.width = self.width.max(self.names.len());
+        }
+        self.normalized.retain(|it| *it != column);
+        column
+    }
+
+    /// Applies `change` to the last stage if that is a [`Load`], and otherwise to a new one.
+    fn load_stage(&mut self, change: impl FnOnce(&mut Load)) {
+        if let Some(Stage::Load(load)) = self.stages.last_mut() {
+            return change(load);
+        }
+        let mut load = Load {
+            columns: Vec::new(),
+            loads_all: false,
+            dialect: self.dialect,
+        };
+        change(&mut load);
+        self.stages.push(Stage::Load(load));
+    }
+
+    /// Loads `path` into the column `name`, unless that column has a value already. With `is_as_stored`, a reply shows
+    /// a number as the hash has it.
+    fn load(&mut self, path: &[u8], name: &[u8], is_as_stored: bool) -> usize {
+        if let Some(column) = self.column(name).filter(|it| !self.normalized.contains(it)) {
+            return column;
+        }
+        let origin = match self.schema.field(path) {
+            None if path == b"__key" => Origin::Key,
+            None if self.schema.key_type == KeyType::Json && !path.starts_with(b"$") => {
+                return self.written(name);
+            }
+            None => Origin::Path(path.to_vec()),
+            Some((at, field)) => match (self.schema.key_type, &field.kind) {
+                (KeyType::Hash, FieldKind::Numeric) if is_as_stored => {
+                    Origin::Digits(field.path.clone())
+                }
+                (KeyType::Hash, FieldKind::Numeric) => Origin::Sorted(at),
+                (KeyType::Json, _) if field.is_sortable && !field.path.contains(&b'*') => {
+                    Origin::SortedOrList(at, field.path.clone())
+                }
+                _ => Origin::Path(field.path.clone()),
+            },
+        };
+        let column = self.written(name);
+        self.loads += 1;
+        self.load_stage(|load| load.columns.push((column, origin)));
+        column
+    }
+
+    /// The column from which a stage reads `name`. A sortable field needs no `LOAD`; with `may_load`, no field does.
+    fn read(&mut self, name: &[u8], may_load: bool) -> Option<usize> {
+        if self.is_grouped || self.column(name).is_some() {
+            return self.column(name);
+        }
+        if name == MATCHED_TERMS {
+            let column = self.written(name);
+            self.asks_search = true;
+            self.load_stage(|load| load.columns.push((column, Origin::Terms)));
+            return Some(column);
+        }
+        let (at, field) = self.schema.field(name)?;
+        let is_loaded = self.loads_all && self.schema.key_type == KeyType::Hash;
+        if is_loaded || !field.is_sortable {
+            return (is_loaded || may_load).then(|| self.load(name, name, is_loaded));
+        }
+        let column = self.written(name);
+        self.normalized.push(column);
+        self.load_stage(|load| load.columns.push((column, Origin::Sorted(at))));
+        Some(column)
+    }
+
+    /// Finds the columns of an expression.
+    fn formula(&mut self, expression: Expression) -> Result<Formula, String> {
+        let columns = expression.properties().iter().map(|name| {
+            if self.is_grouped && name == MATCHED_TERMS {
+                return Ok(self.written(name));
+            }
+            let column = self.read(name, false);
+            column.ok_or_else(|| about("Property", name, " not loaded nor in pipeline"))
+        });
+        let columns = columns.collect::<Result<_, _>>()?;
+        Ok(Formula(expression, columns))
+    }
+
+    /// Adds `SORTBY` and `LIMIT`.
+    fn arrange(&mut self, step: Arrange<'_>) -> Result<(), String> {
+        let (skip, left) = (step.offset, step.count.unwrap_or(SORTED_ROWS));
+        if left == 0 {
+            self.stages.push(Stage::Count);
+            return Ok(());
+        }
+        if let Some(keys) = step.keys {
+            let keys = keys.into_iter().map(|(name, is_descending)| {
+                let key = self.read(name, true).map(|column| (column, is_descending));
+                key.ok_or_else(|| about("Property", name, " not loaded nor in schema"))
+            });
+            let sort = Sort::new(keys.collect::<Result<_, _>>()?, skip.saturating_add(left));
+            self.stages.push(Stage::Sort(sort));
+        }
+        self.stages.push(Stage::Limit { skip, left });
+        Ok(())
+    }
+
+    /// Adds `GROUPBY`.
+    fn group(&mut self, properties: &[&[u8]], steps: Vec<Reduce<'_>>) -> Result<(), String> {
+        let (mut columns, mut reducers, mut names) = (Vec::new(), Vec::new(), Vec::new());
+        for name in properties {
+            let column = self.read(name, true);
+            columns.push(column.ok_or_else(|| about("No such property", name, ""))?);
+            names.push(name.to_vec());
+        }
+        for step in steps {
+            let mut column = |name: &[u8]| {
+                let column = self.read(name, true);
+                column
+                    .ok_or_else(|| about("Property", name, " not present in document or pipeline"))
+            };
+            reducers.push(Reducer {
+                function: step.function,
+                of: step.of.map(&mut column).transpose()?,
+                by: step.by.map(&mut column).transpose()?,
+                role: Role::Whole,
+            });
+            names.push(step.name);
+        }
+        if let Some(at) = (1..names.len()).find(|at| names[..*at].contains(&names[*at])) {
+            return Err(about("Property", &names[at], " specified more than once"));
+        }
+        self.stages
+            .push(Stage::Group(Group::new(columns, reducers, self.seed)));
+        (self.names, self.is_grouped) = (names, true);
+        Ok(())
+    }
+}

@@ -1,0 +1,330 @@
+//! Reads the arguments of FT.AGGREGATE after the query.
+
+use super::reducers::Function;
+use crate::arguments::{
+    self, ABSENT, MALFORMED, Renamed, bad, read_format, renamed, unknown, whole_number,
+};
+use crate::budget::refusal;
+use crate::expression::Expression;
+use crate::matching;
+use crate::text::shown;
+use dovetail_base::Micros;
+use dovetail_base::number::{parse_double, parse_i64};
+use dovetail_command::budget::Budget;
+use dovetail_command::options::{Options, is};
+use dovetail_resp::Args;
+
+/// The most steps of a request, reducers of a step, and arguments of a list.
+const ITEMS_MAX: usize = 1024;
+const SORT_KEYS_MAX: usize = 8;
+const SAMPLE_MAX: usize = 1000;
+/// The default of `MAXIDLE`, and its limit.
+const IDLE_MAX: Micros = Micros::from_secs(300);
+
+/// A step as it is written. Names of properties have no `@`.
+pub(super) enum Step<'a> {
+    LoadAll,
+    Load(Vec<Renamed<'a>>),
+    Apply(Expression, &'a [u8]),
+    Filter(Expression),
+    Arrange(Arrange<'a>),
+    Group(Vec<&'a [u8]>, Vec<Reduce<'a>>),
+}
+
+/// `SORTBY` and `LIMIT`. As in Redis, all of them between two groupings are one step, in the place of the first.
+#[derive(Default)]
+pub(super) struct Arrange<'a> {
+    /// Properties, each with whether it is `DESC`.
+    pub(super) keys: Option<Vec<(&'a [u8], bool)>>,
+    pub(super) offset: usize,
+    pub(super) count: Option<usize>,
+}
+
+/// `REDUCE`.
+pub(super) struct Reduce<'a> {
+    pub(super) function: Function,
+    pub(super) of: Option<&'a [u8]>,
+    pub(super) by: Option<&'a [u8]>,
+    pub(super) name: Vec<u8>,
+}
+
+/// `WITHCURSOR`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Paging {
+    /// The rows of one read.
+    pub(crate) count: usize,
+    pub(crate) idle: Micros,
+}
+
+/// What FT.AGGREGATE asks for.
+#[derive(Default)]
+pub(crate) struct Request<'a> {
+    pub(crate) paging: Option<Paging>,
+    pub(super) query: &'a [u8],
+    pub(super) matching: matching::Request<'a>,
+    pub(super) steps: Vec<Step<'a>>,
+    pub(super) adds_scores: bool,
+    /// `WITHCOUNT`.
+    pub(super) counts_all: bool,
+}
+
+/// A number that is not negative.
+fn natural(word: &[u8]) -> Option<usize> {
+    usize::try_from(parse_i64(word)?).ok()
+}
+
+/// Reads the count after `keyword`, and then that many arguments.
+fn counted<'a>(words: &mut Options<'a>, keyword: &str) -> Result<Vec<&'a [u8]>, String> {
+    arguments::counted(words, ITEMS_MAX).map_err(|problem| bad(keyword, problem))
+}
+
+/// A name without its `@`.
+fn bare(name: &[u8]) -> &[u8] {
+    name.strip_prefix(b"@").unwrap_or(name)
+}
+
+impl<'a> Request<'a> {
+    /// Reads `args` from the query on, which is the argument at `from`. `LIMIT` may ask for `rows_max`.
+    pub(crate) fn read(
+        args: &Args<'a>,
+        from: usize,
+        rows_max: usize,
+        budget: &Budget,
+    ) -> Result<Self, String> {
+        let mut words = Options::from(args, from);
+        let mut request = Self {
+            query: words.next().ok_or("No query string provided")?,
+            ..Self::default()
+        };
+        while let Some(word) = words.peek() {
+            let at = words.position();
+            if request.matching.read_option(&mut words)? {
+                continue;
+            }
+            words.skip(1);
+            if !request.read_word(word, &mut words, rows_max, budget)? {
+                return Err(unknown(word, at - from, "<main>"));
+            }
+            if request.steps.len() > ITEMS_MAX {
+                return Err(format!("Cannot run more than {ITEMS_MAX} steps"));
+            }
+        }
+        Ok(request)
+    }
+
+    pub(crate) const fn timeout_ms(&self) -> Option<u64> {
+        self.matching.timeout_ms
+    }
+
+    /// Reads what follows `word`. Returns false if it is unknown.
+    fn read_word(
+        &mut self,
+        word: &[u8],
+        words: &mut Options<'a>,
+        rows_max: usize,
+        budget: &Budget,
+    ) -> Result<bool, String> {
+        let keyword = shown(word).to_ascii_uppercase();
+        match keyword.as_str() {
+            "LOAD" if words.take("*") => self.steps.push(Step::LoadAll),
+            "LOAD" => {
+                let paths = renamed(counted(words, "LOAD")?, "LOAD", bare)?;
+                self.steps.push(Step::Load(paths));
+            }
+            "GROUPBY" => self.steps.push(read_group(words)?),
+            "APPLY" | "FILTER" => {
+                let text = words.next().ok_or_else(|| bad("APPLY/FILTER", ABSENT))?;
+                (budget.reserve(Expression::parsed_bytes(text))).map_err(refusal)?;
+                let expression = Expression::parse(text)?;
+                self.steps.push(match keyword.as_str() {
+                    "FILTER" => Step::Filter(expression),
+                    _ if words.take("AS") => {
+                        Step::Apply(expression, words.next().ok_or("AS needs argument")?)
+                    }
+                    _ => Step::Apply(expression, text),
+                });
+            }
+            "SORTBY" => self.arrange(rows_max, |step| step.read_sorting(words))?,
+            "LIMIT" => self.arrange(rows_max, |step| step.read_limit(words))?,
+            "WITHCURSOR" => self.paging = Some(read_paging(words)?),
+            "ADDSCORES" => self.adds_scores = true,
+            "WITHCOUNT" | "WITHOUTCOUNT" => self.counts_all = keyword == "WITHCOUNT",
+            "FORMAT" => read_format(words)?,
+            "RETURN" | "HIGHLIGHT" | "SUMMARIZE" => {
+                return Err(format!("{keyword} is not supported on FT.AGGREGATE"));
+            }
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    /// Lets `read` change the step of `SORTBY` and `LIMIT` since the last grouping, which is added if there is none.
+    fn arrange(
+        &mut self,
+        rows_max: usize,
+        read: impl FnOnce(&mut Arrange<'a>) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let is_border = |step: &&mut Step<'a>| matches!(step, Step::Arrange(_) | Step::Group(..));
+        let Some(Step::Arrange(step)) = self.steps.iter_mut().rfind(is_border) else {
+            self.steps.push(Step::Arrange(Arrange::default()));
+            return self.arrange(rows_max, read);
+        };
+        let only_counts = step.count == Some(0);
+        read(step)?;
+        if only_counts {
+            step.count = Some(0);
+        }
+        if step.count.is_some_and(|count| count > rows_max) {
+            Err(format!("LIMIT exceeds maximum of {rows_max}"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl<'a> Arrange<'a> {
+    /// Reads what follows `SORTBY`.
+    fn read_sorting(&mut self, words: &mut Options<'a>) -> Result<(), String> {
+        if self.keys.is_some() {
+            return Err(
+                "Multiple SORTBY steps are not allowed. Sort multiple fields in a single step"
+                    .into(),
+            );
+        }
+        let keys = self.keys.insert(Vec::new());
+        for word in counted(words, "SORTBY")? {
+            match (word, keys.last_mut()) {
+                ([b'@', name @ ..], _) => keys.push((name, false)),
+                (_, Some(key)) if is(word, "ASC") || is(word, "DESC") => key.1 = is(word, "DESC"),
+                _ => {
+                    let word = shown(word);
+                    return Err(format!("MISSING ASC or DESC after sort field ({word})"));
+                }
+            }
+        }
+        if keys.len() > SORT_KEYS_MAX {
+            return Err(format!("Cannot sort by more than {SORT_KEYS_MAX} fields"));
+        }
+        if words.take("MAX") {
+            let most = words.next().and_then(natural);
+            let most = most.ok_or_else(|| bad("MAX", MALFORMED))?;
+            self.count = (most > 0).then_some(most);
+        }
+        Ok(())
+    }
+
+    /// Reads what follows `LIMIT`.
+    fn read_limit(&mut self, words: &mut Options<'a>) -> Result<(), String> {
+        let pair = words.next().zip(words.next());
+        let (offset, count) = pair.ok_or("LIMIT requires two arguments")?;
+        let numbers = natural(offset).zip(natural(count));
+        let (offset, count) = numbers.ok_or("LIMIT needs two numeric arguments")?;
+        if offset > 0 && count == 0 {
+            return Err("The `offset` of the LIMIT must be 0 when `num` is 0".into());
+        }
+        (self.offset, self.count) = (offset, Some(count));
+        Ok(())
+    }
+}
+
+/// Reads what follows `WITHCURSOR`.
+fn read_paging(words: &mut Options<'_>) -> Result<Paging, String> {
+    let mut paging = Paging {
+        count: 1000,
+        idle: IDLE_MAX,
+    };
+    let positive = |word, option| whole_number(word, 1..=usize::MAX).map_err(|it| bad(option, it));
+    loop {
+        if words.take("COUNT") {
+            paging.count = positive(words.next(), "COUNT")?;
+        } else if words.take("MAXIDLE") {
+            let millis = positive(words.next(), "MAXIDLE")? as u64;
+            paging.idle = Micros::from_millis(millis.min(IDLE_MAX.as_millis()));
+        } else {
+            return Ok(paging);
+        }
+    }
+}
+
+/// Reads what follows `GROUPBY`.
+fn read_group<'a>(words: &mut Options<'a>) -> Result<Step<'a>, String> {
+    let mut names = counted(words, "GROUPBY")?;
+    for name in &mut names {
+        let word = *name;
+        *name = word.strip_prefix(b"@").ok_or_else(|| {
+            let name = shown(word);
+            let problem = format!("Unknown property `{name}`. Did you mean `@{name}`?");
+            bad("GROUPBY", &problem)
+        })?;
+    }
+    let mut reducers = Vec::new();
+    while reducers.len() < ITEMS_MAX && words.take("REDUCE") {
+        let function = words.next().ok_or_else(|| bad("REDUCE", ABSENT))?;
+        let function = shown(function);
+        let arguments = counted(words, &function)?;
+        let name = if words.take("AS") {
+            words.next().ok_or_else(|| bad("AS", ABSENT))?.to_vec()
+        } else {
+            let list: Vec<_> = arguments.iter().map(|word| bare(word)).collect();
+            let parts = [b"__generated_alias", function.as_bytes(), &list.join(&b',')];
+            parts.concat().to_ascii_lowercase()
+        };
+        reducers.push(reducer(&function, &arguments, name)?);
+    }
+    Ok(Step::Group(names, reducers))
+}
+
+/// The reducer that is written as `title` with these `arguments`.
+fn reducer<'a>(title: &str, arguments: &[&'a [u8]], name: Vec<u8>) -> Result<Reduce<'a>, String> {
+    let missing = || format!("Missing arguments for {title}");
+    let mut words = arguments.iter().copied().peekable();
+    let (of, mut by) = (words.next().map(bare), None);
+    let function = match title.to_ascii_uppercase().as_str() {
+        "COUNT" if of.is_some() => return Err("Count accepts 0 values only".into()),
+        "COUNT" => Function::Count,
+        "SUM" => Function::Sum,
+        "AVG" => Function::Average,
+        "MIN" => Function::Min,
+        "MAX" => Function::Max,
+        "STDDEV" => Function::Deviation,
+        "COUNT_DISTINCT" | "COUNT_DISTINCTISH" => Function::Distinct,
+        "TOLIST" => Function::List,
+        "QUANTILE" | "RANDOM_SAMPLE" if of.is_none() => return Err(missing()),
+        "QUANTILE" => {
+            let share = words.next().and_then(parse_double);
+            let share = share.ok_or_else(|| bad(title, MALFORMED))?;
+            if !(0.0..=1.0).contains(&share) {
+                return Err("Percentage must be between 0.0 and 1.0".into());
+            }
+            // The result is exact, which meets any resolution.
+            if matches!(words.next().map(natural), Some(None | Some(0))) {
+                return Err("Invalid resolution".into());
+            }
+            Function::Quantile(share)
+        }
+        "RANDOM_SAMPLE" => match whole_number(words.next(), 0..=usize::MAX) {
+            Ok(size @ ..=SAMPLE_MAX) => Function::Sample(size),
+            Ok(_) => return Err("Sample size too large".into()),
+            Err(problem) => return Err(bad("<sample size>", problem)),
+        },
+        "FIRST_VALUE" => {
+            if words.next_if(|word| is(word, "BY")).is_some() {
+                by = Some(bare(words.next().ok_or_else(missing)?));
+            }
+            let direction = words.next_if(|word| is(word, "ASC") || is(word, "DESC"));
+            let is_descending = direction.is_some_and(|word| is(word, "DESC"));
+            Function::First { is_descending }
+        }
+        _ => return Err(format!("No such reducer: {title}")),
+    };
+    match (words.len(), words.next()) {
+        _ if of.is_none() && function != Function::Count => Err(missing()),
+        (left, Some(word)) => Err(unknown(word, arguments.len() - left, title)),
+        _ => Ok(Reduce {
+            function,
+            of,
+            by,
+            name,
+        }),
+    }
+}

@@ -1,0 +1,194 @@
+//! The stages that put rows in order. They grow and shrink without a pause.
+
+use super::row::{Costs, Next, Row};
+use dovetail_command::Outcome;
+use dovetail_seam::index::DocId;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+/// The rows that [`Order`] sorts in one piece.
+const RUN: usize = 1024;
+
+/// Puts rows that have no values yet in document order: it sorts short runs, and merges them as rows are wanted. It
+/// needs far less time and memory than [`Sort`].
+#[derive(Debug, Default)]
+pub(super) struct Order {
+    /// Sequences with their documents.
+    unsorted: Vec<(u64, DocId)>,
+    /// Each run is in falling order, and is found by its lowest sequence.
+    runs: BTreeMap<u64, Vec<(u64, DocId)>>,
+    /// How many of the first rows are wanted.
+    most: usize,
+    /// At least `most` rows have this sequence or a lower one, so rows with a higher one are dropped.
+    last: u64,
+}
+
+impl Order {
+    pub(super) fn new(most: usize) -> Self {
+        Self {
+            most,
+            last: u64::MAX,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
+        if row.sequence > self.last {
+            return Ok(());
+        }
+        costs.steps += 2;
+        self.unsorted.push((row.sequence, row.doc));
+        if self.unsorted.len() == RUN {
+            self.close_run();
+            costs.hold(RUN.min(self.most) * size_of::<(u64, DocId)>())?;
+        }
+        Ok(())
+    }
+
+    /// Makes a run of the unsorted rows.
+    fn close_run(&mut self) {
+        self.unsorted.sort_unstable();
+        self.unsorted.truncate(self.most);
+        let run: Vec<_> = self.unsorted.drain(..).rev().collect();
+        if let Some(last) = run.first().filter(|_| run.len() == self.most) {
+            self.last = last.0;
+        }
+        self.keep(run);
+    }
+
+    /// Adds a run, unless it is empty.
+    fn keep(&mut self, run: Vec<(u64, DocId)>) {
+        if let Some(&(lowest, _)) = run.last() {
+            self.runs.insert(lowest, run);
+        }
+    }
+
+    /// Gives the next row.
+    pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
+        self.close_run();
+        let mut run = self.runs.pop_first().unwrap_or_default().1;
+        let Some((sequence, doc)) = run.pop() else {
+            return Next::End;
+        };
+        self.keep(run);
+        row.reset(doc, sequence);
+        costs.steps += 8;
+        Next::Row
+    }
+
+    /// Frees a run. Returns false if there is none.
+    pub(super) fn free(&mut self) -> bool {
+        self.runs.pop_first().is_some()
+    }
+}
+
+/// The columns by which rows are sorted, each with whether it is `DESC`.
+pub(super) type SortKeys = Rc<[(usize, bool)]>;
+
+/// Compares two rows. Missing values come last; ties go by the direction of the last column.
+fn compare(keys: &[(usize, bool)], a: &Row, b: &Row) -> Ordering {
+    let directed = |order: Ordering, is_descending| {
+        if is_descending {
+            order.reverse()
+        } else {
+            order
+        }
+    };
+    for &(column, is_descending) in keys {
+        let order = match (a.get(column), b.get(column)) {
+            (Some(a), Some(b)) => directed(a.cmp(b), is_descending),
+            (a, b) => a.is_none().cmp(&b.is_none()),
+        };
+        if order.is_ne() {
+            return order;
+        }
+    }
+    let is_descending = keys.last().is_some_and(|key| key.1);
+    directed(a.sequence.cmp(&b.sequence), is_descending)
+}
+
+/// A row with the columns by which it is compared.
+#[derive(Debug)]
+struct Ranked(Row, SortKeys);
+
+impl Ord for Ranked {
+    fn cmp(&self, other: &Self) -> Ordering {
+        compare(&self.1, &self.0, &other.0)
+    }
+}
+
+impl PartialOrd for Ranked {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Ranked {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Ranked {}
+
+/// `SORTBY`.
+#[derive(Debug)]
+pub(super) struct Sort {
+    keys: SortKeys,
+    rows: BTreeSet<Ranked>,
+    /// How many of the first rows are kept.
+    most: usize,
+    /// The number of rows that [`Self::pop`] has returned.
+    given: u64,
+}
+
+impl Sort {
+    pub(super) const fn new(keys: SortKeys, most: usize) -> Self {
+        let rows = BTreeSet::new();
+        Self {
+            keys,
+            rows,
+            most,
+            given: 0,
+        }
+    }
+
+    /// An empty sorting with the same columns and limit.
+    pub(super) fn twin(&self) -> Self {
+        Self::new(Rc::clone(&self.keys), self.most)
+    }
+
+    pub(super) fn push(&mut self, row: &Row, costs: &mut Costs) -> Outcome {
+        if self.rows.len() >= self.most {
+            let is_before_row = |last: &Ranked| compare(&self.keys, row, &last.0).is_gt();
+            if self.rows.last().is_none_or(is_before_row) {
+                return Ok(());
+            }
+            if let Some(last) = self.rows.pop_last() {
+                costs.release(last.0.bytes());
+            }
+        }
+        self.rows.insert(Ranked(row.clone(), Rc::clone(&self.keys)));
+        // In a large tree, most comparisons wait for memory.
+        costs.steps += 10 * u64::from(self.rows.len().ilog2() + 1);
+        costs.hold(row.bytes())
+    }
+
+    pub(super) fn pop(&mut self, row: &mut Row, costs: &mut Costs) -> Next {
+        let Some(first) = self.rows.pop_first() else {
+            return Next::End;
+        };
+        self.given += 1;
+        costs.steps += 20;
+        costs.release(first.0.bytes());
+        *row = first.0;
+        row.position = self.given;
+        Next::Row
+    }
+
+    /// Frees a row. Returns false if there is none.
+    pub(super) fn free(&mut self) -> bool {
+        self.rows.pop_first().is_some()
+    }
+}

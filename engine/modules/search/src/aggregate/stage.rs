@@ -1,0 +1,121 @@
+//! The stages through which rows pass.
+
+use super::group::Group;
+use super::load::Load;
+use super::row::{Around, Costs, Next, Row};
+use super::sort::{Order, Sort};
+use crate::expression::{Expression, Failure, Value};
+use dovetail_command::CmdError;
+
+/// An expression, with the column of each of its properties.
+#[derive(Debug)]
+pub(super) struct Formula(pub(super) Expression, pub(super) Vec<usize>);
+
+impl Formula {
+    /// The value for `row`; `None` if the expression reads a property that the row lacks.
+    fn compute(&self, row: &Row, costs: &Costs) -> Result<Option<Value>, CmdError> {
+        let Self(expression, columns) = self;
+        costs.spend(5 + 2 * expression.text().len())?;
+        let mut property = |at: usize| row.values.get(columns[at])?.clone();
+        match expression.compute(&costs.row, &mut property) {
+            // Columns can share a value, but later stages count and write each of them.
+            Ok(value) => costs.spend(value.bytes() / 16).map(|()| Some(value)),
+            Err(Failure::Missing) => Ok(None),
+            Err(Failure::Error(text)) => Err(CmdError::text(text)),
+        }
+    }
+}
+
+/// A stage. It passes a row on at once, or holds all rows until the last one has come.
+#[derive(Debug)]
+pub(super) enum Stage {
+    Load(Load),
+    /// Replaces a load on a coordinator, because the shard has loaded the values into spare columns. Each pair is a
+    /// spare column and the real one.
+    Move(Vec<(usize, usize)>),
+    /// `APPLY`, with the column for the result.
+    Apply(Formula, usize),
+    Filter(Formula),
+    /// Drops `skip` rows, and then passes `left` rows.
+    Limit {
+        skip: usize,
+        left: usize,
+    },
+    /// `LIMIT 0 0`: drops all rows, but only after they have been counted.
+    Count,
+    Order(Order),
+    Sort(Sort),
+    Group(Group),
+}
+
+impl Stage {
+    /// Its name in FT.PROFILE.
+    pub(super) const fn name(&self) -> &'static str {
+        match self {
+            Self::Load(_) | Self::Move(_) => "Loader",
+            Self::Apply(..) => "Projector",
+            Self::Filter(_) => "Filter",
+            Self::Limit { .. } => "Pager/Limiter",
+            Self::Count => "Counter",
+            Self::Order(_) | Self::Sort(_) => "Sorter",
+            Self::Group(_) => "Grouper",
+        }
+    }
+
+    /// Works on a row. Returns whether it goes on to the next stage.
+    pub(super) fn push(
+        &mut self,
+        row: &mut Row,
+        around: &mut Around<'_>,
+    ) -> Result<bool, CmdError> {
+        match self {
+            Self::Load(load) => return load.run(row, around),
+            Self::Move(moves) => {
+                for &(from, to) in &*moves {
+                    let value = row.values.get_mut(from).and_then(Option::take);
+                    row.set(to, value);
+                }
+                return Ok(true);
+            }
+            Self::Apply(formula, column) => {
+                let value = formula.compute(row, around.costs)?;
+                row.set(*column, value);
+                return Ok(row.get(*column).is_some());
+            }
+            Self::Filter(formula) => {
+                let value = formula.compute(row, around.costs)?;
+                return Ok(value.is_some_and(|it| it.is_true()));
+            }
+            Self::Limit { skip: 0, left: 0 } | Self::Count => {}
+            Self::Limit { skip: 0, left } => {
+                *left -= 1;
+                return Ok(true);
+            }
+            Self::Limit { skip, .. } => *skip -= 1,
+            Self::Order(order) => order.push(row, around.costs)?,
+            Self::Sort(sort) => sort.push(row, around.costs)?,
+            Self::Group(group) => group.push(row, around)?,
+        }
+        Ok(false)
+    }
+
+    /// Gives the next row that it holds.
+    pub(super) fn pop(&mut self, row: &mut Row, around: &mut Around<'_>) -> Next {
+        match self {
+            Self::Order(order) => order.pop(row, around.costs),
+            Self::Sort(sort) => sort.pop(row, around.costs),
+            Self::Group(group) => group.pop(row, around.costs),
+            _ => Next::End,
+        }
+    }
+
+    /// Frees a little of what it holds. Returns false if it holds nothing.
+    pub(super) fn free(&mut self) -> bool {
+        match self {
+            Self::Order(order) => order.free(),
+            Self::Sort(sort) => sort.free(),
+            Self::Group(group) => group.free(),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Reads the arguments that several commands have in common, with the error texts of Redis.
+
+use crate::text::shown;
+use dovetail_base::number::parse_i64;
+use dovetail_command::options::{Options, is};
+use std::ops::RangeInclusive;
+
+/// What can be wrong with the value of an option.
+pub(crate) const ABSENT: &str = "Expected an argument, but none provided";
+pub(crate) const MALFORMED: &str = "Could not convert argument to expected type";
+pub(crate) const OUT_OF_BOUNDS: &str = "Value is outside acceptable bounds";
+
+/// The path of a value in a document, and the name of that value in the reply.
+pub(crate) type Renamed<'a> = (&'a [u8], &'a [u8]);
+
+/// The error for a `problem` with the value of `option`.
+pub(crate) fn bad(option: &str, problem: &str) -> String {
+    format!("Bad arguments for {option}: {problem}")
+}
+
+/// The error for an argument that is no option of `place`.
+pub(crate) fn unknown(word: &[u8], position: usize, place: &str) -> String {
+    let word = shown(word);
+    format!("Unknown argument `{word}` at position {position} for {place}")
+}
+
+/// `word` as a whole number within `bounds`. The error is a problem for [`bad`].
+pub(crate) fn whole_number(
+    word: Option<&[u8]>,
+    bounds: RangeInclusive<usize>,
+) -> Result<usize, &'static str> {
+    let number = parse_i64(word.ok_or(ABSENT)?).ok_or(MALFORMED)?;
+    let number = usize::try_from(number).ok();
+    number.filter(|it| bounds.contains(it)).ok_or(OUT_OF_BOUNDS)
+}
+
+/// Reads a count of at most `most`, and then that many arguments.
+pub(crate) fn counted<'a>(
+    words: &mut Options<'a>,
+    most: usize,
+) -> Result<Vec<&'a [u8]>, &'static str> {
+    let count = whole_number(words.next(), 0..=most)?;
+    (0..count).map(|_| words.next().ok_or(ABSENT)).collect()
+}
+
+/// Parses the list `path [AS name] ...` of `option`. Each path goes through `clean`, and is the default of its name.
+pub(crate) fn renamed<'a>(
+    list: Vec<&'a [u8]>,
+    option: &str,
+    clean: fn(&[u8]) -> &[u8],
+) -> Result<Vec<Renamed<'a>>, String> {
+    let (mut words, mut paths) = (list.into_iter().peekable(), Vec::new());
+    let unnamed = || format!("{option} path AS name - must be accompanied with NAME");
+    while let Some(path) = words.next().map(clean) {
+        paths.push(match words.next_if(|word| is(word, "AS")) {
+            Some(_) => (path, words.next().ok_or_else(unnamed)?),
+            None => (path, path),
+        });
+    }
+    Ok(paths)
+}
+
+/// Reads the value of `FORMAT`, which must be `STRING`.
+pub(crate) fn read_format(words: &mut Options<'_>) -> Result<(), String> {
+    match words.next().ok_or("Need an argument for FORMAT")? {
+        format if is(format, "STRING") => Ok(()),
+        format => Err(format!("FORMAT {} is not supported", shown(format))),
+    }
+}

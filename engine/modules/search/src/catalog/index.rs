@@ -1,0 +1,748 @@
+//! One index: what queries ask of it, how it takes a key, and its work in the background.
+
+use super::DB;
+use super::documents::{Document, Documents};
+use super::fields::{Buffers, Failures, FieldState, replace};
+use super::slots::Served;
+use super::source::{COLD_STEPS, Source, Values, number_at, text_at};
+use super::texts::Texts;
+use super::versions::Pins;
+use crate::budget::RowBudget;
+use crate::expression::Value;
+use crate::schema::{FieldKind, KeyType, Members, Schema};
+use crate::text::{Analysis, Language};
+use dovetail_base::Micros;
+use dovetail_command::CmdError;
+use dovetail_command::cold::with_value;
+use dovetail_dataset::keyspace::cold::Tier;
+use dovetail_dataset::keyspace::{Entry, Keyspace};
+use dovetail_dataset::value::{Kind, kind_of};
+use dovetail_seam::index::{DocId, DocSet, FieldIndex, Progress, Steps};
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::hash::{Hash, Hasher};
+use std::rc::Rc;
+
+/// The steps that a scan counts for a bucket of keys, and for a key that it indexes.
+const BUCKET_STEPS: u64 = 30;
+const DOCUMENT_STEPS: u64 = 1000;
+/// The indexes of fields may delay a scan by at most this many calls of `work`, even if writes keep them busy.
+const SCAN_WAITS_MAX: u8 = 32;
+/// How many documents FT.DROPINDEX DD deletes in a slice.
+const DOOMED_AT_ONCE: u64 = 32;
+
+/// A scan over all keys.
+#[derive(Clone, Copy, Debug, Default)]
+struct Scan {
+    cursor: u64,
+    seen: usize,
+    /// How often the indexes of fields have worked since the last step of the scan.
+    waits: u8,
+    /// See `Catalog::mark_rebuild`.
+    is_rebuild: bool,
+}
+
+/// The documents of a schema. Once it [is dropped](Self::is_dropped), nothing else may be asked of it.
+#[derive(Debug)]
+pub(crate) struct Index {
+    schema: Schema,
+    /// How often the schema has changed.
+    revision: u64,
+    /// The last sequence that was given before the schema changed.
+    revised_at: u64,
+    /// [`Schema::checksum`], once a query in a cluster has needed it.
+    pub(super) checksum: Cell<Option<u64>>,
+    documents: Documents,
+    text: Box<dyn FieldIndex>,
+    fields: Vec<FieldState>,
+    scan: Option<Scan>,
+    /// Whether a scan was ever begun. Without one (SKIPINITIALSCAN), older keys may be missing from the index.
+    was_scanned: bool,
+    /// Whether the work that the indexes of fields have deferred during a scan may still go on.
+    is_catching_up: bool,
+    /// The keys whose cold values could not be read. They may be documents.
+    unread: BTreeSet<Vec<u8>>,
+    /// Changed keys that other indexes have left no time for; see [`Self::defer`].
+    deferred: BTreeSet<Vec<u8>>,
+    pub(super) pins: Pins,
+    failures: Failures,
+    uses: u64,
+    /// A bit for each dialect that a query has used.
+    dialects: Cell<u8>,
+    /// When the index was last used, or got a document.
+    active_at: Micros,
+    /// How many documents the last slice of FT.DROPINDEX DD has left.
+    spared: u64,
+    is_dropped: bool,
+    /// Whether `text` is freed, which is the last part to go.
+    is_freed: bool,
+    /// Whether it is in the catalog's queue of indexes with work.
+    pub(super) is_queued: bool,
+}
+
+/// What queries ask.
+impl Index {
+    pub(crate) const fn schema(&self) -> &Schema {
+        &self.schema
+    }
+
+    pub(crate) const fn is_dropped(&self) -> bool {
+        self.is_dropped
+    }
+
+    /// Whether it has all its documents. No query may begin before that.
+    pub(crate) fn is_whole(&self) -> bool {
+        !self.has_keys_to_take() && self.unread.is_empty()
+    }
+
+    /// Whether [`Self::scan`] has something to do.
+    pub(super) fn has_keys_to_take(&self) -> bool {
+        self.scan.is_some() || !self.deferred.is_empty()
+    }
+
+    /// All documents that are not hidden.
+    pub(crate) const fn all_docs(&self) -> &DocSet {
+        &self.documents.shown
+    }
+
+    /// The documents in slots that this node does not serve. The indexes of fields have them, but no result may.
+    pub(crate) const fn hidden(&self) -> &DocSet {
+        &self.documents.hidden
+    }
+
+    /// The old versions of documents. The indexes of fields have them for the queries that began before their change.
+    pub(super) const fn retired(&self) -> &DocSet {
+        &self.documents.retired
+    }
+
+    /// All documents that the indexes of fields have.
+    pub(super) fn stored_docs(&self) -> DocSet {
+        self.all_docs() | self.hidden() | self.retired()
+    }
+
+    /// The number of documents that the counts of terms refer to: also the hidden ones.
+    pub(crate) const fn counted_docs(&self) -> u64 {
+        self.documents.len() as u64
+    }
+
+    /// The documents that lack a field with INDEXMISSING.
+    pub(crate) fn missing(&self, field: usize) -> &DocSet {
+        &self.fields[field].missing
+    }
+
+    /// The index of all text fields.
+    pub(crate) fn text(&self) -> &dyn FieldIndex {
+        self.text.as_ref()
+    }
+
+    /// The index of a field. `None` for text, and after NOINDEX.
+    pub(crate) fn field_index(&self, field: usize) -> Option<&dyn FieldIndex> {
+        self.fields.get(field)?.member.as_deref()
+    }
+
+    /// The mean of [`Document::length`].
+    pub(crate) fn mean_length(&self) -> f64 {
+        self.documents.total_length as f64 / self.documents.len().max(1) as f64
+    }
+
+    /// `None` if no document has this number.
+    pub(crate) fn document(&self, doc: DocId) -> Option<Document<'_>> {
+        self.documents.get(doc)
+    }
+
+    /// Loads the documents, and perhaps their terms, into the CPU cache. The loads overlap.
+    pub(crate) fn prefetch(&self, docs: &[DocId], with_words: bool) {
+        docs.iter().for_each(|&doc| self.documents.prefetch(doc));
+        if with_words {
+            self.text.prefetch(docs);
+        }
+    }
+
+    /// The position in the order of writes: a write that changes an indexed value gives the document a higher one. It
+    /// orders results that are otherwise equal.
+    #[inline]
+    pub(crate) fn sequence_of(&self, doc: DocId) -> u64 {
+        self.documents.sequence_of(doc)
+    }
+
+    pub(crate) fn doc_of(&self, key: &[u8]) -> Option<DocId> {
+        self.documents.doc_of(key)
+    }
+
+    /// The first value of any numeric field.
+    #[inline]
+    pub(crate) fn sort_number(&self, field: usize, doc: DocId) -> Option<f64> {
+        self.fields.get(field)?.number(doc)
+    }
+
+    /// The first value of a field that is numeric or SORTABLE.
+    pub(crate) fn sort_value(&self, field: usize, doc: DocId) -> Option<Value> {
+        let state = self.fields.get(field)?;
+        let string = || state.string(doc).cloned().map(Value::Text);
+        state.number(doc).map(Value::Number).or_else(string)
+    }
+
+    /// Whether [`Self::sort_value`] is only the first item of a list.
+    pub(crate) fn has_list(&self, field: usize, doc: DocId) -> bool {
+        self.fields[field].lists.contains(doc)
+    }
+
+    /// The steps for a few passes over all documents, one of which may read them from disk.
+    pub(crate) fn passes_steps(&self, keyspace: &Keyspace) -> u64 {
+        let reading = keyspace.tier().map_or(0, |_| 2 * COLD_STEPS);
+        self.counted_docs() * (DOCUMENT_STEPS + reading)
+    }
+
+    /// Notes that a query has this dialect, from 1 to 4.
+    pub(crate) fn note_dialect(&self, dialect: u8) {
+        self.dialects.update(|bits| bits | (1 << dialect));
+    }
+
+    /// Counts a command that uses the index.
+    pub(crate) const fn count_use(&mut self, now: Micros) {
+        self.uses += 1;
+        self.keep_alive(now);
+    }
+}
+
+/// What FT.INFO shows.
+impl Index {
+    pub(crate) const fn uses(&self) -> u64 {
+        self.uses
+    }
+
+    pub(crate) const fn has_seen(&self, dialect: u8) -> bool {
+        self.dialects.get() & (1 << dialect) != 0
+    }
+
+    pub(crate) const fn last_sequence(&self) -> u64 {
+        self.documents.last_sequence
+    }
+
+    /// The failures in one field, or in all.
+    pub(crate) fn failures(&self, field: Option<usize>) -> &Failures {
+        field.map_or(&self.failures, |field| &self.fields[field].failures)
+    }
+
+    /// The number of keys that the scan has seen, while one runs.
+    pub(crate) fn scanned(&self) -> Option<usize> {
+        self.scan.map(|scan| scan.seen)
+    }
+
+    /// Whether keys are still to be indexed, or the work after a scan runs, such as linking vectors. Queries are slower during
+    /// that work.
+    pub(crate) fn is_indexing(&self) -> bool {
+        self.has_keys_to_take() || (self.is_catching_up && self.has_work())
+    }
+
+    /// The memory of the table of documents, of the values for sorting, and of the table of keys.
+    pub(crate) fn table_bytes(&self) -> [usize; 3] {
+        let (documents, keys) = self.documents.bytes();
+        let sorted = self.fields.iter().map(FieldState::sort_bytes).sum();
+        [documents, sorted, keys]
+    }
+}
+
+/// What the catalog does.
+impl Index {
+    pub(super) fn new(schema: Schema, members: &Members, served: Served, now: Micros) -> Self {
+        let states = schema.fields.iter().map(|it| members.open(it));
+        Self {
+            fields: states.map(FieldState::new).collect(),
+            schema,
+            revision: 0,
+            revised_at: 0,
+            checksum: Cell::new(None),
+            documents: Documents::new(members.seed, served),
+            text: members.open_text(),
+            scan: None,
+            was_scanned: false,
+            is_catching_up: false,
+            unread: BTreeSet::new(),
+            deferred: BTreeSet::new(),
+            pins: Pins::default(),
+            failures: Failures::default(),
+            uses: 0,
+            dialects: Cell::new(0),
+            active_at: now,
+            spared: u64::MAX,
+            is_dropped: false,
+            is_freed: false,
+            is_queued: false,
+        }
+    }
+
+    /// Replaces the schema by one that has the same fields, and perhaps more after them.
+    pub(super) fn add_to_schema(&mut self, schema: Schema, members: &Members) {
+        let added = schema.fields[self.fields.len()..].iter();
+        (self.fields).extend(added.map(|it| FieldState::new(members.open(it))));
+        self.schema = schema;
+        self.revision += 1;
+        self.revised_at = self.documents.last_sequence;
+        self.checksum.set(None);
+    }
+
+    /// Lets the idle time of a temporary index begin anew.
+    pub(super) const fn keep_alive(&mut self, now: Micros) {
+        self.active_at = now;
+    }
+
+    pub(super) fn expires_at(&self) -> Micros {
+        let after = |ms| self.active_at.plus(Micros::from_millis(ms));
+        self.schema.temporary_ms.map_or(Micros::NEVER, after)
+    }
+
+    pub(super) fn mark_dropped(&mut self) {
+        self.pins.close();
+        self.is_dropped = true;
+    }
+
+    /// Takes the new state of a key that has one of the prefixes. `entry` is `None` if the key is gone.
+    pub(super) fn follow(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+    ) {
+        if matches!(self.take(keyspace, key, entry, buffers, false), Ok(true)) {
+            self.keep_alive(keyspace.now().monotonic);
+        }
+    }
+
+    /// Like [`Self::follow`], but a key that may be a document is taken later. Queries wait for that, as for a scan.
+    pub(super) fn defer(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+    ) {
+        if entry.is_none_or(|it| kind_of(it) != stored_kind(self.schema.key_type)) {
+            return self.follow(keyspace, key, entry, buffers);
+        }
+        self.deferred.insert(key.to_vec());
+        self.keep_alive(keyspace.now().monotonic);
+    }
+
+    /// Hides or shows the document of `key`, if it has one.
+    pub(super) fn follow_slot_of(&mut self, key: &[u8]) {
+        let doc = self.schema.covers(key).then(|| self.doc_of(key)).flatten();
+        if let Some(doc) = doc {
+            self.documents.follow_slot(doc, key);
+        }
+    }
+
+    /// How many documents may be left after the next slice of FT.DROPINDEX DD. The number falls each time, so the
+    /// command ends even if clients keep adding documents.
+    pub(super) fn spare_fewer(&mut self) -> u64 {
+        self.spared = (self.spared.min(self.all_docs().len())).saturating_sub(DOOMED_AT_ONCE);
+        self.spared
+    }
+
+    /// Indexes a key, or removes its document. Returns whether the key is a document now. A scan sets `keeps_order`, so
+    /// that a known document keeps its sequence. After an error, the key is in `unread`.
+    fn take(
+        &mut self,
+        keyspace: &Keyspace,
+        key: &[u8],
+        entry: Option<Entry<'_>>,
+        buffers: &mut Buffers,
+        keeps_order: bool,
+    ) -> Result<bool, CmdError> {
+        if let Some(entry) = entry {
+            // A scan can retire a document whose key has not changed.
+            self.keep_old_key(entry, keyspace.tier().map(|it| &**it));
+        }
+        let key_type = self.schema.key_type;
+        let put = |entry: Entry<'_>| {
+            let source = Source::of(entry, key_type).filter(|it| self.passes_filter(key, it));
+            let budget = RowBudget::default();
+            let is_put = source.is_some_and(|it| self.put(key, &it, buffers, keeps_order, &budget));
+            buffers.spent += DOCUMENT_STEPS + budget.steps();
+            is_put
+        };
+        let entry = entry.filter(|entry| kind_of(*entry) == stored_kind(key_type));
+        let outcome = entry.map_or(Ok(false), |entry| with_value(keyspace, entry, put));
+        if let Err(error) = &outcome {
+            if self.unread.insert(key.to_vec()) {
+                (self.failures).note(&String::from_utf8_lossy(&error.line()), key);
+            }
+        } else {
+            self.unread.remove(key);
+        }
+        if !matches!(outcome, Ok(true))
+            && let Some(doc) = self.documents.doc_of(key)
+        {
+            self.retire(doc);
+        }
+        outcome
+    }
+
+    /// A FILTER that cannot be evaluated, as when a field is missing, does not let the key pass.
+    fn passes_filter(&self, key: &[u8], source: &Source<'_>) -> bool {
+        self.schema.filter.as_ref().is_none_or(|filter| {
+            let budget = &RowBudget::default();
+            let load = |path: &[u8]| source.load(path, 1, budget).ok().flatten();
+            let result = filter.compute(budget, &mut |position| {
+                let name = filter.properties()[position].as_slice();
+                match self.schema.field(name) {
+                    Some((_, field)) if matches!(field.kind, FieldKind::Numeric) => {
+                        number_at(source, &field.path, budget).map(Value::Number)
+                    }
+                    Some((_, field)) => load(&field.path),
+                    None if name == b"__key" => Some(Value::Text(key.into())),
+                    None => load(name),
+                }
+            });
+            result.is_ok_and(|value| value.is_true())
+        })
+    }
+
+    /// Indexes all fields. Returns false if a value cannot be indexed; the caller must then remove the document.
+    fn put(
+        &mut self,
+        key: &[u8],
+        source: &Source<'_>,
+        buffers: &mut Buffers,
+        keeps_order: bool,
+        budget: &RowBudget,
+    ) -> bool {
+        let mut known = self.documents.doc_of(key);
+        let place = known.map(|doc| self.documents.place_of(doc));
+        if let Some(doc) = known.take_if(|doc| self.disturbs_query(*doc, source, buffers)) {
+            self.retire(doc);
+        }
+        let doc = known.unwrap_or_else(|| self.documents.add(key));
+        let mut checksum = self.documents.hasher();
+        buffers.texts.clear();
+        for (at, (field, state)) in self.schema.fields.iter().zip(&mut self.fields).enumerate() {
+            let read = source.read(field, &mut buffers.values, budget);
+            hash_field(at, &read, &buffers.values, &mut checksum);
+            if field.indexes_missing {
+                match read {
+                    Ok(false) => state.missing.insert(doc),
+                    _ => state.missing.remove(doc),
+                };
+            }
+            // An invalid shape leaves its field empty, but does not refuse the document.
+            let is_tolerant = read.is_ok() && matches!(field.kind, FieldKind::Shape { .. });
+            if let Err(error) = read.and_then(|_| state.put(doc, field, buffers)) {
+                state.failures.note(&error, key);
+                self.failures.note(&error, key);
+                state.remove(doc);
+                if !is_tolerant {
+                    return false;
+                }
+            }
+        }
+        let (schema, texts) = (&self.schema, &buffers.texts);
+        if let Err(error) =
+            source.within(budget, || texts.afford_synonyms(&schema.synonyms, budget))
+        {
+            self.failures.note(&error, key);
+            return false;
+        }
+        self.put_texts(doc, source, &mut buffers.texts);
+        let schema = &self.schema;
+        let score = (schema.score_field.as_deref())
+            .and_then(|path| number_at(source, path, &RowBudget::default()));
+        #[expect(clippy::cast_possible_truncation, reason = "scores have 32 bits")]
+        let score = score.unwrap_or(schema.score) as f32;
+        let payload = text_at(source, schema.payload_field.as_deref());
+        self.documents.describe(doc, score, payload.as_deref());
+        let checksum = self.finish_checksum(source, checksum);
+        // A write that leaves the indexed values as they are, such as EXPIRE, must not move the document to another page.
+        let place = place.filter(|place| keeps_order || place.1 == checksum);
+        (self.documents).set_place(doc, place.map(|place| place.0), checksum);
+        true
+    }
+
+    /// Indexes the texts of a document, unless they would give the terms that it has.
+    fn put_texts(&mut self, doc: DocId, source: &Source<'_>, texts: &mut Texts) {
+        let schema = &self.schema;
+        let language = text_at(source, schema.language_field.as_deref());
+        let language = language.and_then(|name| Language::from_name(&name));
+        let analysis = Analysis {
+            language: language.unwrap_or(schema.language),
+            stop_words: &schema.stop_words,
+            synonyms: &schema.synonyms,
+        };
+        let origin = (self.revision, analysis.language.number(), &*texts);
+        if self.documents.replace_fingerprint(doc, origin) {
+            let words = texts.words(&analysis);
+            replace(self.text.as_mut(), doc, &words.values().collect::<Vec<_>>());
+            (self.documents).set_counts(doc, words.length(), words.max_frequency());
+        }
+    }
+
+    /// Starts to take all keys again. The documents stay in the meantime.
+    pub(super) fn begin_scan(&mut self) {
+        self.scan = Some(Scan {
+            is_rebuild: self.is_rebuilding(),
+            ..Scan::default()
+        });
+        self.was_scanned = true;
+        self.defer_work(true);
+    }
+
+    fn defer_work(&mut self, defers: bool) {
+        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
+        (others.chain([&mut self.text])).for_each(|it| it.defer_work(defers));
+        self.is_catching_up = !defers && self.has_work();
+    }
+
+    pub(super) fn load_cache(&mut self, field: usize, part: Rc<[u8]>) {
+        if let Some(member) = self.fields.get_mut(field).and_then(|it| it.member.as_mut()) {
+            member.load_cache(part);
+        }
+    }
+
+    pub(super) const fn mark_rebuild(&mut self) {
+        if let Some(scan) = &mut self.scan {
+            scan.is_rebuild = true;
+        }
+    }
+
+    pub(super) fn is_rebuilding(&self) -> bool {
+        self.scan.is_some_and(|scan| scan.is_rebuild)
+    }
+
+    /// Does a step towards a whole index: it continues the scan, or tries again to read a value.
+    pub(super) fn build(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        steps: Steps,
+    ) -> Result<(), CmdError> {
+        if self.has_keys_to_take() {
+            self.work(keyspace, buffers, steps);
+        } else if let Some(key) = self.unread.first().cloned() {
+            let store = keyspace.peek_db(DB).store();
+            let entry = store.find(keyspace.key(&key).hash, &key);
+            self.take(keyspace, &key, entry, buffers, true)?;
+        }
+        Ok(())
+    }
+
+    /// Takes the keys whose writes were [deferred](Self::defer), as far as `steps` allow.
+    pub(super) fn take_deferred(
+        &mut self,
+        keyspace: &Keyspace,
+        buffers: &mut Buffers,
+        steps: &mut Steps,
+    ) -> Progress {
+        let store = keyspace.peek_db(DB).store();
+        while let Some(key) = self.deferred.pop_first() {
+            let entry = store.find(keyspace.key(&key).hash, &key);
+            buffers.spent = 0;
+            // An error is noted in `unread`.
+            let _is_document = self.take(keyspace, &key, entry, buffers, false);
+            if !steps.spend(scan_steps(buffers)) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// Continues the scan.
+    pub(super) fn scan(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+        if self.take_deferred(keyspace, buffers, &mut steps) == Progress::More {
+            return;
+        }
+        let store = keyspace.peek_db(DB).store();
+        while let Some(mut scan) = self.scan {
+            scan.cursor = store.scan(scan.cursor, &mut |entry| {
+                scan.seen += 1;
+                if self.schema.covers(entry.key()) {
+                    buffers.spent = 0;
+                    let _is_noted = self.take(keyspace, entry.key(), Some(entry), buffers, true);
+                    steps.spend(scan_steps(buffers));
+                }
+            });
+            self.scan = (scan.cursor != 0).then_some(Scan { waits: 0, ..scan });
+            if self.scan.is_none() {
+                self.defer_work(false);
+            }
+            if !steps.spend(BUCKET_STEPS) {
+                break;
+            }
+        }
+    }
+
+    /// The text index and those of all other fields.
+    fn members(&self) -> impl Iterator<Item = &dyn FieldIndex> {
+        let others = (0..self.fields.len()).filter_map(|field| self.field_index(field));
+        others.chain([self.text()])
+    }
+
+    pub(super) fn has_work(&self) -> bool {
+        if self.is_dropped {
+            !self.is_freed
+        } else {
+            self.has_keys_to_take() || self.members().any(FieldIndex::has_work)
+        }
+    }
+
+    /// Does a part of the work. The indexes of fields come before a scan: if their work piled up, each write of the
+    /// scan would have to do some of it.
+    pub(super) fn work(&mut self, keyspace: &Keyspace, buffers: &mut Buffers, mut steps: Steps) {
+        if self.is_dropped {
+            self.is_freed = self.fields.iter_mut().all(|it| it.drain(&mut steps))
+                && self.documents.drain(&mut steps)
+                && self.text.drain(&mut steps) == Progress::Done;
+            return;
+        }
+        let others = self.fields.iter_mut().filter_map(|it| it.member.as_mut());
+        let member = others.chain([&mut self.text]).find(|it| it.has_work());
+        match (member, &mut self.scan) {
+            (Some(member), None) if self.deferred.is_empty() => member.work(&mut steps),
+            (Some(member), Some(scan)) if scan.waits < SCAN_WAITS_MAX => {
+                scan.waits += 1;
+                member.work(&mut steps);
+            }
+            _ => self.scan(keyspace, buffers, steps),
+        }
+        self.is_catching_up = self.is_catching_up && self.has_work();
+    }
+
+    /// Asserts that each document is a key. Also asserts that each fitting key is a document, unless a running or
+    /// skipped scan, a FILTER or a failure can explain a gap.
+    pub(super) fn check(&self, keyspace: &Keyspace) {
+        self.members().for_each(FieldIndex::check);
+        let is_freed = self.retired().is_empty() || !self.pins.is_empty();
+        assert!(is_freed, "an old version outlasts all queries");
+        let is_complete = self.was_scanned
+            && !self.has_keys_to_take()
+            && self.schema.filter.is_none()
+            && self.failures.count == 0;
+        let (store, key_type) = (keyspace.peek_db(DB).store(), self.schema.key_type);
+        let (mut documents, mut length) = (0, 0);
+        let mut visit = |entry: Entry<'_>| {
+            let may_fit = self.schema.covers(entry.key())
+                && kind_of(entry) == stored_kind(key_type)
+                && (entry.is_cold() || Source::of(entry, key_type).is_some());
+            match (self.doc_of(entry.key())).and_then(|doc| self.documents.get(doc)) {
+                Some(document) => {
+                    assert!(may_fit && document.key == entry.key(), "a wrong document");
+                    (documents, length) = (documents + 1, length + u64::from(document.length));
+                }
+                None => assert!(
+                    !is_complete || !may_fit || entry.is_cold(),
+                    "a key is left out"
+                ),
+            }
+        };
+        let mut cursor = store.scan(0, &mut visit);
+        while cursor != 0 {
+            cursor = store.scan(cursor, &mut visit);
+        }
+        let listed = self.all_docs().len() + self.hidden().len();
+        assert_eq!(documents, listed, "each document is a key");
+        assert_eq!(length, self.documents.total_length, "the sum of lengths");
+    }
+}
+
+/// How the index keeps old versions of documents; see [`super::versions`].
+impl Index {
+    /// About how much memory it has for one document.
+    pub(super) fn document_bytes(&self) -> usize {
+        let members: u64 = self.members().map(|it| it.sizes().bytes).sum();
+        let tables: usize = self.table_bytes().iter().sum();
+        let bytes = usize::try_from(members).unwrap_or(0) + tables;
+        // The tables of a small index are mostly empty.
+        bytes / self.documents.len().max(1024)
+    }
+
+    /// Keeps `entry` as it is for the queries that need its document.
+    pub(super) fn keep_old_key(&self, entry: Entry<'_>, tier: Option<&Tier>) {
+        if !self.pins.is_empty()
+            && !self.is_dropped
+            && let Some(doc) = self.doc_of(entry.key())
+        {
+            self.pins.keep(doc, entry, tier);
+        }
+    }
+
+    /// Whether a query needs `doc` as it is, and indexing `source` could change it.
+    fn disturbs_query(&self, doc: DocId, source: &Source<'_>, buffers: &mut Buffers) -> bool {
+        if !self.pins.need(doc) {
+            return false;
+        }
+        let (mut hasher, budget) = (self.documents.hasher(), RowBudget::default());
+        for (at, field) in self.schema.fields.iter().enumerate() {
+            let read = source.read(field, &mut buffers.values, &budget);
+            hash_field(at, &read, &buffers.values, &mut hasher);
+        }
+        let (sequence, checksum) = self.documents.place_of(doc);
+        sequence <= self.revised_at || checksum != self.finish_checksum(source, hasher)
+    }
+
+    /// Completes the checksum of a document, whose fields `hasher` has got.
+    #[expect(clippy::cast_possible_truncation, reason = "a checksum has 32 bits")]
+    fn finish_checksum(&self, source: &Source<'_>, mut hasher: impl Hasher) -> u32 {
+        let schema = &self.schema;
+        let score = (schema.score_field.as_deref())
+            .and_then(|path| number_at(source, path, &RowBudget::default()));
+        score.map(f64::to_bits).hash(&mut hasher);
+        for path in [&schema.payload_field, &schema.language_field] {
+            text_at(source, path.as_deref()).hash(&mut hasher);
+        }
+        hasher.finish() as u32
+    }
+
+    /// Takes a document away from its key, and frees it unless a query needs it.
+    fn retire(&mut self, doc: DocId) {
+        self.documents.retire(doc);
+        self.free_unless_needed(doc);
+        if !self.pins.is_empty() {
+            // Writes free more than they leave, so the work in the background cannot fall behind them.
+            let _progress = self.free_old(&mut Steps(2 * DOCUMENT_STEPS));
+        }
+    }
+
+    fn free_unless_needed(&mut self, doc: DocId) {
+        if !self.is_dropped && self.retired().contains(doc) && !self.pins.need(doc) {
+            self.text.remove(doc);
+            self.fields.iter_mut().for_each(|state| state.remove(doc));
+            self.documents.free(doc);
+        }
+    }
+
+    /// Frees the old versions that no query needs any more.
+    pub(super) fn free_old(&mut self, steps: &mut Steps) -> Progress {
+        while let Some(doc) = self.pins.free_one() {
+            self.free_unless_needed(doc);
+            if !steps.spend(DOCUMENT_STEPS) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+}
+
+/// What a scan counts for the document that it has just taken.
+fn scan_steps(buffers: &Buffers) -> u64 {
+    DOCUMENT_STEPS.max(buffers.spent / 4)
+}
+
+/// Adds what was `read` from the field at `position` to the checksum of a document. An absent field adds nothing, so
+/// the checksum stays when FT.ALTER adds a field that the document lacks.
+fn hash_field(
+    position: usize,
+    read: &Result<bool, String>,
+    values: &Values,
+    hasher: &mut impl Hasher,
+) {
+    if *read != Ok(false) {
+        (position, read.is_ok(), values).hash(hasher);
+    }
+}
+
+/// The kind of value that documents have, which is also known of a cold value.
+const fn stored_kind(key_type: KeyType) -> Kind {
+    match key_type {
+        KeyType::Hash => Kind::Hash,
+        KeyType::Json => Kind::Module,
+    }
+}

@@ -1,0 +1,436 @@
+//! All indexes, and how they follow the keys of database 0.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `source` | reads the fields of a hash or a JSON document |
+//! | `slots` | in a cluster: hides the documents of slots that are not served |
+//! | `room` | whether there is memory for building indexes |
+//! | `documents` | the numbers of the documents, and what is known of each |
+//! | `texts` | the texts of one document, on their way into terms |
+//! | `fields` | what an index keeps of one field |
+//! | `claims` | the memory of the rows of queries |
+//! | `versions` | the old versions of documents that paused queries need |
+//! | `index` | one index: how it takes a key, and scans the database |
+//! | `view` | an index and its keys as they were when a query began |
+//! | `cursors` | aggregations that wait for their next read |
+//! | `copies` | in a cluster: definitions that are copied between shards |
+//! | `saved` | the blocks in snapshots, and the commands for a rewritten AOF |
+
+mod claims;
+mod copies;
+mod cursors;
+mod documents;
+mod fields;
+mod index;
+mod room;
+mod saved;
+mod slots;
+mod source;
+#[cfg(test)]
+mod tests;
+mod texts;
+mod versions;
+mod view;
+
+pub(crate) use claims::Claim;
+pub(crate) use copies::{Definition, Handover};
+pub(crate) use cursors::{CURSORS_MAX, Cursor, Cursors, PART_IDS, Remainder};
+pub(crate) use documents::Document;
+pub(crate) use fields::Failures;
+pub(crate) use index::Index;
+pub(crate) use source::{KEY_STEPS, Source};
+pub(crate) use view::{Counter, DENSE, LOOKUP, View};
+
+use crate::schema::{Members, Schema};
+use copies::Copies;
+use dovetail_base::{DbIndex, Micros};
+use dovetail_command::module::{self, CachePart, CacheParts, ModuleState};
+use dovetail_command::{CmdError, Ctx};
+use dovetail_dataset::keyspace::{EventClasses, Keyspace};
+use dovetail_dataset::rdb::ModuleBlock;
+use dovetail_seam::index::{IndexType, Progress, Steps};
+use dovetail_seam::value_type::ModuleId;
+use fields::Buffers;
+use room::Room;
+use slots::Slots;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::rc::Rc;
+use view::Pinned;
+
+/// The database whose keys are documents.
+const DB: DbIndex = DbIndex(0);
+/// The work of one step in the background.
+const STEP: Steps = Steps(2000);
+/// How many such steps a request that waits for an index does in a time slice.
+const STEPS_OF_REQUEST: usize = 10;
+/// A database with at most this many keys is scanned at once, so that the next command finds all documents.
+const SMALL_DATABASE: usize = 256;
+/// The work of that scan. The rest, such as large documents, is left to the background.
+const SMALL_SCAN: Steps = Steps(600_000);
+/// When the indexes have taken so many steps for one key, the remaining ones take it in the background.
+const KEY_STEPS_MAX: u64 = 1_000_000;
+/// How often temporary indexes are looked at, even if none is about to expire: the server may have changed its role.
+const EXPIRY_RETRY: Micros = Micros::from_secs(1);
+
+/// An index, as the catalog and the searches that are under way share it.
+pub(crate) type SharedIndex = Rc<RefCell<Index>>;
+
+/// The state of the module.
+#[derive(Debug, Default)]
+pub(crate) struct Catalog {
+    pub(crate) dictionaries: BTreeMap<Vec<u8>, BTreeSet<Vec<u8>>>,
+    pub(crate) cursors: Cursors,
+    pub(crate) copies: Copies,
+    /// For each alias, the name of an index that exists.
+    pub(crate) aliases: BTreeMap<Vec<u8>, Vec<u8>>,
+    pub(crate) members: Members,
+    pub(crate) room: Room,
+    /// The steps of a query in one time slice, if not the usual ones.
+    pub(crate) slice: Option<Steps>,
+    slots: Slots,
+    pinned: Pinned,
+    indexes: BTreeMap<Vec<u8>, SharedIndex>,
+    /// The indexes that have work to do, which take turns. Dropped ones stay until they are freed.
+    busy: VecDeque<SharedIndex>,
+    /// No temporary index expires before this time.
+    next_expiry: Micros,
+    /// The blocks of this module that could not be read. They are saved again as they are.
+    carried: Vec<ModuleBlock>,
+    buffers: Buffers,
+}
+
+impl Catalog {
+    /// A catalog without indexes, whose fields will be indexed by the first of `types` that fits.
+    pub(crate) fn new(seed: u64, types: Vec<&'static IndexType>) -> Self {
+        Self {
+            members: Members { seed, types },
+            next_expiry: Micros::NEVER,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        self.indexes.keys().map(Vec::as_slice)
+    }
+
+    /// Whether an index, and not just an alias, has this name.
+    pub(crate) fn has_index(&self, name: &[u8]) -> bool {
+        self.indexes.contains_key(name)
+    }
+
+    /// The index with this name, or else with this alias.
+    pub(crate) fn resolve(&self, name: &[u8]) -> Option<SharedIndex> {
+        let by_alias = || self.indexes.get(self.aliases.get(name)?);
+        self.indexes.get(name).or_else(by_alias).cloned()
+    }
+
+    /// Adds an index. If one has the name of `schema` already, it gets the additional fields or synonyms. With `scans`,
+    /// the existing keys are indexed too.
+    pub(crate) fn define(&mut self, keyspace: &Keyspace, schema: Schema, scans: bool) {
+        let shared = match self.indexes.get(&schema.name) {
+            Some(shared) => {
+                shared.borrow_mut().add_to_schema(schema, &self.members);
+                Rc::clone(shared)
+            }
+            None => {
+                let name = schema.name.clone();
+                let served = self.slots.served.clone();
+                let index = Index::new(schema, &self.members, served, keyspace.now().monotonic);
+                let shared = Rc::new(RefCell::new(index));
+                self.indexes.insert(name, Rc::clone(&shared));
+                shared
+            }
+        };
+        let mut index = shared.borrow_mut();
+        self.next_expiry = self.next_expiry.min(index.expires_at());
+        if scans {
+            index.begin_scan();
+            if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
+                index.scan(keyspace, &mut self.buffers, SMALL_SCAN);
+            }
+        }
+        enqueue(&mut self.busy, &shared, &mut index);
+    }
+
+    /// Notes that the scan of an index, if one runs, is not the result of a client's command: clients have used the
+    /// index before, here or on another server.
+    pub(crate) fn mark_rebuild(&self, name: &[u8]) {
+        if let Some(index) = self.resolve(name) {
+            index.borrow_mut().mark_rebuild();
+        }
+    }
+
+    /// Does a slice of the work that an index needs until it [is whole](Index::is_whole). Fails if that work cannot go
+    /// on.
+    pub(crate) fn build_some(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        shared: &SharedIndex,
+    ) -> Result<Progress, CmdError> {
+        let mut index = shared.borrow_mut();
+        if !self.room.is_left(ctx) && index.scanned().is_some() {
+            return if self.room.holds_up_scans(ctx.now.monotonic) {
+                Err(CmdError::fixed(
+                    "OOM the index cannot be built within 'maxmemory'",
+                ))
+            } else {
+                Ok(Progress::More)
+            };
+        }
+        if !module::may_suspend(ctx) {
+            // A transaction or a script cannot wait, and must see its own writes.
+            let _done = index.take_deferred(ctx.keyspace, &mut self.buffers, &mut { Steps::ALL });
+        }
+        let step = |_| index.build(ctx.keyspace, &mut self.buffers, STEP);
+        let outcome = (0..STEPS_OF_REQUEST).try_for_each(step);
+        enqueue(&mut self.busy, shared, &mut index);
+        outcome.map(|()| {
+            if index.is_whole() {
+                Progress::Done
+            } else {
+                Progress::More
+            }
+        })
+    }
+
+    /// Ends the scan of an index in one piece, for a change from the primary or the AOF, which can neither wait nor fail.
+    pub(crate) fn finish_scan(&mut self, keyspace: &Keyspace, shared: &SharedIndex) {
+        (shared.borrow_mut()).scan(keyspace, &mut self.buffers, Steps::ALL);
+    }
+
+    /// Drops an index with its aliases, and with `deletes` also its documents. Calls `propagate` with the commands that
+    /// do the same.
+    pub(crate) fn drop_index(
+        &mut self,
+        ctx: &mut Ctx<'_>,
+        name: &[u8],
+        deletes: bool,
+        propagate: fn(&mut Ctx<'_>, &[&[u8]]),
+    ) {
+        let Some(shared) = self.indexes.remove(name) else {
+            return;
+        };
+        self.copies.note_removal(name, ctx.now.monotonic);
+        self.aliases.retain(|_, target| target.as_slice() != name);
+        self.retire(&shared);
+        if deletes {
+            delete_documents(ctx, &shared.borrow(), 0, propagate);
+        }
+        propagate(ctx, &[b"FT._DROPINDEXIFX", name, b"_FORCEKEEPDOCS"]);
+    }
+
+    /// Deletes some documents for FT.DROPINDEX DD. Returns `Done` when so few are left that [`Self::drop_index`] can
+    /// delete them at once.
+    pub(crate) fn thin_out(&mut self, ctx: &mut Ctx<'_>, shared: &SharedIndex) -> Progress {
+        let mut index = shared.borrow_mut();
+        // The scan must go on even while memory is full. What it finds is deleted at once.
+        index.scan(ctx.keyspace, &mut self.buffers, STEP);
+        enqueue(&mut self.busy, shared, &mut index);
+        let spared = index.spare_fewer();
+        if spared == 0 && !index.has_keys_to_take() {
+            return Progress::Done;
+        }
+        // The views of queries look at the index when a key is deleted.
+        drop(index);
+        delete_documents(ctx, &shared.borrow(), spared, |ctx, words| {
+            ctx.propagate_as(words)
+        });
+        Progress::More
+    }
+
+    /// Frees an index in the background.
+    fn retire(&mut self, shared: &SharedIndex) {
+        let mut index = shared.borrow_mut();
+        index.mark_dropped();
+        enqueue(&mut self.busy, shared, &mut index);
+    }
+
+    /// Lets the index whose turn it is do one step of its work.
+    fn step(&mut self, keyspace: &Keyspace) {
+        if let Some(shared) = self.busy.pop_front() {
+            let mut index = shared.borrow_mut();
+            index.is_queued = false;
+            index.work(keyspace, &mut self.buffers, STEP);
+            enqueue(&mut self.busy, &shared, &mut index);
+        }
+    }
+
+    /// Drops one temporary index that was idle for too long.
+    fn expire(&mut self, ctx: &mut Ctx<'_>) {
+        let now = ctx.now.monotonic;
+        for index in self.indexes.values() {
+            // A replica does not see the queries that its primary gets. After a failover, the idle time begins anew.
+            // An index that ended during its scan would leave some of its documents behind.
+            if ctx.keeps_expired() || index.borrow().scanned().is_some() {
+                index.borrow_mut().keep_alive(now);
+            }
+        }
+        let times = (self.indexes.iter()).map(|(name, it)| (it.borrow().expires_at(), name));
+        match times.min() {
+            None | Some((Micros::NEVER, _)) => self.next_expiry = Micros::NEVER,
+            Some(_) if ctx.keeps_expired() => self.next_expiry = now.plus(EXPIRY_RETRY),
+            Some((at, _)) if at > now => self.next_expiry = at.min(now.plus(EXPIRY_RETRY)),
+            Some((_, name)) => {
+                let name = name.clone();
+                self.drop_index(ctx, &name, true, module::propagate);
+                self.save(ctx.keyspace);
+            }
+        }
+    }
+}
+
+/// Deletes the keys of the documents, until `spared` documents are left. Calls `propagate` with the commands that do
+/// the same.
+fn delete_documents(
+    ctx: &mut Ctx<'_>,
+    index: &Index,
+    spared: u64,
+    propagate: fn(&mut Ctx<'_>, &[&[u8]]),
+) {
+    let doomed = index.all_docs().iter().zip(spared..index.all_docs().len());
+    for document in doomed.filter_map(|(doc, _)| index.document(doc)) {
+        let key = ctx.keyspace.key(document.key);
+        if ctx.keyspace.db(DB).remove(&key) {
+            (ctx.keyspace).notify(EventClasses::GENERIC, "del", DB, document.key);
+            propagate(ctx, &[b"DEL", document.key]);
+        }
+    }
+}
+
+/// Gives `index`, which is the content of `shared`, a place in the queue if it has work to do.
+fn enqueue(busy: &mut VecDeque<SharedIndex>, shared: &SharedIndex, index: &mut Index) {
+    if !index.is_queued && index.has_work() {
+        index.is_queued = true;
+        busy.push_back(Rc::clone(shared));
+    }
+}
+
+impl ModuleState for Catalog {
+    fn add_index_types(&mut self, types: &[&'static IndexType]) {
+        self.members.types = [types, &self.members.types].concat();
+    }
+
+    fn follows_keys(&self) -> bool {
+        !self.indexes.is_empty()
+    }
+
+    fn key_changed(&mut self, keyspace: &Keyspace, key: &[u8]) {
+        self.buffers.spent = 0;
+        for shared in self.indexes.values() {
+            let mut index = shared.borrow_mut();
+            if index.schema().covers(key) {
+                // An expired key stays a document until it is removed: on a replica it may yet lose its TTL.
+                let store = keyspace.peek_db(DB).store();
+                let entry = store.find(keyspace.key(key).hash, key);
+                if self.buffers.spent < KEY_STEPS_MAX {
+                    index.follow(keyspace, key, entry, &mut self.buffers)
+                } else {
+                    index.defer(keyspace, key, entry, &mut self.buffers)
+                }
+                enqueue(&mut self.busy, shared, &mut index);
+            }
+        }
+    }
+
+    fn dataset_replaced(&mut self, keyspace: &Keyspace) {
+        for name in self.indexes.keys().chain(self.aliases.keys()) {
+            self.copies.note_removal(name, keyspace.now().monotonic);
+        }
+        for shared in std::mem::take(&mut self.indexes).values() {
+            self.retire(shared);
+        }
+        self.aliases.clear();
+        self.dictionaries.clear();
+        self.load(keyspace);
+    }
+
+    fn reads_block(&self, id: ModuleId) -> bool {
+        self.owns(id)
+    }
+
+    fn commands(&self, out: &mut dyn FnMut(&[&[u8]])) {
+        for index in self.indexes.values() {
+            index.borrow().schema().commands(out);
+        }
+        for (alias, name) in &self.aliases {
+            out(&[b"FT._ALIASADDIFNX", alias, name]);
+        }
+        for (name, words) in &self.dictionaries {
+            saved::dictionary_commands(name, words.iter(), out);
+        }
+    }
+
+    fn cache(&self) -> CacheParts {
+        let indexes: Vec<_> = self.indexes.values().cloned().collect();
+        Box::new(indexes.into_iter().flat_map(saved::cache_parts))
+    }
+
+    fn load_cache(&mut self, part: &CachePart) {
+        if let Some((field, name)) = saved::read_label(&part.label)
+            && let Some(shared) = self.indexes.get(name)
+        {
+            let mut index = shared.borrow_mut();
+            index.load_cache(field, Rc::clone(&part.bytes));
+            enqueue(&mut self.busy, shared, &mut index);
+        }
+    }
+
+    fn handover(&self) -> Option<Vec<Vec<u8>>> {
+        let has_any = !self.indexes.is_empty() || !self.dictionaries.is_empty();
+        has_any.then(|| [vec![b"FT._SHARDCOPY".to_vec()], self.handover_words()].concat())
+    }
+
+    fn is_ready(&self) -> bool {
+        !self.indexes.values().any(|it| it.borrow().is_rebuilding())
+    }
+
+    fn due(&self) -> Micros {
+        if self.pinned.has_garbage() {
+            return Micros(0);
+        }
+        let timers = self.next_expiry.min(self.cursors.due());
+        if self.busy.is_empty() {
+            timers
+        } else {
+            timers.min(self.room.retry_at)
+        }
+    }
+
+    fn work(&mut self, ctx: &mut Ctx<'_>) {
+        let now = ctx.now.monotonic;
+        if self.pinned.has_garbage() {
+            self.pinned.free_some(ctx.keyspace, STEP);
+        }
+        if self.cursors.due() <= now {
+            self.cursors.expire(now);
+        }
+        if self.next_expiry <= now {
+            self.expire(ctx);
+        }
+        if !self.room.is_left(ctx) {
+            // Memory is full. Only dropped indexes may work, because they free memory.
+            match self.busy.iter().position(|it| it.borrow().is_dropped()) {
+                Some(at) => self.busy.swap(0, at),
+                None => return self.room.rest(now),
+            }
+        }
+        self.step(ctx.keyspace);
+    }
+
+    fn check(&self, keyspace: &Keyspace) {
+        for (name, index) in &self.indexes {
+            let index = index.borrow();
+            assert_eq!(*name, index.schema().name, "an index is under its name");
+            assert!(
+                index.is_queued || !index.has_work(),
+                "work is not forgotten"
+            );
+            if keyspace.peek_db(DB).len() <= SMALL_DATABASE {
+                index.check(keyspace);
+            }
+        }
+        let mut targets = self.aliases.values();
+        assert!(targets.all(|it| self.has_index(it)), "aliases have indexes");
+    }
+}

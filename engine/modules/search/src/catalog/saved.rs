@@ -1,0 +1,168 @@
+//! Persistence of index definitions: the module aux data in RDB files, and the commands for an AOF without an RDB
+//! preamble.
+//!
+//! Format: the block `ft_index0` has a count, then each schema with its aliases. The block `scdtype00` has a count,
+//! then for each dictionary its name, a count, and its terms, each with the score 1. The cache of the index of a field
+//! has the label `search:`, the position of the field, `:`, and the name of the index.
+
+use super::{Catalog, Definition, SharedIndex};
+use crate::schema::saved::{Items, VERSION, VERSIONS, list, string};
+use dovetail_base::number::parse_u64;
+use dovetail_command::module::CachePart;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_dataset::rdb::{BlockPlace, ModuleBlock};
+use dovetail_dataset::value::module::Opaque;
+use dovetail_seam::value_type::{
+    Damaged, ItemReader, ModuleId, ModuleItem, ModuleValue as _, TypeName,
+};
+use std::collections::BTreeSet;
+
+/// The blocks, in the versions that are written.
+const INDEXES: ModuleId = ModuleId::new(TypeName::new("ft_index0"), VERSION);
+const DICTIONARIES: ModuleId = ModuleId::new(TypeName::new("scdtype00"), 1);
+/// The most terms in one FT.DICTADD of a rewritten AOF.
+const WORDS_IN_COMMAND: usize = 64;
+
+/// Whether a block belongs to this module, in any version.
+fn is_ours(block: &ModuleBlock) -> bool {
+    [INDEXES.name(), DICTIONARIES.name()].contains(&block.data.id().name())
+}
+
+/// Whether the format of such blocks is known.
+fn is_known(id: ModuleId) -> bool {
+    id == DICTIONARIES || (id.name() == INDEXES.name() && VERSIONS.contains(&id.version()))
+}
+
+impl Catalog {
+    /// Whether the catalog understands the blocks with `id`. It does not if it has failed to read one, and has written
+    /// none itself.
+    pub(super) fn owns(&self, id: ModuleId) -> bool {
+        let is_written = (id == INDEXES && !self.indexes.is_empty())
+            || (id == DICTIONARIES && !self.dictionaries.is_empty());
+        is_written || (is_known(id) && self.carried.iter().all(|it| it.data.id() != id))
+    }
+
+    /// Replaces the blocks of the module by those that say what the catalog has now.
+    pub(crate) fn save(&self, keyspace: &mut Keyspace) {
+        let mut dictionaries = Items::default();
+        dictionaries.count(self.dictionaries.len());
+        for (name, words) in &self.dictionaries {
+            dictionaries.string(name).count(words.len());
+            for word in words {
+                dictionaries.string(word).double(1.0);
+            }
+        }
+        let own = [
+            (INDEXES, BlockPlace::BeforeKeys, self.definitions().0),
+            (DICTIONARIES, BlockPlace::AfterKeys, dictionaries.0),
+        ];
+        // Leave out empty blocks, so that a server without the module can load the snapshot.
+        let own = own.into_iter();
+        let own = own.filter(|it| it.2 != [ModuleItem::Unsigned(0)]);
+        let own = own.map(|(id, place, items)| ModuleBlock {
+            place,
+            data: Opaque::new(id, items),
+            file_bytes: 0,
+        });
+        let before = keyspace.module_blocks();
+        let kept = (before.iter().filter(|block| !is_ours(block))).chain(&self.carried);
+        keyspace.set_module_blocks(kept.cloned().chain(own).collect());
+    }
+
+    /// Fills the empty catalog from the blocks. A block that cannot be read as a whole goes to `carried`.
+    pub(super) fn load(&mut self, keyspace: &Keyspace) {
+        self.carried.clear();
+        for block in keyspace.module_blocks().iter().filter(|it| is_ours(it)) {
+            let id = block.data.id();
+            let items = &mut ItemReader::new(block.data.items().to_vec());
+            let is_read = is_known(id)
+                && match id {
+                    DICTIONARIES => self.load_dictionaries(items).is_ok(),
+                    _ => self.load_indexes(keyspace, items, id.version()).is_ok(),
+                };
+            if !is_read {
+                self.carried.push(block.clone());
+            }
+        }
+    }
+
+    fn load_indexes(
+        &mut self,
+        keyspace: &Keyspace,
+        items: &mut ItemReader,
+        version: u16,
+    ) -> Result<(), Damaged> {
+        let mut names = BTreeSet::new();
+        let indexes = list(items, |items| {
+            let definition = Definition::read_from(items, version, &self.members)?;
+            let name = &definition.schema.name;
+            if self.has_index(name) || !names.insert(name.clone()) {
+                return Err(Damaged("two indexes have the same name"));
+            }
+            Ok(definition)
+        })?;
+        check_end(items)?;
+        for Definition { schema, aliases } in indexes {
+            let name = schema.name.clone();
+            (self.aliases).extend(aliases.into_iter().map(|it| (it, name.clone())));
+            // As in Redis, also after SKIPINITIALSCAN: a snapshot does not say which keys were documents.
+            self.define(keyspace, schema, true);
+            self.mark_rebuild(&name);
+        }
+        Ok(())
+    }
+
+    fn load_dictionaries(&mut self, items: &mut ItemReader) -> Result<(), Damaged> {
+        let word = |items: &mut ItemReader| Ok((string(items)?, items.double()?).0);
+        let dictionaries = list(items, |items| Ok((string(items)?, list(items, word)?)))?;
+        check_end(items)?;
+        for (name, words) in dictionaries.into_iter().filter(|it| !it.1.is_empty()) {
+            self.dictionaries.entry(name).or_default().extend(words);
+        }
+        Ok(())
+    }
+}
+
+/// The caches of the fields of an index. They end early if it is dropped.
+pub(super) fn cache_parts(shared: SharedIndex) -> impl Iterator<Item = CachePart> {
+    let (mut field, mut from) = (0, None);
+    std::iter::from_fn(move || {
+        let index = shared.borrow();
+        while !index.is_dropped() && field < index.schema().fields.len() {
+            if let Some(bytes) = (index.field_index(field)).and_then(|it| it.save_cache(&mut from))
+            {
+                let label = [format!("search:{field}:").as_bytes(), &index.schema().name].concat();
+                return Some(CachePart { label, bytes });
+            }
+            (field, from) = (field + 1, None);
+        }
+        None
+    })
+}
+
+/// The position of the field and the name of the index, if the label is one of [`cache_parts`].
+pub(super) fn read_label(label: &[u8]) -> Option<(usize, &[u8])> {
+    let mut pieces = (label.strip_prefix(b"search:")?).splitn(2, |&byte| byte == b':');
+    let field = parse_u64(pieces.next()?)?.try_into().ok()?;
+    Some((field, pieces.next()?))
+}
+
+/// Gives `out` the commands that add `words` to the dictionary `name`.
+pub(super) fn dictionary_commands<'w>(
+    name: &[u8],
+    words: impl Iterator<Item = &'w Vec<u8>>,
+    out: &mut dyn FnMut(&[&[u8]]),
+) {
+    let words: Vec<_> = words.map(Vec::as_slice).collect();
+    for some in words.chunks(WORDS_IN_COMMAND) {
+        out(&[&[b"FT.DICTADD".as_slice(), name], some].concat());
+    }
+}
+
+/// Items that are left over show that the format is another one.
+fn check_end(items: &ItemReader) -> Result<(), Damaged> {
+    match items.left() {
+        0 => Ok(()),
+        _ => Err(Damaged("items are left over")),
+    }
+}

@@ -1,0 +1,332 @@
+//! FT.AGGREGATE, and FT.CURSOR, which reads its further rows.
+
+use super::batches::{self, ShardRequest};
+use super::building;
+use super::cluster::{self, Lookup, Round};
+use super::common::{self, SINCE};
+use super::turns::{self, Kept, Stop, Turn};
+use crate::aggregate::{Aggregation, Page, Request, Side};
+use crate::catalog::{CURSORS_MAX, Catalog, Cursor, PART_IDS, SharedIndex};
+use dovetail_base::Micros;
+use dovetail_base::number::parse_u64;
+use dovetail_command::module::{self, state};
+use dovetail_command::options::is;
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_resp::Args;
+use dovetail_seam::index::Progress;
+use std::any::Any;
+use std::rc::Rc;
+
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.aggregate", -2, aggregate)
+        .of(Group::Search, SINCE, "O(N) for N matching documents; O(N log(N)) if all are sorted or returned")
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .doc(
+            "index query [VERBATIM] [ADDSCORES] [SCORER scorer] [LOAD <* | count field [AS name] ...> | \
+             GROUPBY count [property ...] [REDUCE function count [argument ...] [AS name] ...] | \
+             SORTBY count property [ASC | DESC] ... [MAX rows] | APPLY expression [AS name] | FILTER expression | \
+             LIMIT offset rows] ... [WITHCOUNT] [WITHCURSOR [COUNT rows] [MAXIDLE milliseconds]] [TIMEOUT milliseconds] \
+             [PARAMS count name value [name value ...]] [DIALECT dialect]",
+            "Groups, sorts and transforms the documents that match a query.",
+        ),
+    Spec::new("ft.cursor", -4, cursor)
+        .of(Group::Search, SINCE, "O(N) for N returned rows")
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .doc(
+            "<READ index cursor [COUNT rows] | DEL index cursor>",
+            "Returns the next rows of an aggregation, or deletes its cursor.",
+        ),
+];
+
+/// An aggregation that works on a reply.
+pub(super) struct Running {
+    pub(super) aggregation: Box<Aggregation>,
+    pub(super) page: Page,
+    /// The id of its cursor, if it has one already.
+    id: Option<u64>,
+    /// The request to the shards that a coordinator has begun.
+    round: Option<(ShardRequest, Round)>,
+    /// The request is FT.CURSOR DEL.
+    is_deleted: bool,
+    /// The error of a failed aggregation. It is replied after the shards were told to drop their rows.
+    failure: Option<CmdError>,
+}
+
+impl Running {
+    /// Waits until the index that argument 1 names is built. The query is the argument at `from`.
+    pub(super) fn await_index(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        from: usize,
+        kept: &mut Kept,
+    ) -> Turn {
+        building::await_index(ctx, args.get(1), kept, |ctx| {
+            Request::read(args, from, usize::MAX, &ctx.budget(args))
+                .ok()?
+                .timeout_ms()
+        })
+    }
+
+    /// Begins an aggregation of the index that argument 1 names. The query is the argument at `from`.
+    pub(super) fn start(ctx: &mut Ctx<'_>, args: &Args<'_>, from: usize) -> Result<Self, CmdError> {
+        let index = common::open(ctx, args.get(1), common::no_such_index)?;
+        Self::on(ctx, index, args, from, Side::Whole)
+    }
+
+    /// Begins one `side` of an aggregation of `index`.
+    pub(super) fn on(
+        ctx: &mut Ctx<'_>,
+        index: SharedIndex,
+        args: &Args<'_>,
+        from: usize,
+        side: Side,
+    ) -> Result<Self, CmdError> {
+        let rows_max = usize::try_from(ctx.config.search.max_aggregate_results);
+        let budget = common::query_budget(ctx, args);
+        let request = Request::read(args, from, rows_max.unwrap_or(usize::MAX), &budget);
+        let request = request.map_err(CmdError::text)?;
+        let mut room = ctx.reply.buf.most();
+        if request.paging.is_some() {
+            let catalog = state::<Catalog>(ctx);
+            let cursors = &catalog.borrow().cursors;
+            let is_at_most = cursors.count_of(&index.borrow().schema().name) >= CURSORS_MAX;
+            if is_at_most && side != Side::Shard {
+                return Err(CmdError::fixed("Too many cursors allocated for index"));
+            }
+            // Cursors outlast their clients, so all of them share the room of one reply.
+            room = room.saturating_sub(cursors.bytes());
+        }
+        let aggregation = Aggregation::start(ctx, index, request, side, room, budget);
+        let aggregation = Box::new(aggregation.map_err(CmdError::text)?);
+        Ok(Self::of(ctx, aggregation, None))
+    }
+
+    /// Begins the next page of `aggregation`.
+    pub(super) fn of(ctx: &Ctx<'_>, aggregation: Box<Aggregation>, id: Option<u64>) -> Self {
+        let rows = aggregation.paging.map_or(usize::MAX, |paging| paging.count);
+        Self {
+            aggregation,
+            page: Page::new(&ctx.reply, rows),
+            id,
+            round: None,
+            is_deleted: false,
+            failure: None,
+        }
+    }
+
+    /// Works on the page: for one time slice, or to its end if the request cannot be suspended.
+    pub(super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Result<Progress, CmdError> {
+        // The rules of the user may have changed since the last slice.
+        common::check_use(ctx, self.aggregation.index.borrow().schema())?;
+        let mut steps = turns::steps(ctx, &self.aggregation.index);
+        let progress = self.aggregation.advance(ctx, &mut self.page, &mut steps)?;
+        if progress == Progress::More {
+            self.aggregation.before_pause(ctx);
+        }
+        Ok(progress)
+    }
+
+    /// Frees the rows that it still holds, without a pause.
+    pub(super) fn discard(self, ctx: &Ctx<'_>) {
+        let catalog = state::<Catalog>(ctx);
+        catalog.borrow_mut().cursors.discard(self.aggregation);
+    }
+
+    /// Stores the aggregation as a cursor that may be idle for `idle`. It gets the first free id from `id` on, which is
+    /// returned.
+    pub(super) fn park(self, ctx: &Ctx<'_>, id: u64, idle: Micros) -> u64 {
+        let index = Rc::clone(&self.aggregation.index);
+        let name = index.borrow().schema().name.clone();
+        let cursor = Cursor {
+            index,
+            name,
+            owner: ctx.user().map(|user| user.name().into()),
+            deadline: ctx.now.monotonic.plus(idle),
+            remainder: self.aggregation,
+        };
+        state::<Catalog>(ctx).borrow_mut().cursors.park(id, cursor)
+    }
+
+    /// Does the work of a time slice, and replies if the page is complete.
+    fn run(mut self, ctx: &mut Ctx<'_>) -> Outcome {
+        match (self.turn(ctx), self.failure.clone()) {
+            (Ok(()), None) => self.reply(ctx),
+            (Err(pause @ (Stop::UsedUp | Stop::Waits)), _) => return pause.outcome(ctx, self),
+            (Err(Stop::Failed(error)), None)
+                if !self.aggregation.open_shards().is_empty() && module::may_suspend(ctx) =>
+            {
+                let round = ShardRequest::End.to_round(&mut self.aggregation, ctx.now.monotonic);
+                (self.round, self.failure) = (Some((ShardRequest::End, round)), Some(error));
+                module::suspend(ctx, self);
+            }
+            (_, Some(error)) | (Err(Stop::Failed(error)), None) => {
+                self.discard(ctx);
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    /// Does the work of a time slice. After `Ok`, the page is complete.
+    fn turn(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+        if self.aggregation.side == Side::Whole && !self.is_deleted && cluster::is_spread(ctx) {
+            // A cursor from the time when this node was the only shard would miss the documents that have left.
+            return Err(batches::GONE.into());
+        }
+        if let Some((shard_request, round)) = &mut self.round {
+            match round.advance(ctx) {
+                // An error does not matter here: a shard that has missed `END` drops its rows after a timeout.
+                Ok(_) | Err(Stop::Failed(_)) if *shard_request == ShardRequest::End => {
+                    return Ok(());
+                }
+                answers => batches::receive(self, answers?)?,
+            }
+        }
+        let is_done = self.is_deleted || self.advance(ctx)? == Progress::Done;
+        let (has_ended, now) = (is_done && !self.page.is_full(), ctx.now.monotonic);
+        let shard_request = ShardRequest::of(&self.aggregation, has_ended, now);
+        self.round = shard_request.map(|shard_request| {
+            (
+                shard_request,
+                shard_request.to_round(&mut self.aggregation, now),
+            )
+        });
+        match shard_request {
+            Some(_) if !module::may_suspend(ctx) => self.turn(ctx),
+            None if is_done => Ok(()),
+            _ => Err(Stop::UsedUp),
+        }
+    }
+
+    /// Replies with the page. If more rows may follow, the aggregation waits as a cursor.
+    fn reply(mut self, ctx: &mut Ctx<'_>) {
+        if self.is_deleted {
+            ctx.reply.ok();
+            return self.discard(ctx);
+        }
+        let Some(paging) = self.aggregation.paging else {
+            self.page.reply(false, &mut ctx.reply);
+            return self.discard(ctx);
+        };
+        ctx.reply.array(2);
+        self.page.reply(false, &mut ctx.reply);
+        if !self.page.is_full() {
+            ctx.reply.integer(0);
+            return self.discard(ctx);
+        }
+        let id = self.id.unwrap_or_else(|| 1 + ctx.rng.below(1 << 30));
+        let id = self.park(ctx, id, paging.idle);
+        ctx.reply.unsigned(id);
+    }
+}
+
+fn aggregate(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let is_spread = cluster::is_spread(ctx);
+    if !is_spread && cluster::is_behind(ctx) {
+        return Ok(());
+    }
+    if let Some(running) = module::resume::<Running>(ctx) {
+        if is_spread && running.aggregation.side == Side::Whole {
+            // The aggregation began when this node was the only shard. Documents may have moved away since, so start
+            // again.
+            running.discard(ctx);
+        } else {
+            return running.run(ctx);
+        }
+    }
+    if !is_spread {
+        let mut kept: Kept = module::resume(ctx).flatten();
+        return match Running::await_index(ctx, args, 2, &mut kept) {
+            Ok(()) => Running::start(ctx, args, 2)?.run(ctx),
+            Err(stop) => stop.outcome(ctx, kept),
+        };
+    }
+    let mut lookup = module::resume(ctx).unwrap_or_else(|| Lookup::new(args.get(1)));
+    let index = match lookup.advance(ctx) {
+        Ok(index) => index.ok_or_else(|| common::no_such_index(args.get(1)))?,
+        Err(stop) => return stop.outcome(ctx, lookup),
+    };
+    let mut running = Running::on(ctx, index, args, 2, Side::Coordinator)?;
+    let round = batches::first_round(ctx, args, &mut running.aggregation);
+    running.round = Some((ShardRequest::Rows, round));
+    running.run(ctx)
+}
+
+fn cursor(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if let Some(running) = module::resume::<Running>(ctx) {
+        return running.run(ctx);
+    }
+    let id = parse_u64(args.get(3)).ok_or(CmdError::fixed("Bad cursor ID"))?;
+    // No cursor has the id 0, and those of shards are not for clients.
+    let id = if id < PART_IDS { id } else { 0 };
+    match args.get(1) {
+        word if is(word, "READ") => read(ctx, args, id),
+        word if is(word, "DEL") => {
+            let aggregation = take(ctx, id, CmdError::fixed("Cursor does not exist"))?;
+            let mut running = Running::of(ctx, aggregation, None);
+            running.is_deleted = true;
+            running.run(ctx)
+        }
+        // Cursors are deleted as soon as they have been idle for too long, so there are none to collect.
+        word if is(word, "GC") => {
+            ctx.reply.integer(0);
+            Ok(())
+        }
+        _ => Err(CmdError::fixed("Unknown subcommand")),
+    }
+}
+
+/// FT.CURSOR READ.
+fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, id: u64) -> Outcome {
+    let count = match args.len() {
+        4 => 0,
+        6 if is(args.get(4), "COUNT") => {
+            let count = parse_u64(args.get(5)).and_then(|count| usize::try_from(count).ok());
+            count.ok_or(CmdError::fixed("Bad value for COUNT"))?
+        }
+        _ => return Err(CmdError::Syntax),
+    };
+    if cluster::is_spread(ctx) {
+        // Check this before the cursor is taken, so that an error does not delete the cursor.
+        cluster::reachable(ctx)?;
+    }
+    let mut aggregation = take(ctx, id, CmdError::fixed("Cursor not found"))?;
+    if let Some(paging) = aggregation.paging.as_mut().filter(|_| count > 0) {
+        paging.count = count;
+    }
+    let running = Running::of(ctx, aggregation, Some(id));
+    if running.aggregation.index.borrow().is_dropped() {
+        running.discard(ctx);
+        return Err(CmdError::fixed(
+            "The index was dropped while the cursor was idle",
+        ));
+    }
+    running.run(ctx)
+}
+
+/// Takes a cursor out of the table, for the user who has opened it and may still use its index. As in Redis, the index
+/// that the request names plays no part.
+pub(super) fn take(
+    ctx: &Ctx<'_>,
+    id: u64,
+    missing: CmdError,
+) -> Result<Box<Aggregation>, CmdError> {
+    let catalog = state::<Catalog>(ctx);
+    let cursors = &mut catalog.borrow_mut().cursors;
+    if let Some(cursor) = cursors.get(id).filter(|it| !it.index.borrow().is_dropped()) {
+        common::check_use(ctx, cursor.index.borrow().schema())?;
+        cursor.index.borrow_mut().count_use(ctx.now.monotonic);
+    }
+    let user = ctx.user().map(|user| user.name());
+    if cursors
+        .get(id)
+        .is_some_and(|it| it.owner.as_deref() != user)
+    {
+        return Err(missing);
+    }
+    let remainder = cursors.take(id).map(|it| it as Box<dyn Any>);
+    remainder.and_then(|it| it.downcast().ok()).ok_or(missing)
+}

@@ -1,0 +1,188 @@
+//! FT.AGGREGATE in a cluster: how the coordinator gets rows from the shards, in batches.
+//!
+//! Between two batches, the aggregation of a shard waits as a cursor. Its id follows from a token of the coordinator
+//! and from the shard's slots. Each batch has the next token, so none is lost by a repeated request, or given for other
+//! slots.
+
+use super::aggregate::{Running, take};
+use super::cluster::{Answers, BAD_ANSWER, Round};
+use super::common;
+use super::turns::{Kept, Turn, pause, resumed};
+use crate::aggregate::{Aggregation, Batch, Page, Side};
+use crate::catalog::{Catalog, PART_IDS};
+use dovetail_base::Micros;
+use dovetail_base::number::parse_u64;
+use dovetail_command::module::shards::NodeId;
+use dovetail_command::module::{shards, state};
+use dovetail_command::options::is;
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_resp::{Args, Value};
+use dovetail_seam::index::Progress;
+
+/// A batch ends with the row that brings it to this many bytes.
+const BATCH_BYTES: usize = 32 << 10;
+/// A shard keeps its cursor this much longer than the coordinator keeps the client's cursor.
+const PATIENCE: Micros = Micros::from_secs(120);
+/// A coordinator that has asked for no rows for this time sends `WAIT`, so that the shards keep their cursors.
+const SILENCE_MAX: Micros = Micros::from_secs(30);
+/// A shard with this many cursors begins no further aggregation.
+const PARTS_MAX: usize = 16_384;
+
+/// The error for a cursor that has lost the rows of a shard.
+pub(super) const GONE: CmdError = CmdError::fixed(
+    "ERR a shard no longer has the rows of this aggregation: its slots have changed, or it has waited too long",
+);
+
+/// What a coordinator wants of the shards that have more rows.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ShardRequest {
+    /// The next batch.
+    Rows,
+    /// No rows yet, but the shards must keep their cursors.
+    Wait,
+    /// The shards must drop their rows.
+    End,
+}
+
+impl ShardRequest {
+    const ALL: [(Self, &str); 3] = [
+        (Self::Rows, "MORE"),
+        (Self::Wait, "WAIT"),
+        (Self::End, "END"),
+    ];
+
+    /// What the coordinator must ask now, if anything. `has_ended` says that `aggregation` needs no more rows.
+    pub(super) fn of(aggregation: &Aggregation, has_ended: bool, now: Micros) -> Option<Self> {
+        match aggregation.open_shards().is_empty() {
+            true => None,
+            false if has_ended => Some(Self::End),
+            false if aggregation.wants_rows() => Some(Self::Rows),
+            false => (now >= aggregation.asked_at.plus(SILENCE_MAX)).then_some(Self::Wait),
+        }
+    }
+
+    /// The round that sends this wish to the shards.
+    pub(super) fn to_round(self, aggregation: &mut Aggregation, now: Micros) -> Round {
+        let name = aggregation.index.borrow().schema().name.clone();
+        let (token, shard_request) = (aggregation.token.to_string(), Self::ALL[self as usize].1);
+        (aggregation.token, aggregation.asked_at) = (aggregation.token.wrapping_add(1), now);
+        let words = vec![b"ROWS".to_vec(), name, token.into(), shard_request.into()];
+        Round::new(words, Some(aggregation.open_shards()))
+    }
+}
+
+/// The round that begins the aggregation `args` on all shards, with the defaults of this node.
+pub(super) fn first_round(ctx: &mut Ctx<'_>, args: &Args<'_>, of: &mut Aggregation) -> Round {
+    (of.token, of.asked_at) = (ctx.rng.bits(), ctx.now.monotonic);
+    let config = &ctx.config.search;
+    let numbers = [of.token, of.loads, config.default_dialect.into()].map(|it| it.to_string());
+    let [token, loads, dialect] = numbers.each_ref().map(String::as_bytes);
+    let name = of.index.borrow().schema().name.clone();
+    let head = [b"AGGREGATE", &name[..], token, loads, args.get(2)];
+    let scorer = config.default_scorer.word().as_bytes();
+    let defaults = [b"DIALECT", dialect, b"SCORER", scorer];
+    let words = head.into_iter().chain(defaults).chain(args.iter_from(3));
+    Round::new(words.map(Vec::from).collect(), None)
+}
+
+/// Gives a coordinator the `answers` of a round.
+pub(super) fn receive(running: &mut Running, answers: Answers) -> Outcome {
+    for (from, answer) in answers {
+        let batch = batch_of(from, answer).ok_or(BAD_ANSWER)?;
+        running.aggregation.receive(batch, &mut running.page)?;
+    }
+    Ok(())
+}
+
+/// Reads what [`Page::reply_batch`] has written.
+fn batch_of(from: NodeId, answer: Value) -> Option<Batch> {
+    use Value::{Array, Bulk, Integer};
+    let Array(parts) = answer else { return None };
+    let parts: [Value; 3] = parts.try_into().ok()?;
+    let [Integer(hits @ 0..), Integer(more), Bulk(rows)] = parts else {
+        return None;
+    };
+    Some(Batch {
+        from,
+        hits: hits.cast_unsigned(),
+        has_more: more != 0,
+        rows,
+    })
+}
+
+/// The id of the cursor for the token in argument 2. With `later` = 1, the id for the token of the next request.
+fn cursor_id(ctx: &Ctx<'_>, args: &Args<'_>, later: u64) -> Result<u64, CmdError> {
+    let token = parse_u64(args.get(2)).ok_or(CmdError::NotInteger)?;
+    Ok(PART_IDS + (token.wrapping_add(later) ^ shards::own_slots(ctx)) % PART_IDS)
+}
+
+/// `AGGREGATE index token loads query ...`: the first batch.
+pub(super) fn first_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let id = cursor_id(ctx, args, 0)?;
+    Running::await_index(ctx, args, 4, kept)?;
+    if let Some(running) = resumed(kept) {
+        return work(ctx, running, id, kept);
+    }
+    let catalog = state::<Catalog>(ctx);
+    if catalog.borrow().cursors.len_with_parts() >= PARTS_MAX {
+        return Err(CmdError::fixed("ERR a shard has too many aggregations").into());
+    }
+    // A cursor with this id exists if the coordinator repeats a round that another shard has refused.
+    if let Ok(earlier) = take(ctx, id, GONE) {
+        catalog.borrow_mut().cursors.discard(earlier);
+    }
+    let index = common::open(ctx, args.get(1), common::no_such_index)?;
+    let mut running = Running::on(ctx, index, args, 4, Side::Shard)?;
+    if parse_u64(args.get(3)) != Some(running.aggregation.loads) {
+        let text =
+            "ERR the shards have different fields in this index; repeat FT.ALTER if it has failed";
+        return Err(CmdError::fixed(text).into());
+    }
+    running.page = Page::for_batch(&ctx.reply, BATCH_BYTES);
+    work(ctx, running, id, kept)
+}
+
+/// `ROWS index token shard_request`: a further batch, which may be empty.
+pub(super) fn next_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    if let Some(running) = resumed(kept) {
+        let cursor = cursor_id(ctx, args, 1)?;
+        return work(ctx, running, cursor, kept);
+    }
+    let shard_request = ShardRequest::ALL
+        .into_iter()
+        .find(|it| is(args.get(3), it.1));
+    let shard_request = shard_request.ok_or(CmdError::Syntax)?.0;
+    let mut running = Running::of(ctx, take(ctx, cursor_id(ctx, args, 0)?, GONE)?, None);
+    if shard_request == ShardRequest::End {
+        running.discard(ctx);
+        ctx.reply.ok();
+        return Ok(());
+    }
+    let bytes = if shard_request == ShardRequest::Rows {
+        BATCH_BYTES
+    } else {
+        0
+    };
+    running.page = Page::for_batch(&ctx.reply, bytes);
+    let cursor = cursor_id(ctx, args, 1)?;
+    work(ctx, running, cursor, kept)
+}
+
+/// Does one time slice of a batch. If more rows may follow the batch, the aggregation then waits as the cursor `id`.
+fn work(ctx: &mut Ctx<'_>, mut running: Running, id: u64, kept: &mut Kept) -> Turn {
+    match running.advance(ctx) {
+        Ok(Progress::More) => return pause(kept, running),
+        Ok(Progress::Done) => running.page.reply_batch(&mut ctx.reply),
+        Err(error) => {
+            running.discard(ctx);
+            return Err(error.into());
+        }
+    }
+    if running.page.is_full() {
+        let idle = running.aggregation.paging.map(|it| it.idle);
+        running.park(ctx, id, idle.unwrap_or_default().plus(PATIENCE));
+    } else {
+        running.discard(ctx);
+    }
+    Ok(())
+}

@@ -1,0 +1,170 @@
+//! Finds the definition of an index, and copies it to shards that lack it, such as a new node.
+
+use super::super::common;
+use super::super::turns::{Kept, Turn};
+use super::caller::refuse_all_but_nodes;
+use super::exchange::{Answers, BAD_ANSWER, Exchange, reachable, without_errors};
+use super::part::INTERNAL;
+use crate::catalog::{Catalog, Definition, Handover, SharedIndex};
+use dovetail_command::acl::KeyAccess;
+use dovetail_command::module::{shards, state};
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_resp::{Args, Value};
+
+/// The search for an index by its name or an alias.
+pub(in super::super) struct Lookup {
+    /// Asks for the definition, and later sends the copies.
+    exchange: Exchange,
+    trusts_own: bool,
+    copies: bool,
+    found: Option<SharedIndex>,
+}
+
+impl Lookup {
+    /// A lookup that asks the shards only if this node lacks the index.
+    pub(in super::super) fn new(name: &[u8]) -> Self {
+        Self {
+            trusts_own: true,
+            ..Self::on_shards(name, true)
+        }
+    }
+
+    /// A lookup that asks all shards. With `copies`, it also sends the definition to the shards that lack it.
+    pub(super) fn on_shards(name: &[u8], copies: bool) -> Self {
+        Self {
+            exchange: Exchange::new(vec![b"DEFINITION".to_vec(), name.to_vec()], None),
+            trusts_own: false,
+            copies,
+            found: None,
+        }
+    }
+
+    /// Continues. Returns the index if any shard has it, after a check of the client's ACL rules. Use only its schema:
+    /// the index may be an empty one that is not in the catalog.
+    pub(in super::super) fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn<Option<SharedIndex>> {
+        // A primary without slots does not learn of changes, so its own definitions may be out of date.
+        if std::mem::take(&mut self.trusts_own) && !shards::served_slots(ctx).is_empty() {
+            reachable(ctx)?;
+            let own = state::<Catalog>(ctx)
+                .borrow()
+                .resolve(self.exchange.subject());
+            if let Some(index) = own {
+                common::check_use(ctx, index.borrow().schema())?;
+                return Ok(Some(index));
+            }
+        }
+        loop {
+            let answers = without_errors(self.exchange.advance(ctx)?)?;
+            if self.found.is_some() || !self.take_definition(ctx, answers)? {
+                return Ok(self.found.take());
+            }
+        }
+    }
+
+    /// Takes the first definition in `answers`. Returns whether copies of it are to be sent.
+    fn take_definition(&mut self, ctx: &Ctx<'_>, answers: Answers) -> Result<bool, CmdError> {
+        let (lacking, having): (Answers, Answers) =
+            answers.into_iter().partition(|it| it.1 == Value::Null);
+        let words = match having.into_iter().next() {
+            Some((_, Value::Array(words))) => words,
+            Some(_) => return Err(BAD_ANSWER),
+            None => return Ok(false),
+        };
+        let mut request = vec![b"COPY".to_vec(), self.exchange.subject().to_vec()];
+        for word in words {
+            let Value::Bulk(word) = word else {
+                return Err(BAD_ANSWER);
+            };
+            request.push(word);
+        }
+        let catalog = state::<Catalog>(ctx);
+        let members = &catalog.borrow().members;
+        let definition = Definition::from_words(request[2..].iter().map(Vec::as_slice), members);
+        let definition = definition.ok_or(BAD_ANSWER)?;
+        common::check_use(ctx, &definition.schema)?;
+        self.found = Some(definition.into_empty_index(members));
+        let lacking: Vec<_> = lacking.into_iter().map(|it| it.0).collect();
+        let sends = self.copies && !lacking.is_empty();
+        self.exchange = Exchange::new(request, Some(lacking));
+        Ok(sends)
+    }
+}
+
+/// `DEFINITION name`: the arguments of a [`Definition`], or null.
+pub(super) fn definition_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    match catalog.resolve(args.get(1)) {
+        Some(index) => {
+            let index = index.borrow();
+            common::check_use(ctx, index.schema())?;
+            ctx.reply.bulks(catalog.definition_words(index.schema()));
+        }
+        None => ctx.reply.null(),
+    }
+    Ok(())
+}
+
+/// The row of the command that [`ModuleState::handover`](dovetail_command::module::ModuleState::handover) sends.
+pub(in super::super) const SPECS: &[Spec] = &[Spec::new("ft._shardcopy", -3, take_handover)
+    .of(Group::Search, common::SINCE, "O(N) for N indexes")
+    .flags(Flags::WRITE)
+    .categories(INTERNAL)
+    .doc(
+        "item [item ...]",
+        "Internal: gives a node of a cluster the definitions of search that it lacks.",
+    )];
+
+fn take_handover(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    refuse_all_but_nodes(ctx)?;
+    let catalog = state::<Catalog>(ctx);
+    let handover = Handover::from_words(args.iter_from(1), &catalog.borrow().members);
+    let handover = handover.ok_or(CmdError::Syntax)?;
+    for definition in &handover.definitions {
+        check_creator(ctx, definition)?;
+    }
+    for (name, _) in &handover.dictionaries {
+        common::check_dictionary(ctx, name, KeyAccess::WRITE)?;
+    }
+    let has_changed = catalog.borrow_mut().take_handover(ctx, handover);
+    if has_changed {
+        common::definitions_changed(ctx);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Checks the ACL rules of a caller who has sent `definition`, and thus defines an index.
+fn check_creator(ctx: &mut Ctx<'_>, definition: &Definition) -> Outcome {
+    let command = ctx.command;
+    ctx.command = ctx.commands.find_full(b"ft.create").unwrap_or(command);
+    let rights = common::check_rights(ctx, &definition.schema, true);
+    ctx.command = command;
+    rights
+}
+
+/// `COPY name word ...`: takes a [`Definition`] that has this name or alias.
+pub(super) fn copy_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    let catalog = state::<Catalog>(ctx);
+    let definition = Definition::from_words(args.iter_from(2), &catalog.borrow().members);
+    let definition = definition.ok_or(CmdError::Syntax)?;
+    if ctx.command_name() == "ft._shard" {
+        check_creator(ctx, &definition)?;
+    }
+    // CLIENT PAUSE WRITE does not hold back a query, so the pause must be checked here.
+    if ctx.server.are_writes_paused() {
+        let text = "TRYAGAIN a shard lacks the index, and its writes are paused";
+        return Err(CmdError::fixed(text).into());
+    }
+    let has_changed = catalog.borrow_mut().take_copy(ctx, definition);
+    if has_changed {
+        ctx.propagation.force();
+        common::definitions_changed(ctx);
+    }
+    if catalog.borrow().resolve(args.get(1)).is_none() {
+        let text = b": no such index on a shard that has just dropped it; drop it on all";
+        return Err(CmdError::Bytes([args.get(1), text].concat().into()).into());
+    }
+    ctx.reply.ok();
+    Ok(())
+}

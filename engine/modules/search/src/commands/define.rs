@@ -1,0 +1,326 @@
+//! The commands that define indexes, their aliases and their synonyms.
+//!
+//! The AOF and the replicas get the forms that begin with `FT._`, as from Redis. They answer OK if the change was made
+//! before.
+
+use super::common::{self, SINCE, UNKNOWN_INDEX};
+use super::{building, cluster, spelling};
+use crate::catalog::Catalog;
+use crate::schema::{Field, Schema};
+use crate::text::lower;
+use dovetail_base::DbIndex;
+use dovetail_command::budget::ELEMENT_BYTES;
+use dovetail_command::module::{may_suspend, state, suspend};
+use dovetail_command::options::is;
+use dovetail_command::rows::GROW;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Options, Outcome, Spec};
+use dovetail_resp::Args;
+use dovetail_seam::index::Progress;
+
+const CREATE: &str = "index [ON <HASH | JSON>] [PREFIX count prefix [prefix ...]] [FILTER expression] [LANGUAGE language] \
+    [LANGUAGE_FIELD field] [SCORE score] [SCORE_FIELD field] [PAYLOAD_FIELD field] [MAXTEXTFIELDS] [TEMPORARY seconds] \
+    [NOOFFSETS] [NOHL] [NOFIELDS] [NOFREQS] [STOPWORDS count [word [word ...]]] [SKIPINITIALSCAN] \
+    SCHEMA field [AS name] <TEXT | TAG | NUMERIC | GEO | GEOSHAPE | VECTOR> [option [option ...]]";
+const ALTER: &str = "index [SKIPINITIALSCAN] SCHEMA ADD field [AS name] type [option [option ...]]";
+const SCANS: &str = "O(K) for K fields; the keys are indexed in the background";
+const DELETES: &str = "O(1), or O(N) if N documents are deleted";
+
+/// The row of a command that changes a definition.
+const fn row(name: &'static str, arity: i16, cost: &'static str, flags: Flags) -> Spec {
+    Spec::new(name, arity, cluster::change)
+        .of(Group::Search, SINCE, cost)
+        .flags(flags)
+}
+
+pub(super) const SPECS: &[Spec] = &[
+    row("ft.create", -5, SCANS, GROW).doc(
+        CREATE,
+        "Creates an index of the hashes or JSON documents with some prefixes.",
+    ),
+    row("ft._createifnx", -5, SCANS, GROW).doc(CREATE, "Creates an index unless it exists."),
+    row("ft.alter", -5, SCANS, GROW).doc(ALTER, "Adds fields to an index."),
+    row("ft._alterifnx", -5, SCANS, GROW).doc(
+        ALTER,
+        "Adds fields to an index unless it has the first of them.",
+    ),
+    row("ft.dropindex", -2, DELETES, Flags::WRITE)
+        .doc("index [DD]", "Deletes an index, and with DD its documents."),
+    row("ft._dropindexifx", -2, DELETES, Flags::WRITE)
+        .doc("index [DD]", "Deletes an index if it exists."),
+    row("ft.drop", -2, DELETES, Flags::WRITE).doc(
+        "index [KEEPDOCS]",
+        "Deletes an index, and without KEEPDOCS its documents.",
+    ),
+    row("ft._dropifx", -2, DELETES, Flags::WRITE).doc(
+        "index [KEEPDOCS]",
+        "Deletes an index and its documents if it exists.",
+    ),
+    row("ft.aliasadd", 3, "O(1)", GROW).doc("alias index", "Gives an index another name."),
+    row("ft._aliasaddifnx", 3, "O(1)", GROW).doc("alias index", "Adds an alias unless it exists."),
+    row("ft.aliasupdate", 3, "O(1)", GROW).doc(
+        "alias index",
+        "Adds an alias, or moves it to another index.",
+    ),
+    row("ft.aliasdel", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias."),
+    row("ft._aliasdelifx", 2, "O(1)", Flags::WRITE).doc("alias", "Deletes an alias if it exists."),
+    row("ft.synupdate", -4, "O(N) for N synonyms", GROW).doc(
+        "index group [SKIPINITIALSCAN] word [word ...]",
+        "Adds words to a group of synonyms.",
+    ),
+    Spec::new("ft.syndump", 2, dump_synonyms)
+        .of(Group::Search, SINCE, "O(N) for N synonyms")
+        .flags(Flags::READONLY)
+        .doc(
+            "index",
+            "Returns the synonyms of an index, each with its groups.",
+        ),
+];
+
+/// The errors that say that a change was made before.
+const INDEX_EXISTS: &str = "Index already exists";
+const NO_INDEX: &str = "Unknown Index name";
+const ALIAS_EXISTS: &str = "Alias already exists";
+const NO_ALIAS: &str = "Alias does not exist";
+
+/// Makes the change of the running command on this node.
+pub(super) fn apply(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let handler = match ctx.command_name() {
+        "ft.create" | "ft._createifnx" => create,
+        "ft.alter" | "ft._alterifnx" => alter,
+        "ft.dropindex" | "ft._dropindexifx" | "ft.drop" | "ft._dropifx" => drop_index,
+        "ft.aliasadd" | "ft._aliasaddifnx" => add_alias,
+        "ft.aliasupdate" => update_alias,
+        "ft.aliasdel" | "ft._aliasdelifx" => delete_alias,
+        "ft.synupdate" => update_synonyms,
+        "ft.dictadd" => spelling::add,
+        "ft.dictdel" => spelling::remove,
+        _ => return Err(CmdError::Syntax),
+    };
+    handler(ctx, args)
+}
+
+/// Whether the `error` of a shard says that it has made the change before.
+pub(super) fn says_unchanged(error: &[u8]) -> bool {
+    let known = [INDEX_EXISTS, NO_INDEX, ALIAS_EXISTS, NO_ALIAS];
+    known.iter().any(|it| error.starts_with(it.as_bytes())) || error.starts_with(b"Duplicate field")
+}
+
+/// Ends a command whose change was made before: with OK in the forms that begin with `FT._`, or else with `error`.
+fn unchanged(ctx: &mut Ctx<'_>, error: CmdError) -> Outcome {
+    if !ctx.command_name().starts_with("ft._") {
+        return Err(error);
+    }
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// Ends a command that has changed a definition. It is propagated under the name `command`.
+fn changed(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
+    let words = [command.as_bytes()].into_iter().chain(args.iter_from(1));
+    ctx.propagate_as(&words.collect::<Vec<_>>());
+    if ctx.server.is_loading() {
+        state::<Catalog>(ctx).borrow().mark_rebuild(args.get(1));
+    }
+    common::definitions_changed(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+/// PHONETIC is not implemented. It is accepted from a primary or the AOF all the same, because otherwise the whole
+/// index would be lost.
+fn refuse_phonetic(ctx: &Ctx<'_>, fields: &[Field]) -> Outcome {
+    if fields.iter().any(Field::is_phonetic) && !ctx.replays_records() {
+        return Err(CmdError::fixed("PHONETIC is not supported"));
+    }
+    Ok(())
+}
+
+fn create(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if ctx.db != DbIndex(0) {
+        return Err(CmdError::fixed("Cannot create index on db != 0"));
+    }
+    let (catalog, name) = (state::<Catalog>(ctx), args.get(1));
+    if catalog.borrow().has_index(name) {
+        return unchanged(ctx, CmdError::fixed(INDEX_EXISTS));
+    }
+    let schema = Schema::parse(name, &mut Options::from(args, 2), &catalog.borrow().members);
+    let schema = schema.map_err(CmdError::text)?;
+    refuse_phonetic(ctx, &schema.fields)?;
+    common::check_rights(ctx, &schema, schema.temporary_ms.is_some())?;
+    if catalog.borrow().aliases.contains_key(name) {
+        // The new index will get the queries for the alias of the same name. So the client must be allowed to use the
+        // alias's index.
+        open_aliased(ctx, name)?;
+    }
+    let scans = !schema.options.skip_initial_scan;
+    catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+    changed(ctx, args, "FT._CREATEIFNX")
+}
+
+fn alter(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    let mut words = Options::from(args, 2);
+    let scans = !words.take("SKIPINITIALSCAN");
+    if !words.take("SCHEMA") {
+        return Err(CmdError::fixed("ALTER must be followed by SCHEMA"));
+    }
+    if !words.take("ADD") {
+        return Err(CmdError::fixed("Unknown action passed to ALTER SCHEMA"));
+    }
+    let mut first = words;
+    let path = first.next().ok_or(CmdError::fixed("No fields provided"))?;
+    let name = first.take("AS").then(|| first.next()).flatten();
+    let name = name.unwrap_or(path);
+    let is_known = index.borrow().schema().field(name).is_some();
+    let catalog = state::<Catalog>(ctx);
+    let schema = (index.borrow().schema()).with_fields(&mut words, &catalog.borrow().members);
+    match schema.map_err(CmdError::text) {
+        Ok(schema) => {
+            refuse_phonetic(ctx, &schema.fields[index.borrow().schema().fields.len()..])?;
+            catalog.borrow_mut().define(ctx.keyspace, schema, scans);
+        }
+        Err(error) if is_known => return unchanged(ctx, error),
+        Err(error) => return Err(error),
+    }
+    changed(ctx, args, "FT._ALTERIFNX")
+}
+
+fn drop_index(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() > 3 {
+        return Err(ctx.arity_error());
+    }
+    let catalog = state::<Catalog>(ctx);
+    if catalog.borrow().resolve(args.get(1)).is_none() {
+        return unchanged(ctx, CmdError::fixed(NO_INDEX));
+    }
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    let name = index.borrow().schema().name.clone();
+    let is_temporary = index.borrow().schema().temporary_ms.is_some();
+    let has = |option| args.try_get(2).is_some_and(|word| is(word, option));
+    let deletes = if ctx.command_name().contains("dropindex") {
+        has("DD")
+    } else {
+        !has("KEEPDOCS")
+    };
+    let deletes = (deletes || is_temporary) && !has("_FORCEKEEPDOCS");
+    common::check_rights(ctx, index.borrow().schema(), deletes)?;
+    if deletes && cluster::is_behind(ctx) {
+        return Ok(());
+    }
+    if deletes && may_suspend(ctx) && catalog.borrow_mut().thin_out(ctx, &index) == Progress::More {
+        suspend(ctx, ());
+        return Ok(());
+    }
+    if deletes && ctx.replays_records() {
+        catalog.borrow_mut().finish_scan(ctx.keyspace, &index);
+    } else if deletes && !may_suspend(ctx) {
+        let built = building::await_index(ctx, &name, &mut None, |_| None);
+        built.or_else(|stop| stop.outcome(ctx, ()))?;
+    }
+    (catalog.borrow_mut()).drop_index(ctx, &name, deletes, |ctx, words| ctx.propagate_as(words));
+    common::definitions_changed(ctx);
+    ctx.reply.ok();
+    Ok(())
+}
+
+fn add_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if check_alias(ctx, args)? {
+        return unchanged(ctx, CmdError::fixed(ALIAS_EXISTS));
+    }
+    set_alias(ctx, args, "FT._ALIASADDIFNX")
+}
+
+fn update_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if check_alias(ctx, args)? {
+        open_aliased(ctx, args.get(1))?;
+    }
+    set_alias(ctx, args, "FT.ALIASUPDATE")
+}
+
+/// Checks that argument 1 may be an alias of the index that argument 2 names. Returns whether that alias exists
+/// already.
+fn check_alias(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
+    const UNKNOWN: CmdError = CmdError::fixed("Unknown index name (or name is an alias itself)");
+    common::open(ctx, args.get(2), |_| UNKNOWN)?;
+    let catalog = state::<Catalog>(ctx);
+    if !catalog.borrow().has_index(args.get(2)) {
+        return Err(UNKNOWN);
+    }
+    // An index may be created with the name of an existing alias. A rewritten AOF then adds the alias after the index,
+    // so allow that.
+    if catalog.borrow().has_index(args.get(1)) && !ctx.replays_records() {
+        return Err(CmdError::fixed(
+            "Alias conflicts with an existing index name",
+        ));
+    }
+    Ok(catalog.borrow().aliases.contains_key(args.get(1)))
+}
+
+/// Checks that the client may use the index to which an existing `alias` leads.
+fn open_aliased(ctx: &Ctx<'_>, alias: &[u8]) -> Outcome {
+    let name = state::<Catalog>(ctx).borrow().aliases[alias].clone();
+    common::open(ctx, &name, |_| UNKNOWN_INDEX).map(drop)
+}
+
+fn set_alias(ctx: &mut Ctx<'_>, args: &Args<'_>, command: &str) -> Outcome {
+    let (alias, name) = (args.get(1).to_vec(), args.get(2).to_vec());
+    let catalog = state::<Catalog>(ctx);
+    catalog.borrow_mut().aliases.insert(alias, name);
+    changed(ctx, args, command)
+}
+
+fn delete_alias(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (catalog, alias) = (state::<Catalog>(ctx), args.get(1));
+    if !catalog.borrow().aliases.contains_key(alias) {
+        let error = if catalog.borrow().has_index(alias) {
+            "Alias does not belong to provided spec"
+        } else {
+            NO_ALIAS
+        };
+        return unchanged(ctx, CmdError::fixed(error));
+    }
+    open_aliased(ctx, alias)?;
+    catalog.borrow_mut().aliases.remove(alias);
+    (catalog.borrow_mut().copies).note_removal(alias, ctx.now.monotonic);
+    changed(ctx, args, "FT._ALIASDELIFX")
+}
+
+fn update_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    // Each term gets a copy of the name of the group, and compares it with those of its other groups.
+    let bytes = args.len() as u64 * (ELEMENT_BYTES + args.get(2).len() as u64);
+    let groups = |word| {
+        index
+            .borrow()
+            .schema()
+            .synonyms
+            .groups_of(&lower(word))
+            .len() as u64
+    };
+    let comparisons = args.iter_from(3).map(groups).sum::<u64>();
+    ctx.afford(
+        args,
+        comparisons.saturating_mul(1 + args.get(2).len() as u64 / 64),
+        bytes,
+    )?;
+    let mut schema = index.borrow().schema().clone();
+    let mut words = Options::from(args, 3);
+    let scans = !words.take("SKIPINITIALSCAN");
+    while let Some(word) = words.next() {
+        schema.synonyms.add(args.get(2), word);
+    }
+    (state::<Catalog>(ctx).borrow_mut()).define(ctx.keyspace, schema, scans);
+    changed(ctx, args, "FT.SYNUPDATE")
+}
+
+fn dump_synonyms(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    let index = index.borrow();
+    let synonyms = index.schema().synonyms.iter();
+    ctx.reply.map(synonyms.len());
+    for (word, groups) in synonyms {
+        ctx.reply.bulk(word);
+        ctx.reply.bulks(groups);
+    }
+    Ok(())
+}

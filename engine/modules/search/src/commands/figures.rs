@@ -1,0 +1,121 @@
+//! The counters of an index that FT.INFO shows. In a cluster they are added up over the shards.
+
+use crate::catalog::{Catalog, Failures, Index};
+use crate::schema::FieldKind;
+use dovetail_command::{Ctx, module};
+use dovetail_resp::{Reply, Value};
+use dovetail_seam::index::Sizes;
+
+/// The counters of one index.
+#[derive(Default)]
+pub(super) struct Figures {
+    pub(super) documents: u64,
+    pub(super) last_sequence: u64,
+    /// The terms and bytes of all fields but vectors and shapes, and the records of all fields.
+    pub(super) inverted: Sizes,
+    /// The bytes of vectors, of shapes, of the table of documents, of the values for sorting, and of the table of keys.
+    pub(super) bytes: [u64; 5],
+    /// The keys of the database, and how many of them are scanned.
+    pub(super) keys: u64,
+    pub(super) scanned: u64,
+    /// The number of running scans, and of those that wait for memory.
+    pub(super) scans: u64,
+    pub(super) held_up: u64,
+    /// For each dialect, on how many nodes a query has used it.
+    pub(super) dialects: [u64; 4],
+    pub(super) uses: u64,
+    /// The failures of the whole index, then those of each field.
+    pub(super) failures: Vec<Failures>,
+}
+
+impl Figures {
+    /// The counters of this node.
+    pub(super) fn of(ctx: &Ctx<'_>, index: &Index) -> Self {
+        let (mut inverted, mut vectors, mut shapes) = (index.text().sizes(), 0, 0);
+        let mut failures = vec![index.failures(None).clone()];
+        for (position, field) in index.schema().fields.iter().enumerate() {
+            let sizes = index.field_index(position).map(|it| it.sizes());
+            let Sizes { records, bytes, .. } = sizes.unwrap_or_default();
+            inverted.records += records;
+            match field.kind {
+                FieldKind::Vector(..) => vectors += bytes,
+                FieldKind::Shape { .. } => shapes += bytes,
+                _ => inverted.bytes += bytes,
+            }
+            failures.push(index.failures(Some(position)).clone());
+        }
+        let [documents, sorted, table] = index.table_bytes().map(|bytes| bytes as u64);
+        let keys = ctx.keyspace.peek_db(ctx.db).len();
+        let is_scanning = index.scanned().is_some();
+        let catalog = module::state::<Catalog>(ctx);
+        let is_held_up = is_scanning && catalog.borrow().room.holds_up_scans(ctx.now.monotonic);
+        Self {
+            documents: index.all_docs().len(),
+            last_sequence: index.last_sequence(),
+            inverted,
+            bytes: [vectors, shapes, documents, sorted, table],
+            keys: keys as u64,
+            scanned: index.scanned().unwrap_or(keys) as u64,
+            scans: index.is_indexing().into(),
+            held_up: is_held_up.into(),
+            dialects: [1, 2, 3, 4].map(|it| index.has_seen(it).into()),
+            uses: index.uses(),
+            failures,
+        }
+    }
+
+    /// The counters that are added up over the shards, in their order in a shard's answer.
+    fn sums(&mut self) -> impl Iterator<Item = &mut u64> {
+        let single = [
+            &mut self.documents,
+            &mut self.last_sequence,
+            &mut self.inverted.words,
+            &mut self.inverted.records,
+            &mut self.inverted.bytes,
+            &mut self.keys,
+            &mut self.scanned,
+            &mut self.scans,
+            &mut self.held_up,
+        ];
+        (single.into_iter().chain(&mut self.bytes)).chain(&mut self.dialects)
+    }
+
+    /// Writes the answer of a shard.
+    pub(super) fn answer(mut self, reply: &mut Reply<'_>) {
+        reply.array(self.sums().count() + 1 + 3 * self.failures.len());
+        self.sums().for_each(|it| reply.unsigned(*it));
+        reply.unsigned(self.uses);
+        for Failures { count, last } in &self.failures {
+            reply.unsigned(*count);
+            reply.bulk_or_null(last.as_ref().map(|it| &it.0));
+            reply.bulk_or_null(last.as_ref().map(|it| &it.1));
+        }
+    }
+
+    /// Adds the answer of a shard. `None` if it has the wrong form.
+    pub(super) fn add_answer(&mut self, answer: Value) -> Option<()> {
+        let Value::Array(values) = answer else {
+            return None;
+        };
+        let mut values = values.into_iter();
+        let number = |value| match value {
+            // No sum of such numbers overflows.
+            Some(Value::Integer(number @ 0..0x1_0000_0000_0000)) => u64::try_from(number).ok(),
+            _ => None,
+        };
+        for sum in self.sums() {
+            *sum += number(values.next())?;
+        }
+        // Each shard counts every query, so take the maximum instead of the sum.
+        self.uses = self.uses.max(number(values.next())?);
+        let known = self.failures.len().max(values.len() / 3);
+        self.failures.resize_with(known, Failures::default);
+        for failures in self.failures.iter_mut().take(values.len() / 3) {
+            failures.count += number(values.next())?;
+            if let (Value::Bulk(error), Value::Bulk(key)) = (values.next()?, values.next()?) {
+                failures.last = Some((String::from_utf8_lossy(&error).into_owned(), key));
+            }
+        }
+        Some(())
+    }
+}

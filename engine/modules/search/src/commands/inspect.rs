@@ -1,0 +1,397 @@
+//! The commands that show indexes and settings: FT.INFO, FT._LIST, FT.TAGVALS and FT.CONFIG.
+
+use super::cluster::{self, BAD_ANSWER};
+use super::common::{self, SINCE, UNKNOWN_INDEX};
+use super::figures::Figures;
+use super::turns::{self, Kept, Turn};
+use crate::arguments::whole_number;
+use crate::catalog::{CURSORS_MAX, Catalog, Failures};
+use crate::schema::vector::{COMPONENTS, FLAT, METRICS, name_of};
+use crate::schema::{Field, FieldKind, Schema, surface_name};
+use crate::text::Language;
+use dovetail_base::number::parse_i64;
+use dovetail_command::module::state;
+use dovetail_command::options::is;
+use dovetail_command::rows::{UNORDERED, VARIES};
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_config::{Choice as _, OnSearchTimeout, Scorer, Search};
+use dovetail_resp::{Args, Reply};
+
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.info", -2, info)
+        .of(Group::Search, SINCE, "O(K) for K fields")
+        .flags(Flags::READONLY)
+        .tips(VARIES)
+        .doc(
+            "index",
+            "Returns the definition and the statistics of an index.",
+        ),
+    Spec::new("ft._list", 1, list)
+        .of(Group::Search, SINCE, "O(N) for N indexes")
+        .flags(Flags::READONLY)
+        .tips(UNORDERED)
+        .doc(
+            "",
+            "Returns the names of all indexes that the user may query.",
+        ),
+    Spec::new("ft.tagvals", 3, super::tags::tag_values)
+        .of(Group::Search, SINCE, "O(N) for N different tags")
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .doc("index field", "Returns the different tags in a field."),
+    Spec::new("ft.config", -3, config)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::ADMIN)
+        .doc(
+            "<GET option | SET option value>",
+            "Returns or changes a setting of search.",
+        ),
+];
+
+/// Writes a name as Redis does in FT.INFO: as a simple string, or as a bulk string if it has a line break or is not
+/// UTF-8.
+fn name(reply: &mut Reply<'_>, text: impl AsRef<[u8]>) {
+    match std::str::from_utf8(text.as_ref()) {
+        Ok(text) if !text.contains(['\r', '\n']) => reply.simple(text),
+        _ => reply.bulk(text.as_ref()),
+    }
+}
+
+/// Writes an array of names.
+fn names(reply: &mut Reply<'_>, all: &[impl AsRef<[u8]>]) {
+    reply.array(all.len());
+    all.iter().for_each(|it| name(reply, it));
+}
+
+/// A map whose keys are simple strings, and whose length is known at its end.
+struct Map<'m, 'r> {
+    reply: &'m mut Reply<'r>,
+    start: usize,
+    pairs: usize,
+}
+
+impl<'m, 'r> Map<'m, 'r> {
+    fn begin(reply: &'m mut Reply<'r>) -> Self {
+        Self {
+            start: reply.position(),
+            reply,
+            pairs: 0,
+        }
+    }
+
+    /// Writes a key. The caller writes its value.
+    fn member(&mut self, key: &str) -> &mut Reply<'r> {
+        self.pairs += 1;
+        self.reply.simple(key);
+        self.reply
+    }
+
+    fn name(&mut self, key: &str, value: impl AsRef<[u8]>) {
+        name(self.member(key), value);
+    }
+
+    fn end(self) {
+        self.reply.map_since(self.start, self.pairs);
+    }
+}
+
+fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if cluster::is_spread(ctx) {
+        let gathered = cluster::gather(ctx, "INFO", args, Some(UNKNOWN_INDEX))?;
+        if let Some((answers, Some(index))) = gathered {
+            let mut figures = Figures::default();
+            for (_, answer) in answers {
+                figures.add_answer(answer).ok_or(BAD_ANSWER)?;
+            }
+            describe(ctx, index.borrow().schema(), figures);
+        }
+    } else if !cluster::is_behind(ctx) {
+        let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+        let figures = Figures::of(ctx, &index.borrow());
+        describe(ctx, index.borrow().schema(), figures);
+    }
+    Ok(())
+}
+
+/// `INFO index`: the [`Figures`] of this shard.
+pub(super) fn info_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    let index = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX)?;
+    Figures::of(ctx, &index.borrow()).answer(&mut ctx.reply);
+    Ok(())
+}
+
+/// Writes the reply of FT.INFO.
+fn describe(ctx: &mut Ctx<'_>, schema: &Schema, mut figures: Figures) {
+    (figures.failures).resize_with(1 + schema.fields.len(), Failures::default);
+    let catalog = state::<Catalog>(ctx);
+    let mut map = Map::begin(&mut ctx.reply);
+    map.name("index_name", &schema.name);
+    names(map.member("index_options"), &schema.options.names());
+    definition(map.member("index_definition"), schema);
+    map.member("attributes").array(schema.fields.len());
+    schema.fields.iter().for_each(|it| attribute(map.reply, it));
+    sizes(&mut map, &figures);
+    (map.member("hash_indexing_failures")).unsigned(figures.failures[0].count);
+    map.member("total_indexing_time").double(0.0);
+    map.member("indexing").integer((figures.scans > 0).into());
+    // The share is only an estimate, because keys come and go. It stays below 1, which clients take for the end of the
+    // scan.
+    let share = (figures.scanned as f64 / figures.keys.max(1) as f64).min(0.99);
+    (map.member("percent_indexed")).double(if figures.scans > 0 { share } else { 1.0 });
+    map.member("number_of_uses").unsigned(figures.uses);
+    map.member("cleaning").integer(0);
+    garbage(map.member("gc_stats"));
+    let mut cursors = Map::begin(map.member("cursor_stats"));
+    let open = &catalog.borrow().cursors;
+    cursors.member("global_idle").count(open.len());
+    cursors.member("global_total").count(open.len());
+    cursors.member("index_capacity").count(CURSORS_MAX);
+    cursors
+        .member("index_total")
+        .count(open.count_of(&schema.name));
+    cursors.end();
+    if let Some(words) = schema.stop_words.own_words() {
+        map.member("stopwords_list").bulks(words);
+    }
+    let mut dialects = Map::begin(map.member("dialect_stats"));
+    for (dialect, seen) in (1..).zip(figures.dialects) {
+        (dialects.member(&format!("dialect_{dialect}"))).integer((seen > 0).into());
+    }
+    dialects.end();
+    failures(&mut map, &figures.failures[0], figures.held_up > 0);
+    map.member("field statistics").array(schema.fields.len());
+    for (field, own) in schema.fields.iter().zip(&figures.failures[1..]) {
+        let mut statistics = begin_field(map.reply, field);
+        failures(&mut statistics, own, false);
+        statistics.end();
+    }
+    map.end();
+}
+
+fn definition(reply: &mut Reply<'_>, schema: &Schema) {
+    let [filter, language_field, score_field, payload_field] = schema.optional_texts();
+    let language =
+        (schema.language != Language::default()).then(|| schema.language.name().as_bytes());
+    let optional = |map: &mut Map<'_, '_>, key, value: Option<&[u8]>| {
+        value.inspect(|value| map.name(key, value));
+    };
+    let mut map = Map::begin(reply);
+    map.name("key_type", schema.key_type.name());
+    names(map.member("prefixes"), &schema.prefixes);
+    optional(&mut map, "filter", filter);
+    optional(&mut map, "default_language", language);
+    optional(&mut map, "language_field", language_field);
+    map.member("default_score").double(schema.score);
+    optional(&mut map, "score_field", score_field);
+    optional(&mut map, "payload_field", payload_field);
+    map.name("indexes_all", "false");
+    map.end();
+}
+
+fn begin_field<'m, 'r>(reply: &'m mut Reply<'r>, field: &Field) -> Map<'m, 'r> {
+    let mut map = Map::begin(reply);
+    map.name("identifier", &field.path);
+    map.name("attribute", &field.name);
+    map
+}
+
+fn attribute(reply: &mut Reply<'_>, field: &Field) {
+    let mut map = begin_field(reply, field);
+    map.name("type", field.kind.name());
+    match field.kind {
+        FieldKind::Text(text) => map.member("WEIGHT").double(text.weight),
+        FieldKind::Tag(tags) => map.name("SEPARATOR", tags.separator.as_slice()),
+        FieldKind::Numeric | FieldKind::Geo => {}
+        FieldKind::Shape { is_spherical } => map.name("coord_system", surface_name(is_spherical)),
+        FieldKind::Vector(algorithm, settings) => {
+            map.name("algorithm", algorithm.to_ascii_uppercase());
+            map.name("data_type", name_of(COMPONENTS, &settings.component));
+            map.member("dim").count(settings.dimension);
+            map.name("distance_metric", name_of(METRICS, &settings.metric));
+            if algorithm != FLAT {
+                map.member("M").count(settings.links);
+                map.member("ef_construction")
+                    .count(settings.ef_construction);
+            }
+        }
+    }
+    let flags = field.flags();
+    if map.reply.is_resp3() {
+        names(map.member("flags"), &flags);
+        map.end();
+    } else {
+        flags.iter().for_each(|flag| map.reply.simple(flag));
+        (map.reply).array_since(map.start, 2 * map.pairs + flags.len());
+    }
+}
+
+/// Writes the counts and the memory. Parts that Redis has and Dovetail has not are 0.
+fn sizes(map: &mut Map<'_, '_>, figures: &Figures) {
+    let (inverted, [vectors, shapes, documents, sorted, keys]) = (&figures.inverted, figures.bytes);
+    let total = inverted.bytes + vectors + shapes + documents + sorted + keys;
+    let megabytes = |bytes: u64| bytes as f64 / f64::from(1 << 20);
+    let mean = |sum: u64, count: u64| match count {
+        0 => f64::NAN,
+        _ => sum as f64 / count as f64,
+    };
+    let records_per_doc = mean(inverted.records, figures.documents);
+    let bytes_per_record = mean(inverted.bytes, inverted.records);
+    map.member("num_docs").unsigned(figures.documents);
+    map.member("max_doc_id").unsigned(figures.last_sequence);
+    map.member("num_terms").unsigned(inverted.words);
+    map.member("num_records").unsigned(inverted.records);
+    map.member("inverted_sz_mb")
+        .double(megabytes(inverted.bytes));
+    map.member("vector_index_sz_mb").double(megabytes(vectors));
+    map.member("total_inverted_index_blocks").integer(0);
+    for (key, value) in [
+        ("offset_vectors_sz_mb", 0.0),
+        ("doc_table_size_mb", megabytes(documents)),
+        ("sortable_values_size_mb", megabytes(sorted)),
+        ("key_table_size_mb", megabytes(keys)),
+        ("tag_overhead_sz_mb", 0.0),
+        ("text_overhead_sz_mb", 0.0),
+        ("total_index_memory_sz_mb", megabytes(total)),
+        ("geoshapes_sz_mb", megabytes(shapes)),
+        ("records_per_doc_avg", records_per_doc),
+        ("bytes_per_record_avg", bytes_per_record),
+        ("offsets_per_term_avg", 0.0),
+        ("offset_bits_per_record_avg", 0.0),
+    ] {
+        map.member(key).double(value);
+    }
+}
+
+/// Writes the statistics of a garbage collector that never has to run.
+fn garbage(reply: &mut Reply<'_>) {
+    let mut map = Map::begin(reply);
+    for key in [
+        "bytes_collected",
+        "total_ms_run",
+        "total_cycles",
+        "average_cycle_time_ms",
+        "last_run_time_ms",
+        "gc_numeric_trees_missed",
+        "gc_blocks_denied",
+    ] {
+        map.member(key).double(0.0);
+    }
+    map.end();
+}
+
+fn failures(outer: &mut Map<'_, '_>, failures: &Failures, waits_for_memory: bool) {
+    let last = failures.last.as_ref();
+    let mut map = Map::begin(outer.member("Index Errors"));
+    map.member("indexing failures").unsigned(failures.count);
+    map.name("last indexing error", last.map_or("N/A", |it| &it.0));
+    (map.member("last indexing error key")).bulk(last.map_or(b"N/A", |it| &it.1));
+    if waits_for_memory {
+        map.name("background indexing status", "OOM failure");
+    }
+    map.end();
+}
+
+fn list(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if cluster::is_spread(ctx) {
+        cluster::reply_union(ctx, "LIST", args, None, |to, index| name(to, index))
+    } else {
+        turns::run(ctx, args, list_part)
+    }
+}
+
+/// `LIST ""`: the indexes of this node that the client may use.
+pub(super) fn list_part(ctx: &mut Ctx<'_>, _: &Args<'_>, _: &mut Kept) -> Turn {
+    let catalog = state::<Catalog>(ctx);
+    let catalog = catalog.borrow();
+    let may_use = |name: &&[u8]| {
+        let index = catalog.resolve(name);
+        index.is_some_and(|it| common::check_rights(ctx, it.borrow().schema(), false).is_ok())
+    };
+    let names: Vec<_> = catalog.names().filter(may_use).collect();
+    ctx.reply.set(names.len());
+    names.iter().for_each(|it| name(&mut ctx.reply, it));
+    Ok(())
+}
+
+/// The names of the settings with their values.
+fn settings(config: &Search) -> [(&'static str, String); 9] {
+    let most = |limit: i64| match limit {
+        ..0 => "unlimited".to_owned(),
+        _ => limit.to_string(),
+    };
+    let expansions = config.max_prefix_expansions;
+    [
+        ("MINPREFIX", config.min_prefix.to_string()),
+        ("MAXSEARCHRESULTS", most(config.max_search_results)),
+        ("MAXAGGREGATERESULTS", most(config.max_aggregate_results)),
+        ("MAXEXPANSIONS", expansions.to_string()),
+        ("MAXPREFIXEXPANSIONS", expansions.to_string()),
+        ("TIMEOUT", config.timeout_ms.to_string()),
+        ("ON_TIMEOUT", config.on_timeout.word().to_owned()),
+        ("DEFAULT_DIALECT", config.default_dialect.to_string()),
+        ("DEFAULT_SCORER", config.default_scorer.word().to_owned()),
+    ]
+}
+
+fn config(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let option = args.get(2);
+    if is(args.get(1), "SET") {
+        if args.len() > 4 {
+            return Err(ctx.arity_error());
+        }
+        set(&mut ctx.config.search, option, args.try_get(3)).map_err(CmdError::fixed)?;
+        ctx.reply.ok();
+        return Ok(());
+    }
+    if !is(args.get(1), "GET") {
+        return Err(CmdError::fixed("No such configuration action"));
+    }
+    let mut chosen = settings(&ctx.config.search).to_vec();
+    chosen.retain(|it| option == b"*" || is(option, it.0));
+    let (is_resp3, reply) = (ctx.reply.is_resp3(), &mut ctx.reply);
+    if is_resp3 {
+        reply.map(chosen.len())
+    } else {
+        reply.array(chosen.len())
+    }
+    for (option, value) in chosen {
+        if !is_resp3 {
+            reply.array(2);
+        }
+        reply.simple(option);
+        reply.bulk(value.as_bytes());
+    }
+    Ok(())
+}
+
+fn set(config: &mut Search, option: &[u8], word: Option<&[u8]>) -> Result<(), &'static str> {
+    let value = word.unwrap_or_default();
+    let from = |least| whole_number(word, least..=usize::MAX).map(|it| it as u64);
+    let most = || match parse_i64(value) {
+        Some(..0) => Ok(-1),
+        _ => from(0).map(u64::cast_signed),
+    };
+    match option.to_ascii_uppercase().as_slice() {
+        b"MAXSEARCHRESULTS" => config.max_search_results = most()?,
+        b"MAXAGGREGATERESULTS" => config.max_aggregate_results = most()?,
+        b"MINPREFIX" => config.min_prefix = from(1)?,
+        b"MAXEXPANSIONS" | b"MAXPREFIXEXPANSIONS" => config.max_prefix_expansions = from(1)?,
+        b"TIMEOUT" => config.timeout_ms = from(0)?,
+        b"ON_TIMEOUT" => {
+            let mut policies = OnSearchTimeout::VALUES.iter();
+            let policy = policies.find(|it| is(value, it.word()));
+            config.on_timeout = *policy.ok_or("Invalid ON_TIMEOUT value")?;
+        }
+        b"DEFAULT_DIALECT" => {
+            let dialect = u32::try_from(from(1)?).ok().filter(|it| *it <= 4);
+            config.default_dialect =
+                dialect.ok_or("Default dialect version cannot be higher than 4")?;
+        }
+        b"DEFAULT_SCORER" => {
+            config.default_scorer = Scorer::named(value).ok_or("Invalid default scorer value")?;
+        }
+        _ => return Err("Invalid option"),
+    }
+    Ok(())
+}

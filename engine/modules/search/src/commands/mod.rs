@@ -1,0 +1,49 @@
+//! The commands of search. Each file has the rows of its commands.
+//!
+//! | module | commands |
+//! | --- | --- |
+//! | `define` | CREATE, ALTER, DROPINDEX, ALIAS*, SYN*, and the forms in which primaries send them |
+//! | `inspect` | INFO, _LIST, CONFIG, and the row of TAGVALS |
+//! | `tags` | TAGVALS |
+//! | `search` | SEARCH, EXPLAIN, EXPLAINCLI |
+//! | `aggregate` | AGGREGATE, CURSOR |
+//! | `batches` | the rows of AGGREGATE on their way from the shards of a cluster |
+//! | `profile` | PROFILE |
+//! | `spelling` | SPELLCHECK, DICT* |
+//! | `suggest` | SUG* |
+//! | `cluster` | _SHARD*, and how the other commands use all shards of a cluster |
+//! | `figures` | the counters of INFO |
+//! | `building` | how a request waits until its index is built |
+//! | `turns` | how a request spreads its work over several time slices |
+//! | `common` | what the handlers share |
+
+mod aggregate;
+mod batches;
+mod building;
+mod cluster;
+mod common;
+mod define;
+mod figures;
+mod inspect;
+mod profile;
+mod search;
+mod spelling;
+mod suggest;
+mod tags;
+mod turns;
+
+use dovetail_command::Spec;
+
+/// The rows of all commands.
+pub(crate) const FAMILIES: &[&[Spec]] = &[
+    define::SPECS,
+    inspect::SPECS,
+    search::SPECS,
+    aggregate::SPECS,
+    profile::SPECS,
+    spelling::SPECS,
+    suggest::SPECS,
+    cluster::SPECS,
+    cluster::CHANGE_SPECS,
+    cluster::COPY_SPECS,
+];

@@ -1,0 +1,118 @@
+//! FT.PROFILE: a search or an aggregation, followed by the work that it has done.
+
+use super::aggregate::Running;
+use super::cluster;
+use super::common::SINCE;
+use super::search::Job;
+use super::turns::{Kept, Turn, pause, resumed};
+use crate::matching::{Search, begin_profile, named};
+use dovetail_command::options::is;
+use dovetail_command::rows::VARIES;
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_resp::{Args, Reply};
+use dovetail_seam::index::Progress;
+
+pub(super) const SPECS: &[Spec] = &[Spec::new("ft.profile", -5, profile)
+    .of(
+        Group::Search,
+        SINCE,
+        "That of the search or the aggregation",
+    )
+    .flags(Flags::READONLY)
+    .traits(Traits::BOUNDS_OWN_REPLY)
+    .tips(VARIES)
+    .doc(
+        "index <SEARCH | AGGREGATE> [LIMITED] QUERY query [option ...]",
+        "Runs a search or an aggregation, and also returns its time and the work of its parts.",
+    )];
+
+fn profile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !is(args.get(2), "search") && !is(args.get(2), "aggregate") {
+        return Err(CmdError::fixed("No `SEARCH` or `AGGREGATE` provided"));
+    }
+    let query_at = 4 + usize::from(is_limited(args));
+    if !is(args.get(query_at - 1), "query") {
+        return Err(CmdError::fixed("The QUERY keyword is expected"));
+    }
+    if query_at == args.len() {
+        return Err(CmdError::fixed("No query string provided"));
+    }
+    if cluster::is_spread(ctx) {
+        return Err(CmdError::fixed(
+            "ERR FT.PROFILE is not supported in a cluster with several shards",
+        ));
+    }
+    cluster::run_alone(ctx, args, part)
+}
+
+fn is_limited(args: &Args<'_>) -> bool {
+    is(args.get(3), "limited")
+}
+
+fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let query_at = 4 + usize::from(is_limited(args));
+    if is(args.get(2), "search") {
+        let mut job = Job::run(ctx, args, query_at, None, kept)?;
+        job.page.finish(job.search.hits(), true, &mut ctx.reply);
+        write(ctx, &job.search, &[], is_limited(args));
+        return Ok(());
+    }
+    Running::await_index(ctx, args, query_at, kept)?;
+    let mut running = resumed(kept).map_or_else(|| Running::start(ctx, args, query_at), Ok)?;
+    let progress = match running.aggregation.paging {
+        Some(_) => Err(CmdError::fixed("FT.PROFILE does not support cursor")),
+        None => running.advance(ctx),
+    };
+    match progress {
+        Ok(Progress::More) => return pause(kept, running),
+        Ok(Progress::Done) => {
+            running.page.reply(true, &mut ctx.reply);
+            let stages: Vec<_> = running.aggregation.stages().collect();
+            write(ctx, &running.aggregation.search, &stages, is_limited(args));
+        }
+        Err(_) => {}
+    }
+    running.discard(ctx);
+    Ok(progress.map(drop)?)
+}
+
+/// Writes the profile of `search`, whose hits have gone through `stages`. The time is that of all its time slices.
+fn write(ctx: &mut Ctx<'_>, search: &Search, stages: &[(&str, u64)], is_limited: bool) {
+    let nanos = ctx.server.earlier_ns() + (ctx.stopwatch)().saturating_sub(ctx.measured_ns);
+    let reply = named("profile", &mut ctx.reply);
+    let is_resp3 = reply.is_resp3();
+    if is_resp3 {
+        reply.map(4)
+    } else {
+        reply.array(4)
+    }
+    section("Total profile time", 1, reply);
+    reply.double(nanos as f64 / 1e6);
+    section("Warning", 0, reply);
+    if is_resp3 {
+        reply.simple("None");
+    }
+    list("Iterators profile", 1, reply);
+    search.profile(is_limited, reply);
+    list("Result processors profile", 1 + stages.len(), reply);
+    for (name, counter) in [("Index", search.hits())].iter().chain(stages) {
+        begin_profile(name, *counter, 0, 0, reply);
+    }
+}
+
+/// Begins a pair of the profile. In RESP2 the pair is an array of the name and `values` more elements.
+fn section(name: &str, values: usize, reply: &mut Reply<'_>) {
+    if !reply.is_resp3() {
+        reply.array(1 + values);
+    }
+    reply.simple(name);
+}
+
+/// Like [`section`], for values that are an array in RESP3.
+fn list(name: &str, values: usize, reply: &mut Reply<'_>) {
+    section(name, values, reply);
+    if reply.is_resp3() {
+        reply.array(values);
+    }
+}

@@ -1,0 +1,265 @@
+//! The values of a document that the reply of FT.SEARCH shows, or by which it is sorted.
+
+use super::options::Options;
+use crate::budget::RowBudget;
+use crate::catalog::{Index, Source, View};
+use crate::expression::Value;
+use crate::query::{Marking, Query};
+use crate::schema::{Field, FieldKind, KeyType, Schema};
+use crate::text::{Language, shown};
+use dovetail_command::CmdError;
+use dovetail_command::budget::Limits;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_resp::Reply;
+use dovetail_seam::index::DocId;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Where a value comes from.
+#[derive(Clone)]
+enum Origin {
+    /// A position in the distances of a hit.
+    Distance(usize),
+    /// A position in the schema.
+    Field(usize),
+    /// A field of the hash, or a JSONPath.
+    Path(Vec<u8>),
+    Key,
+}
+
+/// A hit, as far as its values depend on it: its document and its distances.
+type Found<'f> = (DocId, &'f [Option<f64>]);
+
+/// Where the values of documents are read.
+pub(super) type Data<'d> = (&'d View, &'d Index, &'d Keyspace);
+
+/// What a reply shows of each document.
+pub(super) struct Columns {
+    /// Values with their names.
+    named: Vec<(Vec<u8>, Origin)>,
+    content: Content,
+    sort: Option<Origin>,
+    /// Whether the index lacks the values by which hits are sorted.
+    sorts_by_key: bool,
+    marking: Marking,
+    language: Language,
+    dialect: u8,
+    /// The limits of each row.
+    limits: Limits,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Content {
+    None,
+    /// RETURN.
+    Named,
+    /// The whole document follows the named values.
+    Whole,
+}
+
+impl Columns {
+    /// Finds what the names in `options` mean. Distances come first, then the value by which the hits are sorted.
+    pub(super) fn new(
+        options: Options<'_>,
+        schema: &Schema,
+        distances: &[Vec<u8>],
+        dialect: u8,
+        limits: Limits,
+    ) -> Result<Self, String> {
+        options.marking.check(schema)?;
+        let positions: BTreeMap<&[u8], usize> =
+            distances.iter().map(Vec::as_slice).zip(0..).collect();
+        let distance = |name: &[u8]| positions.get(name).copied();
+        let known = |name: &[u8]| {
+            let field = || schema.field(name).map(|it| Origin::Field(it.0));
+            distance(name).map(Origin::Distance).or_else(field)
+        };
+        let unknown = |name| format!("Property `{}` not loaded nor in schema", shown(name));
+        let sort = options.sort.map(|it| known(it).ok_or_else(|| unknown(it)));
+        let sort = sort.transpose()?;
+        let (content, mut wanted) = match options.returned {
+            _ if options.has_no_content => (Content::None, Vec::new()),
+            Some(returned) => (Content::Named, returned),
+            None => {
+                let names = distances.iter().map(Vec::as_slice).chain(options.sort);
+                (Content::Whole, names.map(|it| (it, it)).collect())
+            }
+        };
+        let mut names = BTreeSet::new();
+        wanted.retain(|(_, name)| names.insert(*name));
+        let position = |name| distance(name).unwrap_or(usize::MAX);
+        wanted.sort_by_key(|&(_, name)| (position(name), Some(name) != options.sort));
+        let origin = |path: &[u8]| match known(path) {
+            Some(origin) => origin,
+            None if path == b"__key" => Origin::Key,
+            None => Origin::Path(path.to_vec()),
+        };
+        let named = wanted.iter().map(|it| (it.1.to_vec(), origin(it.0)));
+        let is_in_index = |it: &Field| it.is_sortable || matches!(it.kind, FieldKind::Numeric);
+        Ok(Self {
+            sorts_by_key: matches!(sort, Some(Origin::Field(at)) if !is_in_index(&schema.fields[at])),
+            named: named.collect(),
+            content,
+            sort,
+            marking: options.marking,
+            language: options.request.language(schema),
+            dialect,
+            limits,
+        })
+    }
+
+    /// Whether there is a SORTBY.
+    pub(super) const fn is_sorted(&self) -> bool {
+        self.sort.is_some()
+    }
+
+    /// Whether the reply has the content of documents, if only an empty one.
+    pub(super) fn has_content(&self) -> bool {
+        self.content != Content::None
+    }
+
+    /// Whether the content needs the values of the keys.
+    pub(super) fn reads_values(&self) -> bool {
+        let reads = |it: &(_, Origin)| matches!(it.1, Origin::Field(_) | Origin::Path(_));
+        self.content == Content::Whole || self.named.iter().any(reads)
+    }
+
+    /// Whether the content or the order needs the values of the keys.
+    pub(super) fn needs_values(&self) -> bool {
+        self.reads_values() || self.sorts_by_key
+    }
+
+    /// The budget of a row.
+    pub(super) const fn budget(&self) -> RowBudget {
+        if self.marking.is_used() {
+            RowBudget::with_rate(self.limits, Marking::ALLOWANCE)
+        } else {
+            RowBudget::new(self.limits)
+        }
+    }
+
+    /// The value by which a hit is sorted. Adds what it has cost to `steps`.
+    #[inline]
+    pub(super) fn sort_value(
+        &self,
+        (view, index, keyspace): Data<'_>,
+        (doc, distances): Found<'_>,
+        steps: &mut u64,
+    ) -> Result<Option<Value>, CmdError> {
+        let at = match self.sort {
+            Some(Origin::Distance(at)) => return Ok(distances[at].map(Value::Number)),
+            Some(Origin::Field(at)) => at,
+            _ => return Ok(None),
+        };
+        let field = &index.schema().fields[at];
+        if matches!(field.kind, FieldKind::Numeric) {
+            return Ok(index.sort_number(at, doc).map(Value::Number));
+        }
+        if field.is_sortable {
+            let value = index.sort_value(at, doc);
+            *steps += 4 + value.as_ref().map_or(0, |it| it.bytes() as u64 / 64);
+            return Ok(value);
+        }
+        // Use dialect 2, in which a JSONPath gives its first match instead of an array of all matches.
+        let budget = self.budget();
+        let load = |source: Source<'_>| source.load(&field.path, 2, &budget);
+        let value = view.read((index, keyspace), doc, false, (&budget, steps), load)?;
+        *steps += budget.steps();
+        value.unwrap_or(Ok(None)).map_err(CmdError::text)
+    }
+
+    /// Writes the content of a hit, whose value is `source` if the content [needs it](Self::reads_values).
+    pub(super) fn reply(
+        &self,
+        (index, query): (&Index, &Query),
+        source: Option<Source<'_>>,
+        found: Found<'_>,
+        budget: &RowBudget,
+        reply: &mut Reply<'_>,
+    ) -> Result<(), String> {
+        let schema = index.schema();
+        let text = |name: &[u8], text: &[u8], reply: &mut Reply<'_>| {
+            let mut marked = None;
+            if self.marking.is_used() {
+                marked =
+                    (self.marking).apply((query, schema), self.language, name, text, budget)?;
+            }
+            reply.bulk(marked.as_deref().unwrap_or(text));
+            Ok::<(), String>(())
+        };
+        let (start, mut pairs) = (reply.position(), 0);
+        for (name, origin) in &self.named {
+            budget.reserve(name.len() + 32)?;
+            let value = match (origin, source) {
+                (Origin::Distance(at), _) => found.1[*at].map(Value::Number),
+                (Origin::Key, _) => {
+                    let key = index.document(found.0).map_or(&[][..], |it| it.key);
+                    budget.reserve(key.len())?;
+                    Some(Value::text(key))
+                }
+                (Origin::Path(path), Some(source)) if !is_hidden(schema, path) => {
+                    source.load(path, self.dialect, budget)?
+                }
+                (Origin::Field(at), Some(source)) => {
+                    self.field(index, &source, (*at, found.0), budget)?
+                }
+                _ => None,
+            };
+            let Some(value) = value else { continue };
+            reply.bulk(name);
+            match &value {
+                Value::Text(value) => text(name, value, reply)?,
+                other => other.reply(reply),
+            }
+            pairs += 1;
+        }
+        let mut outcome = Ok(());
+        if let Some(source) = source.filter(|_| self.content == Content::Whole) {
+            source.each(self.dialect, &mut |name, value| {
+                if outcome.is_ok() && !self.named.is_empty() {
+                    outcome = budget.spend(self.named.len());
+                }
+                if outcome.is_ok()
+                    && !is_hidden(schema, name)
+                    && self.named.iter().all(|it| it.0 != name)
+                {
+                    reply.bulk(name);
+                    outcome = text(name, value, reply);
+                    pairs += 1;
+                }
+            });
+        }
+        outcome?;
+        reply.map_since(start, pairs);
+        Ok(())
+    }
+
+    /// The value of a field of the schema. A number in a hash is shown in its shortest form (`1.50` as `1.5`), except
+    /// when the reply shows the whole document.
+    fn field(
+        &self,
+        index: &Index,
+        source: &Source<'_>,
+        (at, doc): (usize, DocId),
+        budget: &RowBudget,
+    ) -> Result<Option<Value>, String> {
+        let (key_type, field) = (index.schema().key_type, &index.schema().fields[at]);
+        let is_as_stored = self.content == Content::Whole && field.name == field.path;
+        let is_number =
+            key_type == KeyType::Hash && matches!(field.kind, FieldKind::Numeric) && !is_as_stored;
+        let number = is_number.then(|| index.sort_number(at, doc)).flatten();
+        match number {
+            Some(number) => Ok(Some(Value::Number(number))),
+            None => source.load(&field.path, self.dialect, budget),
+        }
+    }
+}
+
+/// Whether a field of a hash holds the document's payload, score or language. Replies leave such fields out.
+fn is_hidden(schema: &Schema, name: &[u8]) -> bool {
+    let special = [
+        &schema.payload_field,
+        &schema.score_field,
+        &schema.language_field,
+    ];
+    schema.key_type == KeyType::Hash && special.iter().any(|it| it.as_deref() == Some(name))
+}

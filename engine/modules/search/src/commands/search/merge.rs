@@ -1,0 +1,175 @@
+//! FT.SEARCH in a cluster: merges the best rows of all shards.
+//!
+//! A shard answers with its total, the count of KNN or -1, the width of a row, and three strings for each row: its key,
+//! its [`Place`], and its bytes in the protocol of the client. With KNN it sends all its nearest documents, because any
+//! of them may be among the nearest of the cluster.
+
+use super::super::cluster::{Answers, BAD_ANSWER, Round};
+use super::super::turns::{Stop, Turn};
+use super::options::Options;
+use super::ranking::{Place, is_by_distance};
+use crate::catalog::Claim;
+use crate::matching::{Rows, SLICE};
+use dovetail_command::{CmdError, Ctx, Outcome, module};
+use dovetail_resp::{Args, Value};
+use std::collections::{BTreeMap, BTreeSet};
+use std::vec::IntoIter;
+
+/// The steps for moving a row from one collection to the next.
+const ROW_STEPS: u64 = 40;
+
+/// A search that the shards work on, or have answered.
+struct Merge {
+    round: Option<Round>,
+    offset: usize,
+    count: usize,
+    is_sorted: bool,
+    /// The rows of each shard that have yet to be looked at.
+    unseen: Vec<IntoIter<Value>>,
+    total: u64,
+    /// The count of KNN.
+    neighbours: Option<usize>,
+    width: usize,
+    /// The keys so far, to drop duplicates: while MIGRATE moves a key, two shards have it.
+    keys: BTreeSet<Vec<u8>>,
+    /// With KNN: the nearest rows so far. Here and below, the position of the shard decides the last ties.
+    nearest: BTreeMap<(Place, usize), (Place, Vec<u8>)>,
+    /// The best `offset + count` rows so far.
+    best: BTreeMap<(Place, usize), Vec<u8>>,
+    /// The number of rows that were taken from `best`, including the first `offset` ones, which are dropped.
+    passed: usize,
+    rows: Rows,
+    claim: Claim,
+}
+
+/// Runs or continues the search.
+pub(super) fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let mut merge = match module::resume::<Merge>(ctx) {
+        Some(merge) => merge,
+        None => Merge::begin(ctx, args)?,
+    };
+    merge.advance(ctx).or_else(|stop| stop.outcome(ctx, merge))
+}
+
+/// About how much memory an answer takes, also when its rows have moved into trees.
+fn bytes_of(answer: &Value) -> usize {
+    3 * size_of::<Value>()
+        + match answer {
+            Value::Bulk(bytes) => bytes.len(),
+            Value::Array(items) => items.iter().map(bytes_of).sum(),
+            _ => 0,
+        }
+}
+
+impl Merge {
+    fn begin(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Self, CmdError> {
+        let options = Options::read(args, 2, &ctx.config.search).map_err(CmdError::text)?;
+        let protocol: &[u8] = if ctx.reply.is_resp3() { b"3" } else { b"2" };
+        let words = [b"SEARCH", args.get(1), protocol].into_iter();
+        let words = words.chain(args.iter_from(2)).map(Vec::from);
+        Ok(Self {
+            round: Some(Round::new(words.collect(), None)),
+            offset: options.offset,
+            count: options.count,
+            is_sorted: options.sort.is_some(),
+            unseen: Vec::new(),
+            total: 0,
+            neighbours: None,
+            width: 0,
+            keys: BTreeSet::new(),
+            nearest: BTreeMap::new(),
+            best: BTreeMap::new(),
+            passed: 0,
+            rows: Rows::new(&ctx.reply),
+            claim: Claim::new(ctx),
+        })
+    }
+
+    fn receive(&mut self, answers: Answers) -> Option<()> {
+        self.round = None;
+        for (_, answer) in answers {
+            let Value::Array(values) = answer else {
+                return None;
+            };
+            let mut values = values.into_iter();
+            let mut number = || match values.next() {
+                Some(Value::Integer(number)) => Some(number),
+                _ => None,
+            };
+            self.total = self.total.checked_add(number()?.try_into().ok()?)?;
+            self.neighbours = number()?.try_into().ok();
+            self.width = u8::try_from(number()?).ok()?.into();
+            self.unseen.push(values);
+        }
+        Some(())
+    }
+
+    fn hits(&self) -> u64 {
+        (self.neighbours).map_or(self.total, |most| self.total.min(most as u64))
+    }
+
+    /// Moves rows from the answers to `nearest`, from there to `best`, and from there to the reply.
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+        if let Some(round) = &mut self.round {
+            let answers = round.advance(ctx)?;
+            let bytes = answers.iter().map(|it| bytes_of(&it.1)).sum();
+            self.claim.resize(bytes)?;
+            self.receive(answers).ok_or(BAD_ANSWER)?;
+        }
+        let mut steps = SLICE;
+        while steps.spend(ROW_STEPS) {
+            if !self.unseen.is_empty() {
+                self.take_row().ok_or(BAD_ANSWER)?;
+            } else if let Some(((near, shard), (place, row))) = self.nearest.pop_first() {
+                let hits = usize::try_from(self.hits()).unwrap_or(usize::MAX);
+                let is_near = !self.is_sorted && is_by_distance(hits, self.offset, self.count);
+                self.rank_row((if is_near { near } else { place }, shard), row);
+            } else if let Some((_, row)) = self.best.pop_first() {
+                self.passed += 1;
+                if self.passed > self.offset {
+                    steps.spend(row.len() as u64 / 16);
+                    self.rows.buf.tail().extend_from_slice(&row);
+                    self.claim.release(row.len());
+                    self.rows.end_row(&mut self.claim)?;
+                }
+            } else if self.keys.pop_first().is_none() {
+                let total = self.hits();
+                self.rows.reply(total, self.width, false, &mut ctx.reply);
+                return Ok(());
+            }
+        }
+        Err(Stop::UsedUp)
+    }
+
+    /// Takes the next row of the last shard that has any. `None` if it is no row.
+    fn take_row(&mut self) -> Option<()> {
+        let shard = self.unseen.len() - 1;
+        let values = &mut self.unseen[shard];
+        let Some(key) = values.next() else {
+            return self.unseen.pop().map(drop);
+        };
+        let three = [key, values.next()?, values.next()?];
+        let [Value::Bulk(key), Value::Bulk(places), Value::Bulk(row)] = three else {
+            return None;
+        };
+        let (place, near) = Place::from_bytes(&places)?;
+        if !self.keys.insert(key) {
+            self.total = self.total.saturating_sub(1);
+        } else if let Some(most) = self.neighbours {
+            self.nearest.insert((near, shard), (place, row));
+            if self.nearest.len() > most {
+                self.nearest.pop_last();
+            }
+        } else {
+            self.rank_row((place, shard), row);
+        }
+        Some(())
+    }
+
+    fn rank_row(&mut self, place: (Place, usize), row: Vec<u8>) {
+        self.best.insert(place, row);
+        if self.best.len() > self.offset.saturating_add(self.count) {
+            self.best.pop_last();
+        }
+    }
+}

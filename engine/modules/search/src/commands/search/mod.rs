@@ -1,0 +1,230 @@
+//! FT.SEARCH, FT.EXPLAIN and FT.EXPLAINCLI.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `options` | reads the request |
+//! | `columns` | the values of a document that the reply shows, or by which it is sorted |
+//! | `ranking` | keeps the best hits, and sorts them |
+//! | `page` | writes the reply |
+//! | `merge` | in a cluster: merges the rows of all shards |
+
+mod columns;
+mod merge;
+mod options;
+mod page;
+mod ranking;
+
+use super::building::await_index;
+use super::cluster;
+use super::common::{self, SINCE};
+use super::turns::{self, Kept, Stop, Turn, resumed};
+use crate::matching::Search;
+use crate::query;
+use columns::Columns;
+use dovetail_command::cold::await_values;
+use dovetail_command::spec::Traits;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec};
+use dovetail_resp::{Args, Protocol};
+use dovetail_seam::index::Progress;
+use options::Options;
+use page::Page;
+use ranking::Ranking;
+
+/// The memory of a name after RETURN, besides its bytes.
+const COLUMN_BYTES: usize = 256;
+
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.search", -3, search)
+        .of(Group::Search, SINCE, "O(N) for N documents that match")
+        .flags(Flags::READONLY)
+        .traits(Traits::BOUNDS_OWN_REPLY)
+        .doc(
+            "index query [NOCONTENT] [VERBATIM] [NOSTOPWORDS] [WITHSCORES] [EXPLAINSCORE] [WITHPAYLOADS] [WITHSORTKEYS] \
+             [FILTER field min max] ... [GEOFILTER field longitude latitude radius unit] ... [INKEYS count key [key ...]] \
+             [INFIELDS count field [field ...]] [RETURN count field [AS name] [field [AS name] ...]] \
+             [SUMMARIZE [FIELDS count field [field ...]] [FRAGS fragments] [LEN words] [SEPARATOR separator]] \
+             [HIGHLIGHT [FIELDS count field [field ...]] [TAGS open close]] [SLOP words] [INORDER] [LANGUAGE language] \
+             [SCORER scorer] [PAYLOAD payload] [SORTBY field [ASC | DESC]] [LIMIT offset count] [TIMEOUT milliseconds] \
+             [PARAMS count name value [name value ...]] [DIALECT dialect]",
+            "Returns the documents of an index that match a query.",
+        ),
+    Spec::new("ft.explain", -3, explain)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::READONLY)
+        .doc("index query [DIALECT dialect]", "Returns the tree of a query."),
+    Spec::new("ft.explaincli", -3, explain_in_lines)
+        .of(Group::Search, SINCE, "O(1)")
+        .flags(Flags::READONLY)
+        .doc("index query [DIALECT dialect]", "Returns the tree of a query, line by line."),
+];
+
+fn search(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if cluster::is_spread(ctx) {
+        return merge::search(ctx, args);
+    }
+    cluster::run_alone(ctx, args, |ctx, args, kept| {
+        let mut job = Job::run(ctx, args, 2, None, kept)?;
+        job.page.finish(job.search.hits(), false, &mut ctx.reply);
+        Ok(())
+    })
+}
+
+/// `SEARCH index protocol query ...`: the rows of this shard, as [`merge`] needs them.
+pub(super) fn part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    let protocol = match args.get(2) {
+        b"3" => Protocol::Resp3,
+        _ => Protocol::Resp2,
+    };
+    let mut job = Job::run(ctx, args, 3, Some(protocol), kept)?;
+    job.page.answer(&job.search, &mut ctx.reply);
+    Ok(())
+}
+
+/// A running FT.SEARCH.
+pub(super) struct Job {
+    pub(super) search: Search,
+    ranking: Ranking,
+    pub(super) page: Page,
+}
+
+impl Job {
+    /// Runs or continues the search whose query is the argument at `query_at`, and returns it when its page is
+    /// complete. A shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
+    pub(super) fn run(
+        ctx: &mut Ctx<'_>,
+        args: &Args<'_>,
+        query_at: usize,
+        of_client: Option<Protocol>,
+        kept: &mut Kept,
+    ) -> Turn<Self> {
+        await_index(ctx, args.get(1), kept, |ctx| {
+            let options = Options::read(args, query_at, &ctx.config.search).ok()?;
+            options.request.timeout_ms
+        })?;
+        let mut job = match resumed::<Self>(kept) {
+            Some(job) => {
+                // The rules of the user may have changed since the last slice.
+                common::check_use(ctx, job.search.shared_view().index.borrow().schema())?;
+                job
+            }
+            None => Self::begin(ctx, args, query_at, of_client)?,
+        };
+        let turn = job.advance(ctx);
+        if let Err(pause @ (Stop::UsedUp | Stop::Waits)) = turn {
+            job.search
+                .shared_view()
+                .pin(ctx, job.page.columns.needs_values());
+            *kept = Some(Box::new(job));
+            return Err(pause);
+        }
+        turn.map(|()| job)
+    }
+
+    fn begin(
+        ctx: &Ctx<'_>,
+        args: &Args<'_>,
+        query_at: usize,
+        of_client: Option<Protocol>,
+    ) -> Turn<Self> {
+        let config = &ctx.config.search;
+        let mut options = Options::read(args, query_at, config)?;
+        let index = common::open(ctx, args.get(1), common::no_such_index)?;
+        let (request, extras) = (&options.request, options.extras);
+        let needs_scores = options.count > 0 && (extras.has_scores || options.sort.is_none());
+        let budget = common::query_budget(ctx, args);
+        let mut search = request.start(ctx, &index, args.get(query_at), needs_scores, budget)?;
+        let dialect = request.dialect(config);
+        if options.count == 0 {
+            search.only_count();
+        } else if of_client.is_some() {
+            let best = options.offset.saturating_add(options.count);
+            let neighbours = search.query().knn.as_ref().map(|it| it.count);
+            (options.offset, options.count) = (0, neighbours.unwrap_or(best));
+        }
+        let (ranking, distances) = (Ranking::new(&options), search.distance_names());
+        let names = options.returned.iter().flatten();
+        let bytes = names.map(|it| COLUMN_BYTES + it.0.len() + it.1.len());
+        search
+            .budget()
+            .reserve(bytes.sum::<usize>() as u64)
+            .map_err(CmdError::from)?;
+        let columns = Columns::new(
+            options,
+            index.borrow().schema(),
+            distances,
+            dialect,
+            ctx.limits(),
+        )?;
+        Ok(Self {
+            search,
+            ranking,
+            page: Page::new(columns, extras, of_client, ctx),
+        })
+    }
+
+    fn advance(&mut self, ctx: &mut Ctx<'_>) -> Turn {
+        let (search, ranking, page) = (&mut self.search, &mut self.ranking, &mut self.page);
+        let view = search.shared_view();
+        let (steps, mut failure) = (&mut turns::steps(ctx, &view.index), None);
+        let progress = search.advance(ctx.keyspace, steps, &mut |index, hit| {
+            let cost = ranking.offer(
+                (&view, index, ctx.keyspace),
+                &page.columns,
+                hit,
+                &mut page.claim,
+            );
+            cost.unwrap_or_else(|error| {
+                failure = Some(error);
+                u64::MAX / 2
+            })
+        });
+        failure.map_or(Ok(()), Err)?;
+        let has_more =
+            progress? == Progress::More || ranking.sort(steps, &mut page.claim)? == Progress::More;
+        page.claim.resize(ranking.bytes())?;
+        if has_more {
+            return Err(Stop::UsedUp);
+        }
+        let index = view.index.borrow();
+        loop {
+            if ctx.keyspace.tier().is_some()
+                && page.columns.reads_values()
+                && await_values(ctx, ranking.keys_to_fetch(&index))
+            {
+                return Err(Stop::Waits);
+            }
+            let Some(row) = ranking.take_best() else {
+                return Ok(());
+            };
+            if !steps.spend(page.add(&row, &index, ctx.keyspace, search)?) && !ranking.is_empty() {
+                return Err(Stop::UsedUp);
+            }
+        }
+    }
+}
+
+/// The text of the tree of the query.
+fn tree(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<String, CmdError> {
+    let config = &ctx.config.search;
+    let options = Options::read(args, 2, config).map_err(CmdError::text)?;
+    let index = common::open(ctx, args.get(1), common::no_such_index)?;
+    let index = index.borrow();
+    let query = options
+        .request
+        .query(index.schema(), args.get(2), config, &ctx.budget(args));
+    let query = query.map_err(CmdError::text)?;
+    Ok(query::explain(&query, index.schema()))
+}
+
+fn explain(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let tree = tree(ctx, args)?;
+    ctx.reply.bulk(tree.as_bytes());
+    Ok(())
+}
+
+fn explain_in_lines(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let tree = tree(ctx, args)?.replace('\r', " ");
+    ctx.reply.array(tree.split('\n').count());
+    tree.split('\n').for_each(|line| ctx.reply.simple(line));
+    Ok(())
+}

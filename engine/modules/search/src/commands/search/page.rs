@@ -1,0 +1,185 @@
+//! Writes the reply of FT.SEARCH. Its rows go to a buffer of their own, because there may be too many for one time
+//! slice.
+
+use super::columns::Columns;
+use super::options::Extras;
+use super::ranking::Row;
+use crate::budget::RowBudget;
+use crate::catalog::{Claim, Index, KEY_STEPS, Source};
+use crate::expression::Value;
+use crate::matching::{Rows, Search, named};
+use dovetail_base::double::DoubleText;
+use dovetail_command::{CmdError, Ctx, Outcome};
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_resp::{Protocol, Reply};
+
+/// A reply that is being written.
+pub(in super::super) struct Page {
+    pub(super) columns: Columns,
+    extras: Extras,
+    protocol: Protocol,
+    rows: Rows,
+    /// The memory of the whole search.
+    pub(super) claim: Claim,
+    /// On a shard: the row that is being written, which then becomes a string in `rows`.
+    wrapped: Option<Rows>,
+    /// Hits whose keys had expired.
+    left_out: u64,
+}
+
+impl Page {
+    /// An empty page. A shard that works for a coordinator gets `of_client`, the protocol of the coordinator's client.
+    pub(super) fn new(
+        columns: Columns,
+        extras: Extras,
+        of_client: Option<Protocol>,
+        ctx: &Ctx<'_>,
+    ) -> Self {
+        Self {
+            columns,
+            extras,
+            protocol: of_client.unwrap_or(ctx.reply.protocol),
+            wrapped: of_client.map(|_| Rows::new(&ctx.reply)),
+            rows: Rows::new(&ctx.reply),
+            claim: Claim::new(ctx),
+            left_out: 0,
+        }
+    }
+
+    /// Adds a row, unless its key had expired. Returns the steps that this has cost.
+    pub(super) fn add(
+        &mut self,
+        row: &Row,
+        index: &Index,
+        keyspace: &Keyspace,
+        search: &mut Search,
+    ) -> Result<u64, CmdError> {
+        let (view, before, mut steps) = (search.shared_view(), self.rows.buf.len(), 0);
+        let mut sort_value = None;
+        if self.extras.has_sort_keys {
+            let (data, found) = ((&*view, index, keyspace), (row.doc, &row.distances[..]));
+            sort_value = self.columns.sort_value(data, found, &mut steps)?;
+        }
+        let (reads_values, budget) = (self.columns.reads_values(), self.columns.budget());
+        let write = |source: Option<Source<'_>>| {
+            self.write(row, (index, search), source, sort_value, &budget)
+        };
+        let written = if reads_values {
+            view.read(
+                (index, keyspace),
+                row.doc,
+                true,
+                (&budget, &mut steps),
+                |it| write(Some(it)),
+            )?
+        } else {
+            steps += KEY_STEPS;
+            view.is_alive(index, keyspace, row.doc).then(|| write(None))
+        };
+        match written {
+            Some(explaining) => steps += explaining?,
+            None => self.left_out += 1,
+        }
+        let bytes = self.rows.buf.len().saturating_sub(before) as u64;
+        Ok(steps + budget.steps() + bytes / 8)
+    }
+
+    /// Writes a row. `source` is the value of its key, if the content needs it. Returns the steps for explaining
+    /// its score.
+    fn write(
+        &mut self,
+        row: &Row,
+        (index, search): (&Index, &mut Search),
+        source: Option<Source<'_>>,
+        sort_value: Option<Value>,
+        budget: &RowBudget,
+    ) -> Result<u64, CmdError> {
+        let document = index.document(row.doc).expect("a view keeps its documents");
+        let (parts, mut steps) = (self.parts_per_document(), 0);
+        let reply = &mut Reply {
+            buf: &mut self.wrapped.as_mut().unwrap_or(&mut self.rows).buf,
+            protocol: self.protocol,
+        };
+        if reply.is_resp3() {
+            reply.map(parts + 1);
+        }
+        named("id", reply).bulk(document.key);
+        if self.extras.explains_scores {
+            named("score", reply).array(2);
+            reply.double(row.score);
+            search.explain_score(index, row.doc, &mut steps, reply)?;
+        } else if self.extras.has_scores {
+            named("score", reply).double(row.score);
+        }
+        if self.extras.has_payloads {
+            named("payload", reply).bulk_or_null(document.payload);
+        }
+        if self.extras.has_sort_keys {
+            named("sortkey", reply).bulk_or_null(sort_value.and_then(sort_key));
+        }
+        if self.columns.has_content() {
+            let (found, reply) = (
+                (row.doc, &row.distances[..]),
+                named("extra_attributes", reply),
+            );
+            let written =
+                (self.columns).reply((index, search.query()), source, found, budget, reply);
+            written.map_err(CmdError::text)?;
+        }
+        if reply.is_resp3() {
+            named("values", reply).array(0);
+        }
+        self.end(document.key, row).map(|()| steps)
+    }
+
+    /// Ends the row of `key`.
+    fn end(&mut self, key: &[u8], row: &Row) -> Outcome {
+        if let Some(wrapped) = &mut self.wrapped {
+            wrapped.end_row(&mut self.claim)?;
+            let mut reply = Reply {
+                buf: &mut self.rows.buf,
+                protocol: Protocol::Resp2,
+            };
+            for string in [key, &row.places(), &wrapped.buf.to_vec()] {
+                reply.bulk(string);
+            }
+            wrapped.buf.clear(usize::MAX);
+            wrapped.buf.limit(self.rows.buf.most());
+        }
+        self.rows.end_row(&mut self.claim)
+    }
+
+    /// Writes the answer of a shard; see [`super::merge`].
+    pub(super) fn answer(&mut self, search: &Search, reply: &mut Reply<'_>) {
+        reply.array(3 + 3 * self.rows.len);
+        reply.unsigned(search.hits() - self.left_out);
+        match &search.query().knn {
+            Some(knn) => reply.count(knn.count),
+            None => reply.integer(-1),
+        }
+        reply.count(self.parts_per_document());
+        reply.buf.append(&mut self.rows.buf);
+    }
+
+    /// The number of elements that a row has in RESP2.
+    fn parts_per_document(&self) -> usize {
+        let extras = self.extras;
+        let extras = [extras.has_scores, extras.has_payloads, extras.has_sort_keys];
+        1 + extras.map(usize::from).iter().sum::<usize>() + usize::from(self.columns.has_content())
+    }
+
+    /// Writes the whole reply of a search that has found `hits` documents. See [`Rows::reply`].
+    pub(in super::super) fn finish(&mut self, hits: u64, is_profiled: bool, reply: &mut Reply<'_>) {
+        let (total, width) = (hits - self.left_out, self.parts_per_document());
+        self.rows.reply(total, width, is_profiled, reply);
+    }
+}
+
+/// A value as WITHSORTKEYS shows it: behind a mark of its type.
+fn sort_key(value: Value) -> Option<Vec<u8>> {
+    match value {
+        Value::Number(number) => Some([b"#", DoubleText::long(number).as_bytes()].concat()),
+        Value::Text(text) => Some([b"$", &text[..]].concat()),
+        _ => None,
+    }
+}

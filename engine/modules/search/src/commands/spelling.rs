@@ -1,0 +1,584 @@
+//! The commands for spell checking: FT.SPELLCHECK, and those for its dictionaries.
+
+use super::building::{await_index, has_begun};
+use super::cluster::{self, Answers, BAD_ANSWER};
+use super::common::{self, SINCE, UNKNOWN_INDEX_CAPITAL};
+use super::turns::{self, Kept, Stop, Turn, pause, resumed};
+use crate::arguments::whole_number;
+use crate::budget::refusal;
+use crate::catalog::{Catalog, Counter, DENSE, Index, LOOKUP, View};
+use crate::matching::{BAD_DIALECT, default_dialect, named};
+use crate::query::{self, Node, Proximity, Reading, Test};
+use crate::text::{is_plain_word, lower};
+use dovetail_command::acl::KeyAccess;
+use dovetail_command::budget::{Budget, ELEMENT_BYTES};
+use dovetail_command::rows::GROW;
+use dovetail_command::{CmdError, Ctx, Flags, Group, Outcome, Spec, module};
+use dovetail_indexes::selector;
+use dovetail_resp::{Args, Reply, Value};
+use dovetail_seam::index::{DocSet, FieldIndex, Pattern, Progress, Resume, Steps, TextFields};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::rc::Rc;
+
+const BAD_DISTANCE: &str = "bad distance given, distance must be a natural number between 1 to 4";
+const PER_WORD: &str = "O(N) for N words";
+
+/// The memory of a term in a check, besides its bytes. Its steps pay for sorting and writing it at the end.
+const WORD_BYTES: u64 = 256;
+
+pub(super) const SPECS: &[Spec] = &[
+    Spec::new("ft.spellcheck", -3, check)
+        .of(Group::Search, SINCE, "O(N) for N words in the index and in the included dictionaries")
+        .flags(Flags::READONLY)
+        .doc(
+            "index query [DISTANCE distance] [TERMS <INCLUDE | EXCLUDE> dictionary] ... [FULLSCOREINFO] [DIALECT dialect]",
+            "Suggests corrections for the words of a query that the index does not have.",
+        ),
+    Spec::new("ft.dictadd", -3, cluster::change)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(GROW)
+        .doc("dictionary word [word ...]", "Adds words to a dictionary."),
+    Spec::new("ft.dictdel", -3, cluster::change)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(Flags::WRITE)
+        .doc("dictionary word [word ...]", "Removes words from a dictionary."),
+    Spec::new("ft.dictdump", 2, dump)
+        .of(Group::Search, SINCE, PER_WORD)
+        .flags(Flags::READONLY)
+        .doc("dictionary", "Returns the words of a dictionary."),
+];
+
+type Dictionary = BTreeSet<Vec<u8>>;
+
+/// Calls `change` with each argument of the request, and replies how often it has changed the dictionary.
+fn edit(ctx: &mut Ctx<'_>, args: &Args<'_>, change: fn(&mut Dictionary, &[u8]) -> bool) -> Outcome {
+    common::check_dictionary(ctx, args.get(1), KeyAccess::WRITE)?;
+    let (state, name) = (module::state::<Catalog>(ctx), args.get(1));
+    let words = state.borrow_mut().dictionaries.remove(name);
+    let mut words = words.unwrap_or_default();
+    let changes = args.iter_from(2).filter(|it| change(&mut words, it));
+    let count = changes.count();
+    if !words.is_empty() {
+        state.borrow_mut().dictionaries.insert(name.to_vec(), words);
+    }
+    if count > 0 {
+        ctx.propagate_as(&args.iter_from(0).collect::<Vec<_>>());
+        common::definitions_changed(ctx);
+    }
+    ctx.reply.count(count);
+    Ok(())
+}
+
+/// FT.DICTADD on this node.
+pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    edit(ctx, args, |words, word| {
+        !word.is_empty() && words.insert(word.to_vec())
+    })
+}
+
+/// FT.DICTDEL on this node.
+pub(super) fn remove(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    edit(ctx, args, |words, word| words.remove(word))
+}
+
+fn dump(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if cluster::is_spread(ctx) {
+        cluster::reply_union(ctx, "DICTDUMP", args, None, |to, word| to.bulk(word))
+    } else {
+        turns::run(ctx, args, dump_part)
+    }
+}
+
+/// `DICTDUMP dictionary`: the terms on this node.
+pub(super) fn dump_part(ctx: &mut Ctx<'_>, args: &Args<'_>, _: &mut Kept) -> Turn {
+    common::check_dictionary(ctx, args.get(1), KeyAccess::READ)?;
+    let state = module::state::<Catalog>(ctx);
+    let catalog = state.borrow();
+    let words = catalog.dictionaries.get(args.get(1));
+    ctx.reply.set(words.map_or(0, Dictionary::len));
+    for word in words.into_iter().flatten() {
+        ctx.reply.bulk(word);
+    }
+    Ok(())
+}
+
+/// The options of FT.SPELLCHECK.
+#[derive(Default)]
+struct Options<'a> {
+    distance: u8,
+    dialect: Option<u8>,
+    included: Vec<&'a [u8]>,
+    excluded: Vec<&'a [u8]>,
+    /// FULLSCOREINFO: scores are numbers of documents, not shares.
+    shows_counts: bool,
+}
+
+impl<'a> Options<'a> {
+    fn read(args: &Args<'a>) -> Result<Self, String> {
+        let mut options = Self {
+            distance: 1,
+            ..Self::default()
+        };
+        let up_to_four = |word| u8::try_from(whole_number(word, 1..=4).ok()?).ok();
+        let mut words = args.iter_from(3);
+        while let Some(word) = words.next() {
+            match word.to_ascii_uppercase().as_slice() {
+                b"DISTANCE" if words.len() == 0 => {
+                    return Err("DISTANCE arg is given but no DISTANCE comes after".into());
+                }
+                b"DISTANCE" => options.distance = up_to_four(words.next()).ok_or(BAD_DISTANCE)?,
+                b"DIALECT" => options.dialect = Some(up_to_four(words.next()).ok_or(BAD_DIALECT)?),
+                b"TERMS" => {
+                    let pair = words.next().zip(words.next());
+                    let (how, name) =
+                        pair.ok_or("TERM arg is given but no TERM params comes after")?;
+                    match how.to_ascii_uppercase().as_slice() {
+                        b"INCLUDE" => options.included.push(name),
+                        b"EXCLUDE" => options.excluded.push(name),
+                        _ => {
+                            return Err("bad format, exlude/include operation was not given".into());
+                        }
+                    }
+                }
+                b"FULLSCOREINFO" => options.shows_counts = true,
+                _ => return Err(format!("Unknown argument `{}`", word.escape_ascii())),
+            }
+        }
+        Ok(options)
+    }
+}
+
+/// A term of the query that the index does not have.
+struct Unknown {
+    /// Its position among the nodes of the query.
+    position: i64,
+    word: Vec<u8>,
+    fields: TextFields,
+    /// Similar terms, each with the number of its documents.
+    similar: BTreeMap<Vec<u8>, u64>,
+}
+
+/// A check that has begun.
+#[derive(Default)]
+struct Check {
+    words: Vec<Unknown>,
+    /// The number of nodes of the query so far.
+    seen: i64,
+    /// The dictionaries of the request that do not exist.
+    missing: Vec<Vec<u8>>,
+    /// The number of documents.
+    total: u64,
+    /// The terms of the included dictionaries, which may change while the check pauses.
+    included: Vec<Box<[u8]>>,
+    /// The number of `words` whose search is done, and how far that of the next one has come.
+    done: usize,
+    search: Similar,
+}
+
+/// The search for the terms that are similar to one.
+#[derive(Default)]
+struct Similar {
+    /// How many of the included terms were compared.
+    compared: usize,
+    /// Where the search in the index continues, and whether it has ended.
+    from: Resume,
+    has_all: bool,
+    /// Terms of the index with their ids, whose documents must be counted one by one.
+    uncounted: Vec<(Vec<u8>, u32)>,
+    /// The documents of the last of them that are left, and the count so far.
+    counting: Option<(<DocSet as IntoIterator>::IntoIter, u64)>,
+}
+
+impl Similar {
+    /// Compares the `included` terms with `unknown`.
+    fn compare_included(
+        &mut self,
+        included: &[Box<[u8]>],
+        pattern: &Pattern,
+        unknown: &mut Unknown,
+        (budget, steps): (&Budget, &mut Steps),
+    ) -> Result<Progress, String> {
+        let is_near = selector(pattern);
+        while let Some(word) = included.get(self.compared) {
+            self.compared += 1;
+            if is_near(&lower(word)) {
+                keep(budget, word)?;
+                unknown.similar.insert(word.to_vec(), 0);
+            }
+            if !steps.spend(4 + word.len() as u64) {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Finds the terms of the index that `pattern` selects.
+    fn find_in_index(
+        &mut self,
+        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        pattern: &Pattern,
+        unknown: &mut Unknown,
+        (budget, steps): (&Budget, &mut Steps),
+    ) -> Result<Progress, String> {
+        if self.has_all {
+            return Ok(Progress::Done);
+        }
+        let (mut kept, mut counting) = (Ok(()), 0);
+        let progress = text.words(pattern, &mut self.from, steps, &mut |word| {
+            if is_plain_word(word.text)
+                && let count @ 1.. = counter.count(text, word, &mut counting)
+            {
+                kept = keep(budget, word.text);
+                if kept.is_err() {
+                    return ControlFlow::Break(());
+                }
+                match unknown.fields {
+                    TextFields::MAX => _ = unknown.similar.insert(word.text.to_vec(), count),
+                    _ => self.uncounted.push((word.text.to_vec(), word.id)),
+                }
+            }
+            ControlFlow::Continue(())
+        });
+        steps.spend(counting);
+        self.has_all = progress == Progress::Done;
+        kept.map(|()| progress)
+    }
+
+    /// Counts the documents that have the `uncounted` terms in the fields of `unknown`.
+    fn count_in_fields(
+        &mut self,
+        (text, counter): (&dyn FieldIndex, &Counter<'_>),
+        unknown: &mut Unknown,
+        steps: &mut Steps,
+    ) -> Progress {
+        while let Some((word, id)) = self.uncounted.last() {
+            let (docs, count) = self.counting.get_or_insert_with(|| {
+                let docs = counter.documents_with(text, word);
+                steps.spend(docs.len() / DENSE);
+                (docs.into_iter(), 0)
+            });
+            for doc in docs {
+                let found = text.occurrences(doc, *id, None);
+                *count += u64::from(found.is_some_and(|it| it.fields & unknown.fields != 0));
+                if !steps.spend(LOOKUP) {
+                    return Progress::More;
+                }
+            }
+            if *count > 0 {
+                unknown.similar.insert(word.clone(), *count);
+            }
+            self.counting = None;
+            self.uncounted.pop();
+        }
+        Progress::Done
+    }
+}
+
+/// Takes the memory for a term that a check keeps.
+fn keep(budget: &Budget, word: &[u8]) -> Result<(), String> {
+    (budget.reserve(WORD_BYTES + word.len() as u64)).map_err(refusal)
+}
+
+impl Check {
+    /// Adds the terms below `node` for which `is_known` is false.
+    fn add(&mut self, node: &Node, is_known: &dyn Fn(&[u8]) -> bool) {
+        self.seen += 1;
+        if let Test::Word(Pattern::Exact(word), fields) = &node.test
+            && !is_known(word)
+        {
+            self.words.push(Unknown {
+                position: self.seen,
+                word: word.clone(),
+                fields: *fields,
+                similar: BTreeMap::new(),
+            });
+        }
+        node.parts().iter().for_each(|it| self.add(it, is_known));
+    }
+
+    /// Removes the terms that one of the `excluded` dictionaries has in any case.
+    fn exclude(&mut self, excluded: &[&Dictionary]) {
+        let mut left: BTreeSet<_> = self.words.iter().map(|it| it.word.clone()).collect();
+        // A dictionary is sorted by the terms as they were added. So it takes one pass for all terms of the query.
+        for word in excluded.iter().copied().flatten() {
+            if left.is_empty() {
+                break;
+            }
+            left.remove(&*lower(word));
+        }
+        self.words.retain(|it| left.contains(&it.word));
+    }
+
+    /// Looks for similar terms in the included dictionaries and in the index.
+    fn advance(
+        &mut self,
+        words: (&dyn FieldIndex, &Counter<'_>),
+        distance: u8,
+        budget: &Budget,
+        mut steps: Steps,
+    ) -> Result<Progress, String> {
+        while let Some(unknown) = self.words.get_mut(self.done) {
+            let (search, pattern) = (
+                &mut self.search,
+                Pattern::Fuzzy(unknown.word.clone(), distance),
+            );
+            if search.compare_included(&self.included, &pattern, unknown, (budget, &mut steps))?
+                == Progress::More
+                || search.find_in_index(words, &pattern, unknown, (budget, &mut steps))?
+                    == Progress::More
+                || search.count_in_fields(words, unknown, &mut steps) == Progress::More
+            {
+                return Ok(Progress::More);
+            }
+            (self.done, self.search) = (self.done + 1, Similar::default());
+            if !steps.spend(LOOKUP) {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Writes the answer of a shard: its total, the missing dictionaries, and for each term an array.
+    fn answer(&self, reply: &mut Reply<'_>) {
+        reply.array(2 + self.words.len());
+        reply.unsigned(self.total);
+        reply.bulks(&self.missing);
+        for unknown in &self.words {
+            reply.array(2 + 2 * unknown.similar.len());
+            reply.integer(unknown.position);
+            reply.bulk(&unknown.word);
+            for (word, count) in &unknown.similar {
+                reply.bulk(word);
+                reply.unsigned(*count);
+            }
+        }
+    }
+
+    /// Merges the answers of the shards. A term is unknown, or a dictionary missing, only if all shards say so.
+    fn merged(answers: Answers) -> Option<Self> {
+        let (mut check, shards) = (Self::default(), answers.len());
+        let mut words = BTreeMap::<_, (usize, BTreeMap<_, u64>)>::new();
+        let mut missing: Option<Dictionary> = None;
+        for (_, answer) in &answers {
+            let [Value::Integer(total), Value::Array(names), unknown @ ..] = elements(answer)?
+            else {
+                return None;
+            };
+            check.total = check.total.checked_add(u64::try_from(*total).ok()?)?;
+            let mut lacking = Dictionary::new();
+            for name in names {
+                let Value::Bulk(name) = name else { return None };
+                if missing.as_ref().is_none_or(|it| it.contains(name)) {
+                    lacking.insert(name.clone());
+                }
+            }
+            missing = Some(lacking);
+            for one in unknown {
+                let [Value::Integer(position), Value::Bulk(word), pairs @ ..] = elements(one)?
+                else {
+                    return None;
+                };
+                let (votes, similar) = words.entry((*position, word)).or_default();
+                *votes += 1;
+                for pair in pairs.chunks(2) {
+                    let [Value::Bulk(word), Value::Integer(count)] = pair else {
+                        return None;
+                    };
+                    let sum = similar.entry(word.clone()).or_default();
+                    *sum = sum.checked_add(u64::try_from(*count).ok()?)?;
+                }
+            }
+        }
+        check.missing.extend(missing.into_iter().flatten());
+        for ((position, word), (votes, similar)) in words {
+            if votes == shards {
+                check.words.push(Unknown {
+                    position,
+                    word: word.clone(),
+                    fields: TextFields::MAX,
+                    similar,
+                });
+            }
+        }
+        Some(check)
+    }
+
+    /// Replies with the similar terms, the most frequent first.
+    fn reply(self, args: &Args<'_>, reply: &mut Reply<'_>) -> Outcome {
+        let shows_counts = Options::read(args).map_err(CmdError::text)?.shows_counts;
+        if let Some(name) = self.missing.first() {
+            let text = format!("Dict does not exist: {}", name.escape_ascii());
+            return Err(CmdError::text(text));
+        }
+        let total = self.total;
+        let is_resp3 = reply.is_resp3();
+        if is_resp3 {
+            reply.map(1 + usize::from(shows_counts));
+        } else {
+            reply.array(self.words.len() + usize::from(shows_counts));
+        }
+        if shows_counts {
+            named("total_docs", reply).unsigned(total);
+        }
+        if is_resp3 {
+            named("results", reply).map(self.words.len());
+        }
+        let whole = if shows_counts { 1 } else { total.max(1) };
+        for unknown in self.words {
+            if !is_resp3 {
+                reply.array(3);
+                reply.simple("TERM");
+            }
+            reply.bulk(&unknown.word);
+            let mut similar = Vec::from_iter(unknown.similar);
+            similar.sort_by_key(|it| std::cmp::Reverse(it.1));
+            reply.array(similar.len());
+            for (word, count) in similar {
+                reply.map(1);
+                if is_resp3 {
+                    reply.bulk(&word);
+                }
+                reply.double(count as f64 / whole as f64);
+                if !is_resp3 {
+                    reply.bulk(&word);
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn elements(value: &Value) -> Option<&[Value]> {
+    match value {
+        Value::Array(elements) => Some(elements),
+        _ => None,
+    }
+}
+
+/// Parses the query, and finds its terms that are neither in the index nor excluded.
+fn begin(
+    catalog: &Catalog,
+    (index, counter): (&Index, &Counter<'_>),
+    query: &[u8],
+    options: &Options<'_>,
+    default_dialect: u8,
+    budget: &Budget,
+) -> Result<Check, String> {
+    let reading = Reading {
+        schema: index.schema(),
+        dialect: options.dialect.unwrap_or(default_dialect),
+        parameters: &[],
+        language: index.schema().language,
+        is_verbatim: true,
+        keeps_stop_words: true,
+        fields: TextFields::MAX,
+        proximity: Proximity::default(),
+    };
+    let mut check = Check {
+        total: index.counted_docs(),
+        ..Check::default()
+    };
+    let mut existing = |names: &[&[u8]]| {
+        // A dictionary counts once, however often the request names it.
+        let mut seen = BTreeSet::new();
+        let found = names
+            .iter()
+            .filter(|it| seen.insert(it.to_vec()))
+            .filter_map(|&name| {
+                let found = catalog.dictionaries.get(name);
+                check.missing.extend(found.is_none().then(|| name.to_vec()));
+                found
+            });
+        found.collect::<Vec<_>>()
+    };
+    let (included, excluded) = (existing(&options.included), existing(&options.excluded));
+    check.add(&query::parse(query, &reading, budget)?.root, &|word| {
+        let (text, word, mut is_known) = (index.text(), Pattern::Exact(word.to_vec()), false);
+        let _done = text.words(&word, &mut None, &mut { Steps::ALL }, &mut |word| {
+            is_known = counter.has(text, word, &mut 0);
+            ControlFlow::Break(())
+        });
+        is_known
+    });
+    check.exclude(&excluded);
+    if !check.words.is_empty() {
+        for word in included.into_iter().flatten() {
+            budget.add_input(ELEMENT_BYTES + word.len() as u64);
+            budget
+                .reserve(ELEMENT_BYTES + word.len() as u64)
+                .map_err(refusal)?;
+            check.included.push(word.as_slice().into());
+        }
+    }
+    Ok(check)
+}
+
+fn check(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if !cluster::is_spread(ctx) {
+        return cluster::run_alone(ctx, args, |ctx, args, kept| {
+            Ok(check_here(ctx, args, kept)?.reply(args, &mut ctx.reply)?)
+        });
+    }
+    let gathered = cluster::gather(ctx, "SPELLCHECK", args, Some(UNKNOWN_INDEX_CAPITAL))?;
+    gathered.map_or(Ok(()), |(answers, _)| {
+        let check = Check::merged(answers).ok_or(BAD_ANSWER)?;
+        check.reply(args, &mut ctx.reply)
+    })
+}
+
+/// `SPELLCHECK index query ...`: see [`Check::answer`].
+pub(super) fn check_part(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn {
+    check_here(ctx, args, kept)?.answer(&mut ctx.reply);
+    Ok(())
+}
+
+/// Does a slice of the check with the documents of this node, and returns it when it is done.
+fn check_here(ctx: &mut Ctx<'_>, args: &Args<'_>, kept: &mut Kept) -> Turn<Check> {
+    // The name may stand for another index than in the last time slice, so each time slice looks whether it is built.
+    let mut earlier = if has_begun(kept) { kept.take() } else { None };
+    await_index(ctx, args.get(1), kept, |_| None)?;
+    let shared = common::open(ctx, args.get(1), |_| UNKNOWN_INDEX_CAPITAL)?;
+    let options = Options::read(args)?;
+    for name in options.included.iter().chain(&options.excluded) {
+        common::check_dictionary(ctx, name, KeyAccess::READ)?;
+    }
+    let earlier = resumed::<(View, (Check, Budget))>(&mut earlier);
+    if (earlier.as_ref()).is_some_and(|it| !Rc::ptr_eq(&it.0.index, &shared)) {
+        // The index was replaced. Begin again, with the checks that a shard makes at the start.
+        return Err(Stop::UsedUp);
+    }
+    let (view, check) = earlier.unzip();
+    let view = view.unwrap_or_else(|| View::of(Rc::clone(&shared)));
+    view.check()?;
+    let steps = turns::steps(ctx, &shared);
+    let index = shared.borrow();
+    let counter = view.counter(&index);
+    let (mut check, budget) = match check {
+        Some(earlier) => earlier,
+        None => {
+            let (state, budget) = (
+                module::state::<Catalog>(ctx),
+                common::query_budget(ctx, args),
+            );
+            let (words, dialect) = ((&*index, &counter), default_dialect(&ctx.config.search));
+            let check = begin(
+                &state.borrow(),
+                words,
+                args.get(2),
+                &options,
+                dialect,
+                &budget,
+            )?;
+            (check, budget)
+        }
+    };
+    if check.advance((index.text(), &counter), options.distance, &budget, steps)? == Progress::Done
+    {
+        return Ok(check);
+    }
+    drop(counter);
+    drop(index);
+    view.pin(ctx, false);
+    pause(kept, (view, (check, budget)))
+}

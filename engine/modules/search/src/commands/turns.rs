@@ -1,0 +1,83 @@
+//! How a long request yields, and continues in a later iteration of the event loop.
+
+use crate::catalog::{Catalog, SharedIndex};
+use crate::matching::SLICE;
+use dovetail_command::budget::{Limits, OverBudget};
+use dovetail_command::{CmdError, Ctx, Outcome, module};
+use dovetail_resp::Args;
+use dovetail_seam::index::Steps;
+use std::any::Any;
+
+/// Why a request has no result at the end of this time slice.
+pub(super) enum Stop {
+    /// The steps of this time slice are used up.
+    UsedUp,
+    /// The handler has already called `Ctx::wait`, for example for cold values or for other nodes.
+    Waits,
+    Failed(CmdError),
+}
+
+/// The result of one time slice of work. `?` passes a pause up to the handler, as it does an error.
+pub(super) type Turn<T = ()> = Result<T, Stop>;
+
+/// The progress that a [`Part`] keeps from one time slice to the next.
+pub(super) type Kept = Option<Box<dyn Any>>;
+
+/// Does one time slice of a query on this node. It writes to the reply only when it returns `Ok`.
+pub(super) type Part = fn(&mut Ctx<'_>, &Args<'_>, &mut Kept) -> Turn;
+
+impl From<CmdError> for Stop {
+    fn from(error: CmdError) -> Self {
+        Self::Failed(error)
+    }
+}
+
+impl From<String> for Stop {
+    fn from(text: String) -> Self {
+        Self::Failed(CmdError::text(text))
+    }
+}
+
+impl Stop {
+    /// The outcome that the handler must return. After a pause, the request runs again and can resume `progress`.
+    pub(super) fn outcome<T: Any>(self, ctx: &mut Ctx<'_>, progress: T) -> Outcome {
+        match self {
+            Self::UsedUp if !module::may_suspend(ctx) => return Err(OverBudget::Steps.into()),
+            Self::UsedUp => module::suspend(ctx, progress),
+            Self::Waits => module::keep(ctx, progress),
+            Self::Failed(error) => return Err(error),
+        }
+        Ok(())
+    }
+}
+
+/// Runs or continues `part` as the handler of a request.
+pub(super) fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, part: Part) -> Outcome {
+    let mut kept: Kept = module::resume(ctx).flatten();
+    part(ctx, args, &mut kept).or_else(|stop| stop.outcome(ctx, kept))
+}
+
+/// Ends a time slice whose steps are used up. In the next time slice, [`resumed`] returns `progress`.
+pub(super) fn pause<T>(kept: &mut Kept, progress: impl Any) -> Turn<T> {
+    *kept = Some(Box::new(progress));
+    Err(Stop::UsedUp)
+}
+
+/// Takes the progress of the previous time slice. `None` in the first time slice.
+pub(super) fn resumed<T: Any>(kept: &mut Kept) -> Option<T> {
+    kept.take()?.downcast().ok().map(|it| *it)
+}
+
+/// The steps of this time slice for a query of `index`. A request that cannot be suspended, as in a script, fails when
+/// they are used up. It gets those of a command, and a few passes over the data.
+pub(super) fn steps(ctx: &mut Ctx<'_>, index: &SharedIndex) -> Steps {
+    if module::may_suspend(ctx) {
+        return module::state::<Catalog>(ctx)
+            .borrow()
+            .slice
+            .unwrap_or(SLICE);
+    }
+    let (index, memory) = (index.borrow(), ctx.host.used_memory());
+    let allowance = index.passes_steps(ctx.keyspace) + Limits::of_input(memory).steps;
+    Steps(ctx.limits().steps.saturating_add(allowance))
+}

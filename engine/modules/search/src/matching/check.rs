@@ -1,0 +1,296 @@
+//! Checks whether one document matches a plan, and computes its score on the way.
+
+use super::plan::{Intersection, Kind, Part, Precision, Term, Union, words_of};
+use super::scores::Scoring;
+use super::slop;
+use crate::catalog::{Index, LOOKUP};
+use dovetail_command::budget::OverBudget;
+use dovetail_config::Scorer;
+use dovetail_seam::index::{Condition, DocId, Occurrences};
+use std::cmp::Reverse;
+use std::collections::binary_heap::PeekMut;
+use std::ops::Range;
+
+/// Where the parts that are being checked occur in the document. All checks of a search use the same memory.
+pub(super) struct Places {
+    positions: Vec<u32>,
+    /// One range of `positions` for each part that has matched in the intersections and unions that are being checked.
+    lists: Vec<Range<usize>>,
+    /// The most steps of the check of one document. A query can repeat a term that the document repeats.
+    steps_max: u64,
+    /// A check has needed more. Its result means nothing, and the search must fail.
+    is_exhausted: bool,
+}
+
+impl Places {
+    pub(super) const fn new(steps_max: u64) -> Self {
+        Self {
+            positions: Vec::new(),
+            lists: Vec::new(),
+            steps_max,
+            is_exhausted: false,
+        }
+    }
+
+    /// Fails if a check was cut short.
+    pub(super) const fn verdict(&self) -> Result<(), OverBudget> {
+        if self.is_exhausted {
+            Err(OverBudget::Steps)
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// What the caller of a check wants besides yes or no.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Needs {
+    pub(super) score: bool,
+    /// Whether the part must append its positions, sorted, to [`Places::positions`].
+    positions: bool,
+}
+
+impl Needs {
+    pub(super) const SCORE: Self = Self {
+        score: true,
+        positions: false,
+    };
+}
+
+/// The check of one document.
+pub(super) struct Check<'c> {
+    pub(super) index: &'c Index,
+    pub(super) scoring: &'c Scoring,
+    pub(super) places: &'c mut Places,
+    pub(super) doc: DocId,
+    /// See [`Scoring::damping`].
+    pub(super) damping: f64,
+    /// The slop of the group that was checked last, which in the end is the outermost one.
+    pub(super) slop: u32,
+    /// The work so far.
+    pub(super) steps: u64,
+}
+
+impl Check<'_> {
+    /// The score of the document in `part`, or `None` if it does not match.
+    ///
+    /// `is_candidate` says that the part has found the document. The candidates of a part
+    /// must be checked in the order of their numbers.
+    #[inline]
+    pub(super) fn part(
+        &mut self,
+        part: &mut Part,
+        is_candidate: bool,
+        needs: Needs,
+    ) -> Option<f64> {
+        let is_candidate = is_candidate && part.precision != Precision::Unknown;
+        if is_candidate && part.precision == Precision::Exact && !needs.score && !needs.positions {
+            return Some(0.0);
+        }
+        let (positions, lists) = (self.places.positions.len(), self.places.lists.len());
+        let score = self.unweighted(part, is_candidate, needs);
+        self.places.lists.truncate(lists);
+        if score.is_none() || !needs.positions {
+            self.places.positions.truncate(positions);
+        }
+        part.counter += u64::from(score.is_some() && part.precision == Precision::Unknown);
+        Some(score? * part.weight)
+    }
+
+    /// Counts steps that are about to be done. `None` if the check has too many.
+    #[inline]
+    pub(super) fn spend(&mut self, steps: u64) -> Option<()> {
+        self.steps += steps;
+        if self.steps > self.places.steps_max {
+            self.places.is_exhausted = true;
+            return None;
+        }
+        Some(())
+    }
+
+    fn unweighted(&mut self, part: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
+        self.spend(1)?;
+        match &mut part.kind {
+            Kind::All => Some(self.scoring.word(1.0, 1, self.damping)),
+            Kind::Missing(field) => self.index.missing(*field).contains(self.doc).then_some(0.0),
+            Kind::Word { term, idf, .. } if is_candidate && term.field.is_some() => {
+                Some(self.scoring.word(*idf, 1, self.damping))
+            }
+            Kind::Word {
+                term, fields, idf, ..
+            } => {
+                let found = self.occurrences(term, needs.positions)?;
+                let is_in_fields = fields.is_none_or(|it| it & found.fields != 0);
+                is_in_fields.then(|| self.scoring.word(*idf, found.frequency, self.damping))
+            }
+            Kind::Field {
+                field, condition, ..
+            } => {
+                if !is_candidate {
+                    self.spend(part.costs.checking)?;
+                    let values = self.index.field_index(*field)?;
+                    values.matches(self.doc, condition).then_some(())?;
+                }
+                let counts = matches!(condition, Condition::Range(..) | Condition::Circle(..))
+                    && !self.scoring.scorer.is_standard();
+                Some(if counts {
+                    self.scoring.word(1.0, 1, self.damping)
+                } else {
+                    0.0
+                })
+            }
+            Kind::And(all) => self.intersection(all, is_candidate, needs),
+            Kind::Or(any) => self.union(any, is_candidate, needs),
+            Kind::Not(inner) => self
+                .inner(inner, is_candidate, Needs::default())
+                .is_none()
+                .then_some(0.0),
+            Kind::Optional(inner) => Some(self.inner(inner, is_candidate, needs).unwrap_or(0.0)),
+        }
+    }
+
+    /// Checks the part below `-` or `~`, which has kept its candidates.
+    fn inner(&mut self, inner: &mut Part, is_candidate: bool, needs: Needs) -> Option<f64> {
+        if is_candidate && !inner.found.contains(self.doc) {
+            return None;
+        }
+        self.part(inner, is_candidate, needs)
+    }
+
+    /// How `term` occurs in the document.
+    pub(super) fn occurrences(
+        &mut self,
+        term: &Term,
+        needs_positions: bool,
+    ) -> Option<Occurrences> {
+        let words = words_of(self.index, term.field)?;
+        self.steps += LOOKUP;
+        let wants_positions = needs_positions && term.field.is_none();
+        let positions = wants_positions.then_some(&mut self.places.positions);
+        words.occurrences(self.doc, term.id, positions)
+    }
+
+    fn intersection(
+        &mut self,
+        all: &mut Intersection,
+        is_candidate: bool,
+        needs: Needs,
+    ) -> Option<f64> {
+        let mut group = self.open(needs, all.asks_for_positions());
+        let mut sum = 0.0;
+        for part in &mut all.parts {
+            sum += self.member(&mut group, part, is_candidate)?;
+        }
+        self.measure(&group);
+        if all.asks_for_positions() {
+            let positions = self.places.positions.len() - group.first_position;
+            self.spend((positions * (all.parts.len() / 4)) as u64)?;
+        }
+        let positions = &self.places.positions;
+        let lists = &mut self.places.lists[group.first_list..];
+        if all.asks_for_positions() && !slop::are_near(positions, lists, all.proximity) {
+            return None;
+        }
+        self.close(&group, needs);
+        Some(sum)
+    }
+
+    fn union(&mut self, any: &mut Union, is_candidate: bool, needs: Needs) -> Option<f64> {
+        let mut group = self.open(needs, false);
+        let (mut total, mut all) = (0.0_f64, 0..any.parts.len());
+        while let Some(at) = if is_candidate {
+            self.next_with_doc(any)
+        } else {
+            all.next()
+        } {
+            match self.member(&mut group, &mut any.parts[at], is_candidate) {
+                None => {}
+                Some(score) if !needs.positions && (!needs.score || any.is_one_pattern) => {
+                    return Some(score);
+                }
+                Some(_) if any.is_one_pattern && group.members > 1 => {}
+                Some(score) if self.scoring.scorer == Scorer::DisMax => total = total.max(score),
+                Some(score) => total += score,
+            }
+        }
+        if group.members == 0 {
+            return None;
+        }
+        self.measure(&group);
+        self.close(&group, needs);
+        Some(total)
+    }
+
+    /// The position of the next part of a union that has found the document.
+    fn next_with_doc(&mut self, any: &mut Union) -> Option<usize> {
+        loop {
+            let mut head = any.heads.peek_mut().filter(|it| it.0.0 <= self.doc)?;
+            let Reverse((doc, at)) = *head;
+            let rest = &mut any.rests[at];
+            if doc < self.doc {
+                rest.advance_to(self.doc);
+            }
+            match rest.next() {
+                Some(next) => *head = Reverse((next, at)),
+                None => _ = PeekMut::pop(head),
+            }
+            self.steps += 3;
+            if doc == self.doc {
+                return Some(at);
+            }
+        }
+    }
+
+    fn open(&self, needs: Needs, asks_for_positions: bool) -> Group {
+        let has_slop = needs.score && self.scoring.scorer.uses_slop();
+        Group {
+            needs: Needs {
+                positions: needs.positions || asks_for_positions || has_slop,
+                ..needs
+            },
+            has_slop,
+            first_position: self.places.positions.len(),
+            first_list: self.places.lists.len(),
+            members: 0,
+        }
+    }
+
+    /// Checks a part of a group, and notes where it occurs.
+    fn member(&mut self, group: &mut Group, part: &mut Part, is_candidate: bool) -> Option<f64> {
+        let start = self.places.positions.len();
+        let score = self.part(part, is_candidate, group.needs)?;
+        let end = self.places.positions.len();
+        if start < end {
+            self.places.lists.push(start..end);
+            self.spend(2 + (end - start) as u64)?;
+        }
+        group.members += 1;
+        Some(score)
+    }
+
+    fn measure(&mut self, group: &Group) {
+        if group.has_slop {
+            let lists = &self.places.lists[group.first_list..];
+            self.slop = slop::slop(&self.places.positions, lists, group.members);
+        }
+    }
+
+    /// Merges the positions of the parts of a group.
+    fn close(&mut self, group: &Group, needs: Needs) {
+        if needs.positions {
+            self.places.positions[group.first_position..].sort_unstable();
+        }
+    }
+}
+
+/// An intersection or union whose parts are being checked.
+struct Group {
+    /// What it needs of its parts.
+    needs: Needs,
+    /// Whether the scorer wants its slop.
+    has_slop: bool,
+    first_position: usize,
+    first_list: usize,
+    /// How many parts have matched.
+    members: usize,
+}

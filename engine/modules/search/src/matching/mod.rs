@@ -1,0 +1,38 @@
+//! Finds and scores the documents of a query.
+//!
+//! A search expands the patterns of the query into terms, finds a set of candidates, and checks each candidate for what
+//! sets cannot tell, such as phrases. The check also gives the score. Each of these can pause and continue.
+//!
+//! | module | task |
+//! | --- | --- |
+//! | `scores` | the formulas of the scorers |
+//! | `nearness` | how near terms are to each other |
+//! | `plan` | expands patterns, and makes a tree of parts with their costs |
+//! | `sets` | finds the candidates of a plan |
+//! | `check` | checks and scores one document |
+//! | `scorer` | adds `INKEYS`, the document's own score, and distances to the check |
+//! | `report` | describes a plan for FT.PROFILE, and a score for EXPLAINSCORE |
+//! | `search` | runs the stages |
+//! | `request` | the options that FT.SEARCH and FT.AGGREGATE share |
+//! | `results` | the form of their replies |
+
+mod check;
+mod plan;
+mod report;
+mod request;
+mod results;
+mod scorer;
+mod scores;
+mod search;
+mod sets;
+mod slop;
+
+pub(crate) use report::begin_profile;
+pub(crate) use request::{BAD_DIALECT, Request, default_dialect, read_list};
+pub(crate) use results::{Rows, named};
+pub(crate) use search::{Hit, Search};
+
+use dovetail_seam::index::Steps;
+
+/// The work of a search in one time slice.
+pub(crate) const SLICE: Steps = Steps(20_000);

@@ -1,0 +1,375 @@
+//! The query plan: expands the patterns of a query into terms, and makes a tree of parts that know their costs.
+
+use super::scores::Scoring;
+use crate::budget::refusal;
+use crate::catalog::{Counter, DENSE, Index, LOOKUP};
+use crate::query::{Node, Proximity, Test};
+use crate::schema::{FieldKind, Schema};
+use crate::text::is_plain_word;
+use dovetail_command::budget::Budget;
+use dovetail_seam::index::{
+    Condition, DocId, DocSet, FieldIndex, Pattern, Progress, Resume, Shape, Steps, TextFields,
+};
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
+use std::ops::ControlFlow;
+
+/// The most terms and tags into which a query is expanded.
+const WORDS_MAX: usize = 100_000;
+
+/// The documents of a set that are still to come, in the order of their numbers.
+pub(super) type Rest = <DocSet as IntoIterator>::IntoIter;
+
+/// A term or tag that some documents have.
+pub(super) struct Term {
+    /// The tag field; `None` for text.
+    pub(super) field: Option<usize>,
+    pub(super) text: Vec<u8>,
+    /// Valid for each document of the view.
+    pub(super) id: u32,
+    pub(super) documents: u64,
+}
+
+/// The index of a tag field, or else that of all text.
+pub(super) fn words_of(index: &Index, field: Option<usize>) -> Option<&dyn FieldIndex> {
+    field.map_or(Some(index.text()), |it| index.field_index(it))
+}
+
+/// MINPREFIX and MAXPREFIXEXPANSIONS.
+#[derive(Clone, Copy)]
+pub(super) struct Bounds {
+    pub(super) min_prefix: u64,
+    pub(super) max_expansions: u64,
+}
+
+/// The search for the terms of all patterns of a query.
+#[derive(Default)]
+pub(super) struct Expansion {
+    /// In the order of the query, each with its tag field.
+    patterns: Vec<(Option<usize>, Pattern)>,
+    /// The terms of all patterns, each with the position of its pattern.
+    terms: Vec<(usize, Term)>,
+    /// The pattern that is being expanded, and how many terms it has so far.
+    next: usize,
+    count: u64,
+    from: Resume,
+}
+
+impl Expansion {
+    /// Begins the search for the patterns below `root`.
+    pub(super) fn of(root: &Node) -> Self {
+        let mut all = Self::default();
+        root.each_test(&mut |test| match test {
+            Test::Word(pattern, _) => all.patterns.push((None, pattern.clone())),
+            Test::Tags { field, patterns } => {
+                (all.patterns).extend(patterns.iter().map(|it| (Some(*field), it.clone())));
+            }
+            _ => {}
+        });
+        all
+    }
+
+    /// Continues the search.
+    pub(super) fn advance(
+        &mut self,
+        index: &Index,
+        counter: &Counter<'_>,
+        (bounds, budget): (Bounds, &Budget),
+        steps: &mut Steps,
+    ) -> Result<Progress, String> {
+        while let Some((field, pattern)) = self.patterns.get(self.next) {
+            let is_short = matches!(pattern, Pattern::Prefix(it) | Pattern::Suffix(it) | Pattern::Infix(it)
+                if (it.len() as u64) < bounds.min_prefix);
+            let takes_all = field.is_some() || matches!(pattern, Pattern::Exact(_));
+            let (before, mut counting, mut held) = (self.terms.len(), 0, Ok(()));
+            let words = words_of(index, *field).filter(|_| !is_short);
+            let progress = words.map_or(Progress::Done, |words| {
+                words.words(pattern, &mut self.from, steps, &mut |word| {
+                    if (takes_all || is_plain_word(word.text))
+                        && let documents @ 1.. = counter.count(words, word, &mut counting)
+                    {
+                        held = budget.hold((size_of::<Part>() + word.text.len()) as u64);
+                        if held.is_err() {
+                            return ControlFlow::Break(());
+                        }
+                        let term = Term {
+                            field: *field,
+                            text: word.text.to_vec(),
+                            id: word.id,
+                            documents,
+                        };
+                        self.terms.push((self.next, term));
+                        self.count += 1;
+                    }
+                    if self.count < bounds.max_expansions && self.terms.len() <= WORDS_MAX {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
+                })
+            });
+            held.map_err(refusal)?;
+            if self.terms.len() > WORDS_MAX {
+                return Err(format!("The query stands for more than {WORDS_MAX} words"));
+            }
+            let may_go_on = steps.spend(counting + LOOKUP * (1 + self.terms.len() - before) as u64);
+            if progress == Progress::More {
+                return Ok(progress);
+            }
+            (self.next, self.count, self.from) = (self.next + 1, 0, None);
+            if !may_go_on {
+                return Ok(Progress::More);
+            }
+        }
+        Ok(Progress::Done)
+    }
+
+    /// The plan for `root`, when the search is done.
+    pub(super) fn plan(&mut self, root: &Node, index: &Index, scoring: &Scoring) -> Part {
+        let mut builder = Builder {
+            index,
+            scoring,
+            text_fields: index.schema().text_bits(|_| true),
+            terms: std::mem::take(&mut self.terms).into_iter().peekable(),
+            patterns: 0,
+        };
+        builder.part(root)
+    }
+}
+
+/// A part of a query that is ready to run, with the state of the search for its documents.
+pub(super) struct Part {
+    pub(super) kind: Kind,
+    pub(super) weight: f64,
+    pub(super) costs: Costs,
+    /// The candidates, until the part above takes them.
+    pub(super) found: DocSet,
+    pub(super) precision: Precision,
+    /// How many candidates it has found, or else how many documents have passed its check.
+    pub(super) counter: u64,
+}
+
+/// What the candidates of a part say.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precision {
+    /// The candidates were not searched for, so each document must be checked.
+    Unknown,
+    /// All matching documents are candidates, but some candidates may not match.
+    Superset,
+    /// The candidates are exactly the matching documents.
+    Exact,
+}
+
+/// The guesses by which a search chooses its way.
+#[derive(Clone, Copy)]
+pub(super) struct Costs {
+    /// The number of documents that match.
+    pub(super) documents: u64,
+    /// The steps for finding the candidates; at least 1.
+    pub(super) finding: u64,
+    /// The steps for checking one document; at least 1.
+    pub(super) checking: u64,
+}
+
+/// The forms of [`Test`] after the expansion.
+pub(super) enum Kind {
+    All,
+    Missing(usize),
+    Word {
+        term: Term,
+        /// `None` if all fields count.
+        fields: Option<TextFields>,
+        idf: f64,
+        from: Resume,
+    },
+    Field {
+        field: usize,
+        condition: Condition,
+        from: Resume,
+    },
+    And(Intersection),
+    Or(Union),
+    Not(Box<Part>),
+    Optional(Box<Part>),
+}
+
+/// Parts that must all match.
+pub(super) struct Intersection {
+    /// The rarest first, unless their order in the document counts.
+    pub(super) parts: Vec<Part>,
+    pub(super) proximity: Proximity,
+    /// The positions of the parts whose candidates are still to be found, the rarest last.
+    pub(super) waiting: Vec<usize>,
+}
+
+impl Intersection {
+    /// Whether it matters where the terms are in a document.
+    pub(super) const fn asks_for_positions(&self) -> bool {
+        self.proximity.slop.is_some() || self.proximity.is_in_order
+    }
+}
+
+/// Parts of which one must match.
+#[derive(Default)]
+pub(super) struct Union {
+    pub(super) parts: Vec<Part>,
+    /// Whether the parts are the terms of one pattern. Then only the first term that a document has counts for its
+    /// score.
+    pub(super) is_one_pattern: bool,
+    /// The candidates of each part that has found them. With these a document is checked only by the parts that have
+    /// it.
+    pub(super) rests: Vec<Rest>,
+    /// The next candidate of each part, taken out of `rests`, with the position of the part.
+    pub(super) heads: BinaryHeap<Reverse<(DocId, usize)>>,
+}
+
+impl Part {
+    /// A part that has not begun to search.
+    fn new(kind: Kind, documents: u64, finding: u64, checking: u64) -> Self {
+        let (finding, checking) = (finding.saturating_add(1), checking.saturating_add(1));
+        Self {
+            kind,
+            weight: 1.0,
+            costs: Costs {
+                documents,
+                finding,
+                checking,
+            },
+            found: DocSet::new(),
+            precision: Precision::Unknown,
+            counter: 0,
+        }
+    }
+
+    /// The part that matches nothing.
+    pub(super) fn nothing() -> Self {
+        Self::union(Vec::new(), false)
+    }
+
+    fn union(mut parts: Vec<Self>, is_one_pattern: bool) -> Self {
+        parts.retain(|it| !matches!(&it.kind, Kind::Or(union) if union.parts.is_empty()));
+        if parts.len() == 1 {
+            return parts.remove(0);
+        }
+        let documents = sum(&parts, |it| it.documents);
+        let (finding, checking) = (sum(&parts, |it| it.finding), sum(&parts, |it| it.checking));
+        let union = Union {
+            parts,
+            is_one_pattern,
+            ..Union::default()
+        };
+        Self::new(Kind::Or(union), documents, finding, checking)
+    }
+
+    fn intersection(mut parts: Vec<Self>, proximity: Proximity) -> Self {
+        if !proximity.is_in_order {
+            parts.sort_by_key(|it| it.costs.documents);
+        }
+        let mut waiting: Vec<usize> = (0..parts.len()).collect();
+        waiting.sort_by_key(|at| Reverse((parts[*at].costs.documents, *at)));
+        let Some(rarest) = waiting.last().map(|at| parts[*at].costs) else {
+            return Self::nothing();
+        };
+        let checking = sum(&parts, |it| it.checking);
+        let kind = Kind::And(Intersection {
+            parts,
+            proximity,
+            waiting,
+        });
+        Self::new(kind, rarest.documents, rarest.finding, checking)
+    }
+}
+
+fn sum(parts: &[Part], cost: impl Fn(&Costs) -> u64) -> u64 {
+    let costs = parts.iter().map(|it| cost(&it.costs));
+    costs.fold(0, u64::saturating_add)
+}
+
+/// The steps for comparing the value of a document in `field` with that of a query.
+pub(super) fn comparison(schema: &Schema, field: usize) -> u64 {
+    match schema.fields.get(field).map(|it| &it.kind) {
+        Some(FieldKind::Vector(_, settings)) => 4 + settings.bytes() as u64 / 32,
+        Some(FieldKind::Shape { .. }) => 100,
+        Some(FieldKind::Geo) => 8,
+        _ => 1,
+    }
+}
+
+/// Makes parts of nodes.
+struct Builder<'b> {
+    index: &'b Index,
+    scoring: &'b Scoring,
+    /// The bits of all text fields.
+    text_fields: TextFields,
+    terms: std::iter::Peekable<std::vec::IntoIter<(usize, Term)>>,
+    /// How many patterns the nodes so far had.
+    patterns: usize,
+}
+
+impl Builder<'_> {
+    fn part(&mut self, node: &Node) -> Part {
+        let all = self.scoring.documents;
+        let mut part = match &node.test {
+            Test::All => Part::new(Kind::All, all, all / DENSE, 0),
+            Test::Nothing => Part::nothing(),
+            Test::Word(_, fields) => self.words(Some(*fields)),
+            Test::Tags { patterns, .. } => {
+                Part::union(patterns.iter().map(|_| self.words(None)).collect(), false)
+            }
+            Test::Field {
+                field, condition, ..
+            } => {
+                let index = self.index.field_index(*field);
+                let documents = index.map_or(0, |it| it.estimate(condition));
+                let mut cost = comparison(self.index.schema(), *field);
+                if let Condition::Shape(_, Shape::Polygon(rings)) = condition {
+                    cost += 4 * rings.iter().map(Vec::len).sum::<usize>() as u64;
+                }
+                let kind = Kind::Field {
+                    field: *field,
+                    condition: condition.clone(),
+                    from: None,
+                };
+                Part::new(kind, documents, documents.saturating_mul(cost), cost)
+            }
+            Test::Missing { field } => {
+                let documents = self.index.missing(*field).len();
+                Part::new(Kind::Missing(*field), documents, documents / DENSE, 1)
+            }
+            Test::And(all, proximity) => {
+                Part::intersection(all.iter().map(|it| self.part(it)).collect(), *proximity)
+            }
+            Test::Or(any) => Part::union(any.iter().map(|it| self.part(it)).collect(), false),
+            Test::Not(inner) => self.around(inner, Kind::Not),
+            Test::Optional(inner) => self.around(inner, Kind::Optional),
+        };
+        part.weight *= node.weight;
+        part
+    }
+
+    /// `-` or `~` around `inner`. Either can match any document, which decides its costs.
+    fn around(&mut self, inner: &Node, kind: fn(Box<Part>) -> Kind) -> Part {
+        let (inner, all) = (self.part(inner), self.scoring.documents);
+        let finding = inner.costs.finding.saturating_add(all / DENSE);
+        let checking = inner.costs.checking;
+        Part::new(kind(Box::new(inner)), all, finding, checking)
+    }
+
+    /// The union of the terms of the next pattern.
+    fn words(&mut self, fields: Option<TextFields>) -> Part {
+        self.patterns += 1;
+        let fields = fields.filter(|it| it & self.text_fields != self.text_fields);
+        let mut parts = Vec::new();
+        while let Some((_, term)) = self.terms.next_if(|it| it.0 < self.patterns) {
+            let (documents, idf) = (term.documents, self.scoring.idf(term.documents));
+            let kind = Kind::Word {
+                term,
+                fields,
+                idf,
+                from: None,
+            };
+            parts.push(Part::new(kind, documents, 20 + documents / DENSE, LOOKUP));
+        }
+        Part::union(parts, true)
+    }
+}

@@ -1,0 +1,209 @@
+//! Describes a plan for FT.PROFILE, and a score for EXPLAINSCORE, as Redis does.
+
+use super::check::{Check, Needs};
+use super::plan::{Kind, Part};
+use dovetail_config::Scorer;
+use dovetail_resp::Reply;
+use dovetail_seam::index::Condition;
+
+/// The steps for formatting a line of an explanation.
+const REASON_STEPS: u64 = 150;
+
+/// Writes the tree of `part`. If `is_limited` is set, a union shows only the number of its parts.
+pub(super) fn plan(part: &Part, is_limited: bool, reply: &mut Reply<'_>) {
+    let counter = part.counter;
+    let (name, parts): (_, &[Part]) = match &part.kind {
+        Kind::All => ("WILDCARD", &[]),
+        Kind::Missing(_) => ("MISSING", &[]),
+        Kind::Field { condition, .. } => match condition {
+            Condition::Range(..) => ("NUMERIC", &[]),
+            Condition::Near { .. } => ("VECTOR", &[]),
+            _ => ("GEO", &[]),
+        },
+        Kind::Or(any) if any.parts.is_empty() => ("EMPTY", &[]),
+        Kind::Or(any) => ("UNION", &any.parts),
+        Kind::And(all) => ("INTERSECT", &all.parts),
+        Kind::Word { term, .. } => {
+            begin_profile(term.field.map_or("TEXT", |_| "TAG"), counter, 2, 0, reply);
+            reply.simple("Term");
+            reply.bulk(&term.text);
+            reply.simple("Size");
+            return reply.unsigned(term.documents);
+        }
+        Kind::Not(inner) => return parent("NOT", counter, inner, is_limited, reply),
+        Kind::Optional(inner) => return parent("OPTIONAL", counter, inner, is_limited, reply),
+    };
+    let count = parts.len();
+    if count == 0 {
+        return begin_profile(name, counter, 0, 0, reply);
+    }
+    if is_limited && name == "UNION" {
+        begin_profile(name, counter, 1, 0, reply);
+        reply.simple("Child iterators");
+        return reply.simple(&format!("The number of iterators in the union is {count}"));
+    }
+    begin_profile(name, counter, 1, count - 1, reply);
+    reply.simple("Child iterators");
+    if reply.is_resp3() {
+        reply.array(count);
+    }
+    parts.iter().for_each(|it| plan(it, is_limited, reply));
+}
+
+/// Writes a node of the tree that has the single child `inner`.
+pub(super) fn parent(
+    name: &str,
+    counter: u64,
+    inner: &Part,
+    is_limited: bool,
+    reply: &mut Reply<'_>,
+) {
+    begin_profile(name, counter, 1, 0, reply);
+    reply.simple("Child iterator");
+    plan(inner, is_limited, reply);
+}
+
+/// Begins a map of FT.PROFILE with `Type` and `Counter`. The caller adds `pairs` more pairs, and in RESP2, where the
+/// map is an array, `extra` more elements.
+pub(crate) fn begin_profile(
+    name: &str,
+    counter: u64,
+    pairs: usize,
+    extra: usize,
+    reply: &mut Reply<'_>,
+) {
+    if reply.is_resp3() {
+        reply.map(2 + pairs)
+    } else {
+        reply.array(2 * (2 + pairs) + extra)
+    }
+    for text in ["Type", name, "Counter"] {
+        reply.simple(text);
+    }
+    reply.unsigned(counter);
+}
+
+/// A line of an explanation, with the lines that explain it in turn.
+struct Reason(String, Vec<Self>);
+
+impl Reason {
+    fn reply(&self, reply: &mut Reply<'_>) {
+        if self.1.is_empty() {
+            return reply.simple(&self.0);
+        }
+        reply.array(2);
+        reply.simple(&self.0);
+        reply.array(self.1.len());
+        self.1.iter().for_each(|it| it.reply(reply));
+    }
+}
+
+/// Writes how the score of the document of `check` comes about.
+pub(super) fn score(check: &mut Check<'_>, plan: &mut Part, reply: &mut Reply<'_>) {
+    let scoring = check.scoring;
+    let Some(document) = check.index.document(check.doc) else {
+        return reply.null();
+    };
+    check.damping = scoring.damping(document.length);
+    let words = check.part(plan, false, Needs::SCORE).unwrap_or(0.0);
+    let (own, slop) = (document.score, check.slop);
+    let product = format!("{words:.2} * document score {own:.2}");
+    let text = match scoring.scorer {
+        Scorer::Standard | Scorer::Normalized | Scorer::Tanh => {
+            format!("Final BM25 : words BM25 {product}")
+        }
+        Scorer::Bm25 => format!("Final BM25 : words BM25 {product} / slop {slop}"),
+        Scorer::TfIdf | Scorer::TfIdfByLength => {
+            let norm = scoring.norm(&document);
+            format!("Final TFIDF : words TFIDF {product} / norm {norm} / slop {slop}")
+        }
+        Scorer::DisMax => {
+            let reason = reason(check, plan, document.length);
+            return reason.unwrap_or_else(irrelevant).reply(reply);
+        }
+        Scorer::DocScore => return reply.simple(&format!("Document's score is {own:.2}")),
+        Scorer::Hamming => {
+            let Some(bits) = scoring.different_bits(&document) else {
+                return reply.simple("Payloads provided to scorer vary in length");
+            };
+            let (length, score) = (scoring.payload.len(), scoring.total(0.0, 1, &document));
+            return reply.simple(&format!(
+                "String length is {length}. Bit count is {bits}. Result is (1 / count + 1) = {score:.2}"
+            ));
+        }
+    };
+    let inner = reason(check, plan, document.length).unwrap_or_else(irrelevant);
+    Reason(text, vec![inner]).reply(reply);
+}
+
+fn irrelevant() -> Reason {
+    Reason("Irrelevant token -> score is 0".to_owned(), Vec::new())
+}
+
+/// Explains the score of `part` in a document of this `length`; `None` if it does not match.
+fn reason(check: &mut Check<'_>, part: &mut Part, length: u32) -> Option<Reason> {
+    let score = check.part(part, false, Needs::SCORE)?;
+    check.spend(REASON_STEPS)?;
+    let (scorer, mean, weight) = (check.scoring.scorer, check.scoring.mean_length, part.weight);
+    let mut shown = usize::MAX;
+    let parts = match &mut part.kind {
+        Kind::And(all) => &mut all.parts[..],
+        Kind::Or(any) => {
+            shown = if any.is_one_pattern { 1 } else { usize::MAX };
+            &mut any.parts[..]
+        }
+        Kind::Optional(inner) => {
+            return reason(check, inner, length).or_else(|| Some(irrelevant()));
+        }
+        _ if score == 0.0 => return Some(irrelevant()),
+        leaf => {
+            let (word, idf, f) = match leaf {
+                Kind::Word { term, idf, .. } => {
+                    let found = check.occurrences(term, false)?;
+                    (&term.text[..], *idf, found.frequency)
+                }
+                _ => (&b"*"[..], 1.0, 1),
+            };
+            let word = String::from_utf8_lossy(word).replace(['\r', '\n'], " ");
+            let text = match scorer {
+                Scorer::DisMax => format!("DISMAX {score:.2} = Weight {weight:.2} * Frequency {f}"),
+                Scorer::TfIdf | Scorer::TfIdfByLength => {
+                    format!("(TFIDF {score:.2} = Weight {weight:.2} * TF {f} * IDF {idf:.2})")
+                }
+                Scorer::Bm25 => format!(
+                    "({score:.2} = Weight {weight:.2} * IDF {idf:.2} * F {f} / (F {f} + k1 1.2 * (1 - b 0.5 + b 0.5 * Average Len {mean:.2})))"
+                ),
+                _ => format!(
+                    "{word}: ({score:.2} = Weight {weight:.2} * IDF {idf:.2} * (F {f}.00 * (k1 1.2 + 1)) / (F {f}.00 + k1 1.2 * \
+                     (1 - b 0.5 + b 0.5 * Doc Len {length} / Average Doc Len {mean:.2})))"
+                ),
+            };
+            return Some(Reason(text, Vec::new()));
+        }
+    };
+    let sum = if weight == 0.0 { 0.0 } else { score / weight };
+    let text = match scorer {
+        Scorer::DisMax => format!("{score:.2} = Weight {weight:.2} * children DISMAX {sum:.2}"),
+        Scorer::TfIdf | Scorer::TfIdfByLength => {
+            format!("(Weight {weight:.2} * total children TFIDF {sum:.2})")
+        }
+        _ => format!("(Weight {weight:.2} * children BM25 {sum:.2})"),
+    };
+    let reasons = parts.iter_mut().filter_map(|it| reason(check, it, length));
+    Some(Reason(text, reasons.take(shown).collect()))
+}
+
+/// Adds the terms and tags of `part` by which the document of `check` matches.
+pub(super) fn terms(check: &mut Check<'_>, part: &mut Part, found: &mut Vec<Vec<u8>>) {
+    if check.part(part, false, Needs::default()).is_none() {
+        return;
+    }
+    let parts = match &mut part.kind {
+        Kind::And(all) => &mut all.parts[..],
+        Kind::Or(any) => &mut any.parts[..],
+        Kind::Optional(inner) => return terms(check, inner, found),
+        Kind::Word { term, .. } => return found.push(term.text.clone()),
+        _ => return,
+    };
+    parts.iter_mut().for_each(|it| terms(check, it, found));
+}

@@ -1,0 +1,281 @@
+//! The options that FT.SEARCH and FT.AGGREGATE share: how the query is read and scored.
+
+use super::check::Places;
+use super::plan::{Bounds, Part};
+use super::scorer::DocumentScorer;
+use super::scores::Scoring;
+use super::search::Search;
+use crate::arguments::{ABSENT, MALFORMED, bad};
+use crate::budget::refusal;
+use crate::catalog::SharedIndex;
+use crate::query::{self, Node, Proximity, Query, Reading, Test, metres_in};
+use crate::schema::{FieldKind, Schema};
+use crate::text::{Language, shown};
+use dovetail_base::double::parse_score;
+use dovetail_base::number::{parse_i64, parse_u64};
+use dovetail_command::Ctx;
+use dovetail_command::budget::Budget;
+use dovetail_command::options::{Options, is};
+use dovetail_config::{Scorer, Search as Directives};
+use dovetail_indexes::places;
+use dovetail_seam::index::{Condition, Point, TextFields};
+use std::collections::BTreeSet;
+use std::ops::Bound;
+use std::rc::Rc;
+
+pub(crate) const BAD_DIALECT: &str = "DIALECT requires a non negative integer >=1 and <= 4";
+const TANH_FACTOR_DEFAULT: u64 = 4;
+
+/// The options of a request that concern its query.
+#[derive(Debug, Default)]
+pub(crate) struct Request<'a> {
+    /// TIMEOUT: how long the request waits for its index.
+    pub(crate) timeout_ms: Option<u64>,
+    is_verbatim: bool,
+    keeps_stop_words: bool,
+    /// INFIELDS; empty for all.
+    fields: BTreeSet<&'a [u8]>,
+    keys: Option<Vec<&'a [u8]>>,
+    proximity: Proximity,
+    language: Option<Language>,
+    scorer: Option<Scorer>,
+    tanh_factor: Option<u64>,
+    payload: &'a [u8],
+    parameters: Vec<(&'a [u8], &'a [u8])>,
+    dialect: Option<u8>,
+    /// FILTER and GEOFILTER, with the names of their fields.
+    filters: Vec<(&'a [u8], Condition)>,
+}
+
+/// The dialect of a request that has no DIALECT.
+pub(crate) fn default_dialect(config: &Directives) -> u8 {
+    config.default_dialect.try_into().unwrap_or(1)
+}
+
+/// Reads the value of `option`.
+fn value<'a>(words: &mut Options<'a>, option: &str) -> Result<&'a [u8], String> {
+    words.next().ok_or_else(|| bad(option, ABSENT))
+}
+
+/// Reads a count, and then that many arguments. Unlike `arguments::counted`, it takes a negative count for malformed.
+pub(crate) fn read_list<'a>(
+    words: &mut Options<'a>,
+    option: &str,
+) -> Result<Vec<&'a [u8]>, String> {
+    let count = parse_u64(value(words, option)?).ok_or_else(|| bad(option, MALFORMED))?;
+    (0..count).map(|_| value(words, option)).collect()
+}
+
+impl<'a> Request<'a> {
+    /// Reads the next option with its values. Returns false, and reads nothing, if it is not one of the shared options.
+    pub(crate) fn read_option(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
+        if words.take("dialect") {
+            let [digit @ b'1'..=b'4'] = words.next().ok_or("Need an argument for DIALECT")? else {
+                return Err(BAD_DIALECT.to_owned());
+            };
+            self.dialect = Some(digit - b'0');
+        } else if words.take("params") {
+            self.set_parameters(&read_list(words, "PARAMS")?)?;
+        } else if words.take("timeout") {
+            let timeout = words.next().ok_or("Need argument for TIMEOUT")?;
+            let timeout = parse_u64(timeout).ok_or("TIMEOUT requires a non negative integer")?;
+            self.timeout_ms = Some(timeout);
+        } else if words.take("verbatim") {
+            self.is_verbatim = true;
+        } else if words.take("nostopwords") {
+            self.keeps_stop_words = true;
+        } else if words.take("inorder") {
+            self.proximity.is_in_order = true;
+        } else if words.take("slop") {
+            let slop = parse_i64(value(words, "SLOP")?).ok_or_else(|| bad("SLOP", MALFORMED))?;
+            self.proximity.slop = u32::try_from(slop).ok();
+        } else if words.take("infields") {
+            self.fields.clear();
+            self.fields.extend(read_list(words, "INFIELDS")?);
+        } else if words.take("inkeys") {
+            self.keys = Some(read_list(words, "INKEYS")?);
+        } else if words.take("language") {
+            let language = Language::from_name(value(words, "LANGUAGE")?);
+            self.language = Some(language.ok_or("No such language")?);
+        } else if words.take("expander") {
+            let name = value(words, "EXPANDER")?;
+            if !is(name, "default") {
+                return Err(format!("No such expander {}", shown(name)));
+            }
+        } else if words.take("scorer") {
+            let name = value(words, "SCORER")?;
+            let unknown = || format!("No such scorer {}", shown(name));
+            self.scorer = Some(Scorer::named(name).ok_or_else(unknown)?);
+        } else if words.take("bm25std_tanh_factor") {
+            let factor = parse_u64(value(words, "BM25STD_TANH_FACTOR")?);
+            let factor = factor.filter(|it| (1..=10_000).contains(it));
+            self.tanh_factor =
+                Some(factor.ok_or("BM25STD_TANH_FACTOR must be between 1 and 10000 inclusive")?);
+        } else if words.take("payload") {
+            self.payload = value(words, "PAYLOAD")?;
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    fn set_parameters(&mut self, words: &[&'a [u8]]) -> Result<(), String> {
+        if !self.parameters.is_empty() {
+            return Err(
+                "Multiple PARAMS are not allowed. Parameters can be defined only once".to_owned(),
+            );
+        }
+        if words.is_empty() || !words.len().is_multiple_of(2) {
+            return Err("Parameters must be specified in PARAM VALUE pairs".to_owned());
+        }
+        self.parameters = words.chunks_exact(2).map(|it| (it[0], it[1])).collect();
+        self.parameters.sort_unstable_by_key(|it| it.0);
+        match self.parameters.windows(2).find(|it| it[0].0 == it[1].0) {
+            Some(twice) => Err(format!("Duplicate parameter `{}`", shown(twice[0].0))),
+            None => Ok(()),
+        }
+    }
+
+    /// Like [`Self::read_option`], for FILTER and GEOFILTER of FT.SEARCH.
+    pub(crate) fn read_filter(&mut self, words: &mut Options<'a>) -> Result<bool, String> {
+        if words.take("filter") {
+            let [field, low, high] = exactly(words, "FILTER")?;
+            let range = Condition::Range(bound(low, "lower")?, bound(high, "upper")?);
+            self.filters.push((field, range));
+        } else if words.take("geofilter") {
+            let [field, rest @ ..] = exactly::<5>(words, "GEOFILTER")?;
+            self.filters.push((field, circle(rest)?));
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// The dialect of the query and of the reply.
+    pub(crate) fn dialect(&self, config: &Directives) -> u8 {
+        self.dialect.unwrap_or_else(|| default_dialect(config))
+    }
+
+    /// The language of the query.
+    pub(crate) fn language(&self, schema: &Schema) -> Language {
+        self.language.unwrap_or(schema.language)
+    }
+
+    /// Parses the query, and joins it with the filters.
+    pub(crate) fn query(
+        &self,
+        schema: &Schema,
+        text: &[u8],
+        config: &Directives,
+        budget: &Budget,
+    ) -> Result<Query, String> {
+        let reading = Reading {
+            schema,
+            dialect: self.dialect(config),
+            parameters: &self.parameters,
+            language: self.language(schema),
+            is_verbatim: self.is_verbatim,
+            keeps_stop_words: self.keeps_stop_words,
+            fields: if self.fields.is_empty() {
+                TextFields::MAX
+            } else {
+                schema.text_bits(|it| self.fields.contains(&it.name[..]))
+            },
+            proximity: self.proximity,
+        };
+        let Query { mut root, knn } = query::parse(text, &reading, budget)?;
+        let filter_bytes = self.filters.len() * (size_of::<Node>() + size_of::<Part>());
+        budget.reserve(filter_bytes as u64).map_err(refusal)?;
+        if !self.filters.is_empty() {
+            let filters = self.filters.iter().map(|it| filter(schema, it.0, &it.1));
+            root = Test::And(filters.chain([root]).collect(), Proximity::default()).into();
+        }
+        Ok(Query { root, knn })
+    }
+
+    /// Prepares the search for the query `text`. It takes the memory of its tree and its sets from `budget`.
+    pub(crate) fn start(
+        &self,
+        ctx: &Ctx<'_>,
+        shared: &SharedIndex,
+        text: &[u8],
+        needs_scores: bool,
+        budget: Budget,
+    ) -> Result<Search, String> {
+        let config = &ctx.config.search;
+        let index = shared.borrow();
+        index.note_dialect(self.dialect(config));
+        let query = self.query(index.schema(), text, config, &budget)?;
+        let scoring = Scoring {
+            scorer: self.scorer.unwrap_or(config.default_scorer),
+            documents: index.counted_docs(),
+            mean_length: index.mean_length(),
+            payload: self.payload.to_vec(),
+            tanh_factor: self.tanh_factor.unwrap_or(TANH_FACTOR_DEFAULT) as f64,
+        };
+        let docs = |keys: &[&[u8]]| keys.iter().filter_map(|it| index.doc_of(it)).collect();
+        let scorer = DocumentScorer {
+            needs_scores: needs_scores && !scoring.is_void(),
+            scoring,
+            keys: self.keys.as_deref().map(docs),
+            places: Places::new(ctx.limits().steps),
+        };
+        let bounds = Bounds {
+            min_prefix: config.min_prefix,
+            max_expansions: config.max_prefix_expansions,
+        };
+        Ok(Search::new(
+            Rc::clone(shared),
+            query,
+            bounds,
+            scorer,
+            budget,
+        ))
+    }
+}
+
+/// Reads the `N` values of `option`.
+fn exactly<'a, const N: usize>(
+    words: &mut Options<'a>,
+    option: &str,
+) -> Result<[&'a [u8]; N], String> {
+    if words.left() < N {
+        return Err(format!("{option} requires {N} arguments"));
+    }
+    Ok(std::array::from_fn(|_| words.next().unwrap_or_default()))
+}
+
+/// The lower or upper bound of FILTER.
+fn bound(word: &[u8], which: &str) -> Result<Bound<f64>, String> {
+    let bound = match word {
+        [b'(', number @ ..] => parse_score(number).map(Bound::Excluded),
+        number => parse_score(number).map(Bound::Included),
+    };
+    bound.ok_or_else(|| format!("Bad {which} range: {}", shown(word)))
+}
+
+/// The circle of GEOFILTER.
+fn circle([x, y, radius, unit]: [&[u8]; 4]) -> Result<Condition, String> {
+    let number = |word, name| parse_score(word).ok_or_else(|| bad(name, MALFORMED));
+    let (x, y) = (number(x, "<lon>")?, number(y, "<lat>")?);
+    let radius = number(radius, "<radius>")?;
+    let metres = metres_in(unit).ok_or_else(|| format!("Unknown distance unit {}", shown(unit)))?;
+    if !places::is_on_map(Point { x, y }) {
+        return Err("Invalid GeoFilter lat/lon".to_owned());
+    }
+    if radius <= 0.0 {
+        return Err("Invalid GeoFilter radius".to_owned());
+    }
+    Ok(Condition::Circle(Point { x, y }, radius * metres))
+}
+
+/// The node for FILTER or GEOFILTER. It matches nothing if the schema has no such field of this type.
+fn filter(schema: &Schema, name: &[u8], condition: &Condition) -> Node {
+    let field = schema.field(name).filter(|(_, it)| {
+        matches!(
+            (&it.kind, condition),
+            (FieldKind::Numeric, Condition::Range(..)) | (FieldKind::Geo, Condition::Circle(..))
+        ) && it.is_indexed
+    });
+    Test::of_field(field, condition.clone()).into()
+}

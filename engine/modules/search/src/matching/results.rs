@@ -1,0 +1,76 @@
+//! The form that the replies of FT.SEARCH and FT.AGGREGATE share: a total, and rows.
+
+use crate::catalog::Claim;
+use dovetail_command::{CmdError, Outcome};
+use dovetail_resp::{Reply, ReplyBuf};
+
+/// The least size of a piece; see [`Rows::end_row`].
+const PIECE_BYTES: usize = 120 << 10;
+
+/// The rows of a reply. They go to a buffer of their own, because writing them may take several time slices.
+#[derive(Debug)]
+pub(crate) struct Rows {
+    pub(crate) buf: ReplyBuf,
+    /// The number of rows in `buf`.
+    pub(crate) len: usize,
+}
+
+impl Rows {
+    /// An empty buffer with the size limit of `reply`.
+    pub(crate) fn new(reply: &Reply<'_>) -> Self {
+        let mut buf = ReplyBuf::new();
+        buf.limit(reply.buf.most().max(1));
+        Self { buf, len: 0 }
+    }
+
+    /// Must be called after each row. Cuts the buffer into pieces, so that neither its growth nor the final reply
+    /// copies all rows in one time slice.
+    pub(crate) fn end_row(&mut self, claim: &mut Claim) -> Outcome {
+        self.len += 1;
+        let buf = &mut self.buf;
+        if buf.is_cut() || buf.len() > buf.most() {
+            return Err(CmdError::RESULT_TOO_LARGE);
+        }
+        if buf.len() - buf.spliced() >= PIECE_BYTES {
+            let piece = std::mem::take(buf.tail());
+            buf.splice(claim.piece_of(piece)?);
+        }
+        Ok(())
+    }
+
+    /// Writes `total` and the rows, each of which has `width` elements in RESP2. If `is_profiled` is set, the caller
+    /// must add the profile: one more element, or in RESP3 one more pair.
+    pub(crate) fn reply(
+        &mut self,
+        total: u64,
+        width: usize,
+        is_profiled: bool,
+        reply: &mut Reply<'_>,
+    ) {
+        if reply.is_resp3() {
+            reply.map(5 + usize::from(is_profiled));
+            named("attributes", reply).array(0);
+            named("total_results", reply).unsigned(total);
+            named("format", reply).simple("STRING");
+            named("results", reply).array(self.len);
+        } else {
+            if is_profiled {
+                reply.array(2);
+            }
+            reply.array(1 + self.len * width);
+            reply.unsigned(total);
+        }
+        reply.buf.append(&mut self.buf);
+        if reply.is_resp3() {
+            named("warning", reply).array(0);
+        }
+    }
+}
+
+/// Writes the name that the next value has in RESP3.
+pub(crate) fn named<'r, 'b>(name: &str, reply: &'r mut Reply<'b>) -> &'r mut Reply<'b> {
+    if reply.is_resp3() {
+        reply.simple(name);
+    }
+    reply
+}

@@ -1,0 +1,426 @@
+//! A running search, and its stages. It sees the index through a [`View`], so no write disturbs it in a pause.
+
+use super::plan::{Bounds, Expansion, Part, Precision, Rest};
+use super::report;
+use super::scorer::{Distances, DocumentScorer};
+use super::sets::Finder;
+use crate::catalog::{Index, LOOKUP, SharedIndex, View};
+use crate::query::{Query, Test};
+use dovetail_command::budget::Budget;
+use dovetail_command::{CmdError, Outcome};
+use dovetail_config::Scorer;
+use dovetail_dataset::keyspace::Keyspace;
+use dovetail_resp::Reply;
+use dovetail_seam::index::{DocId, DocSet, Nearest, Progress, Resume, Steps};
+use std::mem::take;
+use std::rc::Rc;
+
+/// A document that matches.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Hit<'h> {
+    pub(crate) doc: DocId,
+    /// 0 unless scores were asked for.
+    pub(crate) score: f64,
+    /// One for each of [`Search::distance_names`].
+    pub(crate) distances: &'h [Option<f64>],
+    /// With KNN: the number of documents that it has found.
+    pub(crate) neighbours: usize,
+}
+
+/// Gets each hit, and returns the steps that this has cost.
+type Visit<'v> = dyn FnMut(&Index, Hit<'_>) -> u64 + 'v;
+
+/// A search. It owns all its state, so a request can be suspended with it.
+pub(crate) struct Search {
+    view: Rc<View>,
+    query: Query,
+    bounds: Bounds,
+    scorer: DocumentScorer,
+    /// Holds the memory of the query and of its sets.
+    budget: Budget,
+    distances: Distances,
+    run: Run,
+    /// For BM25STD.NORM the search runs twice: first only for its highest score.
+    highest: Option<f64>,
+    is_calibrating: bool,
+    is_only_counting: bool,
+    /// Whether the query asks for terms of a text.
+    has_words: bool,
+    hits: u64,
+}
+
+/// One run through the stages.
+struct Run {
+    stage: Stage,
+    plan: Part,
+    /// KNN: the documents that pass the filter, and the nearest of them.
+    among: DocSet,
+    nearest: Vec<(DocId, f64)>,
+    /// KNN: how many more than K it looks for, because keys among the nearest have expired.
+    spare: usize,
+}
+
+/// What a search does next.
+enum Stage {
+    Expand(Expansion),
+    /// Finds the candidates.
+    Find,
+    Check(Candidates),
+    Nearest(Resume),
+    /// Visits the nearest documents, from this position on.
+    Deliver(usize),
+    Done,
+}
+
+/// The documents that a search has yet to check. Waiting for their memory would take most of its time, so they are
+/// prefetched in batches.
+struct Candidates {
+    rest: Rest,
+    /// The next ones, in reverse order.
+    batch: Vec<DocId>,
+}
+
+impl Candidates {
+    const BATCH: usize = 32;
+
+    fn of(docs: DocSet) -> Self {
+        Self {
+            rest: docs.into_iter(),
+            batch: Vec::new(),
+        }
+    }
+
+    #[inline]
+    fn next_doc(&mut self, index: &Index, with_words: bool) -> Option<DocId> {
+        if self.batch.is_empty() {
+            self.batch.extend(self.rest.by_ref().take(Self::BATCH));
+            index.prefetch(&self.batch, with_words);
+            self.batch.reverse();
+        }
+        self.batch.pop()
+    }
+}
+
+impl Run {
+    fn of(query: &Query) -> Self {
+        Self {
+            stage: Stage::Expand(Expansion::of(&query.root)),
+            plan: Part::nothing(),
+            among: DocSet::new(),
+            nearest: Vec::new(),
+            spare: 0,
+        }
+    }
+}
+
+impl Search {
+    pub(super) fn new(
+        index: SharedIndex,
+        query: Query,
+        bounds: Bounds,
+        scorer: DocumentScorer,
+        budget: Budget,
+    ) -> Self {
+        let mut has_words = false;
+        (query.root).each_test(&mut |test| has_words |= matches!(test, Test::Word(..)));
+        Self {
+            view: Rc::new(View::of(index)),
+            bounds,
+            distances: Distances::of(&query),
+            run: Run::of(&query),
+            highest: None,
+            is_calibrating: scorer.needs_scores && scorer.scoring.scorer == Scorer::Normalized,
+            is_only_counting: false,
+            has_words,
+            hits: 0,
+            query,
+            scorer,
+            budget,
+        }
+    }
+
+    pub(crate) const fn query(&self) -> &Query {
+        &self.query
+    }
+
+    /// The names of [`Hit::distances`]. That of KNN is the first.
+    pub(crate) fn distance_names(&self) -> &[Vec<u8>] {
+        &self.distances.names
+    }
+
+    /// Says that the caller needs only [`Self::hits`]. Then hits may be counted without being visited.
+    pub(crate) const fn only_count(&mut self) {
+        self.is_only_counting = true;
+    }
+
+    pub(crate) const fn hits(&self) -> u64 {
+        self.hits
+    }
+
+    /// What the search sees. The caller must pin it before other commands run.
+    pub(crate) fn shared_view(&self) -> Rc<View> {
+        Rc::clone(&self.view)
+    }
+
+    /// The budget that holds its memory.
+    pub(crate) const fn budget(&self) -> &Budget {
+        &self.budget
+    }
+
+    /// Whether all hits were visited.
+    pub(crate) const fn is_done(&self) -> bool {
+        matches!(self.run.stage, Stage::Done)
+    }
+
+    /// The terms and tags by which a hit matches, and the steps that finding them has cost.
+    pub(crate) fn matched_terms(
+        &mut self,
+        index: &Index,
+        doc: DocId,
+    ) -> Result<(Vec<Vec<u8>>, u64), CmdError> {
+        let (mut check, mut terms) = (self.scorer.check(index, doc), Vec::new());
+        report::terms(&mut check, &mut self.run.plan, &mut terms);
+        check.places.verdict()?;
+        Ok((terms, check.steps))
+    }
+
+    /// Writes how the score of a hit comes about. Adds what this has cost to `steps`.
+    pub(crate) fn explain_score(
+        &mut self,
+        index: &Index,
+        doc: DocId,
+        steps: &mut u64,
+        reply: &mut Reply<'_>,
+    ) -> Outcome {
+        let mut check = self.scorer.check(index, doc);
+        report::score(&mut check, &mut self.run.plan, reply);
+        *steps += check.steps;
+        Ok(check.places.verdict()?)
+    }
+
+    /// Writes the parts of the query, with the numbers of their documents.
+    pub(crate) fn profile(&self, is_limited: bool, reply: &mut Reply<'_>) {
+        let plan = &self.run.plan;
+        match self.query.knn {
+            Some(_) => report::parent("VECTOR", self.hits, plan, is_limited, reply),
+            None => report::plan(plan, is_limited, reply),
+        }
+    }
+
+    /// Continues the search, and visits hits: each at most once, in no particular order. When it is done, further calls
+    /// only check that the view still exists.
+    pub(crate) fn advance(
+        &mut self,
+        keyspace: &Keyspace,
+        steps: &mut Steps,
+        visit: &mut Visit<'_>,
+    ) -> Result<Progress, CmdError> {
+        let view = self.shared_view();
+        let index = view.index.borrow();
+        if index.is_dropped() {
+            return Err(CmdError::fixed("The index was dropped while the query ran"));
+        }
+        view.check()?;
+        let mut stage = std::mem::replace(&mut self.run.stage, Stage::Done);
+        while !matches!(stage, Stage::Done) {
+            let next = self.work(&mut stage, (&index, keyspace), steps, visit);
+            let next = next.map_err(CmdError::text)?;
+            self.scorer.places.verdict()?;
+            let Some(next) = next else {
+                self.run.stage = stage;
+                return Ok(Progress::More);
+            };
+            stage = next;
+        }
+        Ok(Progress::Done)
+    }
+
+    /// Works on a stage. Returns the next one, or `None` if the steps are used up.
+    fn work(
+        &mut self,
+        stage: &mut Stage,
+        (index, keyspace): (&Index, &Keyspace),
+        steps: &mut Steps,
+        visit: &mut Visit<'_>,
+    ) -> Result<Option<Stage>, String> {
+        let is_done = |progress| progress == Progress::Done;
+        Ok(match stage {
+            Stage::Expand(expansion) => {
+                let counter = self.view.counter(index);
+                is_done(expansion.advance(index, &counter, (self.bounds, &self.budget), steps)?)
+                    .then(|| {
+                        self.run.plan =
+                            expansion.plan(&self.query.root, index, &self.scorer.scoring);
+                        Stage::Find
+                    })
+            }
+            Stage::Find => {
+                let keys = self.scorer.keys.as_ref();
+                let among = keys.map_or(u64::MAX, DocSet::len);
+                let mut finder = Finder {
+                    index,
+                    all: self.view.docs(index),
+                    steps,
+                    budget: &self.budget,
+                };
+                is_done(finder.gather(&mut self.run.plan, among)?).then(|| self.after_find(index))
+            }
+            Stage::Check(candidates) => {
+                is_done(self.check(candidates, index, steps, visit)).then(|| match self.query.knn {
+                    Some(_) => Stage::Nearest(None),
+                    None => self.after_run(),
+                })
+            }
+            Stage::Nearest(from) => is_done(self.nearest(from, index, steps))
+                .then(|| self.after_nearest(index, keyspace, steps)),
+            Stage::Deliver(next) => {
+                is_done(self.deliver(next, index, steps, visit)).then(|| self.after_run())
+            }
+            Stage::Done => Some(Stage::Done),
+        })
+    }
+
+    fn after_find(&mut self, index: &Index) -> Stage {
+        let (mut candidates, precision) = (take(&mut self.run.plan.found), self.run.plan.precision);
+        if let Some(keys) = &self.scorer.keys {
+            candidates = match precision {
+                Precision::Unknown => keys.clone(),
+                _ => candidates & keys,
+            };
+        }
+        if !self.view.sees_all(index) {
+            candidates &= self.view.docs(index);
+        }
+        if !self.is_calibrating {
+            self.view.narrow(&candidates);
+        }
+        if precision == Precision::Exact && self.query.knn.is_some() {
+            self.run.among = candidates;
+            return Stage::Nearest(None);
+        }
+        if precision == Precision::Exact && self.is_only_counting {
+            self.hits += candidates.len();
+            return self.after_run();
+        }
+        Stage::Check(Candidates::of(candidates))
+    }
+
+    fn after_run(&mut self) -> Stage {
+        if !take(&mut self.is_calibrating) {
+            return Stage::Done;
+        }
+        (self.run, self.hits) = (Run::of(&self.query), 0);
+        std::mem::replace(&mut self.run.stage, Stage::Done)
+    }
+
+    /// Checks candidates. One that matches is a hit; with KNN it only passes the filter, and may be among the nearest.
+    fn check(
+        &mut self,
+        candidates: &mut Candidates,
+        index: &Index,
+        steps: &mut Steps,
+        visit: &mut Visit<'_>,
+    ) -> Progress {
+        let is_filter = self.query.knn.is_some();
+        let is_scored = self.scorer.needs_scores && !is_filter;
+        while let Some(doc) = candidates.next_doc(index, self.has_words) {
+            let plan = &mut self.run.plan;
+            let (score, mut cost) = self.scorer.scorer(index, plan, doc, true, is_scored);
+            match score {
+                None => {}
+                Some(score) if !is_filter => cost += self.emit(index, (doc, score), None, visit),
+                Some(_) => _ = self.run.among.insert(doc),
+            }
+            if !steps.spend(cost) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    fn nearest(&mut self, from: &mut Resume, index: &Index, steps: &mut Steps) -> Progress {
+        let knn = self.query.knn.as_ref();
+        let Some((knn, vectors)) = knn.and_then(|it| Some((it, index.field_index(it.field)?)))
+        else {
+            return Progress::Done;
+        };
+        let has_filter = self.query.root.test != Test::All
+            || self.scorer.keys.is_some()
+            || !self.view.sees_all(index);
+        let search = Nearest {
+            vector: &knn.vector,
+            count: knn.count.saturating_add(self.run.spare),
+            effort: knn.ef_runtime,
+            among: has_filter.then_some(&self.run.among),
+        };
+        vectors.nearest(search, from, steps, &mut self.run.nearest)
+    }
+
+    /// Leaves out the documents whose keys have expired and are not removed yet. Searches again if too few are left.
+    fn after_nearest(&mut self, index: &Index, keyspace: &Keyspace, steps: &mut Steps) -> Stage {
+        let (run, view) = (&mut self.run, &self.view);
+        let wanted = self.query.knn.as_ref().map_or(0, |knn| knn.count);
+        let found = run.nearest.len();
+        if view.may_have_expired(keyspace) {
+            (run.nearest).retain(|(doc, _)| view.is_alive(index, keyspace, *doc));
+            let _has_steps = steps.spend(found as u64 * LOOKUP);
+        }
+        if run.nearest.len() >= wanted || found < wanted.saturating_add(run.spare) {
+            run.nearest.truncate(wanted);
+            return Stage::Deliver(0);
+        }
+        run.spare = 2 * (found - run.nearest.len());
+        run.nearest.clear();
+        Stage::Nearest(None)
+    }
+
+    /// Scores and visits the nearest documents.
+    fn deliver(
+        &mut self,
+        next: &mut usize,
+        index: &Index,
+        steps: &mut Steps,
+        visit: &mut Visit<'_>,
+    ) -> Progress {
+        let is_scored = self.scorer.needs_scores && self.query.root.test != Test::All;
+        while let Some(&(doc, distance)) = self.run.nearest.get(*next) {
+            *next += 1;
+            let plan = &mut self.run.plan;
+            let (score, mut cost) = self.scorer.scorer(index, plan, doc, false, is_scored);
+            if let Some(score) = score {
+                cost += self.emit(index, (doc, score), Some(distance), visit);
+            }
+            if !steps.spend(cost) {
+                return Progress::More;
+            }
+        }
+        Progress::Done
+    }
+
+    /// Visits a hit, and returns the steps that this has cost.
+    #[inline]
+    fn emit(
+        &mut self,
+        index: &Index,
+        (doc, mut score): (DocId, f64),
+        of_knn: Option<f64>,
+        visit: &mut Visit<'_>,
+    ) -> u64 {
+        if self.is_calibrating {
+            self.highest = Some(self.highest.map_or(score, |it| it.max(score)));
+            return 0;
+        }
+        if let Some(highest) = self.highest.filter(|it| *it > 0.0) {
+            score = (score / highest).min(1.0);
+        }
+        self.hits += 1;
+        let steps = self.distances.measure(index, doc, of_knn);
+        let hit = Hit {
+            doc,
+            score,
+            distances: &self.distances.values,
+            neighbours: self.run.nearest.len(),
+        };
+        steps + visit(index, hit)
+    }
+}

@@ -1,0 +1,137 @@
+//! Finds the candidates of a plan, set by set.
+//!
+//! An intersection begins with its rarest part. A further part is left to the check if the candidates are so few that
+//! checking them costs less than finding its documents.
+
+use super::plan::{Intersection, Kind, Part, Precision, Union, words_of};
+use crate::budget::refusal;
+use crate::catalog::Index;
+use dovetail_command::budget::Budget;
+use dovetail_seam::index::{Condition, DocSet, Progress, Steps};
+use std::cmp::Reverse;
+
+/// How many bytes of a set are copied or combined in one step.
+const BYTES_PER_STEP: u64 = 16;
+
+/// One call of the search for candidates.
+pub(super) struct Finder<'f> {
+    pub(super) index: &'f Index,
+    /// The documents of the view. The sets of parts can have others, too.
+    pub(super) all: &'f DocSet,
+    pub(super) steps: &'f mut Steps,
+    /// Gives the memory of the sets that parts keep for the check.
+    pub(super) budget: &'f Budget,
+}
+
+/// `None` if the steps are used up, otherwise whether all candidates match.
+type Found = Result<Option<bool>, String>;
+
+impl Finder<'_> {
+    /// Continues to find the candidates of `part`, unless it is cheaper to check the `among` documents that can still
+    /// match.
+    pub(super) fn gather(&mut self, part: &mut Part, among: u64) -> Result<Progress, String> {
+        if among.saturating_mul(part.costs.checking) < part.costs.finding {
+            return Ok(Progress::Done);
+        }
+        let (index, all_docs, found) = (self.index, self.all, &mut part.found);
+        let mut copy = |set: &DocSet| {
+            found.clone_from(set);
+            Some(true)
+        };
+        let is_exact = match &mut part.kind {
+            Kind::All => copy(all_docs),
+            Kind::Missing(field) => copy(index.missing(*field)),
+            Kind::Word {
+                term, fields, from, ..
+            } => {
+                let word = Condition::Word(term.text.clone());
+                let progress =
+                    words_of(index, term.field).map(|it| it.find(&word, from, self.steps, found));
+                (progress != Some(Progress::More)).then_some(fields.is_none())
+            }
+            Kind::Field {
+                field,
+                condition,
+                from,
+            } => {
+                let values = index.field_index(*field);
+                let progress = values.map(|it| it.find(condition, from, self.steps, found));
+                (progress != Some(Progress::More)).then_some(true)
+            }
+            Kind::And(intersection) => self.intersect(intersection, found)?,
+            Kind::Or(union) => self.unite(union, found)?,
+            Kind::Not(inner) => self.keep(inner)?.inspect(|is_exact| {
+                *found = if *is_exact {
+                    all_docs - &inner.found
+                } else {
+                    all_docs.clone()
+                };
+            }),
+            Kind::Optional(inner) => self.keep(inner)?.and_then(|_| copy(all_docs)),
+        };
+        part.precision = match is_exact {
+            None => return Ok(Progress::More),
+            Some(true) => Precision::Exact,
+            Some(false) => Precision::Superset,
+        };
+        part.counter = part.found.len();
+        self.steps.spend(10 + bytes(&part.found) / BYTES_PER_STEP);
+        Ok(Progress::Done)
+    }
+
+    /// Finds candidates that stay in memory for the check.
+    fn keep(&mut self, part: &mut Part) -> Found {
+        if self.gather(part, u64::MAX)? == Progress::More {
+            return Ok(None);
+        }
+        self.budget.hold(bytes(&part.found)).map_err(refusal)?;
+        Ok(Some(part.precision == Precision::Exact))
+    }
+
+    fn intersect(&mut self, all: &mut Intersection, found: &mut DocSet) -> Found {
+        while let Some(&at) = all.waiting.last() {
+            let is_first = all.waiting.len() == all.parts.len();
+            let part = &mut all.parts[at];
+            if self.gather(part, if is_first { u64::MAX } else { found.len() })? == Progress::More {
+                return Ok(None);
+            }
+            let own = std::mem::take(&mut part.found);
+            if is_first {
+                *found = own;
+            } else if part.precision != Precision::Unknown {
+                *found &= own;
+            }
+            all.waiting.pop();
+            if !self.steps.spend(1) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(are_exact(&all.parts) && !all.asks_for_positions()))
+    }
+
+    fn unite(&mut self, any: &mut Union, found: &mut DocSet) -> Found {
+        while let Some(part) = any.parts.get_mut(any.rests.len()) {
+            if self.keep(part)?.is_none() {
+                return Ok(None);
+            }
+            *found |= &part.found;
+            let mut rest = std::mem::take(&mut part.found).into_iter();
+            any.heads
+                .extend(rest.next().map(|doc| Reverse((doc, any.rests.len()))));
+            any.rests.push(rest);
+            if !self.steps.spend(bytes(found) / BYTES_PER_STEP) {
+                return Ok(None);
+            }
+        }
+        Ok(Some(are_exact(&any.parts)))
+    }
+}
+
+fn are_exact(parts: &[Part]) -> bool {
+    parts.iter().all(|it| it.precision == Precision::Exact)
+}
+
+/// About how much memory a set takes: two bytes for each member, or a bit for each number.
+fn bytes(set: &DocSet) -> u64 {
+    (2 * set.len()).min(u64::from(set.max().unwrap_or(0)) / 8)
+}

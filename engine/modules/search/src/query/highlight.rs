@@ -1,0 +1,317 @@
+//! HIGHLIGHT and SUMMARIZE: highlights the terms of a query in a text, and cuts the text to the fragments around them.
+
+use super::{Node, Query, Test};
+use crate::budget::RowBudget;
+use crate::schema::{FieldKind, Schema};
+use crate::text::{self, Language, STEM_MARK, SYNONYM_MARK, shown};
+use dovetail_base::number::parse_u64;
+use dovetail_command::Options;
+use dovetail_seam::index::Pattern;
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+/// `LEN` is given in words, but is applied in bytes: each word counts as this many.
+const WORD_BYTES: usize = 6;
+/// Two hits with fewer words between them are in one fragment.
+const FRAGMENT_GAP: usize = 8;
+/// Further prefixes, wildcards and fuzzy words of a query are not marked: each is tried on every word of the text.
+const MAX_PATTERNS: usize = 256;
+/// The longest tag or separator. The reply has one for each hit.
+const MAX_MARK_BYTES: usize = 1024;
+
+/// The steps for a byte of text, most of which find stems.
+const BYTE_STEPS: usize = 16;
+
+/// The options HIGHLIGHT and SUMMARIZE of a search.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Marking {
+    highlight: Option<Highlight>,
+    summary: Option<Summary>,
+}
+
+#[derive(Clone, Debug)]
+struct Highlight {
+    fields: BTreeSet<Vec<u8>>,
+    open: Vec<u8>,
+    close: Vec<u8>,
+}
+
+#[derive(Clone, Debug)]
+struct Summary {
+    fields: BTreeSet<Vec<u8>>,
+    fragments: usize,
+    /// The words in a fragment besides its hits.
+    length: usize,
+    separator: Vec<u8>,
+}
+
+/// A word of a text that the query asks for.
+#[derive(Debug)]
+struct Hit {
+    span: Range<usize>,
+    /// The number of words before it.
+    position: usize,
+}
+
+impl Marking {
+    /// The steps that a byte of a document allows a row that is marked.
+    pub(crate) const ALLOWANCE: u64 = 2 * BYTE_STEPS as u64;
+
+    /// Reads HIGHLIGHT or SUMMARIZE with its values. Returns false if the next word is neither.
+    pub(crate) fn read_option(&mut self, words: &mut Options<'_>) -> Result<bool, String> {
+        if words.take("HIGHLIGHT") {
+            self.highlight = Some(Highlight::read(words).ok_or("Bad arguments for HIGHLIGHT")?);
+        } else if words.take("SUMMARIZE") {
+            self.summary = Some(Summary::read(words).ok_or("Bad arguments for SUMMARIZE")?);
+        } else {
+            return Ok(false);
+        }
+        Ok(true)
+    }
+
+    /// Whether the search has one of the two options.
+    pub(crate) const fn is_used(&self) -> bool {
+        self.highlight.is_some() || self.summary.is_some()
+    }
+
+    /// Refuses fields that the schema does not have.
+    pub(crate) fn check(&self, schema: &Schema) -> Result<(), String> {
+        match self.named().find(|it| schema.field(it).is_none()) {
+            Some(name) => Err(format!("No such property `{}`", shown(name))),
+            None => Ok(()),
+        }
+    }
+
+    /// The text of a field as the reply has it; `None` if that is `text` itself.
+    pub(crate) fn apply(
+        &self,
+        (query, schema): (&Query, &Schema),
+        language: Language,
+        field_name: &[u8],
+        text: &[u8],
+        budget: &RowBudget,
+    ) -> Result<Option<Vec<u8>>, String> {
+        let Some(FieldKind::Text(options)) = schema.field(field_name).map(|it| &it.1.kind) else {
+            return Ok(None);
+        };
+        // If only one of HIGHLIGHT and SUMMARIZE names FIELDS, the other applies to the same fields. If neither does,
+        // both apply to all.
+        let is_selected = self.named().next().is_none() || self.named().any(|it| it == field_name);
+        let applies =
+            |own: &BTreeSet<Vec<u8>>| own.contains(field_name) || (own.is_empty() && is_selected);
+        let highlight = self.highlight.as_ref().filter(|it| applies(&it.fields));
+        let summary = self.summary.as_ref().filter(|it| applies(&it.fields));
+        if highlight.is_none() && summary.is_none() {
+            return Ok(None);
+        }
+        budget.spend(BYTE_STEPS * text.len())?;
+        let hits = hits(
+            query,
+            schema,
+            options.has_stems.then_some(language),
+            text,
+            budget,
+        )?;
+        let tags = highlight.map_or(0, |it| it.open.len() + it.close.len());
+        let separators = summary.map_or(0, |it| it.fragments.min(hits.len()) * it.separator.len());
+        budget.reserve(text.len() + hits.len() * tags + separators)?;
+        let mut out = Vec::new();
+        match summary {
+            Some(summary) => summary.write(text, &hits, highlight, &mut out),
+            None => write_marked(text, 0..text.len(), &hits, highlight, &mut out),
+        }
+        Ok(Some(out))
+    }
+
+    /// The names after FIELDS, of both options.
+    fn named(&self) -> impl Iterator<Item = &[u8]> {
+        let highlighted = self.highlight.iter().flat_map(|it| &it.fields);
+        let summarized = self.summary.iter().flat_map(|it| &it.fields);
+        highlighted.chain(summarized).map(Vec::as_slice)
+    }
+}
+
+/// Reads FIELDS with its names, if it is there.
+fn read_fields(words: &mut Options<'_>) -> Option<BTreeSet<Vec<u8>>> {
+    let mut fields = BTreeSet::new();
+    if words.take("FIELDS") {
+        for _ in 0..read_count(words)? {
+            fields.insert(words.next()?.to_vec());
+        }
+    }
+    Some(fields)
+}
+
+fn read_count(words: &mut Options<'_>) -> Option<usize> {
+    parse_u64(words.next()?)?.try_into().ok()
+}
+
+/// Reads a tag or a separator.
+fn read_mark(words: &mut Options<'_>) -> Option<Vec<u8>> {
+    let mark = words.next()?;
+    (mark.len() <= MAX_MARK_BYTES).then(|| mark.to_vec())
+}
+
+impl Highlight {
+    fn read(words: &mut Options<'_>) -> Option<Self> {
+        let fields = read_fields(words)?;
+        let (open, close) = if words.take("TAGS") {
+            (read_mark(words)?, read_mark(words)?)
+        } else {
+            (b"<b>".to_vec(), b"</b>".to_vec())
+        };
+        Some(Self {
+            fields,
+            open,
+            close,
+        })
+    }
+}
+
+impl Summary {
+    fn read(words: &mut Options<'_>) -> Option<Self> {
+        let mut summary = Self {
+            fields: read_fields(words)?,
+            fragments: 3,
+            length: 20,
+            separator: b"... ".to_vec(),
+        };
+        loop {
+            if words.take("FRAGS") {
+                summary.fragments = read_count(words)?;
+            } else if words.take("LEN") {
+                summary.length = read_count(words)?;
+            } else if words.take("SEPARATOR") {
+                summary.separator = read_mark(words)?;
+            } else {
+                return Some(summary);
+            }
+        }
+    }
+
+    /// Writes the fragments with the most hits in the order of the text, or its beginning if it has no hit.
+    fn write(&self, text: &[u8], hits: &[Hit], highlight: Option<&Highlight>, out: &mut Vec<u8>) {
+        if hits.is_empty() {
+            let words = self.fragments.saturating_mul(self.length);
+            let limit = words.saturating_mul(WORD_BYTES);
+            let last = text::spans(text).find(|it| it.end > limit);
+            out.extend(squeezed(&text[..last.map_or(text.len(), |it| it.end)]));
+            return;
+        }
+        let are_close = |a: &Hit, b: &Hit| b.position - a.position <= FRAGMENT_GAP;
+        let mut fragments: Vec<_> = hits.chunk_by(are_close).collect();
+        fragments.sort_by_key(|it| Reverse(it.len()));
+        fragments.truncate(self.fragments);
+        fragments.sort_by_key(|it| it[0].position);
+        let words: Vec<_> = text::spans(text).collect();
+        // `free` is the position of the first word that no fragment has written yet.
+        let mut free = 0;
+        for (index, hits) in fragments.iter().enumerate() {
+            let (first, last) = (hits[0].position, hits[hits.len() - 1].position);
+            let between = last - first + 1 - hits.len();
+            let context = (self.length.saturating_sub(between) / 2).saturating_mul(WORD_BYTES);
+            let next = fragments.get(index + 1);
+            let next = next.map_or(words.len(), |it| it[0].position);
+            let before = words[free..first].iter().rev();
+            let after = words[last + 1..next].iter();
+            let before = before.take_while(|it| words[first].start - it.start < context);
+            let after = after.take_while(|it| it.end - words[last].end <= context);
+            let start = words[first - before.count()].start;
+            free = last + 1 + after.count();
+            let (span, mut fragment) = (start..words[free - 1].end, Vec::new());
+            write_marked(text, span, hits, highlight, &mut fragment);
+            out.extend(squeezed(&fragment).chain(self.separator.iter().copied()));
+        }
+    }
+}
+
+/// The text with one space for each run of white space.
+fn squeezed(text: &[u8]) -> impl Iterator<Item = u8> {
+    let runs = text.chunk_by(|a, b| a.is_ascii_whitespace() && b.is_ascii_whitespace());
+    runs.map(|run| {
+        if run[0].is_ascii_whitespace() {
+            b' '
+        } else {
+            run[0]
+        }
+    })
+}
+
+/// Writes a part of the text, with tags around its hits.
+fn write_marked(
+    text: &[u8],
+    mut part: Range<usize>,
+    hits: &[Hit],
+    tags: Option<&Highlight>,
+    out: &mut Vec<u8>,
+) {
+    if let Some(Highlight { open, close, .. }) = tags {
+        for Hit { span, .. } in hits {
+            let (before, word) = (&text[part.start..span.start], &text[span.clone()]);
+            for piece in [before, open, word, close] {
+                out.extend_from_slice(piece);
+            }
+            part.start = span.end;
+        }
+    }
+    out.extend_from_slice(&text[part]);
+}
+
+/// The words of a text that the query asks for in any field. `stems` is the language, if the field has stems.
+fn hits(
+    query: &Query,
+    schema: &Schema,
+    stems: Option<Language>,
+    text: &[u8],
+    budget: &RowBudget,
+) -> Result<Vec<Hit>, String> {
+    let (mut words, mut patterns) = (BTreeSet::new(), Vec::new());
+    collect(&query.root, &mut words, &mut patterns, budget)?;
+    let patterns = patterns.into_iter().take(MAX_PATTERNS);
+    let selectors: Vec<_> = patterns.map(dovetail_indexes::selector).collect();
+    let has_marked = |mark: u8, rest: &[u8]| words.contains(&[&[mark], rest].concat()[..]);
+    let mut word = Vec::new();
+    let mut hits = Vec::new();
+    for (position, span) in text::spans(text).enumerate() {
+        word.clear();
+        text::normalize(&text[span.clone()], &mut word);
+        if word.is_empty() || schema.stop_words.contains(&word) {
+            continue;
+        }
+        let groups = schema.synonyms.groups_of(&word);
+        let group_steps = groups.iter().map(|it| 8 + it.len() / 8).sum::<usize>();
+        budget.spend(selectors.len() * (2 + word.len()) + group_steps)?;
+        let stem = || stems?.indexed_stem(&word);
+        if words.contains(&word[..])
+            || selectors.iter().any(|selects| selects(&word))
+            || groups.iter().any(|it| has_marked(SYNONYM_MARK, it))
+            || stem().is_some_and(|it| has_marked(STEM_MARK, it.as_bytes()))
+        {
+            hits.push(Hit { span, position });
+        }
+    }
+    Ok(hits)
+}
+
+/// Collects the words and the other patterns that are not negated.
+fn collect<'q>(
+    node: &'q Node,
+    words: &mut BTreeSet<&'q [u8]>,
+    patterns: &mut Vec<&'q Pattern>,
+    budget: &RowBudget,
+) -> Result<(), String> {
+    budget.spend(10)?;
+    match &node.test {
+        Test::Word(Pattern::Exact(word), _) => _ = words.insert(word),
+        Test::Word(pattern, _) => {
+            if let Pattern::Fuzzy(word, _) = pattern {
+                budget.spend(word.len())?;
+            }
+            patterns.push(pattern);
+        }
+        Test::Not(_) => {}
+        _ => (node.parts().iter()).try_for_each(|it| collect(it, words, patterns, budget))?,
+    }
+    Ok(())
+}

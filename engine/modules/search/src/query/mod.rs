@@ -1,0 +1,156 @@
+//! The query language: the tree of a query, its parser for all dialects, and its text in FT.EXPLAIN.
+//!
+//! The tree is ready to run: parameters are replaced, escapes and stop words are gone, terms are in lower case, names
+//! are positions in the schema, and each term is joined with its stem and its synonyms.
+
+mod attributes;
+mod explain;
+mod highlight;
+mod lexer;
+mod parser;
+mod ranges;
+#[cfg(test)]
+mod tests;
+mod vectors;
+mod words;
+
+pub(crate) use explain::explain;
+pub(crate) use highlight::Marking;
+pub(crate) use parser::parse;
+pub(crate) use ranges::metres_in;
+
+use crate::schema::{Field, Schema};
+use crate::text::Language;
+use dovetail_seam::index::{Condition, Pattern, TextFields};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Query {
+    pub(crate) root: Node,
+    /// `=>[KNN ...]`, for which `root` is the filter.
+    pub(crate) knn: Option<Knn>,
+}
+
+/// A part of a query with its attributes.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Node {
+    pub(crate) test: Test,
+    /// `$weight`; 1 without it.
+    pub(crate) weight: f64,
+}
+
+impl From<Test> for Node {
+    fn from(test: Test) -> Self {
+        Self { test, weight: 1.0 }
+    }
+}
+
+impl Node {
+    /// The nodes directly below this one.
+    pub(crate) fn parts(&self) -> &[Self] {
+        match &self.test {
+            Test::And(parts, _) | Test::Or(parts) => parts,
+            Test::Not(part) | Test::Optional(part) => std::slice::from_ref(part),
+            _ => &[],
+        }
+    }
+
+    /// Calls `visit` with the test of this node and of all nodes below it, in the order of the query.
+    pub(crate) fn each_test(&self, visit: &mut dyn FnMut(&Test)) {
+        visit(&self.test);
+        self.parts().iter().for_each(|it| it.each_test(visit));
+    }
+
+    /// The text fields in which the node looks, if it asks only for terms, and for all of them in the same fields.
+    fn common_fields(&self) -> Option<TextFields> {
+        if let Test::Word(_, fields) = self.test {
+            return Some(fields);
+        }
+        let mut each = self.parts().iter().map(Self::common_fields);
+        let first = each.next()??;
+        each.all(|it| it == Some(first)).then_some(first)
+    }
+}
+
+/// What a part of a query asks of a document. `field` is a position in the schema, and that field is indexed.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Test {
+    /// `*`.
+    All,
+    /// An empty query, or a part that nothing can match.
+    Nothing,
+    /// A term that the pattern selects, in one of these text fields. Stems begin with `+`, groups of synonyms with `~`.
+    Word(Pattern, TextFields),
+    /// `@field:{...}`: one of the patterns.
+    Tags {
+        field: usize,
+        patterns: Vec<Pattern>,
+    },
+    /// Numbers, geo points, geoshapes, or a range of vectors, whose distance is returned as `distance_as`.
+    Field {
+        field: usize,
+        condition: Condition,
+        distance_as: Option<Vec<u8>>,
+    },
+    /// `ismissing(@field)`.
+    Missing { field: usize },
+    /// All of the parts.
+    And(Vec<Node>, Proximity),
+    /// At least one of them.
+    Or(Vec<Node>),
+    /// `-`.
+    Not(Box<Node>),
+    /// `~`: it only adds to the score.
+    Optional(Box<Node>),
+}
+
+impl Test {
+    /// The test of `condition` in a field that [`Schema::field`] has found. Without a field, nothing matches.
+    pub(crate) fn of_field(found: Option<(usize, &Field)>, condition: Condition) -> Self {
+        found.map_or(Self::Nothing, |(field, _)| Self::Field {
+            field,
+            condition,
+            distance_as: None,
+        })
+    }
+}
+
+/// How near the terms of an intersection must be to each other.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Proximity {
+    /// The most other terms that may be between the terms of the intersection.
+    pub(crate) slop: Option<u32>,
+    pub(crate) is_in_order: bool,
+    /// Whether the terms were written in quotes. Then the slop is 0, and the terms are in order.
+    pub(crate) is_phrase: bool,
+}
+
+/// A search for the nearest vectors.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Knn {
+    pub(crate) field: usize,
+    pub(crate) count: usize,
+    /// The bytes of the vector, whose length fits the field.
+    pub(crate) vector: Vec<u8>,
+    pub(crate) ef_runtime: Option<usize>,
+    /// The name of the distance in replies.
+    pub(crate) distance_as: Vec<u8>,
+}
+
+/// What a request says about its query, besides the text.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Reading<'r> {
+    pub(crate) schema: &'r Schema,
+    /// From 1 to 4.
+    pub(crate) dialect: u8,
+    /// PARAMS: names and values.
+    pub(crate) parameters: &'r [(&'r [u8], &'r [u8])],
+    pub(crate) language: Language,
+    /// VERBATIM: no stems and no synonyms.
+    pub(crate) is_verbatim: bool,
+    /// NOSTOPWORDS.
+    pub(crate) keeps_stop_words: bool,
+    /// INFIELDS, or all bits.
+    pub(crate) fields: TextFields,
+    /// SLOP and INORDER, for intersections that have no attributes of their own.
+    pub(crate) proximity: Proximity,
+}

@@ -1,0 +1,385 @@
+//! The query parser: the operators, and their precedence in each dialect.
+//!
+//! From dialect 2, `-`, `~` and `@field:` bind tighter than "and", and that tighter than `|`. As in Redis, an "and"
+//! before a pattern, a number or a parameter binds tightest: `@name:john sm*` looks for both in the field.
+//!
+//! In dialect 1, a row of plain terms binds tightest, then `|`, `@field:`, "and", `-` and `~`.
+
+use super::lexer::{Kind, Lexer, Token};
+use super::words::PATTERNS;
+use super::{Node, Query, Reading, Test};
+use crate::budget::refusal;
+use crate::schema::Field;
+use crate::text::{shown, unescape};
+use dovetail_command::budget::Budget;
+use dovetail_seam::index::TextFields;
+use std::collections::BTreeSet;
+
+/// How deep parentheses and operators may be nested.
+const MAX_DEPTH: usize = 100;
+/// The longest text of a query. It is parsed in one piece.
+const MAX_LENGTH: usize = 2 << 20;
+/// The steps for a node, besides its memory: reading its term, finding its stem, and planning it.
+const NODE_STEPS: u64 = 30;
+const TOO_LARGE: &str = "The query is too large";
+
+/// A part of a query; `None` if it has only stop words.
+pub(super) type Part = Result<Option<Node>, String>;
+
+/// Parses a query. The memory of its tree stays taken from `budget`.
+pub(crate) fn parse(text: &[u8], reading: &Reading<'_>, budget: &Budget) -> Result<Query, String> {
+    if text.len() > MAX_LENGTH {
+        return Err(TOO_LARGE.to_owned());
+    }
+    let lexer = Lexer::new(text, reading.dialect == 1);
+    let mut parser = Parser {
+        lexer,
+        reading,
+        is_verbatim: reading.is_verbatim || lexer.has_knn(),
+        scope: None,
+        distance_names: BTreeSet::new(),
+        depth: 0,
+        outer_operands: 0,
+        budget,
+    };
+    parser.query()
+}
+
+#[derive(Debug)]
+pub(super) struct Parser<'q> {
+    pub(super) lexer: Lexer<'q>,
+    pub(super) reading: &'q Reading<'q>,
+    /// Whether a term here gets no stems and synonyms. As in Redis, it gets none after `-` or `~`, or in the filter of
+    /// KNN.
+    pub(super) is_verbatim: bool,
+    /// The text fields of the `@field:` around the current token.
+    pub(super) scope: Option<TextFields>,
+    pub(super) distance_names: BTreeSet<Vec<u8>>,
+    depth: usize,
+    /// Operands and operators outside of parentheses. The filter of KNN must be a single one.
+    outer_operands: usize,
+    pub(super) budget: &'q Budget,
+}
+
+impl<'q> Parser<'q> {
+    /// The kind of the current token.
+    pub(super) const fn kind(&self) -> Kind {
+        self.lexer.token.kind
+    }
+
+    pub(super) const fn is_dialect_1(&self) -> bool {
+        self.reading.dialect == 1
+    }
+
+    /// The error for a token that cannot stand where the current one does.
+    pub(super) fn unexpected(&self) -> String {
+        self.lexer.token.error("Syntax error")
+    }
+
+    /// Takes the current token if it is this mark.
+    pub(super) fn eat(&mut self, mark: u8) -> bool {
+        let is_there = self.kind() == Kind::Mark(mark);
+        if is_there {
+            self.lexer.advance();
+        }
+        is_there
+    }
+
+    /// Takes the current token, which must be this mark.
+    pub(super) fn require(&mut self, mark: u8) -> Result<(), String> {
+        self.take(&[Kind::Mark(mark)]).map(drop)
+    }
+
+    /// Takes the current token, which must be of one of these kinds. Dialect 1 has no parameters.
+    pub(super) fn take(&mut self, kinds: &[Kind]) -> Result<Token<'q>, String> {
+        if !kinds.contains(&self.kind()) || (self.is_dialect_1() && self.lexer.token.is_parameter) {
+            return Err(self.unexpected());
+        }
+        Ok(self.lexer.advance())
+    }
+
+    /// Takes a node with `bytes` bytes of text from the budget.
+    pub(super) fn use_room(&self, bytes: usize) -> Result<(), String> {
+        self.spend(NODE_STEPS + bytes as u64 / 4)?;
+        (self.budget.reserve((bytes + size_of::<Node>()) as u64)).map_err(refusal)
+    }
+
+    pub(super) fn spend(&self, steps: u64) -> Result<(), String> {
+        self.budget.spend(steps).map_err(refusal)
+    }
+
+    /// The text of a token, or the value of the parameter that it names.
+    pub(super) fn value(&mut self, token: Token<'q>) -> Result<&'q [u8], String> {
+        let mut value = token.text;
+        if token.is_parameter {
+            let parameters = self.reading.parameters;
+            let position = parameters.iter().position(|it| it.0 == token.text);
+            let position =
+                position.ok_or_else(|| format!("No such parameter `{}`", shown(token.text)))?;
+            // Count the linear search too, so that a query with very many parameters cannot take too long.
+            self.spend(position as u64 / 4)?;
+            value = parameters[position].1;
+        }
+        self.use_room(value.len())?;
+        Ok(value)
+    }
+
+    /// The field that `name` means, with its position. It must be of the type that the schema calls `kind`. `None` if
+    /// it finds nothing: because it is not indexed, or because dialect 1 has no errors for wrong fields.
+    pub(super) fn field(
+        &self,
+        name: Token<'_>,
+        kind: Option<&str>,
+    ) -> Result<Option<(usize, &'q Field)>, String> {
+        let problem = match (self.reading.schema.field(&unescape(name.text)), kind) {
+            (None, _) => "Unknown field".to_owned(),
+            (Some((_, field)), Some(kind)) if kind != field.kind.name() => {
+                format!("Expected a {kind} field")
+            }
+            (found, _) => return Ok(found.filter(|it| it.1.is_indexed)),
+        };
+        if self.is_dialect_1() {
+            return Ok(None);
+        }
+        Err(name.error(&problem))
+    }
+
+    /// The text fields in which a term at the current token is looked for.
+    pub(super) fn fields(&self) -> TextFields {
+        self.reading.fields & self.scope.unwrap_or(TextFields::MAX)
+    }
+
+    /// All of `parts`.
+    pub(super) fn all_of(&self, mut parts: Vec<Node>) -> Option<Node> {
+        if parts.len() < 2 {
+            return parts.pop();
+        }
+        Some(Test::And(parts, self.reading.proximity).into())
+    }
+
+    /// The whole query.
+    fn query(&mut self) -> Result<Query, String> {
+        let root = if self.kind() == Kind::End {
+            None
+        } else if self.star()? {
+            Some(Test::All.into())
+        } else {
+            self.expression()?
+        };
+        let query = if self.kind() == Kind::Arrow {
+            let is_star = root.as_ref().is_some_and(|it| it.test == Test::All);
+            if is_star && self.is_dialect_1() {
+                return Err(self.unexpected());
+            }
+            self.lexer.advance();
+            if self.is_dialect_1() || self.outer_operands > 1 {
+                return Err(self.unexpected());
+            }
+            self.knn(root.unwrap_or_else(|| Test::All.into()))?
+        } else {
+            let root = root.unwrap_or_else(|| Test::Nothing.into());
+            Query { root, knn: None }
+        };
+        if self.kind() != Kind::End {
+            return Err(self.unexpected());
+        }
+        Ok(query)
+    }
+
+    /// Takes a `*`, which from dialect 2 may stand in parentheses. Returns whether there is one.
+    fn star(&mut self) -> Result<bool, String> {
+        let (start, mut open) = (self.lexer, 0);
+        while !self.is_dialect_1() && self.eat(b'(') {
+            open += 1;
+        }
+        if !self.eat(b'*') {
+            self.lexer = start;
+            return Ok(false);
+        }
+        (0..open).try_for_each(|_: usize| self.require(b')'))?;
+        Ok(true)
+    }
+
+    /// A query, or what stands in parentheses.
+    fn expression(&mut self) -> Part {
+        if self.is_dialect_1() {
+            self.intersection(b"")
+        } else {
+            self.union()
+        }
+    }
+
+    /// Operands with `|` between them.
+    fn union(&mut self) -> Part {
+        let mut parts = Vec::new();
+        loop {
+            parts.extend(if self.is_dialect_1() {
+                self.operand()?
+            } else {
+                self.intersection(b"")?
+            });
+            if !self.eat(b'|') {
+                return Ok(match parts.len() {
+                    0 | 1 => parts.pop(),
+                    _ => Some(Test::Or(parts).into()),
+                });
+            }
+        }
+    }
+
+    /// Operands side by side, up to one that begins with one of the marks in `ends`.
+    fn intersection(&mut self, ends: &[u8]) -> Part {
+        let mut parts = Vec::new();
+        loop {
+            let part = self.factor()?;
+            self.append(&mut parts, part);
+            let goes_on = match self.kind() {
+                Kind::Mark(mark) => b"(-~%\"".contains(&mark) && !ends.contains(&mark),
+                kind => !matches!(kind, Kind::Arrow | Kind::End),
+            };
+            if !goes_on {
+                return Ok(self.all_of(parts));
+            }
+        }
+    }
+
+    /// One part of an intersection, or what `@field:` applies to.
+    fn factor(&mut self) -> Part {
+        if self.is_dialect_1() {
+            self.union()
+        } else {
+            self.operand()
+        }
+    }
+
+    /// Adds a part to an intersection. `(a b) c` is `a b c`, which matters for the distances between the terms.
+    fn append(&self, parts: &mut Vec<Node>, part: Option<Node>) {
+        let is_plain =
+            |it: &Node| it.weight == 1.0 && it.common_fields().is_none_or(|it| it == self.fields());
+        let Some(part) = part else { return };
+        let may_flatten = parts.is_empty() && is_plain(&part);
+        match part.test {
+            Test::And(all, near) if may_flatten && near == self.reading.proximity => *parts = all,
+            _ => parts.push(part),
+        }
+    }
+
+    /// An operand. From dialect 2, the patterns, numbers and parameters after it belong to it.
+    fn operand(&mut self) -> Part {
+        let first = self.single_operand()?;
+        let mut followers = Vec::new();
+        let is_follower = |kind| {
+            PATTERNS.contains(&kind)
+                || matches!(kind, Kind::Number | Kind::Parameter | Kind::Mark(b'%'))
+        };
+        while !self.is_dialect_1() && is_follower(self.kind()) {
+            followers.extend(self.single_operand()?);
+        }
+        if followers.is_empty() {
+            return Ok(first);
+        }
+        let mut parts = Vec::new();
+        self.append(&mut parts, first);
+        parts.extend(self.all_of(followers));
+        Ok(self.all_of(parts))
+    }
+
+    /// An operand with the operators before it and the attributes after it.
+    fn single_operand(&mut self) -> Part {
+        if self.depth == MAX_DEPTH {
+            return Err("The query is nested too deeply".to_owned());
+        }
+        self.use_room(0)?;
+        let is_unary = matches!(self.kind(), Kind::Mark(b'-' | b'~'));
+        if self.depth == 0 {
+            self.outer_operands += 1 + usize::from(is_unary);
+        }
+        self.depth += 1;
+        let mut part = match self.kind() {
+            Kind::Mark(b'-') => self.unary(Test::Not, b"-~\"")?,
+            Kind::Mark(b'~') => self.unary(Test::Optional, b"~")?,
+            Kind::Mark(b'(') => {
+                self.lexer.advance();
+                let part = self.expression()?;
+                if self.kind() == Kind::Arrow {
+                    self.lexer.advance();
+                    return Err(self.unexpected());
+                }
+                self.require(b')')?;
+                part
+            }
+            Kind::Field if self.is_dialect_1() || self.scope.is_none() => self.in_field()?,
+            Kind::Word if self.is_at_missing() => Some(self.missing()?.into()),
+            _ => self.words()?,
+        };
+        self.depth -= 1;
+        while self.kind() == Kind::Arrow && self.lexer.peek() == Kind::Mark(b'{') {
+            self.attributes_of(part.as_mut())?;
+        }
+        Ok(part)
+    }
+
+    /// `-` or `~` with its operand, which in dialect 1 reaches up to one of the marks in `ends`.
+    fn unary(&mut self, operator: fn(Box<Node>) -> Test, ends: &[u8]) -> Part {
+        self.lexer.advance();
+        let outer = std::mem::replace(&mut self.is_verbatim, true);
+        let part = if self.is_dialect_1() {
+            self.intersection(ends)?
+        } else {
+            self.operand()?
+        };
+        self.is_verbatim = outer;
+        Ok(part.map(|it| operator(Box::new(it)).into()))
+    }
+
+    /// An operand that begins with the name of a field.
+    fn in_field(&mut self) -> Part {
+        let mut names = vec![self.lexer.advance()];
+        if self.kind() == Kind::Comparison {
+            return Ok(Some(self.comparison(names[0])?.into()));
+        }
+        while self.eat(b'|') {
+            self.use_room(0)?;
+            names.push(self.take(&[Kind::Word, Kind::Number])?);
+        }
+        self.require(b':')?;
+        match names[..] {
+            [name] if self.eat(b'{') => return Ok(Some(self.tags(name)?.into())),
+            [name] if self.eat(b'[') => return Ok(Some(self.range(name)?.into())),
+            _ if matches!(self.kind(), Kind::Mark(b'{' | b'[')) => return Err(self.unexpected()),
+            _ => {}
+        }
+        let mut fields: TextFields = 0;
+        for name in names {
+            let found = self.field(name, Some("TEXT"))?;
+            fields |= found.map_or(0, |it| it.1.text_bit());
+        }
+        let outer = self.scope;
+        self.scope = Some(fields & outer.unwrap_or(TextFields::MAX));
+        let part = self.factor();
+        self.scope = outer;
+        part
+    }
+
+    fn is_at_missing(&self) -> bool {
+        self.lexer.token.is_word("ismissing")
+            && !self.is_dialect_1()
+            && self.scope.is_none()
+            && self.lexer.peek() == Kind::Mark(b'(')
+    }
+
+    /// `ismissing(@field)`.
+    fn missing(&mut self) -> Result<Test, String> {
+        self.lexer.advance();
+        self.require(b'(')?;
+        let name = self.take(&[Kind::Field])?;
+        self.require(b')')?;
+        match self.field(name, None)? {
+            Some((field, found)) if found.indexes_missing => Ok(Test::Missing { field }),
+            _ => Err(format!(
+                "'ismissing' requires field '{}' to be defined with 'INDEXMISSING'",
+                shown(name.text)
+            )),
+        }
+    }
+}

@@ -1,0 +1,263 @@
+//! The parts of a query that ask for vectors: `KNN` and `VECTOR_RANGE`.
+
+use super::attributes::Attribute;
+use super::lexer::{Kind, Token};
+use super::parser::Parser;
+use super::ranges::{NUMBERS, invalid_number};
+use super::words::TERMS;
+use super::{Knn, Node, Query, Test};
+use crate::expression::number_text;
+use crate::schema::vector::FLAT;
+use crate::schema::{Field, FieldKind};
+use crate::text::shown;
+use dovetail_base::number::parse_double;
+use dovetail_command::options::is;
+use dovetail_seam::index::Condition;
+
+/// The attribute that names the distance.
+const YIELD: &str = "yield_distance_as";
+/// The names of [`Options`], as attributes.
+const OPTIONS: [&str; 4] = ["ef_runtime", "epsilon", "batch_size", "hybrid_policy"];
+
+/// The kinds of searches for vectors. Each allows other options.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Search {
+    Nearest,
+    /// The nearest that pass a filter.
+    Hybrid,
+    Range,
+}
+
+/// How a search for vectors runs. `BATCH_SIZE` and `HYBRID_POLICY` are only checked: indexes filter while they search.
+#[derive(Clone, Copy, Debug, Default)]
+struct Options {
+    ef_runtime: Option<usize>,
+    epsilon: Option<f64>,
+    batch_size: Option<usize>,
+    is_ad_hoc: Option<bool>,
+}
+
+impl<'q> Parser<'q> {
+    /// What follows `filter=>`.
+    pub(super) fn knn(&mut self, mut filter: Node) -> Result<Query, String> {
+        self.require(b'[')?;
+        let keyword = self.take(&[Kind::Word])?;
+        let count = self.count()?;
+        let name = self.take(&[Kind::Field])?;
+        let vector = self.take(&[Kind::Parameter])?;
+        if !keyword.is_word("KNN") {
+            return Err(keyword.error("Syntax error: Expecting Vector Similarity command"));
+        }
+        let (mut options, mut distance_as) = (Vec::new(), None);
+        while distance_as.is_none() && self.kind() == Kind::Word {
+            let (option, value) = (self.lexer.advance(), self.take(TERMS)?);
+            let value = self.value(value)?;
+            if option.is_word("AS") {
+                distance_as = Some(value.to_vec());
+            } else {
+                options.push((option.text, value));
+            }
+        }
+        self.require(b']')?;
+        if self.kind() == Kind::Arrow {
+            let mut attributes = self.attributes()?;
+            options.extend(take_named(&mut attributes, &OPTIONS));
+            take_distance_name(&mut attributes, &mut distance_as)?;
+            for attribute in attributes {
+                self.set(&mut filter, attribute)?;
+            }
+        }
+        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
+            return Ok(Query {
+                root: Test::Nothing.into(),
+                knn: None,
+            });
+        };
+        let distance_as =
+            distance_as.unwrap_or_else(|| [b"__", &found.name[..], b"_score"].concat());
+        self.claim(&distance_as)?;
+        let search = match filter.test {
+            Test::All => Search::Nearest,
+            _ => Search::Hybrid,
+        };
+        let knn = Some(Knn {
+            field,
+            count,
+            vector: self.vector(found, vector)?,
+            ef_runtime: Options::read(found, search, &options)?.ef_runtime,
+            distance_as,
+        });
+        Ok(Query { root: filter, knn })
+    }
+
+    /// What follows `@name:[keyword radius`.
+    pub(super) fn vector_range(
+        &mut self,
+        name: Token<'q>,
+        keyword: Token<'q>,
+        radius: Token<'q>,
+    ) -> Result<Test, String> {
+        let vector = self.take(&[Kind::Parameter])?;
+        self.require(b']')?;
+        if !keyword.is_word("VECTOR_RANGE") {
+            return Err(keyword.error("Syntax error: expecting vector similarity range command"));
+        }
+        let radius = self.number(radius)?;
+        let Some((field, found)) = self.field(name, Some("VECTOR"))? else {
+            return Ok(Test::Nothing);
+        };
+        let vector = self.vector(found, vector)?;
+        if radius < 0.0 {
+            return Err(format!(
+                "Error parsing vector similarity query: negative radius ({}) given in a range query",
+                number_text(radius)
+            ));
+        }
+        let condition = Condition::Near {
+            vector,
+            radius,
+            epsilon: None,
+        };
+        Ok(Test::of_field(Some((field, found)), condition))
+    }
+
+    /// Takes the attributes that belong to a range of vectors out of the list. Returns the epsilon.
+    pub(super) fn range_options(
+        &mut self,
+        field: usize,
+        attributes: &mut Vec<Attribute<'q>>,
+        distance_as: &mut Option<Vec<u8>>,
+    ) -> Result<Option<f64>, String> {
+        let had_name = distance_as.is_some();
+        take_distance_name(attributes, distance_as)?;
+        if !had_name && let Some(name) = distance_as {
+            self.claim(name)?;
+        }
+        let field = &self.reading.schema.fields[field];
+        Ok(Options::read(field, Search::Range, &take_named(attributes, &OPTIONS))?.epsilon)
+    }
+
+    /// The `k` of KNN.
+    fn count(&mut self) -> Result<usize, String> {
+        let token = self.take(NUMBERS)?;
+        let value = self.value(token)?;
+        whole(value).ok_or_else(|| match token.kind {
+            Kind::Parameter => invalid_number(token, value),
+            _ => token.error("Syntax error"),
+        })
+    }
+
+    /// The value of a parameter, which must be a vector for `field`.
+    fn vector(&mut self, field: &Field, parameter: Token<'q>) -> Result<Vec<u8>, String> {
+        let vector = self.value(parameter)?;
+        match field.kind {
+            FieldKind::Vector(_, settings) if settings.bytes() != vector.len() => Err(format!(
+                "Error parsing vector similarity query: query vector blob size ({}) does not match index's \
+                 expected size ({}).",
+                vector.len(),
+                settings.bytes()
+            )),
+            _ => Ok(vector.to_vec()),
+        }
+    }
+
+    /// Reserves the name of a distance.
+    fn claim(&mut self, name: &[u8]) -> Result<(), String> {
+        let problem = if self.reading.schema.field(name).is_some() {
+            "already exists in schema"
+        } else if self.distance_names.insert(name.to_vec()) {
+            return Ok(());
+        } else {
+            "specified more than once"
+        };
+        Err(format!("Property `{}` {problem}", shown(name)))
+    }
+}
+
+impl Options {
+    /// Checks the options of a search in `field`.
+    fn read(field: &Field, search: Search, all: &[Attribute<'_>]) -> Result<Self, String> {
+        let has_graph = !matches!(field.kind, FieldKind::Vector(FLAT, _));
+        let mut options = Self::default();
+        let set = |it: &Attribute<'_>| options.set(has_graph, search, *it);
+        let read = all.iter().try_for_each(set);
+        let problem = match (read, options.is_ad_hoc == Some(true)) {
+            (Err(problem), _) => problem,
+            (_, true) if options.batch_size.is_some() => {
+                "'batch size' is irrelevant for 'ADHOC_BF' policy"
+            }
+            (_, true) if options.ef_runtime.is_some() => {
+                "'EF_RUNTIME' is irrelevant for 'ADHOC_BF' policy"
+            }
+            _ => return Ok(options),
+        };
+        Err(format!(
+            "Error parsing vector similarity parameters: {problem}"
+        ))
+    }
+
+    fn set(
+        &mut self,
+        has_graph: bool,
+        search: Search,
+        (name, value): Attribute<'_>,
+    ) -> Result<(), &'static str> {
+        const INVALID: &str = "Invalid value was given";
+        let positive = whole(value).filter(|it| *it > 0).ok_or(INVALID);
+        let was_set = match &name.to_ascii_lowercase()[..] {
+            b"ef_runtime" if has_graph && search != Search::Range => {
+                self.ef_runtime.replace(positive?).is_some()
+            }
+            b"epsilon" if has_graph && search != Search::Range => {
+                return Err("range query attributes were sent for a non-range query");
+            }
+            b"epsilon" if has_graph => {
+                let epsilon = parse_double(value).filter(|it| *it > 0.0).ok_or(INVALID)?;
+                self.epsilon.replace(epsilon).is_some()
+            }
+            b"batch_size" | b"hybrid_policy" if search != Search::Hybrid => {
+                return Err("hybrid query attributes were sent for a non-hybrid query");
+            }
+            b"batch_size" => self.batch_size.replace(positive?).is_some(),
+            b"hybrid_policy" => {
+                let is_ad_hoc = value.eq_ignore_ascii_case(b"adhoc_bf");
+                if !is_ad_hoc && !value.eq_ignore_ascii_case(b"batches") {
+                    return Err("invalid hybrid policy was given");
+                }
+                self.is_ad_hoc.replace(is_ad_hoc).is_some()
+            }
+            _ => return Err("Invalid option"),
+        };
+        if was_set {
+            return Err("Parameter was specified twice");
+        }
+        Ok(())
+    }
+}
+
+/// A whole number that is not negative.
+fn whole(text: &[u8]) -> Option<usize> {
+    str::from_utf8(text).ok()?.parse().ok()
+}
+
+/// Takes the attributes with one of these names out of the list.
+fn take_named<'q>(attributes: &mut Vec<Attribute<'q>>, names: &[&str]) -> Vec<Attribute<'q>> {
+    let is_named = |it: &mut Attribute<'q>| names.iter().any(|name| is(it.0, name));
+    attributes.extract_if(.., is_named).collect()
+}
+
+/// Moves the name of the distance from the list into `name`.
+fn take_distance_name(
+    attributes: &mut Vec<Attribute<'_>>,
+    name: &mut Option<Vec<u8>>,
+) -> Result<(), String> {
+    for (_, second) in take_named(attributes, &[YIELD]) {
+        if let Some(first) = name.replace(second.to_vec()) {
+            let (first, second) = (shown(&first), shown(second));
+            return Err(format!(
+                "Distance field was specified twice for vector query: {first} and {second}"
+            ));
+        }
+    }
+    Ok(())
+}

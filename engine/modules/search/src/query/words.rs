@@ -1,0 +1,275 @@
+//! The parts of a query that ask for terms and tags.
+
+use super::lexer::{Kind, Token};
+use super::parser::{Parser, Part};
+use super::{Node, Proximity, Test};
+use crate::text::{self, STEM_MARK, SYNONYM_MARK, unescape};
+use dovetail_seam::index::Pattern;
+
+/// The tokens that stand for one term.
+pub(super) const TERMS: &[Kind] = &[Kind::Word, Kind::Number, Kind::Parameter, Kind::Quoted];
+/// The tokens that select many terms.
+pub(super) const PATTERNS: &[Kind] = &[Kind::Prefix, Kind::Suffix, Kind::Infix, Kind::Wildcard];
+
+/// The most bytes between a star of a wildcard and the next one. They are compared at each position of a term.
+const WILDCARD_PART_MAX: usize = 128;
+
+const NEEDS_INDEXEMPTY: &str =
+    "Use `INDEXEMPTY` in field creation in order to index and query for empty strings";
+
+/// Whether these alternatives are a term followed by its stems and synonyms.
+pub(super) fn is_expansion(parts: &[Node]) -> bool {
+    matches!(parts.get(1).map(|it| &it.test),
+        Some(Test::Word(Pattern::Exact(word), _)) if !text::is_plain_word(word))
+}
+
+/// A term of the query as the index has it.
+fn plain(raw: &[u8]) -> Vec<u8> {
+    text::lower(&unescape(raw)).into_owned()
+}
+
+impl<'q> Parser<'q> {
+    /// A term, a pattern or a phrase. In dialect 1 also a row of terms.
+    pub(super) fn words(&mut self) -> Part {
+        match self.kind() {
+            Kind::Mark(b'%') => self.fuzzy().map(Some),
+            Kind::Mark(b'"') => self.words_in_quotes().map(Some),
+            Kind::Quoted => self.phrase().map(Some),
+            kind if PATTERNS.contains(&kind) => {
+                let pattern = self.pattern(false)?;
+                Ok(Some(self.leaf(pattern)))
+            }
+            _ if self.is_at_stop_word() => {
+                self.lexer.advance();
+                Ok(None)
+            }
+            _ if self.is_dialect_1() => {
+                let row = self.row(false)?;
+                Ok(self.all_of(row))
+            }
+            _ => {
+                let token = self.take(TERMS)?;
+                self.expanded(token).map(Some)
+            }
+        }
+    }
+
+    /// What follows `@name:{`.
+    pub(super) fn tags(&mut self, name: Token<'q>) -> Result<Test, String> {
+        let found = self.field(name, Some("TAG"))?;
+        let keeps_case = found.is_some_and(|it| it.1.is_case_sensitive());
+        let mut patterns = Vec::new();
+        loop {
+            patterns.push(self.tag(keeps_case)?);
+            // Dialect 1 takes any number of closing braces, and goes on with the list after them.
+            while self.is_dialect_1() && self.eat(b'}') {}
+            if !self.eat(b'|') {
+                break;
+            }
+        }
+        if !self.is_dialect_1() {
+            self.require(b'}')?;
+        }
+        let Some((field, found)) = found else {
+            return Ok(Test::Nothing);
+        };
+        if !found.indexes_empty && patterns.contains(&Pattern::Exact(Vec::new())) {
+            return Err(NEEDS_INDEXEMPTY.to_owned());
+        }
+        Ok(Test::Tags { field, patterns })
+    }
+
+    /// One tag of a list. Its terms get single spaces between them.
+    fn tag(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+        if PATTERNS.contains(&self.kind()) {
+            return self.pattern(keeps_case);
+        }
+        let mut tag = Vec::new();
+        loop {
+            let token = self.take(TERMS)?;
+            tag.extend(unescape(self.value(token)?));
+            if !TERMS.contains(&self.kind()) {
+                break;
+            }
+            tag.push(b' ');
+        }
+        if !keeps_case {
+            tag = text::lower(&tag).into_owned();
+        }
+        Ok(Pattern::Exact(tag))
+    }
+
+    /// One of [`PATTERNS`].
+    fn pattern(&mut self, keeps_case: bool) -> Result<Pattern, String> {
+        let token = self.take(PATTERNS)?;
+        let mut value = self.value(token)?.to_vec();
+        if !keeps_case {
+            value = text::lower(&value).into_owned();
+        }
+        Ok(match token.kind {
+            Kind::Prefix => Pattern::Prefix(unescape(&value)),
+            Kind::Suffix => Pattern::Suffix(unescape(&value)),
+            Kind::Infix => Pattern::Infix(unescape(&value)),
+            _ if longest_part(&value) > WILDCARD_PART_MAX => {
+                return Err(format!(
+                    "A wildcard may have at most {WILDCARD_PART_MAX} bytes after each `*`"
+                ));
+            }
+            _ => Pattern::Wildcard(value),
+        })
+    }
+
+    /// A term between one, two or three pairs of `%`.
+    fn fuzzy(&mut self) -> Result<Node, String> {
+        let mut distance = 0;
+        while distance < 3 && self.eat(b'%') {
+            distance += 1;
+        }
+        let token = self.take(TERMS)?;
+        (0..distance).try_for_each(|_| self.require(b'%'))?;
+        let word = plain(self.value(token)?);
+        Ok(self.leaf(Pattern::Fuzzy(word, distance)))
+    }
+
+    /// A text in quotes, from dialect 2. It is split like a document, but keeps its stop words.
+    fn phrase(&mut self) -> Result<Node, String> {
+        let token = self.lexer.advance();
+        if token.text.is_empty() {
+            return self.verbatim(token);
+        }
+        let mut all = Vec::new();
+        for span in text::spans(token.text) {
+            let mut word = Vec::new();
+            text::normalize(&token.text[span], &mut word);
+            self.use_room(word.len())?;
+            if !word.is_empty() {
+                all.push(self.leaf(Pattern::Exact(word)));
+            }
+        }
+        Ok(phrase_of(all))
+    }
+
+    /// A phrase in dialect 1, where each quote is a token. In the others such a token is a quote that is never closed.
+    fn words_in_quotes(&mut self) -> Result<Node, String> {
+        self.lexer.advance();
+        if !self.is_dialect_1() || self.is_at_stop_word() {
+            return Err(self.unexpected());
+        }
+        let mut row = self.row(true)?;
+        self.require(b'"')?;
+        Ok(match row.len() {
+            1 => row.remove(0),
+            _ => phrase_of(row),
+        })
+    }
+
+    /// Terms side by side in dialect 1. Only in quotes may stop words and numbers follow the second term.
+    fn row(&mut self, is_quoted: bool) -> Result<Vec<Node>, String> {
+        let word = if is_quoted {
+            Self::verbatim
+        } else {
+            Self::expanded
+        };
+        let first = self.take(TERMS)?;
+        let mut row = vec![word(self, first)?];
+        loop {
+            let is_stop_word = self.is_at_stop_word();
+            let belongs = match self.kind() {
+                Kind::Word => !is_stop_word || (is_quoted && row.len() > 1),
+                Kind::Number => is_quoted || row.len() == 1,
+                _ => false,
+            };
+            if !belongs {
+                return Ok(row);
+            }
+            let token = self.lexer.advance();
+            if !is_stop_word {
+                row.push(word(self, token)?);
+            }
+        }
+    }
+
+    fn is_at_stop_word(&self) -> bool {
+        let stop_words = &self.reading.schema.stop_words;
+        self.kind() == Kind::Word
+            && !self.reading.keeps_stop_words
+            && stop_words.contains(&text::lower(self.lexer.token.text))
+    }
+
+    /// Only the term of a token.
+    fn verbatim(&mut self, token: Token<'q>) -> Result<Node, String> {
+        let word = self.word(token)?;
+        Ok(self.leaf(Pattern::Exact(word)))
+    }
+
+    /// The term of a token, or one of its synonyms, or a term with the same stem, or that stem itself.
+    fn expanded(&mut self, token: Token<'q>) -> Result<Node, String> {
+        if self.is_verbatim || (token.kind == Kind::Number && !self.is_dialect_1()) {
+            return self.verbatim(token);
+        }
+        let word = self.word(token)?;
+        let groups = self.reading.schema.synonyms.groups_of(&word).iter();
+        let marked = groups.map(|it| [&[SYNONYM_MARK][..], it].concat());
+        let mut others: Vec<_> = marked.collect();
+        if let Some(stem) = self.reading.language.stem(&word) {
+            others.push([&[STEM_MARK], stem.as_bytes()].concat());
+            others.extend((stem.as_bytes() != word).then(|| stem.as_bytes().to_vec()));
+        }
+        let word = self.leaf(Pattern::Exact(word));
+        if others.is_empty() {
+            return Ok(word);
+        }
+        let mut parts = vec![word];
+        for other in others {
+            self.use_room(other.len())?;
+            parts.push(self.leaf(Pattern::Exact(other)));
+        }
+        Ok(Test::Or(parts).into())
+    }
+
+    /// The term of a token. The empty one needs a field that can have it.
+    fn word(&mut self, token: Token<'q>) -> Result<Vec<u8>, String> {
+        let word = plain(self.value(token)?);
+        if word.is_empty()
+            && let Some(scope @ 1..) = self.scope
+            && self.reading.schema.text_bits(|it| it.indexes_empty) & scope == 0
+        {
+            return Err(NEEDS_INDEXEMPTY.to_owned());
+        }
+        Ok(word)
+    }
+
+    /// Asks for `pattern` in the fields that are selected here.
+    fn leaf(&self, pattern: Pattern) -> Node {
+        Test::Word(pattern, self.fields()).into()
+    }
+}
+
+/// These terms next to each other.
+fn phrase_of(all: Vec<Node>) -> Node {
+    if all.is_empty() {
+        return Test::Nothing.into();
+    }
+    let proximity = Proximity {
+        slop: Some(0),
+        is_in_order: true,
+        is_phrase: true,
+    };
+    Test::And(all, proximity).into()
+}
+
+/// The length of the longest part of a wildcard that follows a star.
+fn longest_part(wildcard: &[u8]) -> usize {
+    let (mut longest, mut part, mut bytes) = (0, None, wildcard.iter());
+    while let Some(byte) = bytes.next() {
+        part = match byte {
+            b'*' => Some(0),
+            _ => part.map(|it| it + 1),
+        };
+        if *byte == b'\\' {
+            bytes.next();
+        }
+        longest = longest.max(part.unwrap_or(0));
+    }
+    longest
+}

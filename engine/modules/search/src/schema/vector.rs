@@ -1,0 +1,133 @@
+//! The attributes of a vector field.
+
+use super::{FieldKind, Members};
+use crate::arguments::{self, ABSENT, MALFORMED, OUT_OF_BOUNDS, whole_number};
+use crate::text::shown;
+use dovetail_base::number::parse_double;
+use dovetail_command::Options as Words;
+use dovetail_command::options::is;
+use dovetail_seam::index::{Component, Metric, VectorSettings};
+use std::ops::RangeInclusive;
+
+/// The algorithm that has no graph, and so no attributes for one.
+pub(crate) const FLAT: &str = "flat";
+/// The types of components with their names, in the order of their numbers in snapshots.
+pub(crate) const COMPONENTS: &[(Component, &str)] = &[
+    (Component::Float32, "FLOAT32"),
+    (Component::Float64, "FLOAT64"),
+    (Component::BFloat16, "BFLOAT16"),
+    (Component::Float16, "FLOAT16"),
+    (Component::Int8, "INT8"),
+    (Component::Uint8, "UINT8"),
+];
+/// The metrics, in the same way.
+pub(crate) const METRICS: &[(Metric, &str)] = &[
+    (Metric::L2, "L2"),
+    (Metric::InnerProduct, "IP"),
+    (Metric::Cosine, "COSINE"),
+];
+/// The bounds of DIM, of M, and of EF_CONSTRUCTION and EF_RUNTIME.
+pub(super) const DIMENSIONS: RangeInclusive<usize> = 1..=32_768;
+pub(super) const LINKS: RangeInclusive<usize> = 1..=4096;
+pub(super) const EFFORTS: RangeInclusive<usize> = 1..=1_000_000;
+/// The settings before any attribute is read.
+pub(super) const DEFAULTS: VectorSettings = VectorSettings {
+    component: Component::Float32,
+    dimension: 1,
+    metric: Metric::L2,
+    links: 16,
+    ef_construction: 200,
+    ef_runtime: 10,
+    epsilon: 0.01,
+};
+
+const UNKNOWN: &str = "Unknown argument";
+
+/// The position of `value` in `table`, which has all values.
+pub(super) fn number_of<T: PartialEq>(table: &[(T, &str)], value: &T) -> usize {
+    table.iter().take_while(|it| it.0 != *value).count()
+}
+
+/// The name of `value` in `table`.
+pub(crate) fn name_of<T: PartialEq>(table: &[(T, &'static str)], value: &T) -> &'static str {
+    table[number_of(table, value)].1
+}
+
+/// The value that `word` names in `table`.
+fn choice<T: Copy>(word: Option<&[u8]>, table: &[(T, &str)]) -> Result<T, &'static str> {
+    let word = word.ok_or(ABSENT)?;
+    let found = table.iter().find(|it| is(word, it.1));
+    found.map(|it| it.0).ok_or(UNKNOWN)
+}
+
+/// Reads the arguments after VECTOR.
+pub(super) fn parse(words: &mut Words<'_>, members: &Members) -> Result<FieldKind, String> {
+    let algorithm = (words.next().ok_or(ABSENT))
+        .and_then(|name| members.algorithm(name).ok_or(UNKNOWN))
+        .map_err(|problem| bad("algorithm", problem))?;
+    let count = whole_number(words.next(), 0..=usize::MAX);
+    let count = count.map_err(|problem| bad("number of parameters", problem))?;
+    if count % 2 == 1 {
+        return Err(format!(
+            "Bad number of arguments for vector similarity index: got {count} but expected even number as algorithm \
+             parameters (should be submitted as named arguments)"
+        ));
+    }
+    let (mut settings, mut absent) = (DEFAULTS, vec!["TYPE", "DIM", "DISTANCE_METRIC"]);
+    for got in (0..count).step_by(2) {
+        let short = || format!("Expected {count} parameters but got {got}");
+        let attribute = words.next().ok_or_else(short)?;
+        read_attribute(&mut settings, algorithm, attribute, words.next())?;
+        absent.retain(|name| !is(attribute, name));
+    }
+    match absent.first() {
+        Some(name) => Err(format!(
+            "Missing mandatory parameter: cannot create {} index without specifying {name} argument",
+            algorithm.to_ascii_uppercase()
+        )),
+        None => Ok(FieldKind::Vector(algorithm, settings)),
+    }
+}
+
+fn read_attribute(
+    settings: &mut VectorSettings,
+    algorithm: &str,
+    attribute: &[u8],
+    word: Option<&[u8]>,
+) -> Result<(), String> {
+    let (title, has_graph) = (algorithm.to_ascii_uppercase(), algorithm != FLAT);
+    let at = |what: &str, problem| bad(&format!("{title} index {what}"), problem);
+    let number = |what, bounds| whole_number(word, bounds).map_err(|it| at(what, it));
+    match attribute.to_ascii_uppercase().as_slice() {
+        b"TYPE" => settings.component = choice(word, COMPONENTS).map_err(|it| at("type", it))?,
+        b"DIM" => settings.dimension = number("dim", DIMENSIONS)?,
+        b"DISTANCE_METRIC" => {
+            settings.metric = choice(word, METRICS).map_err(|it| at("metric", it))?
+        }
+        // These two are hints for reserving memory, and are only checked: the indexes grow in small blocks.
+        b"INITIAL_CAP" => _ = number("initial cap", 0..=usize::MAX)?,
+        b"BLOCK_SIZE" if !has_graph => _ = number("blocksize", 1..=usize::MAX)?,
+        b"M" if has_graph => settings.links = number("m", LINKS)?,
+        b"EF_CONSTRUCTION" if has_graph => {
+            settings.ef_construction = number("efConstruction", EFFORTS)?
+        }
+        b"EF_RUNTIME" if has_graph => settings.ef_runtime = number("efRuntime", EFFORTS)?,
+        b"EPSILON" if has_graph => {
+            settings.epsilon = epsilon(word).map_err(|it| at("epsilon", it))?
+        }
+        _ => {
+            let place = format!("algorithm {title}");
+            return Err(arguments::bad(&place, &shown(attribute)));
+        }
+    }
+    Ok(())
+}
+
+fn bad(what: &str, problem: &str) -> String {
+    arguments::bad(&format!("vector similarity {what}"), problem)
+}
+
+fn epsilon(word: Option<&[u8]>) -> Result<f64, &'static str> {
+    let share = parse_double(word.ok_or(ABSENT)?).ok_or(MALFORMED)?;
+    (share >= 0.0).then_some(share).ok_or(OUT_OF_BOUNDS)
+}

@@ -1,0 +1,320 @@
+//! Changing samples: TS.ADD, TS.MADD, TS.INCRBY, TS.DECRBY and TS.DEL.
+//!
+//! The AOF and the replicas get the timestamp that the server has chosen, and the duplicate policy wherever
+//! `ts-duplicate-policy` has mattered. They compute the destinations of rules themselves.
+
+use super::arguments::{after, error, option, parse_span};
+use super::create::{create_for_sample, parse_policy};
+use super::links::{Links, update_destinations};
+use super::{NO_KEY, edit_series, peek_series};
+use crate::chunk::Sample;
+use crate::number::parse_value;
+use crate::rule::Rule;
+use crate::series::{Ignore, Refused, Series, USUAL_CHANGE_STEPS};
+use dovetail_base::number::{Digits, parse_double, parse_i64};
+use dovetail_command::budget::{Budget, Limits};
+use dovetail_command::{CmdError, Ctx, Outcome, module};
+use dovetail_config::DuplicatePolicy;
+use dovetail_dataset::keyspace::{EventClasses, Key};
+use dovetail_dataset::value::module::{Opaque, boxed};
+use dovetail_resp::Args;
+use std::collections::BTreeMap;
+
+const NOT_A_SERIES: CmdError = CmdError::fixed("ERR TSDB: the key is not a TSDB key");
+const NOT_THE_NEWEST: CmdError = CmdError::fixed(
+    "TSDB: timestamp must be equal to or higher than the maximum existing timestamp",
+);
+
+#[derive(Clone, Copy, Debug)]
+struct Added {
+    /// The timestamp for the reply: that of the sample, or of the newest one if IGNORE has dropped the sample.
+    time: u64,
+    has_changed: bool,
+    /// The value of `ts-duplicate-policy`, if the result may depend on it. Replicas then get it with the sample.
+    default_policy: Option<DuplicatePolicy>,
+}
+
+/// Parses the timestamp of a new sample; `*` is the present time.
+fn parse_sample_time(ctx: &Ctx<'_>, word: &[u8]) -> Result<u64, CmdError> {
+    if word == b"*" {
+        return Ok(ctx.now.unix_ms());
+    }
+    let time = parse_i64(word).ok_or_else(|| error("invalid timestamp"))?;
+    u64::try_from(time).map_err(|_| error("invalid timestamp, must be a nonnegative integer"))
+}
+
+/// Parses the timestamp at argument `at`, and the value after it.
+fn parse_sample(ctx: &Ctx<'_>, args: &Args<'_>, at: usize) -> Result<Sample, CmdError> {
+    let value = parse_value(args.get(at + 1)).ok_or_else(|| error("invalid value"))?;
+    let time = parse_sample_time(ctx, args.get(at))?;
+    Ok(Sample { time, value })
+}
+
+#[cold]
+fn refusal(why: Refused) -> CmdError {
+    error(match why {
+        Refused::TooOld => "Timestamp is older than retention",
+        Refused::Duplicate => {
+            "Error at upsert, update is not supported when DUPLICATE_POLICY is set to BLOCK mode"
+        }
+        Refused::MixesNan => {
+            "Error at upsert, the policies MIN, MAX and SUM cannot combine NaN with a number"
+        }
+    })
+}
+
+/// Adds a sample to the series at `key`, updates the destinations of its rules, and counts the change. `policy`
+/// overrides the duplicate policy of the series. Returns `None` if the key does not exist.
+fn add_sample(
+    ctx: &mut Ctx<'_>,
+    key: &Key<'_>,
+    sample: Sample,
+    policy: Option<DuplicatePolicy>,
+    limits: Limits,
+) -> Result<Option<Added>, CmdError> {
+    let default = ctx.config.series.duplicate_policy;
+    let mut updates = Vec::new();
+    // Also returns true if IGNORE has dropped the sample although the series may be the destination of a rule.
+    let mut add = |series: &mut Series, may_ignore: bool| {
+        let own = policy.or(series.policy);
+        let policy = own.unwrap_or(default);
+        let mut added = Added {
+            time: sample.time,
+            has_changed: false,
+            default_policy: None,
+        };
+        if may_ignore
+            && policy == DuplicatePolicy::Last
+            && let Some(time) = series.ignores(sample)
+        {
+            return Ok((Added { time, ..added }, series.source.is_some()));
+        }
+        if !series.rules.is_empty() && !series.is_after_newest(sample.time) {
+            let budget = Budget::new(limits);
+            budget.add_input(series.input());
+            budget.spend(series.change_steps(sample.time, 0))?;
+        }
+        let matters = series.ignore != Ignore::default() || !series.is_after_newest(sample.time);
+        added.default_policy = (own.is_none() && matters).then_some(default);
+        added.has_changed = series.add(sample, policy, &mut updates).map_err(refusal)?;
+        Ok::<_, CmdError>((added, false))
+    };
+    let (mut added, may_be_destination) =
+        match edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, true)) {
+            Ok(result) => result?,
+            Err(why) if why == NO_KEY => return Ok(None),
+            Err(_) => return Err(NOT_A_SERIES),
+        };
+    // IGNORE does not apply to the destination of a rule.
+    if may_be_destination && Links::of(ctx).is_destination(key.bytes) {
+        added = edit_series(ctx.keyspace.db(ctx.db), key, |it| add(it, false))??.0;
+    }
+    if added.has_changed {
+        ctx.keyspace.db(ctx.db).changed(key.bytes);
+    }
+    if !updates.is_empty() {
+        update_destinations(ctx, key, updates);
+    }
+    Ok(Some(added))
+}
+
+/// Propagates a sample as TS.ADD. `at` is the index of its key in the request; its value is two arguments after the
+/// key.
+fn propagate_add(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    at: usize,
+    time: u64,
+    policy: Option<DuplicatePolicy>,
+) {
+    let digits = Digits::of_u64(time);
+    let (key, time, value) = (args.get(at), digits.as_bytes(), args.get(at + 2));
+    match policy.map(|policy| policy.word().as_bytes()) {
+        Some(policy) => ctx.propagate_as(&[b"TS.ADD", key, time, value, b"ON_DUPLICATE", policy]),
+        None => ctx.propagate_as(&[b"TS.ADD", key, time, value]),
+    }
+}
+
+/// Replies: the timestamp of the sample.
+pub(super) fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (key, sample) = (ctx.key(args.get(1)), parse_sample(ctx, args, 2)?);
+    let options: Vec<&[u8]> = args.iter_from(4).collect();
+    let policy = option(&options, "ON_DUPLICATE", parse_policy)?;
+    let limits = ctx.limits();
+    let added = match add_sample(ctx, &key, sample, policy, limits)? {
+        Some(added) => added,
+        None => {
+            create_for_sample(ctx, &key, &options)?;
+            add_sample(ctx, &key, sample, policy, limits)?.ok_or(NO_KEY)?
+        }
+    };
+    if ctx.propagation.is_recording() {
+        propagate_add(ctx, args, 1, sample.time, policy.or(added.default_policy));
+    }
+    ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
+    ctx.reply.unsigned(added.time);
+    Ok(())
+}
+
+/// Replies: for each sample its timestamp, or an error.
+pub(super) fn madd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    if args.len() % 3 != 1 {
+        return Err(ctx.arity_error());
+    }
+    // A series in a format that this server cannot read takes no samples. A replica, or a server that loads the AOF,
+    // must not skip such a sample unnoticed. Errors inside the reply are not noticed, so the whole command fails.
+    let is_carried = |at| {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(args.get(at)));
+        entry.and_then(boxed::<Opaque>).is_some()
+    };
+    if ctx.replays_records() && (1..args.len()).step_by(3).any(is_carried) {
+        return Err(NOT_A_SERIES);
+    }
+    afford_samples(ctx, args)?;
+    // The samples that the AOF and the replicas get, each with the index of its key.
+    let mut recorded = Vec::new();
+    ctx.reply.array(args.len() / 3);
+    for at in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(at));
+        let sample = parse_sample(ctx, args, at + 1);
+        match sample.and_then(|sample| {
+            add_sample(ctx, &key, sample, None, Limits::NONE)?.ok_or(NOT_A_SERIES)
+        }) {
+            Ok(added) => {
+                if added.has_changed && ctx.propagation.is_recording() {
+                    recorded.push((at, added));
+                }
+                ctx.notify(EventClasses::MODULE, "ts.add", key.bytes);
+                ctx.reply.unsigned(added.time);
+            }
+            Err(why) => ctx.reply.error(&why.line()),
+        }
+    }
+    propagate_samples(ctx, args, &recorded);
+    Ok(())
+}
+
+/// Checks that TS.MADD can pay for all its samples. It is refused as a whole, because clients overlook an error inside its reply.
+fn afford_samples(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
+    /// What the samples before the present one do to a series.
+    struct Pending {
+        newest: Option<u64>,
+        added: usize,
+    }
+    let budget = ctx.budget(args);
+    let mut pending = BTreeMap::new();
+    for at in (1..args.len()).step_by(3) {
+        let key = ctx.key(args.get(at));
+        let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key);
+        let (Ok(series), Ok(time)) = (series, parse_sample_time(ctx, args.get(at + 1))) else {
+            continue;
+        };
+        let pending = pending.entry(key.hash).or_insert_with(|| {
+            budget.add_input(series.input());
+            Pending {
+                newest: series.samples.newest().map(|it| it.time),
+                added: 0,
+            }
+        });
+        let steps = match pending.newest {
+            // The newest sample is replaced in place.
+            Some(newest) if time < newest || (time == newest && !series.rules.is_empty()) => {
+                // Each sample may rewrite a usual chunk, as in Redis: a backfill has no other form.
+                let steps = series.change_steps(time, pending.added);
+                steps.saturating_sub(USUAL_CHANGE_STEPS)
+            }
+            _ => series.append_steps(),
+        };
+        budget.spend(steps)?;
+        pending.newest = pending.newest.max(Some(time));
+        pending.added += 1;
+    }
+    Ok(())
+}
+
+/// Propagates the samples of TS.MADD that have changed a series.
+fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Added)]) {
+    if samples.iter().any(|it| it.1.default_policy.is_some()) {
+        // TS.MADD has no option for the policy.
+        for &(at, added) in samples {
+            propagate_add(ctx, args, at, added.time, added.default_policy);
+        }
+    } else if !samples.is_empty() {
+        let times: Vec<_> = samples.iter().map(|it| Digits::of_u64(it.1.time)).collect();
+        let mut words: Vec<&[u8]> = vec![b"TS.MADD"];
+        for (&(at, _), time) in samples.iter().zip(&times) {
+            words.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
+        }
+        ctx.propagate_as(&words);
+    }
+}
+
+/// Runs TS.INCRBY or TS.DECRBY. `name` is the name of the command, and of its keyspace notification.
+///
+/// Replies: the timestamp of the sample.
+pub(super) fn increase(
+    ctx: &mut Ctx<'_>,
+    args: &Args<'_>,
+    sign: f64,
+    name: &'static str,
+) -> Outcome {
+    let (key, options) = (ctx.key(args.get(1)), args.iter_from(3).collect::<Vec<_>>());
+    let newest = match peek_series(ctx.keyspace.peek_db(ctx.db), &key) {
+        Ok(series) => Some(series.samples.newest().unwrap_or_default()),
+        Err(why) if why == NO_KEY => None,
+        Err(why) => return Err(why),
+    };
+    let step = parse_double(args.get(2)).ok_or_else(|| error("invalid increase/decrease value"))?;
+    let time = match after(&options, "TIMESTAMP") {
+        Some(rest) => parse_sample_time(ctx, rest.first().copied().unwrap_or_default())?,
+        None => ctx.now.unix_ms(),
+    };
+    let before = newest.unwrap_or_default();
+    if time < before.time {
+        return Err(NOT_THE_NEWEST);
+    }
+    if before.value.is_nan() {
+        return Err(error("cannot increment/decrement NaN value"));
+    }
+    if newest.is_none() {
+        create_for_sample(ctx, &key, &options)?;
+    }
+    let value = before.value + sign * step;
+    let sample = Sample { time, value };
+    let limits = ctx.limits();
+    let added = add_sample(ctx, &key, sample, Some(DuplicatePolicy::Last), limits)?;
+    let digits = Digits::of_u64(time);
+    let (step, time) = (args.get(2), digits.as_bytes());
+    ctx.propagate_as(&[name.as_bytes(), key.bytes, step, b"TIMESTAMP", time]);
+    ctx.notify(EventClasses::MODULE, name, key.bytes);
+    ctx.reply.unsigned(added.ok_or(NO_KEY)?.time);
+    Ok(())
+}
+
+/// Replies: the number of removed samples.
+pub(super) fn del(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
+    let (key, (from, to)) = (ctx.key(args.get(1)), parse_span(args.get(2), args.get(3))?);
+    let series = peek_series(ctx.keyspace.peek_db(ctx.db), &key)?;
+    // A bucket that begins before the retention cannot be computed anew.
+    let oldest = series.visible().oldest_time();
+    let is_too_old = |rule: &Rule| rule.aggregation.bucket_of(from).start < oldest;
+    if Links::of(ctx).rules_of(key.bytes, series).any(is_too_old) {
+        return Err(error(
+            "When a series has compactions, deleting samples or compaction buckets beyond the series retention \
+             period is not possible",
+        ));
+    }
+    let budget = ctx.budget(args);
+    budget.add_input(series.input());
+    budget.spend(series.change_steps(from, 0) + series.change_steps(to, 0))?;
+    let mut updates = Vec::new();
+    let removed = edit_series(ctx.keyspace.db(ctx.db), &key, |it| {
+        it.remove(from, to, &mut updates)
+    })?;
+    update_destinations(ctx, &key, updates);
+    if removed > 0 {
+        module::changed(ctx, &key, "ts.del");
+    }
+    ctx.reply.count(removed);
+    Ok(())
+}

@@ -1,0 +1,116 @@
+//! The expressions of the option FILTER, such as `.year >= 1980 and .genre in ["drama", "comedy"]`.
+//!
+//! `parse` turns the text into steps in postfix order, which a [`Matcher`] runs on a stack for each element. `json`
+//! finds the attributes, and `value` has the operators. Nothing is recursive, so no depth can overflow the stack.
+
+mod json;
+mod parse;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub(crate) use parse::Invalid;
+
+use dovetail_command::budget::Budget;
+use value::{List, Operator, Value};
+
+/// Work is counted in bytes that the filter reads. This many are one step of the budget of the command.
+const WORK_PER_BUDGET_STEP: usize = 16;
+/// Each element adds the work for this many steps that read all its attributes. So a usual filter never runs out of
+/// work, however large the set is.
+const STEPS_PER_ELEMENT: usize = 32;
+/// The work of one step, or of one item of an array, besides the bytes of its texts.
+const STEP_WORK: usize = 16;
+
+/// A part of an expression.
+#[derive(Debug)]
+enum Step<'t> {
+    /// Pushes a number, a text or null.
+    Constant(Value<'t>),
+    /// Pushes a list of numbers and texts.
+    List(List<'t>),
+    /// Pushes the attribute with this name.
+    Attribute(&'t [u8]),
+    /// Replaces the top value by the opposite of its truth.
+    Not,
+    /// Replaces the two top values by one.
+    Binary(Operator),
+}
+
+/// A valid expression, which refers to its text.
+#[derive(Debug)]
+pub(crate) struct Expression<'t>(Vec<Step<'t>>);
+
+impl<'t> Expression<'t> {
+    pub(crate) fn parse(text: &'t [u8]) -> Result<Self, Invalid<'t>> {
+        parse::steps(text).map(Self)
+    }
+
+    /// A matcher for the elements of one query, which may use the steps that `budget` has left.
+    pub(crate) fn matcher(&self, budget: &Budget) -> Matcher<'_> {
+        let steps = usize::try_from(budget.steps_left()).unwrap_or(usize::MAX);
+        Matcher {
+            steps: &self.0,
+            stack: Vec::new(),
+            work: Work(steps.saturating_mul(WORK_PER_BUDGET_STEP)),
+        }
+    }
+}
+
+/// The work that a query may still do; 0 once it has asked for too much.
+#[derive(Debug)]
+struct Work(usize);
+
+impl Work {
+    /// Pays for a step that reads `bytes`. Returns `None` if the work is used up.
+    fn spend(&mut self, bytes: usize) -> Option<()> {
+        self.0 = self.0.saturating_sub(STEP_WORK + bytes);
+        (self.0 > 0).then_some(())
+    }
+}
+
+/// Tests the attributes of one element after the other.
+#[derive(Debug)]
+pub(crate) struct Matcher<'a> {
+    steps: &'a [Step<'a>],
+    stack: Vec<Value<'a>>,
+    work: Work,
+}
+
+impl<'a> Matcher<'a> {
+    /// Whether the expression is true for `attributes`. It is false as a whole if it names an attribute that is
+    /// missing or is an object, and after the work is used up.
+    pub(crate) fn matches(&mut self, attributes: &'a [u8]) -> bool {
+        if self.is_exhausted() {
+            return false;
+        }
+        let earned = (STEP_WORK + attributes.len()).saturating_mul(STEPS_PER_ELEMENT);
+        self.work.0 = self.work.0.saturating_add(earned);
+        self.evaluate(attributes).is_some_and(|it| it.is_true())
+    }
+
+    /// Whether the work is used up, so that some answers of [`Self::matches`] were wrong.
+    pub(crate) fn is_exhausted(&self) -> bool {
+        self.work.0 == 0
+    }
+
+    fn evaluate(&mut self, attributes: &'a [u8]) -> Option<Value<'a>> {
+        let Self { steps, stack, work } = self;
+        stack.clear();
+        for step in *steps {
+            work.spend(0)?;
+            let value = match step {
+                Step::Constant(value) => *value,
+                Step::List(items) => Value::List(items),
+                Step::Attribute(name) => json::member(attributes, name, work)?,
+                Step::Not => Value::from(!stack.pop()?.is_true()),
+                Step::Binary(operator) => {
+                    let (right, left) = (stack.pop()?, stack.pop()?);
+                    operator.apply(left, right, work)?
+                }
+            };
+            stack.push(value);
+        }
+        stack.pop()
+    }
+}
