@@ -7,7 +7,7 @@ use dovetail_command::Spec;
 use dovetail_config::{Config, Selector, UnknownBackend};
 use dovetail_dataset::keyspace::Keyspace;
 use dovetail_memory::HeapPages;
-use dovetail_resp::ReplyBuf;
+use dovetail_resp::{ReplyBuf, Value, ValueReader};
 use dovetail_seam::disk::NullDisk;
 use dovetail_seam::eviction::{maxmemory_policies, tiered_policies};
 use dovetail_seam::host::{Host, HostError, ProcessInfo, ProcessStats, StopSignal};
@@ -180,6 +180,25 @@ impl Embedded {
             wire.extend_from_slice(b"\r\n");
         }
         self.raw(now, &mut wire)
+    }
+
+    /// Like [`Self::call`], with parsed replies. Most commands have exactly one. A command that blocks has none: its reply
+    /// comes with a later call.
+    pub fn query(&mut self, now: Now, words: &[&[u8]]) -> Vec<Value> {
+        let mut reader = ValueReader::new(usize::MAX);
+        reader.push(&self.call(now, words));
+        let mut values = Vec::new();
+        loop {
+            match reader.pull() {
+                Ok(Some(value)) => values.push(value),
+                Ok(None) => return values,
+                // The engine writes valid RESP, so only the limit on nesting can refuse it.
+                Err(_) => {
+                    values.push(Value::Error(b"ERR the reply is nested too deeply".to_vec()));
+                    return values;
+                }
+            }
+        }
     }
 
     /// Passes bytes to the engine as a client would send them, and returns all replies.
