@@ -4,7 +4,7 @@ use crate::backends::Backends;
 use crate::cluster::ClusterNode;
 use crate::event_loop::EventLoop;
 use crate::host::{ServerHost, StopSource};
-use crate::log::Log;
+use crate::logging::Log;
 use crate::oom_score::OomScore;
 use crate::resources::Resources;
 use crate::restart::Invoked;

@@ -9,7 +9,7 @@
 mod files;
 
 use crate::config_file::reason;
-use crate::log::Log;
+use crate::logging::Log;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::{clock, entropy};
 use dovetail_base::Micros;

@@ -1,7 +1,7 @@
 //! The event loop of a server or a sentinel: its poller, its sockets, and what the loop needs from the process.
 
 use crate::listeners::Listeners;
-use crate::log::Log;
+use crate::logging::Log;
 use crate::tls::{OutgoingFailures, ServerTls};
 use crate::watchdog::Heartbeat;
 use anyhow::{Result, anyhow};

@@ -2,7 +2,7 @@
 
 use crate::config_file;
 use crate::listeners::Listeners;
-use crate::log::{Log, Role};
+use crate::logging::{Log, Role};
 use crate::oom_score::{OomScore, Process};
 use crate::process;
 use crate::resources::Resources;

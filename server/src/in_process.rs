@@ -3,7 +3,7 @@
 use crate::assemble::{Assembly, Settings};
 use crate::backends::Backends;
 use crate::host::StopSource;
-use crate::log::{Log, Role};
+use crate::logging::{Log, Role};
 use crate::supervisor::Supervisor;
 use anyhow::{Result, anyhow};
 use dovetail_backends::sys::alloc::Account;

@@ -17,7 +17,7 @@
 //! | `event_loop` | the poller and the sockets, of a server or a sentinel |
 //! | `host` | what the engine needs from the process |
 //! | `watchdog` | reports an event loop that is blocked |
-//! | `log` | the log |
+//! | `logging` | the server's log |
 //! | `syslog` | the log of the system, which gets the lines, too |
 //! | `title` | the title of the process |
 //! | `oom_score` | the score by which the kernel chooses a process to kill when memory runs out |
@@ -49,7 +49,7 @@ mod health;
 mod host;
 mod in_process;
 mod listeners;
-mod log;
+mod logging;
 mod oom_score;
 mod panic;
 mod process;

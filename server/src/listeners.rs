@@ -3,7 +3,7 @@
 //! Invariant: the poller watches exactly these listeners, at the latest after the current turn.
 
 use crate::config_file::reason;
-use crate::log::Log;
+use crate::logging::Log;
 use anyhow::{Result, anyhow, bail};
 use dovetail_backends::poller::ListenSocket;
 use dovetail_backends::sys::socket::{self, Directions, Sharing};

@@ -1,6 +1,6 @@
 //! Writes a bug report with a stack trace to the log when the program panics.
 
-use crate::log::open_for_append;
+use crate::logging::open_for_append;
 use crate::syslog::Syslog;
 use dovetail_backends::sys::clock;
 use dovetail_seam::log_event::LogLevel;
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 /// Installs a panic hook that writes the report to `logfile`, or to standard output without one. Syslog gets the
 /// first line of the report.
 ///
-/// The hook does not use [`crate::log::Log`], because the log itself may have panicked.
+/// The hook does not use [`crate::logging::Log`], because the log itself may have panicked.
 pub(crate) fn install(logfile: Option<PathBuf>, syslog: Option<Syslog>) {
     std::panic::set_hook(Box::new(move |info| {
         if let Some(syslog) = &syslog {

@@ -1,7 +1,7 @@
 //! Settings of the process: the pid file, the limit of open descriptors, and kernel settings.
 
 use crate::config_file::reason;
-use crate::log::Log;
+use crate::logging::Log;
 use anyhow::{Result, bail};
 use dovetail_backends::sys::cpus::{self, CpuSet, Part};
 use dovetail_backends::sys::process::{self as system, HugePages};

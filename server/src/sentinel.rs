@@ -6,7 +6,7 @@ use crate::cli::Sources;
 use crate::config_file::{self, Loaded};
 use crate::event_loop::EventLoop;
 use crate::host::{resolve, signals};
-use crate::log::Log;
+use crate::logging::Log;
 use crate::tls::OutgoingFailures;
 use anyhow::{Context as _, Result, anyhow, bail};
 use dovetail_backends::poller::PollerEntry;

@@ -8,7 +8,7 @@ use crate::daemon::Launcher;
 use crate::entrypoint;
 use crate::health;
 use crate::host::StopSource;
-use crate::log::{Log, Role};
+use crate::logging::{Log, Role};
 use crate::panic;
 use crate::process::{self, PidFile};
 use crate::restart::{self, Invoked};

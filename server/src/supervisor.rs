@@ -5,7 +5,7 @@
 //! SIGSTOP when it is ready.
 
 use crate::config_file::reason;
-use crate::log::Log;
+use crate::logging::Log;
 use dovetail_backends::sys::signal;
 use dovetail_base::Micros;
 use dovetail_config::Supervision;

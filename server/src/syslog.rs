@@ -2,7 +2,7 @@
 //!
 //! The server never waits for syslog: if syslog is full or gone, it misses lines. The server's log has them all.
 
-use crate::log::month_name;
+use crate::logging::month_name;
 use dovetail_backends::sys::clock::LocalTime;
 use dovetail_config::{Config, SyslogFacility};
 use dovetail_seam::log_event::LogLevel;
@@ -81,7 +81,7 @@ const fn severity(level: LogLevel) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EXAMPLE_TIME;
+    use crate::logging::EXAMPLE_TIME;
 
     #[test]
     fn lines_arrive_also_after_the_log_of_the_system_has_restarted() {

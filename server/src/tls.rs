@@ -5,7 +5,7 @@
 //! ignored.
 
 use crate::lock;
-use crate::log::Log;
+use crate::logging::Log;
 use dovetail_backends::tls::{Credentials, Peer, TlsHost};
 use dovetail_base::Micros;
 use dovetail_config::Tls;

@@ -3,7 +3,7 @@
 //!
 //! Shape: a thread wakes the event loop, waits for the period, and checks whether the loop has begun a turn.
 
-use crate::log::Log;
+use crate::logging::Log;
 use dovetail_backends::sys::cpus::{self, Part};
 use dovetail_backends::sys::eventfd::Waker;
 use dovetail_seam::log_event;

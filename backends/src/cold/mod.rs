@@ -1,7 +1,7 @@
 //! The cold stores for tiering, which keep the values that the engine has spilled.
 
 mod in_memory;
-pub mod log;
+pub mod value_log;
 
 pub use in_memory::InMemory;
 
@@ -11,7 +11,7 @@ use dovetail_seam::cold::ColdStoreEntry;
 pub static COLD_STORES: &[ColdStoreEntry] = &[
     ColdStoreEntry {
         name: "log",
-        open: log::open,
+        open: value_log::open,
     },
     ColdStoreEntry {
         name: "memory",

@@ -9,11 +9,11 @@
 //! Shape: all file access goes through handles of the engine's [`Disk`](dovetail_seam::disk::Disk), which
 //! tests replace. Names and contents of the files: `aof`, `docs/formats/aof.md`.
 
+mod aof;
 mod background_save;
 mod files;
 mod folder;
 mod jobs;
-mod log;
 mod rdb;
 
 use dovetail_seam::persistence::{
@@ -33,11 +33,11 @@ pub static PERSISTENCE_MODES: &[PersistenceEntry] = &[
         },
     },
     PersistenceEntry {
-        name: log::name(Format::Commands),
+        name: aof::name(Format::Commands),
         open: |disk, settings| open_log(&disk, settings, Format::Commands),
     },
     PersistenceEntry {
-        name: log::name(Format::Rdb),
+        name: aof::name(Format::Rdb),
         open: |disk, settings| open_log(&disk, settings, Format::Rdb),
     },
 ];
@@ -66,5 +66,5 @@ fn open_log(
         ..settings.clone()
     };
     let files = Files::new(disk.borrow().new_handle());
-    Box::new(log::Log::new(files, settings))
+    Box::new(aof::Log::new(files, settings))
 }

@@ -23,13 +23,13 @@ pub(super) fn read(
     let mut users = Users::new();
     let mut errors = String::new();
     for (number, line) in (1..).zip(text.split(|byte| *byte == b'\n')) {
-        let words = line.split(|byte| is_space_or_nul(*byte));
-        let words: Vec<&[u8]> = words.filter(|word| !word.is_empty()).collect();
-        let user = match &words[..] {
+        let argv = line.split(|byte| is_space_or_nul(*byte));
+        let argv: Vec<&[u8]> = argv.filter(|word| !word.is_empty()).collect();
+        let user = match &argv[..] {
             [] => continue,
-            [b"user", words @ ..] if !words.is_empty() => parse_user(words, catalog, channels)
+            [b"user", argv @ ..] if !argv.is_empty() => parse_user(argv, catalog, channels)
                 .map_err(|why| {
-                    let name = String::from_utf8_lossy(words[0]);
+                    let name = String::from_utf8_lossy(argv[0]);
                     format!(": user '{name}', {}. ", why.without_secrets())
                 }),
             _ => Err(" should start with user keyword followed by the username. ".to_owned()),

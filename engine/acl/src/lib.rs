@@ -64,10 +64,10 @@ impl Acl {
         let mut users = Users::new();
         let default = User::open(&catalog, security.requirepass.expose());
         users.insert(DEFAULT_USER.into(), Rc::new(default));
-        for words in &security.users.0 {
-            let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            let user = parse_user(&words, &catalog, security.acl_pubsub_default)
-                .map_err(|why| explain(&words, &why))?;
+        for argv in &security.users.0 {
+            let argv: Vec<&[u8]> = argv.iter().map(|word| word.as_bytes()).collect();
+            let user = parse_user(&argv, &catalog, security.acl_pubsub_default)
+                .map_err(|why| explain(&argv, &why))?;
             users.insert(user.name().into(), Rc::new(user));
         }
         Ok(Self {
@@ -204,24 +204,24 @@ impl Acl {
 ///
 /// # Errors
 /// The reason, without any password.
-pub fn check_user(words: &[&[u8]], catalog: &Catalog) -> Result<(), String> {
-    let user = parse_user(words, catalog, PubsubDefault::ResetChannels);
-    user.map(drop).map_err(|why| explain(words, &why))
+pub fn check_user(argv: &[&[u8]], catalog: &Catalog) -> Result<(), String> {
+    let user = parse_user(argv, catalog, PubsubDefault::ResetChannels);
+    user.map(drop).map_err(|why| explain(argv, &why))
 }
 
-fn explain(words: &[&[u8]], why: &UserError) -> String {
-    let name = String::from_utf8_lossy(words.first().copied().unwrap_or_default());
+fn explain(argv: &[&[u8]], why: &UserError) -> String {
+    let name = String::from_utf8_lossy(argv.first().copied().unwrap_or_default());
     let why = why.without_secrets();
     format!("Error in user declaration '{name}': {why}")
 }
 
 /// Parses a user from the words of a line: the name, then the rules.
 fn parse_user(
-    words: &[&[u8]],
+    argv: &[&[u8]],
     catalog: &Catalog,
     channels: PubsubDefault,
 ) -> Result<User, UserError> {
-    let (name, rules) = words.split_first().ok_or(UserError::Name)?;
+    let (name, rules) = argv.split_first().ok_or(UserError::Name)?;
     let mut user = new_user(name, catalog, channels)?;
     user.apply(rules, catalog, channels)?;
     Ok(user)

@@ -46,14 +46,14 @@ impl UserError {
     /// The text of the error reply with which ACL SETUSER reports this error.
     #[must_use]
     pub fn line(&self) -> Vec<u8> {
-        let quote = |before: &str, word: &[u8], after: &str| {
-            [before.as_bytes(), word, after.as_bytes()].concat()
+        let quote = |before: &str, arg: &[u8], after: &str| {
+            [before.as_bytes(), arg, after.as_bytes()].concat()
         };
         match self {
             Self::Name => b"ERR Usernames can't contain spaces or null characters".to_vec(),
-            Self::Unmatched(word) => {
+            Self::Unmatched(arg) => {
                 let before = "ERR Unmatched parenthesis in acl selector starting at '";
-                quote(before, word, "'.")
+                quote(before, arg, "'.")
             }
             Self::Rule(rule, why) => {
                 let before = "ERR Error in ACL SETUSER modifier '";

@@ -52,9 +52,9 @@ impl UserError {
 ///
 /// # Errors
 /// When the last selector has no closing parenthesis.
-pub(super) fn join_selectors<'w>(words: &[&'w [u8]]) -> Result<Vec<Cow<'w, [u8]>>, UserError> {
-    let mut rules = Vec::with_capacity(words.len());
-    let mut rest = words.iter();
+pub(super) fn join_selectors<'w>(argv: &[&'w [u8]]) -> Result<Vec<Cow<'w, [u8]>>, UserError> {
+    let mut rules = Vec::with_capacity(argv.len());
+    let mut rest = argv.iter();
     while let Some(word) = rest.next() {
         let mut rule = Cow::Borrowed(*word);
         if word.first() == Some(&b'(') {

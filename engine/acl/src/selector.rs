@@ -129,9 +129,9 @@ impl Selector {
         Ok(())
     }
 
-    /// Applies a keyword rule such as `allkeys`. `word` is in lower case.
-    fn apply_word(&mut self, word: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
-        match word {
+    /// Applies a keyword rule such as `allkeys`. `arg` is in lower case.
+    fn apply_word(&mut self, arg: &[u8], catalog: &Catalog) -> Result<(), RuleError> {
+        match arg {
             b"" => {}
             b"allkeys" => self.keys = Names::All,
             b"resetkeys" => self.keys = Names::Matching(Vec::new()),

@@ -135,8 +135,8 @@ fn what_a_line_says_makes_the_same_user_again() {
         set(&mut acl, rules).unwrap();
         let user = Rc::clone(acl.find(b"u").unwrap());
         let line = user.line();
-        let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
-        let again = parse_user(&words, &acl.catalog, PubsubDefault::ResetChannels);
+        let argv: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        let again = parse_user(&argv, &acl.catalog, PubsubDefault::ResetChannels);
         assert_eq!(again.as_ref(), Ok(&*user));
         let text = acl.file_text();
         acl.load(&text, "file", &Security::default()).unwrap();

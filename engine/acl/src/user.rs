@@ -148,11 +148,11 @@ impl User {
     /// At the first invalid rule. The caller must then discard the partly changed user.
     pub(super) fn apply(
         &mut self,
-        words: &[&[u8]],
+        argv: &[&[u8]],
         catalog: &Catalog,
         channels: PubsubDefault,
     ) -> Result<(), UserError> {
-        for rule in join_selectors(words)? {
+        for rule in join_selectors(argv)? {
             self.apply_one(&rule, catalog, channels)
                 .map_err(|why| UserError::Rule(rule.as_ref().into(), why))?;
         }

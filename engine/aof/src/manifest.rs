@@ -297,8 +297,8 @@ fn seq(text: &[u8]) -> Option<u64> {
         .filter(|seq| (1..=SEQ_MAX).contains(seq))
 }
 
-fn file_name(word: &[u8]) -> Result<String, ManifestErrorKind> {
-    let name = str::from_utf8(word).map_err(|_| ManifestErrorKind::Format)?;
+fn file_name(arg: &[u8]) -> Result<String, ManifestErrorKind> {
+    let name = str::from_utf8(arg).map_err(|_| ManifestErrorKind::Format)?;
     if name.is_empty() || name.contains('\0') {
         return Err(ManifestErrorKind::Format);
     }

@@ -12,7 +12,7 @@ use super::names::BaseFormat;
 use super::write::OPTIONAL;
 use bytes::Bytes;
 use dovetail_base::number::{parse_i64, parse_u64};
-use dovetail_resp::{Args, LARGE_WORD_BYTES, Span};
+use dovetail_resp::{Args, LARGE_ARG_BYTES, Span};
 use std::fmt;
 
 /// The default limit for the bytes of a word.
@@ -639,7 +639,7 @@ impl Reader {
         self.expect(end, b'\r', FormatError::WordEnd)?;
         self.expect(end + 1, b'\n', FormatError::WordEnd)?;
         let from = self.at - self.start;
-        let is_large = len >= LARGE_WORD_BYTES || u32::try_from(from + len + 2).is_err();
+        let is_large = len >= LARGE_ARG_BYTES || u32::try_from(from + len + 2).is_err();
         self.spans.push(if is_large {
             self.large
                 .push(Bytes::copy_from_slice(&self.buf[self.at..end]));

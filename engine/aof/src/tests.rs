@@ -87,10 +87,10 @@ impl Log {
         }
     }
 
-    fn command(&mut self, words: &[&[u8]], is_safe: bool) {
-        write::command(&mut self.bytes, words);
-        let words = words.iter().map(|word| word.to_vec()).collect();
-        self.items.push(Read::Command(words));
+    fn command(&mut self, argv: &[&[u8]], is_safe: bool) {
+        write::command(&mut self.bytes, argv);
+        let argv = argv.iter().map(|word| word.to_vec()).collect();
+        self.items.push(Read::Command(argv));
         self.mark(is_safe);
     }
 

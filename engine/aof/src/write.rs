@@ -24,19 +24,19 @@ pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
 
 /// Writes a command that only newer servers know, such as the expiry of a hash field, inside a script so that older
 /// servers skip it. As a plain command it would stop them from loading the log, or make them ignore its whole
-/// transaction. [`Reader`](super::Reader) returns the unwrapped command. `words` are the name, the key and the
+/// transaction. [`Reader`](super::Reader) returns the unwrapped command. `argv` are the name, the key and the
 /// arguments.
-pub fn optional(out: &mut Vec<u8>, words: &[&[u8]]) {
-    debug_assert!(words.len() > 2, "an optional command is about a key");
+pub fn optional(out: &mut Vec<u8>, argv: &[&[u8]]) {
+    debug_assert!(argv.len() > 2, "an optional command is about a key");
     debug_assert!(
-        words.len() < 2 * OPTIONAL_ELEMENTS_MAX,
+        argv.len() < 2 * OPTIONAL_ELEMENTS_MAX,
         "the script could not pass on so many words"
     );
-    header(out, words.len() + 3);
-    for word in [b"EVAL", OPTIONAL, b"1", words[1], words[0]] {
+    header(out, argv.len() + 3);
+    for word in [b"EVAL", OPTIONAL, b"1", argv[1], argv[0]] {
         bulk(out, word);
     }
-    words[2..].iter().for_each(|word| bulk(out, word));
+    argv[2..].iter().for_each(|word| bulk(out, word));
 }
 
 /// Writes the request of a client as an array of bulk strings, even if the client sent it inline.
@@ -56,9 +56,9 @@ pub fn header(out: &mut Vec<u8>, count: usize) {
 
 /// Writes a word of a command.
 #[inline]
-pub fn bulk(out: &mut Vec<u8>, word: &[u8]) {
-    bulk_header(out, word.len());
-    out.extend_from_slice(word);
+pub fn bulk(out: &mut Vec<u8>, arg: &[u8]) {
+    bulk_header(out, arg.len());
+    out.extend_from_slice(arg);
     out.extend_from_slice(b"\r\n");
 }
 

@@ -2,7 +2,7 @@
 //!
 //! The command's row says which keys, channels and databases a request uses, and how. The rules are in `acl`.
 
-use crate::keys::{KeyWord, find_key, find_option, resolved_flags};
+use crate::keys::{KeyArg, find_key, find_option, resolved_flags};
 use crate::options::parse_as;
 use crate::spec::{Channels, Databases, Flags, KeyFlags, Keys, Traits};
 use crate::table::Row;
@@ -81,7 +81,7 @@ impl Request<'_> {
     #[inline]
     fn forbidden_key(&self, selector: &Selector) -> Option<usize> {
         let (spec, args) = (self.row.spec, self.args);
-        let is_forbidden = |key: KeyWord| {
+        let is_forbidden = |key: KeyArg| {
             let flags = resolved_flags(spec, key.flags, args);
             !flags.intersects(KeyFlags::NOT_KEY)
                 && !selector.allows_key(args.get(key.index), access_of(flags))

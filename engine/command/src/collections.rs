@@ -120,8 +120,8 @@ pub fn remove_elements(
     let len = len_of(entry.as_ref())?;
     debug_assert!(len > 0, "a key holds an empty collection");
     let mut removed = 0;
-    for word in args.iter_from(2) {
-        removed += usize::from(remove(&mut entry, word));
+    for arg in args.iter_from(2) {
+        removed += usize::from(remove(&mut entry, arg));
         if removed == len {
             break;
         }
@@ -226,12 +226,12 @@ pub fn remove_if_exists(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     }
 }
 
-/// `word` as an integer of at least 0.
+/// `arg` as an integer of at least 0.
 ///
 /// # Errors
 /// [`CmdError::NotPositive`] for anything else.
-pub fn non_negative(word: &[u8]) -> Result<usize, CmdError> {
-    parse_as(word).ok_or(CmdError::NotPositive)
+pub fn non_negative(arg: &[u8]) -> Result<usize, CmdError> {
+    parse_as(arg).ok_or(CmdError::NotPositive)
 }
 
 /// The indexes from `start` to `stop`, both included, in a collection of `len` elements. Negative
@@ -272,8 +272,8 @@ pub fn count_limit(options: &mut Options<'_>) -> Result<u64, CmdError> {
 ///
 /// # Errors
 /// When it is not a number, negative, or too large.
-pub fn wait_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let secs = LongDouble::parse(word).ok_or("ERR timeout is not a float or out of range")?;
+pub fn wait_deadline(ctx: &Ctx<'_>, arg: &[u8]) -> Result<Option<Micros>, CmdError> {
+    let secs = LongDouble::parse(arg).ok_or("ERR timeout is not a float or out of range")?;
     let millis = u64::try_from(secs.thousandths()).map_err(|_| "ERR timeout is negative")?;
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
         return refuse("ERR timeout is out of range");

@@ -245,20 +245,20 @@ impl<S: Server + ?Sized> Ctx<'_, S> {
         }
     }
 
-    /// Propagates `words` to the append-only file and replicas instead of the running command, if the
+    /// Propagates `argv` to the append-only file and replicas instead of the running command, if the
     /// command changes the dataset; see [`Propagation`].
     #[inline]
-    pub fn propagate_as(&mut self, words: &[&[u8]]) {
+    pub fn propagate_as(&mut self, argv: &[&[u8]]) {
         if self.propagation.is_recording() {
-            self.propagation.replace_with(words);
+            self.propagation.replace_with(argv);
         }
     }
 
     /// Like [`Self::propagate_as`], for a command that Redis 7.0 does not know: replicas and loaders that lack the
-    /// command skip it. `words` are the name, the key and the arguments.
-    pub fn propagate_optional(&mut self, words: &[&[u8]]) {
+    /// command skip it. `argv` are the name, the key and the arguments.
+    pub fn propagate_optional(&mut self, argv: &[&[u8]]) {
         if self.propagation.is_recording() {
-            self.propagation.replace_with_optional(words);
+            self.propagation.replace_with_optional(argv);
         }
     }
 

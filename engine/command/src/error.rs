@@ -87,12 +87,12 @@ impl CmdError {
 
     /// An error that quotes a word of the request; `before` includes the prefix.
     #[must_use]
-    pub fn quoting(before: &str, word: &[u8], after: &str) -> Self {
+    pub fn quoting(before: &str, arg: &[u8], after: &str) -> Self {
         debug_assert!(
             before.starts_with(|first: char| first.is_ascii_uppercase()),
             "an error begins with its code, such as ERR: {before}"
         );
-        Self::Bytes([before.as_bytes(), word, after.as_bytes()].concat().into())
+        Self::Bytes([before.as_bytes(), arg, after.as_bytes()].concat().into())
     }
 
     /// The whole line, prefix included.

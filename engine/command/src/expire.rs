@@ -30,16 +30,16 @@ impl Unit {
         }
     }
 
-    /// The unit for the option `word`: EX, PX, EXAT or PXAT. `None` for any other word.
+    /// The unit for the option `arg`: EX, PX, EXAT or PXAT. `None` for any other word.
     #[must_use]
-    pub fn named(word: &[u8]) -> Option<Self> {
+    pub fn named(arg: &[u8]) -> Option<Self> {
         let table = [
             ("ex", Self::EX),
             ("px", Self::PX),
             ("exat", Self::EXAT),
             ("pxat", Self::PXAT),
         ];
-        choice(word, &table)
+        choice(arg, &table)
     }
 
     /// The moment from which a time in this unit counts, in unix milliseconds.
@@ -69,14 +69,14 @@ pub enum ExpireCondition {
 impl ExpireCondition {
     /// Parses NX, XX, GT or LT. `None` for any other word.
     #[must_use]
-    pub fn named(word: &[u8]) -> Option<Self> {
+    pub fn named(arg: &[u8]) -> Option<Self> {
         let table = [
             ("nx", Self::Absent),
             ("xx", Self::Present),
             ("gt", Self::Later),
             ("lt", Self::Earlier),
         ];
-        choice(word, &table)
+        choice(arg, &table)
     }
 
     /// Whether the expire time `old` may be replaced by `new`, which is negative before 1970.
@@ -95,8 +95,8 @@ impl ExpireCondition {
 ///
 /// # Errors
 /// When it is not an integer, not positive, or too large.
-pub fn expire_time(ctx: &Ctx<'_>, word: &[u8], unit: Unit) -> Result<u64, CmdError> {
-    let number = integer(word)?;
+pub fn expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, CmdError> {
+    let number = integer(arg)?;
     let at = to_unix_ms(ctx, number, unit).filter(|_| number > 0);
     let at = at.and_then(|at| u64::try_from(at).ok());
     at.ok_or_else(|| CmdError::InvalidExpire(ctx.command_name().into()))

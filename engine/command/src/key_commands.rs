@@ -193,13 +193,13 @@ impl<O: CommandOutput> CommandSink for CommandBatch<'_, O> {
         self.out.flush_if_full();
     }
 
-    fn optional(&mut self, words: &[Word<'_>]) {
+    fn optional(&mut self, argv: &[Word<'_>]) {
         let mut texts = Vec::new();
-        for word in words {
+        for word in argv {
             word.with_text(self.key, |text| texts.push(text.to_vec()));
         }
-        let words: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
-        log::optional(self.out.buffer(), &words);
+        let argv: Vec<&[u8]> = texts.iter().map(Vec::as_slice).collect();
+        log::optional(self.out.buffer(), &argv);
         self.out.flush_if_full();
     }
 

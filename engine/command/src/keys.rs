@@ -8,7 +8,7 @@ use dovetail_resp::Args;
 
 /// A key of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyWord {
+pub struct KeyArg {
     /// The index of the word.
     pub index: usize,
     /// How the command uses the key.
@@ -44,7 +44,7 @@ pub const fn only_key(spec: &CommandInfo) -> Option<u16> {
 /// The index of the `member`, `field` or `item` argument in a request without options, such as 2 for HGET; 0 if the
 /// command has none. Used for prefetching.
 #[must_use]
-pub fn element_word(spec: &CommandInfo) -> u16 {
+pub fn element_arg(spec: &CommandInfo) -> u16 {
     let mut word = 0;
     let mut depth = 0_usize;
     for part in spec.syntax.split_whitespace() {
@@ -100,7 +100,7 @@ pub fn legacy_range(spec: &CommandInfo) -> Option<(i64, i64, i64)> {
 ///
 /// # Errors
 /// [`KeysError::Invalid`].
-pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyWord>, KeysError> {
+pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyArg>, KeysError> {
     debug_assert!(
         spec.accepts(args),
         "the caller has checked the number of words"
@@ -111,7 +111,7 @@ pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyWord>, Keys
         found.extend(key_words(spec, keys, args)?);
         // MIGRATE takes either one key at word 3, or an empty word there and keys after KEYS.
         let replaces_first = keys.flags.intersects(KeyFlags::INCOMPLETE) && found.len() > first;
-        let is_named = |key: KeyWord| !args.get(key.index).is_empty();
+        let is_named = |key: KeyArg| !args.get(key.index).is_empty();
         if replaces_first && found.drain(..first).any(is_named) {
             return Err(KeysError::Invalid);
         }
@@ -127,13 +127,13 @@ pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyWord>, Keys
 pub fn find_key(
     spec: &CommandInfo,
     args: &Args<'_>,
-    mut is_wanted: impl FnMut(KeyWord) -> bool,
-) -> Result<Option<KeyWord>, KeysError> {
+    mut is_wanted: impl FnMut(KeyArg) -> bool,
+) -> Result<Option<KeyArg>, KeysError> {
     if let (Some(index), [keys]) = (only_key(spec), spec.keys) {
         // Fast path for most requests. The general code below costs several times as much.
         let flags = keys.flags.without(KeyFlags::INCOMPLETE);
         let index = usize::from(index);
-        let key = (index < args.len()).then_some(KeyWord { index, flags });
+        let key = (index < args.len()).then_some(KeyArg { index, flags });
         return Ok(key.filter(|key| is_wanted(*key)));
     }
     let mut specified = spec.keys.iter();
@@ -153,16 +153,16 @@ pub fn find_key(
 
 /// The keys that EXEC names in its optional conditions. They have no key specification, because COMMAND must report
 /// EXEC without keys, as Redis does.
-fn condition_keys(spec: &CommandInfo, args: &Args<'_>) -> Vec<KeyWord> {
+fn condition_keys(spec: &CommandInfo, args: &Args<'_>) -> Vec<KeyArg> {
     let mut found = Vec::new();
     if !spec.traits.intersects(Traits::RUNS_QUEUE) {
         return found;
     }
     let mut at = 1;
-    while let Some(word) = args.try_get(at) {
-        let values = values_of_option(spec, word);
+    while let Some(arg) = args.try_get(at) {
+        let values = values_of_option(spec, arg);
         if values > 0 && at + 1 < args.len() {
-            found.push(KeyWord {
+            found.push(KeyArg {
                 index: at + 1,
                 flags: READ,
             });
@@ -227,14 +227,14 @@ fn key_words(
     spec: &CommandInfo,
     keys: &Keys,
     args: &Args<'_>,
-) -> Result<impl Iterator<Item = KeyWord> + use<>, KeysError> {
+) -> Result<impl Iterator<Item = KeyArg> + use<>, KeysError> {
     let (first, last, step) = match begin_of(spec, keys, args) {
         Some(begin) => span_of(keys, begin, args)?,
         None => NO_WORDS,
     };
     let flags = keys.flags.without(KeyFlags::INCOMPLETE);
     let words = (first..=last).step_by(step.max(1));
-    Ok(words.map(move |index| KeyWord { index, flags }))
+    Ok(words.map(move |index| KeyArg { index, flags }))
 }
 
 /// The index of the first key, the index of the last key, and the step between keys.
@@ -275,24 +275,24 @@ pub(super) fn find_option(
         usize::from(spec.arity.unsigned_abs())
     };
     let mut found = None;
-    while let Some(word) = args.try_get(at) {
-        if is(word, keyword) {
+    while let Some(arg) = args.try_get(at) {
+        if is(arg, keyword) {
             found = Some(at);
             if takes_rest {
                 break;
             }
         }
-        at += 1 + values_of_option(spec, word);
+        at += 1 + values_of_option(spec, arg);
     }
     found
 }
 
-/// How many values the option `word` takes: the number of lower-case words after it in the command's syntax text.
-fn values_of_option(spec: &CommandInfo, word: &[u8]) -> usize {
+/// How many values the option `arg` takes: the number of lower-case words after it in the command's syntax text.
+fn values_of_option(spec: &CommandInfo, arg: &[u8]) -> usize {
     let parts = spec.syntax.split(|byte: char| " []<>|".contains(byte));
     let mut parts = parts.filter(|part| !part.is_empty());
     let is_option = |part: &str| part.starts_with(|first: char| first.is_ascii_uppercase());
-    if parts.any(|part| is_option(part) && is(word, part)) {
+    if parts.any(|part| is_option(part) && is(arg, part)) {
         parts.take_while(|part| !is_option(part)).count()
     } else {
         0

@@ -95,51 +95,51 @@ impl<'a> Options<'a> {
     }
 }
 
-/// Whether `word` is `keyword`, ignoring case.
+/// Whether `arg` is `keyword`, ignoring case.
 #[must_use]
 #[inline]
-pub fn is(word: &[u8], keyword: &str) -> bool {
-    word.eq_ignore_ascii_case(keyword.as_bytes())
+pub fn is(arg: &[u8], keyword: &str) -> bool {
+    arg.eq_ignore_ascii_case(keyword.as_bytes())
 }
 
-/// The value that `table` has for the keyword `word`, ignoring case.
+/// The value that `table` has for the keyword `arg`, ignoring case.
 #[must_use]
 #[inline]
-pub fn choice<T: Copy>(word: &[u8], table: &[(&str, T)]) -> Option<T> {
-    let found = table.iter().find(|(name, _)| is(word, name));
+pub fn choice<T: Copy>(arg: &[u8], table: &[(&str, T)]) -> Option<T> {
+    let found = table.iter().find(|(name, _)| is(arg, name));
     found.map(|(_, value)| *value)
 }
 
-/// `word` as an integer of the type `T`. `None` if it is not a signed 64-bit integer, or does not fit into `T`.
+/// `arg` as an integer of the type `T`. `None` if it is not a signed 64-bit integer, or does not fit into `T`.
 #[must_use]
 #[inline]
-pub fn parse_as<T: TryFrom<i64>>(word: &[u8]) -> Option<T> {
-    T::try_from(parse_i64(word)?).ok()
+pub fn parse_as<T: TryFrom<i64>>(arg: &[u8]) -> Option<T> {
+    T::try_from(parse_i64(arg)?).ok()
 }
 
-/// `word` as an integer above 0.
+/// `arg` as an integer above 0.
 #[must_use]
 #[inline]
-pub fn parse_positive(word: &[u8]) -> Option<usize> {
-    parse_as(word).filter(|number| *number > 0)
+pub fn parse_positive(arg: &[u8]) -> Option<usize> {
+    parse_as(arg).filter(|number| *number > 0)
 }
 
-/// `word` as an integer.
+/// `arg` as an integer.
 ///
 /// # Errors
 /// [`CmdError::NotInteger`].
 #[inline]
-pub fn integer(word: &[u8]) -> Result<i64, CmdError> {
-    parse_i64(word).ok_or(CmdError::NotInteger)
+pub fn integer(arg: &[u8]) -> Result<i64, CmdError> {
+    parse_i64(arg).ok_or(CmdError::NotInteger)
 }
 
-/// `word` as an integer from `low` to `high`.
+/// `arg` as an integer from `low` to `high`.
 ///
 /// # Errors
-/// When `word` is not an integer, or is out of range.
-pub fn integer_within(word: &[u8], low: i64, high: i64) -> Result<i64, CmdError> {
+/// When `arg` is not an integer, or is out of range.
+pub fn integer_within(arg: &[u8], low: i64, high: i64) -> Result<i64, CmdError> {
     debug_assert!(low <= high, "no number is from {low} to {high}");
-    let value = integer(word)?;
+    let value = integer(arg)?;
     if (low..=high).contains(&value) {
         return Ok(value);
     }
@@ -147,12 +147,12 @@ pub fn integer_within(word: &[u8], low: i64, high: i64) -> Result<i64, CmdError>
     Err(CmdError::text(text))
 }
 
-/// `word` as the number of a database.
+/// `arg` as the number of a database.
 ///
 /// # Errors
-/// When `word` is not a 32-bit integer, or there is no such database.
-pub fn db_index(ctx: &Ctx<'_>, word: &[u8]) -> Result<DbIndex, CmdError> {
-    let number = integer_within(word, i32::MIN.into(), i32::MAX.into())?;
+/// When `arg` is not a 32-bit integer, or there is no such database.
+pub fn db_index(ctx: &Ctx<'_>, arg: &[u8]) -> Result<DbIndex, CmdError> {
+    let number = integer_within(arg, i32::MIN.into(), i32::MAX.into())?;
     existing_db(ctx, number).ok_or(CmdError::DbOutOfRange)
 }
 
@@ -163,31 +163,31 @@ pub fn existing_db(ctx: &Ctx<'_>, number: i64) -> Option<DbIndex> {
     index.filter(|index| index.index() < ctx.keyspace.count())
 }
 
-/// `word` as a double.
+/// `arg` as a double.
 ///
 /// # Errors
 /// [`CmdError::NotFloat`].
-pub fn double(word: &[u8]) -> Result<f64, CmdError> {
-    parse_score(word).ok_or(CmdError::NotFloat)
+pub fn double(arg: &[u8]) -> Result<f64, CmdError> {
+    parse_score(arg).ok_or(CmdError::NotFloat)
 }
 
-/// Parses `word` as a timeout in milliseconds.
+/// Parses `arg` as a timeout in milliseconds.
 ///
 /// # Errors
 /// The error of Redis for an invalid argument.
-pub fn timeout_millis(word: &[u8]) -> Result<u64, CmdError> {
+pub fn timeout_millis(arg: &[u8]) -> Result<u64, CmdError> {
     let text = "ERR timeout is not an integer or out of range";
-    let millis = parse_i64(word).ok_or(text)?;
+    let millis = parse_i64(arg).ok_or(text)?;
     u64::try_from(millis).map_err(|_| CmdError::fixed("ERR timeout is negative"))
 }
 
-/// Parses `word` as a timeout in milliseconds, and returns when it ends. Returns `None` for 0, which means no
+/// Parses `arg` as a timeout in milliseconds, and returns when it ends. Returns `None` for 0, which means no
 /// timeout.
 ///
 /// # Errors
 /// The error of Redis for an invalid argument.
-pub fn timeout_deadline(ctx: &Ctx<'_>, word: &[u8]) -> Result<Option<Micros>, CmdError> {
-    let millis = timeout_millis(word)?;
+pub fn timeout_deadline(ctx: &Ctx<'_>, arg: &[u8]) -> Result<Option<Micros>, CmdError> {
+    let millis = timeout_millis(arg)?;
     if ctx.now.unix_ms().saturating_add(millis) > i64::MAX.unsigned_abs() {
         return refuse("ERR timeout is out of range");
     }
@@ -208,23 +208,23 @@ pub fn db_indexes(keyspace: &Keyspace) -> impl Iterator<Item = DbIndex> + use<> 
     (0..).map(DbIndex).take(keyspace.count())
 }
 
-/// Parses `word` as a database number. `refusal` is the error for another database in a cluster that has only
+/// Parses `arg` as a database number. `refusal` is the error for another database in a cluster that has only
 /// database 0.
 ///
 /// # Errors
 /// The error of Redis for an invalid argument.
 pub fn db_in_cluster(
     ctx: &Ctx<'_>,
-    word: &[u8],
+    arg: &[u8],
     refusal: &'static str,
 ) -> Result<DbIndex, CmdError> {
-    db_index(ctx, word).map_err(|error| match error {
+    db_index(ctx, arg).map_err(|error| match error {
         CmdError::DbOutOfRange if ctx.has_single_database() => CmdError::fixed(refusal),
         error => error,
     })
 }
 
-/// Whether `word` is SYNC or ASYNC.
-pub fn is_flush_mode(word: &[u8]) -> bool {
-    is(word, "async") || is(word, "sync")
+/// Whether `arg` is SYNC or ASYNC.
+pub fn is_flush_mode(arg: &[u8]) -> bool {
+    is(arg, "async") || is(arg, "sync")
 }

@@ -288,18 +288,18 @@ impl Propagation {
         self.end_unit();
     }
 
-    /// Records `words` instead of the running command, if the command changes the dataset. Several
+    /// Records `argv` instead of the running command, if the command changes the dataset. Several
     /// calls make several records, in order.
-    pub fn replace_with(&mut self, words: &[&[u8]]) {
-        debug_assert!(!words.is_empty(), "a record needs the name of a command");
-        write::command(&mut self.replacement, words);
+    pub fn replace_with(&mut self, argv: &[&[u8]]) {
+        debug_assert!(!argv.is_empty(), "a record needs the name of a command");
+        write::command(&mut self.replacement, argv);
         self.replacement_records += 1;
     }
 
     /// Like [`Self::replace_with`], but servers that do not know the command skip it; see [`write::optional`].
-    /// `words` are the name, the key and the arguments.
-    pub fn replace_with_optional(&mut self, words: &[&[u8]]) {
-        write::optional(&mut self.replacement, words);
+    /// `argv` are the name, the key and the arguments.
+    pub fn replace_with_optional(&mut self, argv: &[&[u8]]) {
+        write::optional(&mut self.replacement, argv);
         self.replacement_records += 1;
     }
 
@@ -325,11 +325,11 @@ impl Propagation {
         self.forced = Some(self.targets);
     }
 
-    /// Propagates `words` to the replicas, but not to the log, instead of the running command, even if no data
+    /// Propagates `argv` to the replicas, but not to the log, instead of the running command, even if no data
     /// change.
-    pub fn force_for_replicas(&mut self, words: &[&[u8]]) {
+    pub fn force_for_replicas(&mut self, argv: &[&[u8]]) {
         if self.is_recording {
-            self.replace_with(words);
+            self.replace_with(argv);
             self.forced = Some(ChangeTargets {
                 log: false,
                 replicas: true,
@@ -354,10 +354,10 @@ impl Propagation {
     /// Records the running command under `name`, because a server that replays it may not know the name that the
     /// client used.
     pub fn rename_command(&mut self, name: &str, args: &Args<'_>) {
-        let words: Vec<&[u8]> = std::iter::once(name.as_bytes())
+        let argv: Vec<&[u8]> = std::iter::once(name.as_bytes())
             .chain(args.iter_from(1))
             .collect();
-        self.replace_with(&words);
+        self.replace_with(&argv);
     }
 
     /// Resets the state that belongs to one command. Call it before each command.
@@ -441,21 +441,21 @@ impl Propagation {
         self.record(db, &[by.name(), key]);
     }
 
-    /// Records the command `words` for a removal that the server made on its own, without a request.
-    pub fn record(&mut self, db: DbIndex, words: &[&[u8]]) {
+    /// Records the command `argv` for a removal that the server made on its own, without a request.
+    pub fn record(&mut self, db: DbIndex, argv: &[&[u8]]) {
         debug_assert!(
             self.is_recording,
             "a removal is recorded although nothing reads it"
         );
         self.select(db);
-        write::command(&mut self.bytes, words);
+        write::command(&mut self.bytes, argv);
         self.count(1);
     }
 
     /// Records a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
-    pub fn record_optional(&mut self, db: DbIndex, words: &[&[u8]]) {
+    pub fn record_optional(&mut self, db: DbIndex, argv: &[&[u8]]) {
         self.select(db);
-        write::optional(&mut self.bytes, words);
+        write::optional(&mut self.bytes, argv);
         self.count(1);
     }
 
@@ -520,7 +520,7 @@ mod tests {
     fn record(changes: &mut Propagation, log: bool, replicas: bool, word: &str) {
         changes.targets = ChangeTargets { log, replicas };
         changes.begin_command();
-        let args = OwnedArgs::from_words(&[word.as_bytes()]);
+        let args = OwnedArgs::from_argv(&[word.as_bytes()]);
         changes.end_command(DbIndex(0), &args.args(), true);
         changes.targets = ChangeTargets::ALL;
     }
@@ -539,7 +539,7 @@ mod tests {
         changes.set_recording(true);
         changes.begin_command();
         changes.force_for_replicas(&[b"other"]);
-        let args = OwnedArgs::from_words(&[b"running"]);
+        let args = OwnedArgs::from_argv(&[b"running"]);
         changes.end_command(DbIndex(0), &args.args(), changes.is_forced());
         assert_eq!(words(changes.complete_units()), "SELECT 0 other");
         assert_eq!(

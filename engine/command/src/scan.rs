@@ -105,24 +105,24 @@ impl<'a> ScanOptions<'a> {
             names_only: false,
         };
         let mut options = Options::from(args, from);
-        while let Some(word) = options.next() {
-            if is(word, "count") {
+        while let Some(arg) = options.next() {
+            if is(arg, "count") {
                 found.count = u64::try_from(options.integer()?).unwrap_or(0);
                 if found.count == 0 {
                     return Err(CmdError::Syntax);
                 }
-            } else if is(word, "match") {
+            } else if is(arg, "match") {
                 found.pattern = Some(options.value()?).filter(|pattern| *pattern != b"*");
-            } else if is(word, "type") && matches!(of, ScanCommand::Keys | ScanCommand::Slots) {
+            } else if is(arg, "type") && matches!(of, ScanCommand::Keys | ScanCommand::Slots) {
                 found.kind = Some(options.value()?);
-            } else if is(word, "slot") && of == ScanCommand::Slots {
+            } else if is(arg, "slot") && of == ScanCommand::Slots {
                 found.slot = Some(options.value()?);
-            } else if is(word, "novalues") {
+            } else if is(arg, "novalues") {
                 if of != ScanCommand::Fields {
                     return refuse("ERR NOVALUES option can only be used in HSCAN");
                 }
                 found.names_only = true;
-            } else if is(word, "noscores") {
+            } else if is(arg, "noscores") {
                 if of != ScanCommand::Scores {
                     return refuse("ERR NOSCORES option can only be used in ZSCAN");
                 }
@@ -189,8 +189,8 @@ pub fn reply_empty_scan(reply: &mut Reply<'_>) {
 ///
 /// # Errors
 /// [`CmdError::InvalidCursor`].
-pub fn parse_cursor(word: &[u8]) -> Result<u64, CmdError> {
-    let digits = after_space(word);
+pub fn parse_cursor(arg: &[u8]) -> Result<u64, CmdError> {
+    let digits = after_space(arg);
     let digits = digits.strip_prefix(b"+").unwrap_or(digits);
     let zeros = digits.iter().take_while(|byte| **byte == b'0').count();
     match (&digits[zeros..], digits) {

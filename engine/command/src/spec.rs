@@ -649,7 +649,7 @@ impl CommandInfo {
     }
 
     fn ends_well(&self, args: &Args<'_>, wanted: usize) -> bool {
-        let is_last = |word: &[u8]| word.eq_ignore_ascii_case(self.last_word.as_bytes());
+        let is_last = |arg: &[u8]| arg.eq_ignore_ascii_case(self.last_word.as_bytes());
         args.len() <= wanted + 1 && args.try_get(wanted).is_none_or(is_last)
     }
 

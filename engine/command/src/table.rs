@@ -43,7 +43,7 @@ pub struct Row {
     pub only_key: u16,
     /// The index of the `member` or `field` argument in a request without options, such as 2 for HGET; 0 if the
     /// command has none. Used for prefetching.
-    pub element_word: u16,
+    pub element_arg: u16,
     /// The declared flags, and those that follow from the key specifications.
     pub flags: Flags,
     /// Whether the executor limits the reply by the budget of the command.
@@ -173,7 +173,7 @@ impl CommandTable {
             subcommands: Vec::new(),
             first_key: super::keys::fixed_first_key(spec),
             only_key: super::keys::only_key(spec).unwrap_or(0),
-            element_word: super::keys::element_word(spec),
+            element_arg: super::keys::element_arg(spec),
             flags: super::keys::implied_flags(spec),
             limits_reply: limits_reply(spec),
         });

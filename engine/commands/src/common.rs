@@ -25,17 +25,17 @@ pub(crate) fn propagate_zadd(
     let scores: Vec<DoubleText> = (members.iter())
         .map(|(_, score)| DoubleText::of(*score))
         .collect();
-    let mut words: Vec<&[u8]> = vec![b"ZADD", key];
-    words.extend(condition.map(str::as_bytes));
+    let mut argv: Vec<&[u8]> = vec![b"ZADD", key];
+    argv.extend(condition.map(str::as_bytes));
     for ((member, _), score) in members.iter().zip(&scores) {
-        words.extend([score.as_bytes(), member]);
+        argv.extend([score.as_bytes(), member]);
     }
-    ctx.propagate_as(&words);
+    ctx.propagate_as(&argv);
 }
 
 /// Parses the value of the option COUNT of LMPOP and similar commands.
-pub(crate) fn pop_count(word: &[u8]) -> Result<usize, CmdError> {
-    Ok(parse_positive(word).ok_or("ERR count should be greater than 0")?)
+pub(crate) fn pop_count(arg: &[u8]) -> Result<usize, CmdError> {
+    Ok(parse_positive(arg).ok_or("ERR count should be greater than 0")?)
 }
 
 /// An end of a list (LEFT or RIGHT) or of a sorted set (MIN or MAX), from which commands pop elements.
@@ -46,7 +46,7 @@ pub(crate) trait PopEnd: Copy {
     const WIDTH: usize;
 
     /// Parses the keyword for an end.
-    fn named(word: &[u8]) -> Result<Self, CmdError>;
+    fn named(arg: &[u8]) -> Result<Self, CmdError>;
 
     /// The name of the command that pops from this end without blocking, which is also that of its notification.
     fn pop_event(self) -> &'static str;

@@ -171,10 +171,10 @@ impl Embedded {
         &self.engine.server.keyspace
     }
 
-    /// Runs one request made of `words` and returns the bytes of its reply.
-    pub fn call(&mut self, now: Now, words: &[&[u8]]) -> Vec<u8> {
-        let mut wire = format!("*{}\r\n", words.len()).into_bytes();
-        for word in words {
+    /// Runs one request made of `argv` and returns the bytes of its reply.
+    pub fn call(&mut self, now: Now, argv: &[&[u8]]) -> Vec<u8> {
+        let mut wire = format!("*{}\r\n", argv.len()).into_bytes();
+        for word in argv {
             wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
             wire.extend_from_slice(word);
             wire.extend_from_slice(b"\r\n");
@@ -184,9 +184,9 @@ impl Embedded {
 
     /// Like [`Self::call`], with parsed replies. Most commands have exactly one. A command that blocks has none: its reply
     /// comes with a later call.
-    pub fn query(&mut self, now: Now, words: &[&[u8]]) -> Vec<Value> {
+    pub fn query(&mut self, now: Now, argv: &[&[u8]]) -> Vec<Value> {
         let mut reader = ValueReader::new(usize::MAX);
-        reader.push(&self.call(now, words));
+        reader.push(&self.call(now, argv));
         let mut values = Vec::new();
         loop {
             match reader.pull() {

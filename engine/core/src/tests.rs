@@ -265,9 +265,9 @@ impl Rig {
 }
 
 /// Encodes a request in RESP.
-fn wire(words: &[&[u8]]) -> Vec<u8> {
-    let mut wire = format!("*{}\r\n", words.len()).into_bytes();
-    for word in words {
+fn wire(argv: &[&[u8]]) -> Vec<u8> {
+    let mut wire = format!("*{}\r\n", argv.len()).into_bytes();
+    for word in argv {
         wire.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
         wire.extend_from_slice(word);
         wire.extend_from_slice(b"\r\n");

@@ -186,12 +186,12 @@ impl Words {
 
     /// Appends a word. Returns false when the request would be too long.
     #[must_use]
-    pub fn push(&mut self, word: &[u8]) -> bool {
-        if self.bytes.len() + word.len() > WORDS_BYTES_MAX {
+    pub fn push(&mut self, arg: &[u8]) -> bool {
+        if self.bytes.len() + arg.len() > WORDS_BYTES_MAX {
             return false;
         }
-        self.spans.push(Span::inline(self.bytes.len(), word.len()));
-        self.bytes.extend_from_slice(word);
+        self.spans.push(Span::inline(self.bytes.len(), arg.len()));
+        self.bytes.extend_from_slice(arg);
         true
     }
 

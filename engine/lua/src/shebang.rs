@@ -104,8 +104,8 @@ pub(super) fn is_valid_name(name: &[u8]) -> bool {
 /// The error line.
 pub(super) fn read_library(source: &[u8]) -> Result<(Vec<u8>, usize), Vec<u8>> {
     let error = |text: &str| Err(text.as_bytes().to_vec());
-    let quoting = |before: &str, word: &[u8], after: &str| {
-        Err([before.as_bytes(), word, after.as_bytes()].concat())
+    let quoting = |before: &str, arg: &[u8], after: &str| {
+        Err([before.as_bytes(), arg, after.as_bytes()].concat())
     };
     if !source.starts_with(b"#!") {
         return error("ERR Missing library metadata");

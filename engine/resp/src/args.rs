@@ -220,17 +220,17 @@ impl OwnedArgs {
 
     /// A request with these words.
     #[must_use]
-    pub fn from_words(words: &[&[u8]]) -> Self {
+    pub fn from_argv(argv: &[&[u8]]) -> Self {
         let mut owned = Self::default();
-        for word in words {
+        for word in argv {
             owned.push(word);
         }
         owned
     }
 
-    fn push(&mut self, word: &[u8]) {
-        self.spans.push(Span::inline(self.bytes.len(), word.len()));
-        self.bytes.extend_from_slice(word);
+    fn push(&mut self, arg: &[u8]) {
+        self.spans.push(Span::inline(self.bytes.len(), arg.len()));
+        self.bytes.extend_from_slice(arg);
     }
 
     /// The words.
@@ -255,7 +255,7 @@ mod tests {
     fn extent_is_at_least_the_size_on_the_wire() {
         let words = |count: usize, len: usize| {
             let word = vec![b'x'; len];
-            OwnedArgs::from_words(&vec![word.as_slice(); count])
+            OwnedArgs::from_argv(&vec![word.as_slice(); count])
         };
         for (count, len, wire) in [(1, 4, 14), (3, 3, 31), (12, 10, 209), (200, 0, 1206)] {
             let owned = words(count, len);

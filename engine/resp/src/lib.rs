@@ -14,6 +14,6 @@ pub mod words;
 pub use args::{Args, OwnedArgs, Span};
 pub use buf::{Mark, ReplyBuf};
 pub use http::{HTTP_WARNING, is_http};
-pub use parser::{LARGE_WORD_BYTES, Limits, Parser, ProtocolError, Stop};
+pub use parser::{LARGE_ARG_BYTES, Limits, Parser, ProtocolError, Stop};
 pub use reply::{Protocol, Reply};
 pub use value::{BadReply, Value, ValueReader};

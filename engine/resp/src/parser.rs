@@ -14,7 +14,7 @@ use std::ops::Range;
 /// The longest inline request, and the longest line with a count or length, in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Words of at least this length are received into their own buffer.
-pub const LARGE_WORD_BYTES: usize = 32 * 1024;
+pub const LARGE_ARG_BYTES: usize = 32 * 1024;
 /// The largest number of words in a request of a client that has not authenticated.
 const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
 /// The longest word of a client that has not authenticated, in bytes.
@@ -303,7 +303,7 @@ impl Parser {
             };
             if bytes.len() - self.pos < len + 2 {
                 self.awaiting = Some(len);
-                if len >= LARGE_WORD_BYTES {
+                if len >= LARGE_ARG_BYTES {
                     return Stop::Large {
                         start: self.pos,
                         len,

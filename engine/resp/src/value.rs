@@ -308,19 +308,19 @@ fn element(kind: u8, rest: &[u8]) -> Result<Element, BadReply> {
 }
 
 /// Parses a length; `None` for -1, which means null.
-fn length(word: &[u8]) -> Result<Option<u64>, BadReply> {
-    match parse_i64(word) {
+fn length(arg: &[u8]) -> Result<Option<u64>, BadReply> {
+    match parse_i64(arg) {
         Some(-1) => Ok(None),
         Some(len) => u64::try_from(len).map(Some).map_err(|_| BadReply::Number),
         None => Err(BadReply::Number),
     }
 }
 
-fn double(word: &[u8]) -> Option<f64> {
-    if matches!(word, b"nan" | b"-nan") {
+fn double(arg: &[u8]) -> Option<f64> {
+    if matches!(arg, b"nan" | b"-nan") {
         return Some(f64::NAN);
     }
-    parse_double(word)
+    parse_double(arg)
 }
 
 #[cfg(test)]

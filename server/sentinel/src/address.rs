@@ -50,12 +50,12 @@ impl fmt::Display for Address {
 }
 
 /// Parses a host: IP addresses get their standard form. `None` if the word cannot be a host.
-pub(crate) fn read_host(word: &[u8]) -> Option<String> {
+pub(crate) fn read_host(arg: &[u8]) -> Option<String> {
     let fits = |byte: &u8| byte.is_ascii_alphanumeric() || b"-._:%".contains(byte);
-    if word.is_empty() || word.len() > HOST_BYTES_MAX || !word.iter().all(fits) {
+    if arg.is_empty() || arg.len() > HOST_BYTES_MAX || !arg.iter().all(fits) {
         return None;
     }
-    let text = std::str::from_utf8(word).ok()?;
+    let text = std::str::from_utf8(arg).ok()?;
     Some(match text.parse::<IpAddr>() {
         Ok(ip) => ip.to_string(),
         Err(_) => text.to_owned(),

@@ -52,8 +52,8 @@ impl<'a> Hello<'a> {
 }
 
 /// Parses an epoch that another sentinel has sent.
-pub(crate) fn read_epoch(word: &[u8]) -> Option<u64> {
-    number(word).filter(|epoch| *epoch <= EPOCH_MAX)
+pub(crate) fn read_epoch(arg: &[u8]) -> Option<u64> {
+    number(arg).filter(|epoch| *epoch <= EPOCH_MAX)
 }
 
 impl fmt::Display for Hello<'_> {

@@ -3,7 +3,7 @@
 //! The stores that need a library have their rows in `backends/libraries/tests`, so that only a long run builds them.
 
 use dovetail_backends::cold::COLD_STORES;
-use dovetail_backends::cold::log::{LogSizes, LogStore, ReadsBy, SystemIo};
+use dovetail_backends::cold::value_log::{LogSizes, LogStore, ReadsBy, SystemIo};
 use dovetail_seam::cold::ColdStoreEntry;
 use dovetail_tests::sim::SimBlocks;
 

@@ -4,7 +4,7 @@
 //! the seed and takes effect when it ends, so requests overtake each other.
 
 use super::meter::unmeasured;
-use dovetail_backends::cold::log::{
+use dovetail_backends::cold::value_log::{
     BLOCK_BYTES, BlockIo, Buffer, Completion, FileId, IoResult, Operation, Request,
 };
 use dovetail_base::Micros;

@@ -1,7 +1,7 @@
 //! A server process on simulated disks, whose memory is measured, and the connections to it.
 
 use crate::recovery::server::at;
-use dovetail_backends::cold::log::{LogSizes, LogStore};
+use dovetail_backends::cold::value_log::{LogSizes, LogStore};
 use dovetail_backends::eviction::POLICIES;
 use dovetail_backends::persistence::PERSISTENCE_MODES;
 use dovetail_backends::replication::ACK_POLICIES;

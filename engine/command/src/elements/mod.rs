@@ -108,9 +108,9 @@ pub fn elements_at<'a>(
 ///
 /// # Errors
 /// When it is not an integer, negative, or too late.
-pub fn element_expire_time(ctx: &Ctx<'_>, word: &[u8], unit: Unit) -> Result<u64, CmdError> {
+pub fn element_expire_time(ctx: &Ctx<'_>, arg: &[u8], unit: Unit) -> Result<u64, CmdError> {
     let number =
-        u64::try_from(integer(word)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
+        u64::try_from(integer(arg)?).map_err(|_| "ERR invalid expire time, must be >= 0")?;
     let millis = number.checked_mul(unit.millis);
     let at = millis.and_then(|millis| millis.checked_add(unit.origin_ms(ctx)));
     at.filter(|at| *at <= EXPIRE_TIME_MAX)

@@ -94,7 +94,7 @@ impl WriteOptions {
 
     fn read_condition(
         &mut self,
-        word: &[u8],
+        arg: &[u8],
         family: &Family,
         may_repeat: bool,
     ) -> Result<(), CmdError> {
@@ -102,20 +102,20 @@ impl WriteOptions {
             Kind::Hash => ("fnx", "fxx"),
             _ => ("mnx", "mxx"),
         };
-        if is(word, absent) || is(word, present) {
-            if self.elements.replace(is(word, present)).is_some() && !may_repeat {
+        if is(arg, absent) || is(arg, present) {
+            if self.elements.replace(is(arg, present)).is_some() && !may_repeat {
                 return refuse(match family.kind {
                     Kind::Hash => "ERR Only one of FXX or FNX arguments can be specified",
                     _ => "ERR Only one of MXX or MNX arguments can be specified",
                 });
             }
-        } else if family.kind == Kind::Hash && (is(word, "nx") || is(word, "xx")) {
+        } else if family.kind == Kind::Hash && (is(arg, "nx") || is(arg, "xx")) {
             // Valkey adds NX and XX to HSETEX; Redis does not have them.
-            if self.key.replace(is(word, "xx")).is_some() && !may_repeat {
+            if self.key.replace(is(arg, "xx")).is_some() && !may_repeat {
                 return Err(CmdError::Syntax);
             }
         } else {
-            return Err(CmdError::quoting("ERR unknown argument: ", word, ""));
+            return Err(CmdError::quoting("ERR unknown argument: ", arg, ""));
         }
         Ok(())
     }

@@ -191,12 +191,12 @@ pub fn state_changed(ctx: &mut Ctx<'_>) {
     ctx.modules.update_following(ctx.keyspace);
 }
 
-/// Counts a change that [`ModuleState::work`] has made, and gives the log and the replicas the command `words`, which
+/// Counts a change that [`ModuleState::work`] has made, and gives the log and the replicas the command `argv`, which
 /// repeats it in database 0.
-pub fn propagate(ctx: &mut Ctx<'_>, words: &[&[u8]]) {
+pub fn propagate(ctx: &mut Ctx<'_>, argv: &[&[u8]]) {
     ctx.keyspace.count_change();
     if ctx.propagation.is_recording() {
-        ctx.propagation.record(DbIndex(0), words);
+        ctx.propagation.record(DbIndex(0), argv);
     }
 }
 

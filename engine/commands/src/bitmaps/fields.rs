@@ -178,20 +178,20 @@ impl<'a> Operations<'a> {
     fn visit(mut self, mut visit: impl FnMut(Operation)) -> Result<(), CmdError> {
         let options = &mut self.options;
         let mut overflow = Overflow::Wrap;
-        while let Some(word) = options.next() {
-            if is(word, "overflow") {
+        while let Some(arg) = options.next() {
+            if is(arg, "overflow") {
                 let mode = choice(options.value()?, OVERFLOWS);
                 overflow = mode.ok_or("ERR Invalid OVERFLOW type specified")?;
                 continue;
             }
-            let needed = choice(word, &[("get", 2), ("set", 3), ("incrby", 3)]);
+            let needed = choice(arg, &[("get", 2), ("set", 3), ("incrby", 3)]);
             if needed.is_none_or(|needed| options.left() < needed) {
                 return Err(CmdError::Syntax);
             }
             let field = Field::read(options, self.limit)?;
-            let action = match word {
-                _ if is(word, "get") => Action::Get,
-                _ if is(word, "set") => Action::Set(options.integer()?),
+            let action = match arg {
+                _ if is(arg, "get") => Action::Get,
+                _ if is(arg, "set") => Action::Set(options.integer()?),
                 _ => Action::Increase(options.integer()?),
             };
             visit(Operation {

@@ -94,9 +94,9 @@ fn getbit(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Parses `word` and multiplies it by `unit` to get a bit offset. Fails if the offset is negative or beyond `limit`.
-fn bit_offset(limit: LengthLimit, word: &[u8], unit: u32) -> Result<usize, CmdError> {
-    let offset = parse_i64(word).and_then(|offset| offset.checked_mul(unit.into()));
+/// Parses `arg` and multiplies it by `unit` to get a bit offset. Fails if the offset is negative or beyond `limit`.
+fn bit_offset(limit: LengthLimit, arg: &[u8], unit: u32) -> Result<usize, CmdError> {
+    let offset = parse_i64(arg).and_then(|offset| offset.checked_mul(unit.into()));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
     let is_allowed = |offset: &usize| match limit {
         LengthLimit::Bytes(limit) => u64::try_from(offset / 8).is_ok_and(|at| at < limit),

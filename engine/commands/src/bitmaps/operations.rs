@@ -250,8 +250,8 @@ fn notify_key_misses(ctx: &mut Ctx<'_>, args: &Args<'_>) {
     if !ctx.keyspace.notifies().contains(EventClasses::KEY_MISS) {
         return;
     }
-    for word in args.iter_from(3) {
-        let key = ctx.key(word);
+    for arg in args.iter_from(3) {
+        let key = ctx.key(arg);
         let found = ctx.keyspace.peek_db(ctx.db).find(&key);
         match found.map(|entry| text_of(entry).is_ok()) {
             None => notify_key_miss(ctx, &key),

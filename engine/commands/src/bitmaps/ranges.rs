@@ -168,8 +168,8 @@ fn take_part(bits: &mut Range<usize>, bytes: usize) -> Range<usize> {
 
 /// Parses the unit of `start` and `end` at word `at`, and returns its size in bits. The default is BYTE.
 fn unit_bits(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
-    let word = args.try_get(at).unwrap_or(b"byte");
-    choice(word, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)
+    let arg = args.try_get(at).unwrap_or(b"byte");
+    choice(arg, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)
 }
 
 /// Converts the inclusive `start` and `end`, in units of `unit` bits, to a range of bits in a string of `len` bytes.

@@ -67,11 +67,11 @@ pub(crate) const SPECS: &[Spec] = &[
 /// Effects: propagated as ZADD, so that rounding on other machines does not matter.
 fn geoadd(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let (mut add_options, mut counts_changed, mut first) = (AddOptions::default(), false, 2);
-    while let Some(word) = args.try_get(first) {
-        let option = match word {
-            _ if is(word, "nx") => &mut add_options.only_new,
-            _ if is(word, "xx") => &mut add_options.only_existing,
-            _ if is(word, "ch") => &mut counts_changed,
+    while let Some(arg) = args.try_get(first) {
+        let option = match arg {
+            _ if is(arg, "nx") => &mut add_options.only_new,
+            _ if is(arg, "xx") => &mut add_options.only_existing,
+            _ if is(arg, "ch") => &mut counts_changed,
             _ => break,
         };
         *option = true;
@@ -151,9 +151,9 @@ fn geodist(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Parses a unit of length.
-fn meters_per_unit(word: &[u8]) -> Result<f64, CmdError> {
+fn meters_per_unit(arg: &[u8]) -> Result<f64, CmdError> {
     let units = [("m", 1.0), ("km", 1000.0), ("ft", 0.3048), ("mi", 1609.34)];
-    Ok(choice(word, &units).ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?)
+    Ok(choice(arg, &units).ok_or("ERR unsupported unit provided. please use M, KM, FT, MI")?)
 }
 
 fn point_at(longitude: &[u8], latitude: &[u8]) -> Result<Point, CmdError> {

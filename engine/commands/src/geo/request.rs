@@ -156,25 +156,25 @@ struct Reader<'a, 'z> {
 }
 
 impl<'a> Reader<'a, '_> {
-    /// Reads an option that is not about the area. Returns false if `word` is not such an option.
-    fn read_option(&mut self, word: &[u8]) -> Result<bool, CmdError> {
+    /// Reads an option that is not about the area. Returns false if `arg` is not such an option.
+    fn read_option(&mut self, arg: &[u8]) -> Result<bool, CmdError> {
         let query = &mut self.query;
-        match word {
-            _ if is(word, "withdist") => query.details.distance = true,
-            _ if is(word, "withhash") => query.details.hash = true,
-            _ if is(word, "withcoord") => query.details.position = true,
-            _ if is(word, "any") => query.is_any = true,
-            _ if is(word, "asc") => query.order = Some(Order::NearestFirst),
-            _ if is(word, "desc") => query.order = Some(Order::FarthestFirst),
-            _ if is(word, "count") => {
+        match arg {
+            _ if is(arg, "withdist") => query.details.distance = true,
+            _ if is(arg, "withhash") => query.details.hash = true,
+            _ if is(arg, "withcoord") => query.details.position = true,
+            _ if is(arg, "any") => query.is_any = true,
+            _ if is(arg, "asc") => query.order = Some(Order::NearestFirst),
+            _ if is(arg, "desc") => query.order = Some(Order::FarthestFirst),
+            _ if is(arg, "count") => {
                 let count = usize::try_from(self.options.integer()?).ok();
                 query.count = Some(count.filter(|it| *it > 0).ok_or("ERR COUNT must be > 0")?);
             }
-            _ if (is(word, "store") || is(word, "storedist")) && self.form.has_store() => {
+            _ if (is(arg, "store") || is(arg, "storedist")) && self.form.has_store() => {
                 let key = self.options.value()?;
-                self.store_at(key, is(word, "storedist"));
+                self.store_at(key, is(arg, "storedist"));
             }
-            _ if is(word, "storedist") && self.form == Form::SearchStore => {
+            _ if is(arg, "storedist") && self.form == Form::SearchStore => {
                 if let Some(target) = &mut query.target {
                     target.has_distances = true;
                 }
@@ -188,8 +188,8 @@ impl<'a> Reader<'a, '_> {
         self.query.target = Some(Target { key, has_distances });
     }
 
-    /// Reads an option about the area. Returns false if `word` is not such an option, or contradicts an earlier one.
-    fn read_area(&mut self, word: &[u8]) -> Result<bool, CmdError> {
+    /// Reads an option about the area. Returns false if `arg` is not such an option, or contradicts an earlier one.
+    fn read_area(&mut self, arg: &[u8]) -> Result<bool, CmdError> {
         let left = self.options.left();
         let (origin, outline) = (self.origin, self.outline.as_ref());
         // An option may be repeated, but not be mixed with another option of its kind. A polygon has no center.
@@ -199,13 +199,13 @@ impl<'a> Reader<'a, '_> {
         let allows_circle = matches!(outline, None | Some(Outline::Circle(_)));
         let allows_box = matches!(outline, None | Some(Outline::Rectangle(..)));
         let allows_polygon = origin.is_none() && (outline.is_none() || is_polygon);
-        match word {
+        match arg {
             _ if !self.form.is_search() => return Ok(false),
-            _ if is(word, "frommember") && left >= 1 && allows_member => self.read_member()?,
-            _ if is(word, "fromlonlat") && left >= 2 && allows_place => self.read_place()?,
-            _ if is(word, "byradius") && left >= 2 && allows_circle => self.read_circle()?,
-            _ if is(word, "bybox") && left >= 3 && allows_box => self.read_rectangle()?,
-            _ if is(word, "bypolygon") && left >= 1 && allows_polygon => self.read_polygon()?,
+            _ if is(arg, "frommember") && left >= 1 && allows_member => self.read_member()?,
+            _ if is(arg, "fromlonlat") && left >= 2 && allows_place => self.read_place()?,
+            _ if is(arg, "byradius") && left >= 2 && allows_circle => self.read_circle()?,
+            _ if is(arg, "bybox") && left >= 3 && allows_box => self.read_rectangle()?,
+            _ if is(arg, "bypolygon") && left >= 1 && allows_polygon => self.read_polygon()?,
             _ => return Ok(false),
         }
         Ok(true)

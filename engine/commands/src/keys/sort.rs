@@ -82,18 +82,18 @@ impl<'a> SortOptions<'a> {
     fn read(args: &Args<'a>, may_store: bool) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
-        while let Some(word) = options.next() {
-            if is(word, "asc") || is(word, "desc") {
-                request.descending = is(word, "desc");
-            } else if is(word, "alpha") {
+        while let Some(arg) = options.next() {
+            if is(arg, "asc") || is(arg, "desc") {
+                request.descending = is(arg, "desc");
+            } else if is(arg, "alpha") {
                 request.alpha = true;
-            } else if is(word, "limit") && options.left() >= 2 {
+            } else if is(arg, "limit") && options.left() >= 2 {
                 request.limit = Some((options.integer()?, options.integer()?));
-            } else if is(word, "store") && may_store {
+            } else if is(arg, "store") && may_store {
                 request.store = Some(options.value()?);
-            } else if is(word, "by") {
+            } else if is(arg, "by") {
                 request.by = Some(options.value()?);
-            } else if is(word, "get") {
+            } else if is(arg, "get") {
                 request.gets.push(options.value()?);
             } else {
                 return Err(CmdError::Syntax);

@@ -102,8 +102,8 @@ fn propagate_copied_value(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {
 }
 
 /// Like [`db_in_cluster`], and counts a request for another database as one that a cluster would refuse.
-fn other_db(ctx: &mut Ctx<'_>, word: &[u8], refusal: &'static str) -> Result<DbIndex, CmdError> {
-    let db = db_in_cluster(ctx, word, refusal)?;
+fn other_db(ctx: &mut Ctx<'_>, arg: &[u8], refusal: &'static str) -> Result<DbIndex, CmdError> {
+    let db = db_in_cluster(ctx, arg, refusal)?;
     if db != ctx.db {
         ctx.server.count_incompatible();
     }

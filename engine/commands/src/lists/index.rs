@@ -234,8 +234,8 @@ impl Search {
             most: 0,
         };
         let mut options = Options::from(args, 3);
-        while let Some(word) = options.next() {
-            if is(word, "rank") {
+        while let Some(arg) = options.next() {
+            if is(arg, "rank") {
                 let rank = integer_within(options.value()?, -i64::MAX, i64::MAX)?;
                 if rank == 0 {
                     return refuse(
@@ -245,10 +245,10 @@ impl Search {
                 }
                 search.end = if rank > 0 { End::Head } else { End::Tail };
                 search.skip = rank.unsigned_abs() - 1;
-            } else if is(word, "count") {
+            } else if is(arg, "count") {
                 let count = parse_as(options.value()?).ok_or("ERR COUNT can't be negative")?;
                 search.count = Some(count);
-            } else if is(word, "maxlen") {
+            } else if is(arg, "maxlen") {
                 search.most = parse_as(options.value()?).ok_or("ERR MAXLEN can't be negative")?;
             } else {
                 return Err(CmdError::Syntax);

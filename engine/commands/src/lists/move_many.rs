@@ -78,11 +78,11 @@ impl BatchMove {
             one_by_one: true,
         };
         let mut options = Options::from(args, at);
-        let Some(word) = options.next() else {
+        let Some(arg) = options.next() else {
             return Ok(request);
         };
-        let is_exact = is(word, "exactly");
-        if !is_exact && !is(word, "count") {
+        let is_exact = is(arg, "exactly");
+        if !is_exact && !is(arg, "count") {
             return Err(CmdError::Syntax);
         }
         request.count = pop_count(options.value()?)?;

@@ -235,8 +235,8 @@ impl PopEnd for End {
     const KIND: Kind = Kind::List;
     const WIDTH: usize = 1;
 
-    fn named(word: &[u8]) -> Result<Self, CmdError> {
-        choice(word, &[("left", Self::Head), ("right", Self::Tail)]).ok_or(CmdError::Syntax)
+    fn named(arg: &[u8]) -> Result<Self, CmdError> {
+        choice(arg, &[("left", Self::Head), ("right", Self::Tail)]).ok_or(CmdError::Syntax)
     }
 
     fn pop_event(self) -> &'static str {

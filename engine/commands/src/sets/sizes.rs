@@ -75,10 +75,10 @@ fn reply_count(
         return refuse("ERR Number of keys can't be greater than number of args");
     }
     let (mut counter, mut options) = (Counter::default(), Options::from(args, 2 + keys));
-    while let Some(word) = options.next() {
-        if is(word, "limit") {
+    while let Some(arg) = options.next() {
+        if is(arg, "limit") {
             counter.limit = count_limit(&mut options)?;
-        } else if accepts_approx && is(word, "approx") {
+        } else if accepts_approx && is(arg, "approx") {
             counter.approximates = true;
         } else {
             return Err(CmdError::Syntax);

@@ -100,19 +100,19 @@ fn xnack(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     };
     let mut options = Options::from(args, 4);
     let mut words = None;
-    while let Some(word) = options.next() {
+    while let Some(arg) = options.next() {
         let has_value = options.left() > 0;
-        if is(word, "ids") && has_value {
+        if is(arg, "ids") && has_value {
             words = Some(counted_ids(&mut options, &XNACK_ERRORS)?);
-        } else if is(word, "retrycount") && has_value {
+        } else if is(arg, "retrycount") && has_value {
             let count = u64::try_from(options.integer()?).ok();
             let count = count.ok_or("ERR Invalid RETRYCOUNT value, must be >= 0")?;
             claimer.deliveries = Deliveries::Exactly(count);
-        } else if is(word, "force") {
+        } else if is(arg, "force") {
             claimer.is_forced = true;
         } else {
             let before = "ERR Unrecognized XNACK option '";
-            return Err(CmdError::quoting(before, word, "'"));
+            return Err(CmdError::quoting(before, arg, "'"));
         }
     }
     let words = words.ok_or("ERR syntax error, expected IDS keyword")?;

@@ -79,15 +79,15 @@ const TOO_SMALL: CmdError = CmdError::fixed(
 );
 
 impl NewId {
-    fn parse(word: &[u8]) -> Result<Self, CmdError> {
-        if word == b"*" {
+    fn parse(arg: &[u8]) -> Result<Self, CmdError> {
+        if arg == b"*" {
             return Ok(Self::Auto);
         }
-        if let Some(ms) = word.strip_suffix(b"-*") {
+        if let Some(ms) = arg.strip_suffix(b"-*") {
             let id = StreamId::parse(ms, 0).filter(|_| !ms.contains(&b'-'));
             return Ok(Self::AutoSeq(id.ok_or(INVALID_ID)?.ms));
         }
-        StreamId::parse(word, 0).map(Self::Given).ok_or(INVALID_ID)
+        StreamId::parse(arg, 0).map(Self::Given).ok_or(INVALID_ID)
     }
 
     /// Computes the id of the new entry, which must be greater than `last`, the last id of the stream.
@@ -118,13 +118,13 @@ fn record(
 ) {
     let (key, id) = (args.get(1), id.text());
     let threshold = trimmed.and_then(Trimmed::threshold);
-    let mut words: Vec<&[u8]> = vec![b"XADD", key];
+    let mut argv: Vec<&[u8]> = vec![b"XADD", key];
     if let Some((name, value)) = &threshold {
-        words.extend([name, b"=".as_slice(), value]);
+        argv.extend([name, b"=".as_slice(), value]);
     }
-    words.push(id.as_bytes());
-    words.extend(args.iter_from(fields));
-    ctx.propagation.replace_with(&words);
+    argv.push(id.as_bytes());
+    argv.extend(args.iter_from(fields));
+    ctx.propagation.replace_with(&argv);
     if let Some(trimmed) = trimmed {
         trimmed.removed.record(ctx, key);
     }
@@ -254,10 +254,10 @@ pub(super) fn references_and_ids(
 ) -> Result<(References, Range<usize>), CmdError> {
     let mut options = Options::from(args, from);
     let (mut references, mut words) = (None, None);
-    while let Some(word) = options.next() {
-        match References::parse(word) {
+    while let Some(arg) = options.next() {
+        match References::parse(arg) {
             Some(policy) if references.is_none() => references = Some(policy),
-            None if is(word, "ids") => words = Some(counted_ids(&mut options, &ERRORS)?),
+            None if is(arg, "ids") => words = Some(counted_ids(&mut options, &ERRORS)?),
             _ => return Err(CmdError::Syntax),
         }
     }
@@ -323,11 +323,11 @@ fn xsetid(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let last_id = id(args.get(2))?;
     let mut options = Options::from(args, 3);
     let (mut added, mut deleted) = (None, None);
-    while let Some(word) = options.next() {
-        if is(word, "entriesadded") {
+    while let Some(arg) = options.next() {
+        if is(arg, "entriesadded") {
             let count = u64::try_from(options.integer()?).ok();
             added = Some(count.ok_or("ERR entries_added must be positive")?);
-        } else if is(word, "maxdeletedid") {
+        } else if is(arg, "maxdeletedid") {
             let max_deleted = id(options.value()?)?;
             if last_id < max_deleted {
                 return refuse(

@@ -115,8 +115,8 @@ impl<'a> Claimer<'a> {
     }
 
     /// Parses the argument `min-idle-time`: only entries that have been idle this long are claimed.
-    fn set_min_idle(&mut self, word: &[u8], command: &str) -> Outcome {
-        let min_idle = parse_i64(word).ok_or_else(|| {
+    fn set_min_idle(&mut self, arg: &[u8], command: &str) -> Outcome {
+        let min_idle = parse_i64(arg).ok_or_else(|| {
             CmdError::text(format!("ERR Invalid min-idle-time argument for {command}"))
         })?;
         self.min_idle_ms = u64::try_from(min_idle).unwrap_or(0);
@@ -286,21 +286,21 @@ impl Claimer<'_> {
     ) -> Result<Option<StreamId>, CmdError> {
         let mut options = Options::from(args, from);
         let (mut last, mut count) = (None, None);
-        while let Some(word) = options.next() {
+        while let Some(arg) = options.next() {
             let number = |options: &mut Options<'_>, name: &str| {
                 let invalid =
                     || CmdError::text(format!("ERR Invalid {name} option argument for XCLAIM"));
                 options.next().and_then(parse_i64).ok_or_else(invalid)
             };
             let has_value = options.left() > 0;
-            if is(word, "force") {
+            if is(arg, "force") {
                 self.is_forced = true;
-            } else if is(word, "justid") {
+            } else if is(arg, "justid") {
                 self.only_ids = true;
-            } else if is(word, "idle") && has_value {
+            } else if is(arg, "idle") && has_value {
                 let idle_ms = u64::try_from(number(&mut options, "IDLE")?).unwrap_or(0);
                 self.time_ms = self.now_ms.saturating_sub(idle_ms);
-            } else if is(word, "time") && has_value {
+            } else if is(arg, "time") && has_value {
                 let time_ms = number(&mut options, "TIME")?;
                 let time_ms = u64::try_from(time_ms).unwrap_or(self.now_ms);
                 // Keep a future time in a propagated XCLAIM: the clock of the server that wrote it may be ahead of
@@ -310,14 +310,14 @@ impl Claimer<'_> {
                 } else {
                     time_ms.min(self.now_ms)
                 };
-            } else if is(word, "retrycount") && has_value {
+            } else if is(arg, "retrycount") && has_value {
                 // A negative RETRYCOUNT is ignored.
                 count = u64::try_from(number(&mut options, "RETRYCOUNT")?).ok();
-            } else if is(word, "lastid") && has_value {
+            } else if is(arg, "lastid") && has_value {
                 last = Some(id(options.value()?)?);
             } else {
                 let before = "ERR Unrecognized XCLAIM option '";
-                return Err(CmdError::quoting(before, word, "'"));
+                return Err(CmdError::quoting(before, arg, "'"));
             }
         }
         // Recognize a propagated XCLAIM by RETRYCOUNT, FORCE and JUSTID, not by its sender: a client may also replay
@@ -362,11 +362,11 @@ fn xautoclaim(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let start = range_start(args.get(5))?;
     let mut count = DEFAULT_COUNT;
     let mut options = Options::from(args, 6);
-    while let Some(word) = options.next() {
-        if is(word, "justid") {
+    while let Some(arg) = options.next() {
+        if is(arg, "justid") {
             claimer.only_ids = true;
             claimer.deliveries = Deliveries::Same;
-        } else if is(word, "count") {
+        } else if is(arg, "count") {
             let given = parse_positive(options.value()?);
             let given = given.filter(|count| *count <= isize::MAX.unsigned_abs() / ATTEMPTS);
             count = given.ok_or("ERR COUNT must be > 0")?;

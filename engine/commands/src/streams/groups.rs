@@ -82,10 +82,10 @@ impl GroupOptions {
     fn parse(ctx: &Ctx<'_>, args: &Args<'_>, creates: bool) -> Result<Self, CmdError> {
         let mut parsed = Self::default();
         let mut options = Options::from(args, 5);
-        while let Some(word) = options.next() {
-            if creates && is(word, "mkstream") {
+        while let Some(arg) = options.next() {
+            if creates && is(arg, "mkstream") {
                 parsed.makes_stream = true;
-            } else if is(word, "entriesread") && options.left() > 0 {
+            } else if is(arg, "entriesread") && options.left() > 0 {
                 parsed.entries_read = match options.integer()? {
                     -1 => None,
                     ..-1 => return refuse("ERR value for ENTRIESREAD must be positive or -1"),
@@ -106,11 +106,11 @@ impl GroupOptions {
             return Some(read);
         }
         let limited = Digits::of_u64(added);
-        let mut words: Vec<&[u8]> = vec![b"XGROUP"];
-        words.extend(args.iter_from(1).take(4));
-        words.extend(self.makes_stream.then_some(b"MKSTREAM".as_slice()));
-        words.extend([b"ENTRIESREAD", limited.as_bytes()]);
-        ctx.propagate_as(&words);
+        let mut argv: Vec<&[u8]> = vec![b"XGROUP"];
+        argv.extend(args.iter_from(1).take(4));
+        argv.extend(self.makes_stream.then_some(b"MKSTREAM".as_slice()));
+        argv.extend([b"ENTRIESREAD", limited.as_bytes()]);
+        ctx.propagate_as(&argv);
         Some(added)
     }
 }
@@ -125,10 +125,10 @@ fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Parses the last delivered id for a group. `$` means the last id of the stream.
-fn group_id(word: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
-    match word {
+fn group_id(arg: &[u8], stream: Option<&Stream>) -> Result<StreamId, CmdError> {
+    match arg {
         b"$" => Ok(stream.map_or(StreamId::MIN, Stream::last_id)),
-        _ => id(word),
+        _ => id(arg),
     }
 }
 

@@ -42,9 +42,9 @@ pub(super) struct OriginWords {
 impl OriginWords {
     /// Reads IDMP or IDMPAUTO at word `at`; `None` if the word is neither, or arguments are missing.
     pub(super) fn parse(args: &Args<'_>, at: usize) -> Result<Option<Self>, CmdError> {
-        let word = args.get(at);
-        let has_id = is(word, "idmp");
-        if !has_id && !is(word, "idmpauto") {
+        let arg = args.get(at);
+        let has_id = is(arg, "idmp");
+        if !has_id && !is(arg, "idmpauto") {
             return Ok(None);
         }
         let words = Self {
@@ -188,10 +188,10 @@ fn xcfgset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let known = stream.producers().map(Producers::retention);
     let mut options = Options::from(args, 2);
     let (mut secs, mut ids) = (None, None);
-    while let Some(word) = options.next() {
-        if is(word, DURATION.name) {
+    while let Some(arg) = options.next() {
+        if is(arg, DURATION.name) {
             secs = DURATION.read(&mut options, secs)?;
-        } else if is(word, MAXSIZE.name) {
+        } else if is(arg, MAXSIZE.name) {
             ids = MAXSIZE.read(&mut options, ids)?;
         } else {
             return Err(CmdError::Syntax);

@@ -150,32 +150,32 @@ fn node_limits(ctx: &Ctx<'_>) -> stream::Limits {
 
 /// Parses a stream id. A missing sequence number counts as 0.
 #[inline]
-fn id(word: &[u8]) -> Result<StreamId, CmdError> {
-    StreamId::parse(word, 0).ok_or(INVALID_ID)
+fn id(arg: &[u8]) -> Result<StreamId, CmdError> {
+    StreamId::parse(arg, 0).ok_or(INVALID_ID)
 }
 
 /// Parses the start of a range: `-`, `+`, an id, or `(id` for an exclusive bound.
-fn range_start(word: &[u8]) -> Result<StreamId, CmdError> {
-    Ok(range_bound(word, 0, StreamId::next)?.ok_or("ERR invalid start ID for the interval")?)
+fn range_start(arg: &[u8]) -> Result<StreamId, CmdError> {
+    Ok(range_bound(arg, 0, StreamId::next)?.ok_or("ERR invalid start ID for the interval")?)
 }
 
 /// Parses the end of a range. An id without a sequence number includes all entries of its millisecond.
-fn range_end(word: &[u8]) -> Result<StreamId, CmdError> {
-    let end = range_bound(word, u64::MAX, StreamId::previous)?;
+fn range_end(arg: &[u8]) -> Result<StreamId, CmdError> {
+    let end = range_bound(arg, u64::MAX, StreamId::previous)?;
     Ok(end.ok_or("ERR invalid end ID for the interval")?)
 }
 
 /// Parses a bound, in which `seq` stands for a missing sequence number. `inward` makes an exclusive bound inclusive.
 fn range_bound(
-    word: &[u8],
+    arg: &[u8],
     seq: u64,
     inward: fn(StreamId) -> Option<StreamId>,
 ) -> Result<Option<StreamId>, CmdError> {
-    Ok(match word {
+    Ok(match arg {
         b"-" => Some(StreamId::MIN),
         b"+" => Some(StreamId::MAX),
         [b'(', id @ ..] => inward(StreamId::parse(id, seq).ok_or(INVALID_ID)?),
-        _ => Some(StreamId::parse(word, seq).ok_or(INVALID_ID)?),
+        _ => Some(StreamId::parse(arg, seq).ok_or(INVALID_ID)?),
     })
 }
 

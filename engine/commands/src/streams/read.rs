@@ -78,8 +78,8 @@ fn reply_range(
 ) -> Outcome {
     let mut options = Options::from(args, 4);
     let mut most = usize::MAX;
-    while let Some(word) = options.next() {
-        if !is(word, "count") {
+    while let Some(arg) = options.next() {
+        if !is(arg, "count") {
             return Err(CmdError::Syntax);
         }
         most = usize::try_from(options.integer()?).unwrap_or(0);
@@ -106,15 +106,15 @@ enum Start {
 }
 
 impl Start {
-    fn parse(word: &[u8]) -> Result<Self, CmdError> {
-        match word {
+    fn parse(arg: &[u8]) -> Result<Self, CmdError> {
+        match arg {
             b"$" => Ok(Self::End),
             b"+" => Ok(Self::LastEntry),
             b">" => refuse(
                 "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> \
                  <consumer> option.",
             ),
-            _ => id(word).map(Self::After),
+            _ => id(arg).map(Self::After),
         }
     }
 
@@ -176,17 +176,17 @@ fn xread(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 /// command runs again.
 fn wait(ctx: &mut Ctx<'_>, args: &Args<'_>, request: ReadRequest<'_>, starts: &[Start]) {
     if request.block.is_some() && starts.contains(&Start::End) {
-        let mut words: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
+        let mut argv: Vec<Vec<u8>> = args.iter_from(0).map(<[u8]>::to_vec).collect();
         for (at, start) in request.keys.clone().zip(starts) {
             if *start == Start::End {
                 let key = ctx.key(args.get(at));
                 let stream = find(ctx, &key).ok().flatten();
                 let last = stream.map_or(StreamId::MIN, Stream::last_id);
-                words[at + starts.len()] = last.text().as_bytes().to_vec();
+                argv[at + starts.len()] = last.text().as_bytes().to_vec();
             }
         }
-        let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-        ctx.server.retry_as(OwnedArgs::from_words(&words));
+        let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+        ctx.server.retry_as(OwnedArgs::from_argv(&argv));
     }
     request.wait(ctx, WakeOn::Value(Kind::Stream));
 }

@@ -47,18 +47,18 @@ enum Wanted {
 }
 
 impl Wanted {
-    fn parse(word: &[u8]) -> Result<Self, CmdError> {
-        match word {
+    fn parse(arg: &[u8]) -> Result<Self, CmdError> {
+        match arg {
             b">" => Ok(Self::New),
             b"$" | b"+" => {
-                let sign = String::from_utf8_lossy(word);
+                let sign = String::from_utf8_lossy(arg);
                 Err(CmdError::text(format!(
                     "ERR The {sign} ID is meaningless in the context of XREADGROUP: you want to read the history \
                      of this consumer by specifying a proper ID, or use the > ID to get new messages. The {sign} \
                      ID would just return an empty result set."
                 )))
             }
-            _ => id(word).map(Self::Pending),
+            _ => id(arg).map(Self::Pending),
         }
     }
 }
@@ -147,21 +147,21 @@ impl Reader<'_> {
         no_group(key.bytes, self.group, " in XREADGROUP with GROUP option")
     }
 
-    /// Checks that the group exists and that the id `word` is valid, so that [`Self::read`] cannot fail.
-    fn check(&self, ctx: &Ctx<'_>, key: &Key<'_>, word: &[u8]) -> Outcome {
+    /// Checks that the group exists and that the id `arg` is valid, so that [`Self::read`] cannot fail.
+    fn check(&self, ctx: &Ctx<'_>, key: &Key<'_>, arg: &[u8]) -> Outcome {
         let group = find_group(ctx, key, self.group)?;
         group.ok_or_else(|| self.no_group(key))?;
-        Wanted::parse(word)?;
+        Wanted::parse(arg)?;
         Ok(())
     }
 
-    /// Reads from the stream at `key`; `word` is the id argument, such as `>`. Returns whether the stream is in the
+    /// Reads from the stream at `key`; `arg` is the id argument, such as `>`. Returns whether the stream is in the
     /// reply.
     fn read(
         &mut self,
         ctx: &mut Ctx<'_>,
         key: &Key<'_>,
-        word: &[u8],
+        arg: &[u8],
         room: &mut Room,
     ) -> Result<bool, CmdError> {
         let entry = ctx.keyspace.db(ctx.db).edit(key);
@@ -169,7 +169,7 @@ impl Reader<'_> {
         let stream = stream_mut(&mut entry)?;
         let group = stream.group_mut(self.group);
         let group = group.ok_or_else(|| self.no_group(key))?;
-        let wanted = Wanted::parse(word)?;
+        let wanted = Wanted::parse(arg)?;
         let (consumer, is_new) = group.add_consumer(self.consumer, self.now_ms);
         group.consumer_mut(consumer).seen_ms = self.now_ms;
         let mut reading = Reading {

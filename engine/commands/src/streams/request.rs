@@ -74,7 +74,7 @@ impl<'a> ReadRequest<'a> {
     fn read_option(
         &mut self,
         ctx: &Ctx<'_>,
-        word: &[u8],
+        arg: &[u8],
         options: &mut Options<'a>,
         is_group: bool,
     ) -> Outcome {
@@ -88,22 +88,22 @@ impl<'a> ReadRequest<'a> {
             }
         };
         let has_value = options.left() > 0;
-        if is(word, "block") && has_value {
+        if is(arg, "block") && has_value {
             self.block = Some(timeout_deadline(ctx, options.value()?)?);
-        } else if is(word, "count") && has_value {
+        } else if is(arg, "count") && has_value {
             let count = usize::try_from(options.integer()?).unwrap_or(0);
             self.count = if count == 0 { usize::MAX } else { count };
-        } else if is(word, "maxcount") && has_value {
+        } else if is(arg, "maxcount") && has_value {
             self.max_count = limit(options, "MAXCOUNT")?;
-        } else if is(word, "maxsize") && has_value {
+        } else if is(arg, "maxsize") && has_value {
             self.max_size = limit(options, "MAXSIZE")?;
-        } else if is(word, "group") && options.left() > 1 {
+        } else if is(arg, "group") && options.left() > 1 {
             check_command("GROUP")?;
             self.group = Some((options.value()?, options.value()?));
-        } else if is(word, "noack") {
+        } else if is(arg, "noack") {
             check_command("NOACK")?;
             self.without_ack = true;
-        } else if is(word, "claim") && has_value {
+        } else if is(arg, "claim") && has_value {
             check_command("CLAIM")?;
             self.min_idle_ms = Some(min_idle(options.value()?)?);
         } else {
@@ -153,8 +153,8 @@ fn limit(options: &mut Options<'_>, option: &str) -> Result<usize, CmdError> {
 }
 
 /// Parses the value of the option CLAIM: the minimum idle time in milliseconds.
-fn min_idle(word: &[u8]) -> Result<u64, CmdError> {
-    let millis = parse_i64(word).ok_or("ERR min-idle-time is not an integer or out of range")?;
+fn min_idle(arg: &[u8]) -> Result<u64, CmdError> {
+    let millis = parse_i64(arg).ok_or("ERR min-idle-time is not an integer or out of range")?;
     u64::try_from(millis).or(refuse("ERR min-idle-time must be a positive integer"))
 }
 

@@ -22,13 +22,13 @@ pub(super) enum References {
 }
 
 impl References {
-    pub(super) fn parse(word: &[u8]) -> Option<Self> {
+    pub(super) fn parse(arg: &[u8]) -> Option<Self> {
         let policies = [
             ("keepref", Self::Keep),
             ("delref", Self::Delete),
             ("acked", Self::Acknowledged),
         ];
-        choice(word, &policies)
+        choice(arg, &policies)
     }
 }
 
@@ -75,16 +75,16 @@ impl TrimOptions {
 
     /// Reads the option at word `at`. Returns where the next one begins, or `None` if this is no option.
     fn option(&mut self, args: &Args<'_>, at: usize) -> Result<Option<usize>, CmdError> {
-        let Some(word) = args.try_get(at) else {
+        let Some(arg) = args.try_get(at) else {
             return Ok(None);
         };
-        if let Some(references) = References::parse(word)
+        if let Some(references) = References::parse(arg)
             && self.references.is_none()
         {
             self.references = Some(references);
             return Ok(Some(at + 1));
         }
-        if is(word, "nomkstream") {
+        if is(arg, "nomkstream") {
             self.needs_stream = true;
             return Ok(Some(at + 1));
         }
@@ -97,13 +97,13 @@ impl TrimOptions {
             }
             return Ok(Some(origin.end()));
         }
-        if is(word, "limit") {
+        if is(arg, "limit") {
             let limit = u64::try_from(integer(value)?).ok();
             self.limit = Some(limit.ok_or("ERR The LIMIT argument must be >= 0.")?);
             return Ok(Some(at + 2));
         }
-        let is_length = is(word, "maxlen");
-        if !is_length && !is(word, "minid") {
+        let is_length = is(arg, "maxlen");
+        if !is_length && !is(arg, "minid") {
             return Ok(None);
         }
         if self.threshold.is_some() {

@@ -102,13 +102,13 @@ pub(super) struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Parses the condition `word`, such as IFEQ, and its operand. `None` if `word` is not a condition.
-    pub(super) fn read(word: &[u8], options: &mut Options<'a>) -> Result<Option<Self>, CmdError> {
-        let (is_digest, wants_equal) = match word {
-            _ if is(word, "ifeq") => (false, true),
-            _ if is(word, "ifne") => (false, false),
-            _ if is(word, "ifdeq") => (true, true),
-            _ if is(word, "ifdne") => (true, false),
+    /// Parses the condition `arg`, such as IFEQ, and its operand. `None` if `arg` is not a condition.
+    pub(super) fn read(arg: &[u8], options: &mut Options<'a>) -> Result<Option<Self>, CmdError> {
+        let (is_digest, wants_equal) = match arg {
+            _ if is(arg, "ifeq") => (false, true),
+            _ if is(arg, "ifne") => (false, false),
+            _ if is(arg, "ifdeq") => (true, true),
+            _ if is(arg, "ifdne") => (true, false),
             _ => return Ok(None),
         };
         Ok(Some(Self {
@@ -141,10 +141,10 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// Parses `word` as a digest of 16 hexadecimal digits.
-fn parse_digest(word: &[u8]) -> Result<u64, CmdError> {
-    let is_digest = word.len() == DIGEST_DIGITS && word.iter().all(u8::is_ascii_hexdigit);
-    let text = str::from_utf8(word).ok().filter(|_| is_digest);
+/// Parses `arg` as a digest of 16 hexadecimal digits.
+fn parse_digest(arg: &[u8]) -> Result<u64, CmdError> {
+    let is_digest = arg.len() == DIGEST_DIGITS && arg.iter().all(u8::is_ascii_hexdigit);
+    let text = str::from_utf8(arg).ok().filter(|_| is_digest);
     let digest = text.and_then(|text| u64::from_str_radix(text, 16).ok());
     Ok(digest.ok_or("ERR digest must be exactly 16 hexadecimal characters")?)
 }

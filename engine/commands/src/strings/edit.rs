@@ -1,6 +1,6 @@
 //! APPEND, SETRANGE, GETRANGE and STRLEN.
 
-use super::{body_of_word, row};
+use super::{body_of_arg, row};
 use dovetail_command::collections::{notify_write, read, read_number};
 use dovetail_command::options::integer;
 use dovetail_command::rows::{FAST_GROW, FAST_READ, GROW, INSERT, READ, UPDATE};
@@ -66,7 +66,7 @@ fn append(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             (len, Stored::Replaced)
         }
         None => {
-            let stored = db.put(&key, TAG_STRING, body_of_word(args, 2), ExpireTime::Clear);
+            let stored = db.put(&key, TAG_STRING, body_of_arg(args, 2), ExpireTime::Clear);
             debug_assert_eq!(stored, Stored::Created, "the key was not found");
             (more.len(), stored)
         }

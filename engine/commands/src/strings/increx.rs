@@ -113,26 +113,26 @@ impl<'a> IncrexOptions<'a> {
     fn read(args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
-        while let Some(word) = options.next() {
+        while let Some(arg) = options.next() {
             let lacks_increment = request.by_int.is_none() && request.by_float.is_none();
-            if lacks_increment && is(word, "byint") {
+            if lacks_increment && is(arg, "byint") {
                 request.by_int = Some(options.integer()?);
-            } else if lacks_increment && is(word, "byfloat") {
+            } else if lacks_increment && is(arg, "byfloat") {
                 request.by_float = Some(options.value()?);
-            } else if request.low.is_none() && is(word, "lbound") {
+            } else if request.low.is_none() && is(arg, "lbound") {
                 request.low = Some(options.value()?);
-            } else if request.high.is_none() && is(word, "ubound") {
+            } else if request.high.is_none() && is(arg, "ubound") {
                 request.high = Some(options.value()?);
-            } else if !request.saturates && is(word, "saturate") {
+            } else if !request.saturates && is(arg, "saturate") {
                 request.saturates = true;
-            } else if !request.only_first_expire_time && is(word, "enx") {
+            } else if !request.only_first_expire_time && is(arg, "enx") {
                 request.only_first_expire_time = true;
-            } else if request.must_exist.is_none() && (is(word, "nx") || is(word, "xx")) {
-                request.must_exist = Some(is(word, "xx"));
-            } else if request.timing == Timing::Plain && is(word, "persist") {
+            } else if request.must_exist.is_none() && (is(arg, "nx") || is(arg, "xx")) {
+                request.must_exist = Some(is(arg, "xx"));
+            } else if request.timing == Timing::Plain && is(arg, "persist") {
                 request.timing = Timing::Persist;
             } else if request.timing == Timing::Plain
-                && let Some(unit) = Unit::named(word)
+                && let Some(unit) = Unit::named(arg)
             {
                 request.timing = Timing::Set(unit, options.value()?);
             } else {
@@ -178,9 +178,9 @@ impl<'a> IncrexOptions<'a> {
 /// The largest double. The counter stays below it, because replies are doubles.
 const LARGEST: &[u8] = b"1.7976931348623157e308";
 
-/// Parses `word` as a floating-point number, and refuses NaN and infinity.
-fn finite(word: &[u8]) -> Result<LongDouble, CmdError> {
-    let number = LongDouble::parse(word).ok_or(CmdError::NotFloat)?;
+/// Parses `arg` as a floating-point number, and refuses NaN and infinity.
+fn finite(arg: &[u8]) -> Result<LongDouble, CmdError> {
+    let number = LongDouble::parse(arg).ok_or(CmdError::NotFloat)?;
     number.plus(LongDouble::ZERO).ok_or(CmdError::NanOrInfinity)
 }
 

@@ -152,7 +152,7 @@ fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
 
 /// Turns word `index` of the request into a string value for the keyspace.
 #[inline(always)]
-fn body_of_word<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
+fn body_of_arg<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
     if args.is_large(index) {
         body_of_shared(args.keep(index))
     } else {
@@ -169,7 +169,7 @@ fn store(
     index: usize,
     expire_time: ExpireTime,
 ) -> Stored {
-    let body = body_of_word(args, index);
+    let body = body_of_arg(args, index);
     let stored = ctx
         .keyspace
         .db(ctx.db)

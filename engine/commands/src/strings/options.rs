@@ -65,15 +65,15 @@ impl<'a> SetOptions<'a> {
             ..Self::default()
         };
         let mut options = Options::from(args, from);
-        while let Some(word) = options.next() {
-            if accepts != Accepts::Persist && found.read_condition(word, accepts, &mut options)? {
+        while let Some(arg) = options.next() {
+            if accepts != Accepts::Persist && found.read_condition(arg, accepts, &mut options)? {
                 continue;
             }
             let is_getex = accepts == Accepts::Persist;
-            let timing = match Unit::named(word) {
+            let timing = match Unit::named(arg) {
                 Some(unit) => Timing::Set(unit, options.value()?),
-                None if is(word, "keepttl") && !is_getex => Timing::Keep,
-                None if is(word, "persist") && is_getex => Timing::Persist,
+                None if is(arg, "keepttl") && !is_getex => Timing::Keep,
+                None if is(arg, "persist") && is_getex => Timing::Persist,
                 None => return Err(CmdError::Syntax),
             };
             let is_repeated = match (found.timing, timing) {
@@ -95,36 +95,36 @@ impl<'a> SetOptions<'a> {
         Ok(found)
     }
 
-    /// Handles `word` if it is a condition or GET. Returns whether it was.
+    /// Handles `arg` if it is a condition or GET. Returns whether it was.
     fn read_condition(
         &mut self,
-        word: &[u8],
+        arg: &[u8],
         accepts: Accepts,
         options: &mut Options<'a>,
     ) -> Result<bool, CmdError> {
         let extended = accepts == Accepts::Everything;
         // Redis 8.8 also records NX, XX or the same comparison behind a comparison, and any digest for a missing key.
         if extended && self.is_replayed {
-            if let Some(comparison) = Comparison::read(word, options)? {
+            if let Some(comparison) = Comparison::read(arg, options)? {
                 self.when = When::Compared(comparison);
                 return Ok(true);
             }
-            if matches!(self.when, When::Compared(_)) && (is(word, "nx") || is(word, "xx")) {
+            if matches!(self.when, When::Compared(_)) && (is(arg, "nx") || is(arg, "xx")) {
                 // The command was recorded because it has written, so this condition holds.
                 return Ok(true);
             }
         }
         let may_repeat = extended || self.is_replayed;
         let allows = |when: When<'_>| self.when == When::Always || may_repeat && self.when == when;
-        if is(word, "nx") && allows(When::Absent) {
+        if is(arg, "nx") && allows(When::Absent) {
             self.when = When::Absent;
-        } else if is(word, "xx") && allows(When::Present) {
+        } else if is(arg, "xx") && allows(When::Present) {
             self.when = When::Present;
-        } else if extended && is(word, "get") {
+        } else if extended && is(arg, "get") {
             self.returns_old = true;
         } else if extended
             && self.when == When::Always
-            && let Some(comparison) = Comparison::read(word, options)?
+            && let Some(comparison) = Comparison::read(arg, options)?
         {
             self.when = When::Compared(comparison.check()?);
         } else {

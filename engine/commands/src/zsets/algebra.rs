@@ -168,12 +168,12 @@ enum Aggregate {
 }
 
 impl Aggregate {
-    fn read(word: &[u8]) -> Result<Self, CmdError> {
-        match word {
-            _ if is(word, "sum") => Ok(Self::Sum),
-            _ if is(word, "min") => Ok(Self::Min),
-            _ if is(word, "max") => Ok(Self::Max),
-            _ if is(word, "count") => Ok(Self::Count),
+    fn read(arg: &[u8]) -> Result<Self, CmdError> {
+        match arg {
+            _ if is(arg, "sum") => Ok(Self::Sum),
+            _ if is(arg, "min") => Ok(Self::Min),
+            _ if is(arg, "max") => Ok(Self::Max),
+            _ if is(arg, "count") => Ok(Self::Count),
             _ => Err(CmdError::Syntax),
         }
     }
@@ -262,18 +262,18 @@ impl Combination {
     fn read_options(&mut self, args: &Args<'_>, form: Form) -> Outcome {
         let mut options = Options::from(args, self.keys.end);
         let has_weights = self.op != Op::Diff && form != Form::Count;
-        while let Some(word) = options.next() {
-            if has_weights && is(word, "weights") && options.left() >= self.keys.len() {
+        while let Some(arg) = options.next() {
+            if has_weights && is(arg, "weights") && options.left() >= self.keys.len() {
                 self.weights = Some(options.position());
                 for _ in self.keys.clone() {
                     let weight = score_at(options.value()?);
                     weight.map_err(|_| "ERR weight value is not a float")?;
                 }
-            } else if has_weights && is(word, "aggregate") {
+            } else if has_weights && is(arg, "aggregate") {
                 self.aggregate = Aggregate::read(options.value()?)?;
-            } else if form == Form::Reply && is(word, "withscores") {
+            } else if form == Form::Reply && is(arg, "withscores") {
                 self.with_scores = true;
-            } else if form == Form::Count && is(word, "limit") {
+            } else if form == Form::Count && is(arg, "limit") {
                 self.limit = count_limit(&mut options)?;
             } else {
                 return Err(CmdError::Syntax);

@@ -20,10 +20,10 @@ struct ScoreBound {
 }
 
 impl ScoreBound {
-    fn read(word: &[u8]) -> Result<Self, CmdError> {
-        let (text, is_exclusive) = match word {
+    fn read(arg: &[u8]) -> Result<Self, CmdError> {
+        let (text, is_exclusive) = match arg {
             [b'(', text @ ..] => (text, true),
-            _ => (word, false),
+            _ => (arg, false),
         };
         let score = parse_bound(text).ok_or("ERR min or max is not a float")?;
         debug_assert!(!score.is_nan(), "no score is above or below this bound");
@@ -73,8 +73,8 @@ enum LexBound<'a> {
 }
 
 impl<'a> LexBound<'a> {
-    fn read(word: &'a [u8]) -> Result<Self, CmdError> {
-        match word {
+    fn read(arg: &'a [u8]) -> Result<Self, CmdError> {
+        match arg {
             b"-" => Ok(Self::Lowest),
             b"+" => Ok(Self::Highest),
             [b'[', name @ ..] => Ok(Self::With(name)),

@@ -90,17 +90,17 @@ impl AddRequest {
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let options = &mut request.options;
-        while let Some(word) = args.try_get(2 + request.option_count) {
+        while let Some(arg) = args.try_get(2 + request.option_count) {
             // A word that does not begin with a letter is a score.
-            let is_option = word.first().is_some_and(u8::is_ascii_alphabetic);
-            let option = match word {
+            let is_option = arg.first().is_some_and(u8::is_ascii_alphabetic);
+            let option = match arg {
                 _ if !is_option => break,
-                _ if is(word, "nx") => &mut options.only_new,
-                _ if is(word, "xx") => &mut options.only_existing,
-                _ if is(word, "gt") => &mut options.only_greater,
-                _ if is(word, "lt") => &mut options.only_less,
-                _ if is(word, "ch") => &mut request.counts_changed,
-                _ if is(word, "incr") => &mut options.is_increment,
+                _ if is(arg, "nx") => &mut options.only_new,
+                _ if is(arg, "xx") => &mut options.only_existing,
+                _ if is(arg, "gt") => &mut options.only_greater,
+                _ if is(arg, "lt") => &mut options.only_less,
+                _ if is(arg, "ch") => &mut request.counts_changed,
+                _ if is(arg, "incr") => &mut options.is_increment,
                 _ => break,
             };
             *option = true;

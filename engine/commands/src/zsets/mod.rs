@@ -36,8 +36,8 @@ const fn row(
 }
 
 #[inline]
-fn score_at(word: &[u8]) -> Result<f64, CmdError> {
-    parse_score(word).ok_or(CmdError::NotFloat)
+fn score_at(arg: &[u8]) -> Result<f64, CmdError> {
+    parse_score(arg).ok_or(CmdError::NotFloat)
 }
 
 /// Writes an array of the members with these `ranks`, in the order `direction`.

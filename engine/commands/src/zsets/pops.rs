@@ -110,9 +110,9 @@ impl PopEnd for Direction {
     const KIND: Kind = Kind::SortedSet;
     const WIDTH: usize = 2;
 
-    fn named(word: &[u8]) -> Result<Self, CmdError> {
+    fn named(arg: &[u8]) -> Result<Self, CmdError> {
         let ends = [("min", Self::Ascending), ("max", Self::Descending)];
-        choice(word, &ends).ok_or(CmdError::Syntax)
+        choice(arg, &ends).ok_or(CmdError::Syntax)
     }
 
     fn pop_event(self) -> &'static str {

@@ -142,19 +142,19 @@ impl<'a> RangeRequest<'a> {
         let (mut offset, mut count) = (0, -1);
         let (mut with_scores, mut tells_missing) = (false, false);
         let mut options = Options::from(args, key + 3);
-        while let Some(word) = options.next() {
-            if !stores && is(word, "withscores") {
+        while let Some(arg) = options.next() {
+            if !stores && is(arg, "withscores") {
                 with_scores = true;
-            } else if !stores && is(word, "xx") {
+            } else if !stores && is(arg, "xx") {
                 tells_missing = true;
-            } else if is(word, "limit") && options.left() >= 2 {
+            } else if is(arg, "limit") && options.left() >= 2 {
                 offset = options.integer()?;
                 count = options.integer()?;
-            } else if direction.is_none() && is(word, "rev") {
+            } else if direction.is_none() && is(arg, "rev") {
                 direction = Some(Descending);
-            } else if by.is_none() && is(word, "bylex") {
+            } else if by.is_none() && is(arg, "bylex") {
                 by = Some(By::Lex);
-            } else if by.is_none() && is(word, "byscore") {
+            } else if by.is_none() && is(arg, "byscore") {
                 by = Some(By::Score);
             } else {
                 return Err(CmdError::Syntax);

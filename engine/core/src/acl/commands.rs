@@ -90,12 +90,12 @@ fn cat(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len() > 3 {
         return Err(ctx.usage_error(args));
     }
-    let Some(word) = args.try_get(2) else {
+    let Some(arg) = args.try_get(2) else {
         replies::write_categories(&mut ctx.reply);
         return Ok(());
     };
-    let category = replies::category(word)
-        .ok_or_else(|| CmdError::quoting("ERR Unknown category '", word, "'"))?;
+    let category = replies::category(arg)
+        .ok_or_else(|| CmdError::quoting("ERR Unknown category '", arg, "'"))?;
     let rows = ctx.commands.rows();
     let members = rows.filter(|(_, row)| row.spec.all_categories().intersects(category));
     let names: Vec<&str> = members.map(|(_, row)| &*row.full_name).collect();
@@ -120,8 +120,8 @@ fn dryrun(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let name = args.get(2);
     let missing = || CmdError::quoting("ERR User '", name, "' not found");
     let user = Rc::clone(ctx.acl.find(name).ok_or_else(missing)?);
-    let words: Vec<&[u8]> = args.iter_from(3).collect();
-    let request = OwnedArgs::from_words(&words);
+    let argv: Vec<&[u8]> = args.iter_from(3).collect();
+    let request = OwnedArgs::from_argv(&argv);
     let request = request.args();
     let unknown = |_| CmdError::quoting("ERR Command '", request.get(0), "' not found");
     let command = ctx.commands.resolve(&request).map_err(unknown)?;

@@ -3,7 +3,7 @@
 use super::row;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, help};
 use dovetail_base::glob::{self, CaseFold};
-use dovetail_command::keys::{KeyWord, keys_of, legacy_range, resolved_flags};
+use dovetail_command::keys::{KeyArg, keys_of, legacy_range, resolved_flags};
 use dovetail_command::options::{choice, is};
 use dovetail_command::rows::{ANY_STATE, UNORDERED};
 use dovetail_command::spec::{Begin, Categories, Find};
@@ -173,16 +173,16 @@ const FILTERS: &[(&str, Filter)] = &[
 
 /// Copies the command that COMMAND GETKEYS is asked about: the words from index 2 on.
 fn request(args: &Args<'_>) -> OwnedArgs {
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
-    debug_assert!(!words.is_empty(), "the arity demands a command name");
-    OwnedArgs::from_words(&words)
+    let argv: Vec<&[u8]> = args.iter_from(2).collect();
+    debug_assert!(!argv.is_empty(), "the arity demands a command name");
+    OwnedArgs::from_argv(&argv)
 }
 
 /// For COMMAND GETKEYS: returns the specification of the command in `request`, and its key arguments.
 fn keys(
     commands: &CommandTable,
     request: &Args<'_>,
-) -> Result<(&'static CommandInfo, Vec<KeyWord>), CmdError> {
+) -> Result<(&'static CommandInfo, Vec<KeyArg>), CmdError> {
     let unknown = |_| CmdError::fixed("ERR Invalid command specified");
     let row = commands.row(commands.resolve(request).map_err(unknown)?);
     let spec = row.spec;

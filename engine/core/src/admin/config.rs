@@ -215,8 +215,8 @@ fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if !args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax);
     }
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
-    let pairs: Vec<(&[u8], &[u8])> = words.chunks(2).map(|pair| (pair[0], pair[1])).collect();
+    let argv: Vec<&[u8]> = args.iter_from(2).collect();
+    let pairs: Vec<(&[u8], &[u8])> = argv.chunks(2).map(|pair| (pair[0], pair[1])).collect();
     let needs_dataset = |name| REFUSED_WHILE_LOADING.iter().any(|it| is(name, it));
     debug_assert!(
         (REFUSED_WHILE_LOADING.iter())
@@ -371,7 +371,7 @@ fn apply_to_engine(ctx: &mut ServerCtx<'_>, changes: &Changes) {
         }
     }
     if changes.contains("client-output-buffer-limit") || changes.contains("repl-backlog-size") {
-        ctx.server.replication.overruns.clear();
+        ctx.server.replication.forget_overruns();
     }
     if changes.contains("requirepass") {
         apply_requirepass(ctx);

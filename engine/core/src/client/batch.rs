@@ -209,7 +209,7 @@ fn prefetch_elements_of_one_key(
 ) {
     let elements = frames.iter().filter_map(|frame| {
         let row = server.commands.row(frame.command.ok()?);
-        let (first_key, element) = (usize::from(row.first_key), usize::from(row.element_word));
+        let (first_key, element) = (usize::from(row.first_key), usize::from(row.element_arg));
         let args = frame.args_in(parser, bytes);
         let names_one = element > 0 && element < args.len();
         names_one.then(|| (args.get(first_key), args.get(element)))

@@ -130,14 +130,14 @@ fn hello(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     };
     let (mut login, mut name) = (None, None);
     let mut options = Options::from(args, 2);
-    while let Some(word) = options.next() {
-        if is(word, "auth") && options.left() >= 2 {
+    while let Some(arg) = options.next() {
+        if is(arg, "auth") && options.left() >= 2 {
             login = Some((options.value()?, options.value()?));
-        } else if is(word, "setname") && options.left() >= 1 {
+        } else if is(arg, "setname") && options.left() >= 1 {
             name = Some(client_name(options.value()?)?);
         } else {
             let before = "ERR Syntax error in HELLO option '";
-            return Err(CmdError::quoting(before, word, "'"));
+            return Err(CmdError::quoting(before, arg, "'"));
         }
     }
     if let Some((user, password)) = login {
@@ -278,10 +278,10 @@ pub(crate) fn is_plain(text: &[u8]) -> bool {
     text.iter().all(u8::is_ascii_graphic)
 }
 
-/// Checks that `word` is a valid client name, and copies it.
-pub(crate) fn client_name(word: &[u8]) -> Result<Bytes, CmdError> {
-    if !is_plain(word) {
+/// Checks that `arg` is a valid client name, and copies it.
+pub(crate) fn client_name(arg: &[u8]) -> Result<Bytes, CmdError> {
+    if !is_plain(arg) {
         return refuse("ERR Client names cannot contain spaces, newlines or special characters.");
     }
-    Ok(Bytes::copy_from_slice(word))
+    Ok(Bytes::copy_from_slice(arg))
 }

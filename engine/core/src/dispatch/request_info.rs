@@ -105,19 +105,19 @@ pub(crate) fn effective_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Ar
 #[cold]
 fn declared_flags(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> Flags {
     let row = ctx.commands.row(command);
-    let word = args.get(1);
+    let arg = args.get(1);
     let declared = if row.spec.traits.intersects(Traits::RUNS_FUNCTION) {
-        let Some(function) = ctx.server.scripts.functions.find(word) else {
+        let Some(function) = ctx.server.scripts.functions.find(arg) else {
             // FCALL itself reports that there is no such function.
             return row.flags;
         };
         Some(function.flags)
     } else if row.spec.traits.intersects(Traits::RUNS_CACHED_SCRIPT) {
-        let script = ctx.server.scripts.find(word);
+        let script = ctx.server.scripts.find(arg);
         script.map(|script| ctx.server.scripts.declared(script))
     } else {
         // EVAL itself reports errors in the declaration.
-        shebang::read(word).ok().map(|(declared, _)| declared)
+        shebang::read(arg).ok().map(|(declared, _)| declared)
     };
     let Some(declared) = declared.filter(|declared| declared.any) else {
         // A script without a `#!` line may call any command, so it must not run on stale data.

@@ -388,8 +388,8 @@ fn stats(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 /// Replies: bytes, or null when the key does not exist. The size is exact, so SAMPLES has no effect.
 fn usage(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 3);
-    while let Some(word) = options.next() {
-        if !is(word, "samples") || options.integer()? < 0 {
+    while let Some(arg) = options.next() {
+        if !is(arg, "samples") || options.integer()? < 0 {
             return Err(CmdError::Syntax);
         }
     }
@@ -434,13 +434,13 @@ fn bytes_of(db: &Db, entry: Entry<'_>) -> usize {
     bytes
 }
 
-/// The capacity of the long string at the key `word`; see [`string::capacity`].
-pub(crate) fn string_capacity(ctx: &mut ServerCtx<'_>, word: &[u8]) -> Option<usize> {
+/// The capacity of the long string at the key `arg`; see [`string::capacity`].
+pub(crate) fn string_capacity(ctx: &mut ServerCtx<'_>, arg: &[u8]) -> Option<usize> {
     let conn = ctx.server.clients.get(ctx.conn);
     let touching = conn.is_none_or(|conn| !conn.session.flags.intersects(SessionFlags::NO_TOUCH));
     // This must not update the access time of the key.
     ctx.keyspace.set_touching(false);
-    let key = ctx.key(word);
+    let key = ctx.key(arg);
     let mut entry = ctx.keyspace.db(ctx.db).edit(&key);
     let room = entry.as_mut().and_then(string::capacity);
     ctx.keyspace.set_touching(touching);

@@ -177,7 +177,7 @@ impl PersistenceState {
         config: &mut Config,
         is_given: &dyn Fn(&str) -> bool,
     ) -> Result<(), (&'static str, String)> {
-        follow_backend(self.members, &self.disk, config, is_given)
+        follow_backend(self.backends, &self.disk, config, is_given)
     }
 
     /// The files to load at the start: those of the backend that the marker names, or else of the configured one.
@@ -191,7 +191,7 @@ impl PersistenceState {
             let marked = marker.read(&mut *self.disk.borrow_mut());
             let marked = marked.map_err(|error| error.to_string())?;
             if let Some(name) = marked.filter(|name| name != self.name()) {
-                let entry = find(self.members, &name).ok_or_else(|| {
+                let entry = find(self.backends, &name).ok_or_else(|| {
                     format!(
                         "the newest data are in the persistence backend '{name}', which this program does not \
                          have. To start with older data, remove {}",
@@ -205,7 +205,7 @@ impl PersistenceState {
                     self.selection.backend = entry.name.into();
                     note = Some(format!(
                         "The newest data are in the persistence backend {name}: loading them, and then switching to {}",
-                        selected(self.members, config).name
+                        selected(self.backends, config).name
                     ));
                 }
             }
@@ -220,7 +220,7 @@ impl PersistenceState {
     #[must_use]
     pub(crate) fn needs_switch(&self, config: &Config) -> bool {
         config.persistence.appendonly != self.keeps_log()
-            || selected(self.members, config).name != self.name()
+            || selected(self.backends, config).name != self.name()
     }
 
     /// Notes that the backend which `config` selects is in use.
@@ -248,7 +248,7 @@ impl PersistenceState {
         offset: u64,
         config: &Config,
     ) -> PersistResult<Option<PersistError>> {
-        let wanted = selected(self.members, config).name;
+        let wanted = selected(self.backends, config).name;
         let is_wanted =
             |it: &mut Transition| it.old.as_ref().is_some_and(|old| old.name() == wanted);
         if let Some(Transition {
@@ -349,7 +349,7 @@ impl PersistenceState {
             !self.is_rewriting(),
             "the new log would take over the base file of the old one"
         );
-        let entry = selected(self.members, config);
+        let entry = selected(self.backends, config);
         let mut next = (entry.open)(self.disk.clone(), &settings(config, self.pid));
         next.begin(offset, LogStart::Live, &rdb::empty_snapshot(now))?;
         Ok(next)

@@ -68,7 +68,7 @@ impl PersistenceState {
     /// The configured save points. Empty if persistence is not available.
     #[must_use]
     pub(crate) fn save_points<'c>(&self, config: &'c Config) -> &'c [SavePoint] {
-        if self.members.is_empty() {
+        if self.backends.is_empty() {
             return &[];
         }
         &config.persistence.save.0

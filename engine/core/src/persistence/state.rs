@@ -147,7 +147,7 @@ pub(crate) struct LoadProgress {
 /// The state of persistence.
 #[derive(Debug)]
 pub(crate) struct PersistenceState {
-    pub(super) members: &'static [PersistenceEntry],
+    pub(super) backends: &'static [PersistenceEntry],
     pub(super) disk: SharedDisk,
     pub(super) pid: u32,
     pub(super) store: Box<dyn Persistence>,
@@ -206,13 +206,13 @@ pub(crate) struct PersistenceState {
 }
 
 impl PersistenceState {
-    /// Creates the persistence state, with the backend that `config` selects from the list `members`. Makes
+    /// Creates the persistence state, with the backend that `config` selects from the list `backends`. Makes
     /// `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
     ///
     /// # Errors
     /// When `appendonly yes` asks for a log that the backend does not keep.
     pub(crate) fn new(
-        members: &'static [PersistenceEntry],
+        backends: &'static [PersistenceEntry],
         disk: SharedDisk,
         config: &mut Config,
         pid: u32,
@@ -220,10 +220,11 @@ impl PersistenceState {
         // `appendonly no` may be there only because it is the default.
         let wants_log = config.persistence.appendonly;
         let is_given = |directive: &str| wants_log && directive == "appendonly";
-        backend::follow_backend(members, &disk, config, &is_given).map_err(|(_, why)| why)?;
-        let store = (backend::selected(members, config).open)(disk.clone(), &settings(config, pid));
+        backend::follow_backend(backends, &disk, config, &is_given).map_err(|(_, why)| why)?;
+        let store =
+            (backend::selected(backends, config).open)(disk.clone(), &settings(config, pid));
         Ok(Self {
-            members,
+            backends,
             disk,
             pid,
             store,
@@ -385,7 +386,7 @@ impl PersistenceState {
         if self.keeps_log() {
             return self.store.find_files();
         }
-        let row = backend::built_in_log(self.members, config);
+        let row = backend::built_in_log(self.backends, config);
         (row.open)(self.disk.clone(), &settings(config, self.pid)).find_files()
     }
 

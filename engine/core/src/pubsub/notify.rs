@@ -91,6 +91,6 @@ fn record_expired_elements(ctx: &mut ServerCtx<'_>, removed: &ExpiredElements) {
         _ => b"SREM",
     };
     let elements = removed.elements.iter().map(|element| &**element);
-    let words: Vec<&[u8]> = [name, &removed.key].into_iter().chain(elements).collect();
-    propagation.record(removed.db, &words);
+    let argv: Vec<&[u8]> = [name, &removed.key].into_iter().chain(elements).collect();
+    propagation.record(removed.db, &argv);
 }

@@ -11,6 +11,11 @@ use dovetail_config::Config;
 use dovetail_seam::replication::ReplicationLink;
 
 impl Replication {
+    /// The replication ID.
+    pub(crate) const fn id(&self) -> ReplicationId {
+        self.history.id
+    }
+
     /// The last part of the replication stream. Its end is the replication offset.
     #[inline]
     pub(crate) const fn backlog(&self) -> &Backlog {
@@ -66,6 +71,11 @@ impl Replication {
     /// For CONFIG RESETSTAT.
     pub(crate) fn reset_stats(&mut self) {
         self.resyncs = ResyncCounts::default();
+    }
+
+    /// Ends the backoff of replicas whose full resyncs have exceeded the output limit, because a limit has changed.
+    pub(crate) fn forget_overruns(&mut self) {
+        self.overruns.clear();
     }
 
     /// Starts a new replication ID and forgets the previous one, so that replicas need a full resync.
@@ -183,10 +193,6 @@ impl Replication {
 /// What only tests look at.
 #[cfg(test)]
 impl Replication {
-    pub(crate) const fn id(&self) -> ReplicationId {
-        self.history.id
-    }
-
     pub(crate) const fn replicas_mut(&mut self) -> &mut Replicas {
         &mut self.replicas
     }

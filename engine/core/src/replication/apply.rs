@@ -239,14 +239,14 @@ fn apply_commands(
         let LogItem::Command { args, start, .. } = item else {
             continue;
         };
-        let word = args.get(0);
-        if word.eq_ignore_ascii_case(b"replconf") {
+        let arg = args.get(0);
+        if arg.eq_ignore_ascii_case(b"replconf") {
             if has_word(&args, 1, b"getack") {
                 stream.ack_requested_at = Some(start);
             }
-        } else if word.eq_ignore_ascii_case(b"multi") {
+        } else if arg.eq_ignore_ascii_case(b"multi") {
             stream.queue = Some((start, Vec::new()));
-        } else if word.eq_ignore_ascii_case(b"exec")
+        } else if arg.eq_ignore_ascii_case(b"exec")
             && let Some((start, queue)) = stream.queue.take()
         {
             apply_transaction(dispatcher, start, &queue)?;
@@ -486,7 +486,7 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     args.try_get(1).filter(|_| has_word(args, 0, b"eval"))
 }
 
-/// Whether the word at `index` is `word`, in upper or lower case.
-pub(crate) fn has_word(args: &Args<'_>, index: usize, word: &[u8]) -> bool {
-    (args.try_get(index)).is_some_and(|it| it.eq_ignore_ascii_case(word))
+/// Whether the word at `index` is `arg`, in upper or lower case.
+pub(crate) fn has_word(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
+    (args.try_get(index)).is_some_and(|it| it.eq_ignore_ascii_case(arg))
 }

@@ -182,12 +182,12 @@ fn replconf(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if args.len().is_multiple_of(2) {
         return Err(CmdError::Syntax);
     }
-    let words: Vec<&[u8]> = args.iter_from(1).collect();
+    let argv: Vec<&[u8]> = args.iter_from(1).collect();
     let (conn, now) = (ctx.conn, ctx.now.monotonic);
-    for pair in words.chunks(2) {
+    for pair in argv.chunks(2) {
         let (option, value) = (pair[0], pair[1]);
         if is(option, "ack") {
-            acknowledge(ctx, &words);
+            acknowledge(ctx, &argv);
             return Ok(());
         }
         if is(option, "getack") {
@@ -276,9 +276,9 @@ fn take_offer(ctx: &mut ServerCtx<'_>, position: &[u8]) -> Outcome {
 const ADDRESS_BYTES_MAX: usize = 255;
 
 /// Handles `REPLCONF ACK offset [FACK offset]`, with which a replica reports its replication offset.
-fn acknowledge(ctx: &mut ServerCtx<'_>, words: &[&[u8]]) {
+fn acknowledge(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) {
     let value = |name| {
-        let pair = words.chunks(2).find(|pair| is(pair[0], name));
+        let pair = argv.chunks(2).find(|pair| is(pair[0], name));
         pair.and_then(|pair| parse_u64(pair[1]))
     };
     if let Some(offset) = value("ack") {

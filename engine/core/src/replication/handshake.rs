@@ -119,9 +119,9 @@ impl Handshake {
         );
         self.send(Request::Ping, &[b"PING"], out);
         if !replica.auth_args.is_empty() {
-            let mut words: Vec<&[u8]> = vec![b"AUTH"];
-            words.extend(replica.auth_args.iter().map(Vec::as_slice));
-            self.send(Request::Auth, &words, out);
+            let mut argv: Vec<&[u8]> = vec![b"AUTH"];
+            argv.extend(replica.auth_args.iter().map(Vec::as_slice));
+            self.send(Request::Auth, &argv, out);
         }
         let port = replica.port.to_string();
         self.send_replconf(&[b"listening-port", port.as_bytes()], out);
@@ -132,8 +132,8 @@ impl Handshake {
         let modules: Vec<String> = modules.map(|name| format!("{MODULE_CAPA}{name}")).collect();
         let capabilities = ["eof", "psync2", "element-deadlines"].into_iter();
         let capabilities = capabilities.chain(modules.iter().map(String::as_str));
-        let words = capabilities.flat_map(|name| [b"capa".as_slice(), name.as_bytes()]);
-        self.send_replconf(&words.collect::<Vec<_>>(), out);
+        let argv = capabilities.flat_map(|name| [b"capa".as_slice(), name.as_bytes()]);
+        self.send_replconf(&argv.collect::<Vec<_>>(), out);
         self.send_replconf(&[b"version", replica.version.as_bytes()], out);
         if replica.wants_snapshot_only {
             self.send_replconf(&[b"rdb-only", b"1"], out);
@@ -185,9 +185,9 @@ impl Handshake {
         self.send(Request::Replconf, &words, out);
     }
 
-    fn send(&mut self, what: Request, words: &[&[u8]], out: &mut Vec<u8>) {
+    fn send(&mut self, what: Request, argv: &[&[u8]], out: &mut Vec<u8>) {
         self.requests.push_back(what);
-        command(out, words.iter().copied());
+        command(out, argv.iter().copied());
     }
 
     /// Parses the next line and removes it from `bytes`. Returns `None` if the line is incomplete.
@@ -280,9 +280,9 @@ impl Handshake {
             "the stream or a snapshot follows, and no reply to {:?}",
             self.requests
         );
-        let words: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        let argv: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
         let bad = || Step::Failed(format!("Unexpected reply to PSYNC from MASTER: '{shown}'"));
-        match words.as_slice() {
+        match argv.as_slice() {
             [b"+FULLRESYNC", id, offset] => match (ReplicationId::parse(id), parse_u64(offset)) {
                 (Some(id), Some(offset @ 0..=OFFSET_MAX)) => {
                     self.announced = Some((id, offset));

@@ -102,7 +102,7 @@ pub(crate) struct ResyncCounts {
 #[derive(Debug)]
 pub(crate) struct Replication {
     /// The replication ID of the stream.
-    pub(crate) history: History,
+    pub(super) history: History,
     /// The earlier replication IDs of the dataset.
     pub(super) ancestors: Ancestors,
     /// The last part of the stream.
@@ -152,7 +152,7 @@ pub(crate) struct Replication {
     /// Counts of resyncs, for INFO.
     pub(super) resyncs: ResyncCounts,
     /// The replicas whose last full resync has exceeded the output limit.
-    pub(crate) overruns: Overruns,
+    pub(super) overruns: Overruns,
     /// The earliest time for the next line in the server's log about a change that this replica has skipped.
     pub(super) next_skip_log: Micros,
     /// Replication links other than the stream to replicas, such as a log shared between the servers.

@@ -189,8 +189,8 @@ pub(super) fn prepare_run(
     if let Some(vm) = vm {
         let mut words = vm.buffers().words.borrow_mut();
         words.clear();
-        for word in args.iter_from(3) {
-            if !words.push(word) {
+        for arg in args.iter_from(3) {
+            if !words.push(arg) {
                 return refuse("ERR the request is too long");
             }
         }

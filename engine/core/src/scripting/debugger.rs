@@ -14,7 +14,7 @@ use crate::ctx::{Caller as _, ServerCtx};
 use crate::server_state::ServerState;
 use dovetail_base::{ConnId, Micros};
 use dovetail_lua::{KillReason, Resume, ScriptRun, Words};
-use dovetail_resp::{Args, LARGE_WORD_BYTES, Limits, Stop};
+use dovetail_resp::{Args, LARGE_ARG_BYTES, Limits, Stop};
 use dovetail_seam::host::DebugOutput;
 use dovetail_seam::log_event;
 
@@ -127,7 +127,7 @@ fn take_debugger_command(ctx: &mut ServerCtx<'_>, words: &mut Words) -> Result<b
         return Ok(false);
     };
     let limits = Limits {
-        word_bytes_max: LARGE_WORD_BYTES as u64 - 1,
+        word_bytes_max: LARGE_ARG_BYTES as u64 - 1,
         authenticated: true,
     };
     let Partial { bytes, parser, .. } = &mut *partial;

@@ -140,14 +140,14 @@ fn flush(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn list(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let (mut pattern, mut has_code) = (None, false);
     let mut words = args.iter_from(2);
-    while let Some(word) = words.next() {
-        if is(word, "withcode") && !has_code {
+    while let Some(arg) = words.next() {
+        if is(arg, "withcode") && !has_code {
             has_code = true;
-        } else if is(word, "libraryname") && pattern.is_none() {
+        } else if is(arg, "libraryname") && pattern.is_none() {
             let missing = "ERR library name argument was not given";
             pattern = Some(words.next().ok_or(missing)?);
         } else {
-            return Err(CmdError::quoting("ERR Unknown argument ", word, ""));
+            return Err(CmdError::quoting("ERR Unknown argument ", arg, ""));
         }
     }
     let budget = ctx.budget(args);

@@ -25,10 +25,10 @@ pub(crate) const SPECS: &[ServerSpec] = &[server_spec("shutdown", -1, shutdown)
 fn shutdown(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = ShutdownOptions::default();
     let mut abort = false;
-    for word in args.iter_from(1) {
-        match options.named(word) {
+    for arg in args.iter_from(1) {
+        match options.named(arg) {
             Some(option) => *option = true,
-            None if is(word, "abort") => abort = true,
+            None if is(arg, "abort") => abort = true,
             None => return Err(CmdError::Syntax),
         }
     }

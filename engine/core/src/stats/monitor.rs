@@ -86,9 +86,9 @@ fn monitor_line(ctx: &mut ServerCtx<'_>, args: &Args<'_>, origin: Option<&str>) 
         ip @ Endpoint::Ip(_) => ip.to_string(),
     };
     let mut line = format!("+{secs}.{micros:06} [{} {from}]", ctx.db.0);
-    for word in args.iter_from(0) {
+    for arg in args.iter_from(0) {
         line.push_str(" \"");
-        for byte in word {
+        for byte in arg {
             match byte {
                 b'\\' | b'"' => line.extend(['\\', char::from(*byte)]),
                 b'\n' => line.push_str("\\n"),

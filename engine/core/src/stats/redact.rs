@@ -25,7 +25,7 @@ pub(crate) fn redacted(row: &Row, args: &Args<'_>) -> Option<OwnedArgs> {
             args.get(index)
         }
     });
-    Some(OwnedArgs::from_words(&words.collect::<Vec<_>>()))
+    Some(OwnedArgs::from_argv(&words.collect::<Vec<_>>()))
 }
 
 /// Whether this argument of HELLO is the user or password that follows AUTH.
@@ -39,12 +39,12 @@ fn is_migrate_password(args: &Args<'_>, index: usize) -> bool {
     // All arguments after KEYS are keys, even if one is called "auth".
     let mut at = 6;
     while at < index {
-        let word = args.get(at);
-        let secrets = if is(word, "auth") {
+        let arg = args.get(at);
+        let secrets = if is(arg, "auth") {
             1
-        } else if is(word, "auth2") {
+        } else if is(arg, "auth2") {
             2
-        } else if is(word, "keys") {
+        } else if is(arg, "keys") {
             return false;
         } else {
             0
@@ -74,13 +74,13 @@ mod tests {
     use dovetail_commands::FAMILIES;
 
     fn shown(request: &str) -> Option<String> {
-        let words: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
-        let owned = OwnedArgs::from_words(&words);
+        let argv: Vec<&[u8]> = request.split(' ').map(str::as_bytes).collect();
+        let owned = OwnedArgs::from_argv(&argv);
         let table = CommandTable::new(SERVER_FAMILIES, FAMILIES, &[]);
         let id = table.resolve(&owned.args()).unwrap();
         let redacted = redacted(table.row(id), &owned.args())?;
-        let words: Vec<&[u8]> = redacted.args().iter_from(0).collect();
-        Some(String::from_utf8(words.join(&b' ')).unwrap())
+        let argv: Vec<&[u8]> = redacted.args().iter_from(0).collect();
+        Some(String::from_utf8(argv.join(&b' ')).unwrap())
     }
 
     #[test]

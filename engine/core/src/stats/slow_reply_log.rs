@@ -91,7 +91,7 @@ fn last_request(server: &ServerState, client: ConnId) -> Option<SlowEntry> {
         return None;
     }
     let name = &server.commands.row(command).full_name;
-    let words = OwnedArgs::from_words(&[name.as_bytes()]);
+    let words = OwnedArgs::from_argv(&[name.as_bytes()]);
     let request = LoggedRun {
         args: &words.args(),
         limits: EntryLimits::of(&server.config),

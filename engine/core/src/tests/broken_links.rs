@@ -12,7 +12,7 @@ use crate::replication::{FullResync, Stage};
 fn no_command_of_the_primary_blocks_or_ends_the_replica() {
     let (mut rig, client) = rig_with(&[]);
     let primary = follow_primary(&mut rig, client);
-    for words in [
+    for argv in [
         "GET",
         "REPLICAOF NO ONE",
         "FAILOVER FENCE 9",
@@ -31,8 +31,8 @@ fn no_command_of_the_primary_blocks_or_ends_the_replica() {
         "EVAL return 0",
         "CLIENT KILL TYPE master",
     ] {
-        let words: Vec<&[u8]> = words.split(' ').map(str::as_bytes).collect();
-        rig.send(primary, &wire(&words));
+        let argv: Vec<&[u8]> = argv.split(' ').map(str::as_bytes).collect();
+        rig.send(primary, &wire(&argv));
         rig.end_turn();
     }
     rig.advance_ms(10_000);

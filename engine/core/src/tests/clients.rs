@@ -377,9 +377,9 @@ fn a_command_on_many_expired_keys_announces_each_once() {
     }
     rig.end_turn();
     rig.millis += 5;
-    let words: Vec<&[u8]> = all.iter().map(String::as_bytes).collect();
+    let argv: Vec<&[u8]> = all.iter().map(String::as_bytes).collect();
     rig.received(one);
-    rig.send(one, &wire(&words));
+    rig.send(one, &wire(&argv));
     rig.end_turn();
     assert_eq!(rig.received(one), ":0\r\n");
     assert_eq!(rig.received(two).matches("pmessage").count(), 20_000);

@@ -62,8 +62,8 @@ fn restarted_replica(open: &str, answer: &[u8]) -> (Rig, usize, usize) {
 
 /// The primary sends a command. What it changes may be followed by the next turn.
 fn hear(rig: &mut Rig, primary: usize, command: &str) {
-    let words: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
-    rig.send(primary, &wire(&words));
+    let argv: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+    rig.send(primary, &wire(&argv));
     rig.end_turn();
     rig.end_turn();
 }
@@ -256,7 +256,7 @@ fn a_primary_tells_new_replicas_what_is_left_of_moves() {
     rig.advance_ms(1);
     stream.push_str(&rig.received(replica));
     let moves = format!("CLUSTER SYNCSLOTS MOVES MIGRATING {B} {}", id(2));
-    let words: Vec<&[u8]> = moves.split(' ').map(str::as_bytes).collect();
-    let moves = String::from_utf8(wire(&words)).unwrap();
+    let argv: Vec<&[u8]> = moves.split(' ').map(str::as_bytes).collect();
+    let moves = String::from_utf8(wire(&argv)).unwrap();
     assert_eq!(stream, format!("+CONTINUE {history}\r\n{moves}"));
 }

@@ -225,7 +225,7 @@ fn a_command_of_the_log_does_not_wait() {
     let (mut rig, _) = rig();
     let conn = Conn::internal(LOADER, rig.now().monotonic);
     rig.engine.server.clients.add_detached(conn);
-    let request = OwnedArgs::from_words(&[b"BITOP", b"OR", b"d", b"a", b"b"]);
+    let request = OwnedArgs::from_argv(&[b"BITOP", b"OR", b"d", b"a", b"b"]);
     let mut replies = ReplyBuf::new();
     let mut dispatcher = rig.engine.server.dispatcher(LOADER, &mut replies);
     let command = dispatcher.ctx.commands.resolve(&request.args()).unwrap();

@@ -2,7 +2,7 @@
 
 use super::{Rig, parts_with, wire};
 use dovetail_base::rng::Rng;
-use dovetail_resp::LARGE_WORD_BYTES;
+use dovetail_resp::LARGE_ARG_BYTES;
 
 /// If they did not wait, the commands after a blocking one would run before it.
 #[test]
@@ -53,7 +53,7 @@ fn a_large_argument_of_a_paused_request_is_kept() {
     let mut rig = Rig::new();
     let (one, two) = (rig.connect(), rig.connect());
     rig.run(two, &["CLIENT PAUSE 1000 WRITE"]);
-    let value = vec![b'v'; LARGE_WORD_BYTES * 2];
+    let value = vec![b'v'; LARGE_ARG_BYTES * 2];
     let bytes = [
         wire(&[b"SET", b"k", &value]),
         wire(&[b"STRLEN", b"k"]),
@@ -77,7 +77,7 @@ fn a_large_argument_of_a_paused_request_is_kept() {
 fn large_arguments_can_be_queued_in_a_transaction() {
     let mut rig = Rig::new();
     let one = rig.connect();
-    let value = vec![b'v'; LARGE_WORD_BYTES + 1];
+    let value = vec![b'v'; LARGE_ARG_BYTES + 1];
     let bytes = [
         wire(&[b"MULTI"]),
         wire(&[b"MSET", b"a", &value, b"b", &value, b"c", b"small"]),
@@ -184,7 +184,7 @@ fn some_request(rng: &mut Rng, bytes: &mut Vec<u8>) {
     let key = [&b"a"[..], b"b", b"c"][below(rng, 3)];
     let number = below(rng, 30).to_string();
     let value = match rng.below(60) {
-        0 => vec![b'L'; LARGE_WORD_BYTES + below(rng, 5000)],
+        0 => vec![b'L'; LARGE_ARG_BYTES + below(rng, 5000)],
         1..20 => number.clone().into_bytes(),
         _ => (0..below(rng, 40))
             .map(|_| b"x\"' \r\n*$1"[below(rng, 9)])

@@ -12,8 +12,8 @@ use dovetail_config::Rename;
 
 /// Sends a command as the primary, and ends the turn.
 fn change(rig: &mut Rig, primary: usize, line: &str) {
-    let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-    rig.send(primary, &wire(&words));
+    let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+    rig.send(primary, &wire(&argv));
     rig.end_turn();
 }
 
@@ -146,8 +146,8 @@ fn a_transaction_with_a_failing_command_is_neither_acknowledged_nor_counted() {
     rig.received(primary);
     let lines = ["MULTI", "SET a x", "INCR a", "EXEC", "REPLCONF GETACK *"];
     for line in lines {
-        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
-        rig.send(primary, &wire(&words));
+        let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        rig.send(primary, &wire(&argv));
     }
     rig.end_turn();
     assert!(rig.is_closed(primary));

@@ -29,8 +29,8 @@ impl<'a> TrackingOptions<'a> {
     fn parse(ctx: &ServerCtx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 3);
-        while let Some(word) = options.next() {
-            if is(word, "redirect") && options.left() > 0 {
+        while let Some(arg) = options.next() {
+            if is(arg, "redirect") && options.left() > 0 {
                 if request.redirect.is_some() {
                     return refuse("ERR A client can only redirect to a single other client");
                 }
@@ -38,15 +38,15 @@ impl<'a> TrackingOptions<'a> {
                 let known = id.filter(|id| ctx.server.clients.find(*id).is_some());
                 let missing = "ERR The client ID you want redirect to does not exist";
                 request.redirect = Some(known.ok_or(missing)?);
-            } else if is(word, "prefix") {
+            } else if is(arg, "prefix") {
                 request.prefixes.push(options.value()?);
-            } else if is(word, "bcast") {
+            } else if is(arg, "bcast") {
                 request.broadcast = true;
-            } else if is(word, "optin") {
+            } else if is(arg, "optin") {
                 request.opt_in = true;
-            } else if is(word, "optout") {
+            } else if is(arg, "optout") {
                 request.opt_out = true;
-            } else if is(word, "noloop") {
+            } else if is(arg, "noloop") {
                 request.no_loop = true;
             } else {
                 return Err(CmdError::Syntax);

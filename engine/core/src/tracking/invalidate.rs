@@ -47,9 +47,9 @@ pub(crate) fn begin_tracked_request(ctx: &mut ServerCtx<'_>, command: Option<Com
 pub(crate) fn prefetch_read_key(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     let first_key = usize::from(ctx.commands.row(command).first_key);
     if first_key > 0
-        && let Some(word) = args.try_get(first_key)
+        && let Some(arg) = args.try_get(first_key)
     {
-        let key = ctx.key(word);
+        let key = ctx.key(arg);
         ctx.server.tracking.read_keys.prefetch(ctx.db, &key);
     }
 }
@@ -93,8 +93,8 @@ pub(crate) fn note_read_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: 
     }
 }
 
-fn note_read_key(ctx: &mut ServerCtx<'_>, word: &[u8]) {
-    let key = ctx.key(word);
+fn note_read_key(ctx: &mut ServerCtx<'_>, arg: &[u8]) {
+    let key = ctx.key(arg);
     let (conn, db) = (ctx.conn, ctx.db);
     ctx.server.tracking.note_read(conn, db, &key);
     // Remove up to two keys for the one added, so that the table shrinks after `tracking-table-max-keys` was
@@ -309,7 +309,7 @@ fn write_message(reply: &mut Reply<'_>, keys: Option<&[ChangedKey<'_>]>) {
 
 /// Whether a command reads keys that the request does not list: those that SORT finds through BY and GET.
 fn reads_unnamed_keys(spec: &CommandInfo, args: &Args<'_>) -> bool {
-    let is_pattern = |word: &[u8]| is(word, "by") || is(word, "get");
+    let is_pattern = |arg: &[u8]| is(arg, "by") || is(arg, "get");
     let mut keys = spec.keys.iter();
     keys.any(|keys| keys.find == Find::Unknown) && args.iter_from(2).any(is_pattern)
 }

@@ -132,14 +132,14 @@ fn has_valid_conditions(args: &Args<'_>) -> bool {
 /// Whether all conditions of EXEC hold; they must be valid. As in SET, a missing key differs from every string.
 fn conditions_hold(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<bool, CmdError> {
     let mut options = Options::from(args, 1);
-    while let Some(word) = options.next() {
+    while let Some(arg) = options.next() {
         let key = ctx.key(options.value()?);
         let entry = ctx.keyspace.peek_db(ctx.db).find(&key);
-        let holds = if is(word, "nx") || is(word, "xx") {
-            entry.is_some() == is(word, "xx")
+        let holds = if is(arg, "nx") || is(arg, "xx") {
+            entry.is_some() == is(arg, "xx")
         } else {
             let (text, value) = (entry.map(text_of).transpose()?, options.value()?);
-            text.is_some_and(|text| text.as_bytes() == value) == is(word, "ifeq")
+            text.is_some_and(|text| text.as_bytes() == value) == is(arg, "ifeq")
         };
         if !holds {
             return Ok(false);
@@ -174,15 +174,15 @@ fn watch(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.session().multi.is_some() {
         return refuse("ERR WATCH inside MULTI is not allowed");
     }
-    for word in args.iter_from(1) {
+    for arg in args.iter_from(1) {
         let (db, conn) = (ctx.db, ctx.conn);
-        let key = ctx.key(word);
+        let key = ctx.key(arg);
         if let Some(was_there) = ctx.keyspace.watch(db, &key, conn) {
             let session = ctx.session();
-            session.watched_bytes += word.len();
+            session.watched_bytes += arg.len();
             session.watched.push(Watched {
                 db,
-                key: word.into(),
+                key: arg.into(),
                 was_there,
             });
         }

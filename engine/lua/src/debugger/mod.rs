@@ -485,9 +485,9 @@ fn frames(lua: &Lua) -> Vec<Frame> {
 }
 
 /// The number at the start of a word, or 0.
-fn leading_number(word: &[u8]) -> i64 {
-    let digits = word.strip_prefix(b"-").unwrap_or(word);
-    let sign = if digits.len() < word.len() { -1 } else { 1 };
+fn leading_number(arg: &[u8]) -> i64 {
+    let digits = arg.strip_prefix(b"-").unwrap_or(arg);
+    let sign = if digits.len() < arg.len() { -1 } else { 1 };
     let digits = digits.iter().map_while(|it| char::from(*it).to_digit(10));
     sign * digits.fold(0_i64, |sum, it| {
         sum.saturating_mul(10).saturating_add(it.into())

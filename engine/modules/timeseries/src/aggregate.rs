@@ -48,9 +48,9 @@ impl Aggregator {
     ];
 
     /// Finds an aggregator by its name, ignoring case.
-    pub(crate) fn parse(word: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(arg: &[u8]) -> Option<Self> {
         let mut all = Self::ALL.into_iter();
-        all.find(|it| it.name().as_bytes().eq_ignore_ascii_case(word))
+        all.find(|it| it.name().as_bytes().eq_ignore_ascii_case(arg))
     }
 
     /// The name in lower case.

@@ -10,30 +10,30 @@ const PLAIN_WHOLE_MAX: u64 = 1 << 52;
 
 /// Parses the value of a sample: `nan`, or a finite number in the syntax of JSON. As in Redis, whatever follows the
 /// number is ignored.
-pub(crate) fn parse_value(word: &[u8]) -> Option<f64> {
-    if word.eq_ignore_ascii_case(b"nan") {
+pub(crate) fn parse_value(arg: &[u8]) -> Option<f64> {
+    if arg.eq_ignore_ascii_case(b"nan") {
         return Some(f64::NAN);
     }
     let end_of_digits = |start: usize| {
-        let digits = word
+        let digits = arg
             .get(start..)?
             .iter()
             .take_while(|it| it.is_ascii_digit());
         Some(start + digits.count()).filter(|end| *end > start)
     };
-    let start = usize::from(word.first() == Some(&b'-'));
+    let start = usize::from(arg.first() == Some(&b'-'));
     let mut end = end_of_digits(start)?;
-    if word[start] == b'0' && end > start + 1 {
+    if arg[start] == b'0' && end > start + 1 {
         return None;
     }
-    if word.get(end) == Some(&b'.') {
+    if arg.get(end) == Some(&b'.') {
         end = end_of_digits(end + 1)?;
     }
-    if let Some(b'e' | b'E') = word.get(end) {
-        let has_sign = matches!(word.get(end + 1), Some(b'+' | b'-'));
+    if let Some(b'e' | b'E') = arg.get(end) {
+        let has_sign = matches!(arg.get(end + 1), Some(b'+' | b'-'));
         end = end_of_digits(end + 1 + usize::from(has_sign))?;
     }
-    let value: f64 = std::str::from_utf8(&word[..end]).ok()?.parse().ok()?;
+    let value: f64 = std::str::from_utf8(&arg[..end]).ok()?.parse().ok()?;
     value.is_finite().then_some(value)
 }
 

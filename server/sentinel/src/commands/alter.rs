@@ -171,18 +171,18 @@ fn get_options(watcher: &Watcher, call: &mut Call<'_>) -> Outcome {
 fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
     let mut options = watcher.state.options.clone();
     let mut log_level = watcher.state.host.log_level();
-    let words: Vec<&[u8]> = call.args.iter_from(3).collect();
-    let refuse = |what: &str, word: &[u8]| {
-        let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(word));
+    let argv: Vec<&[u8]> = call.args.iter_from(3).collect();
+    let refuse = |what: &str, arg: &[u8]| {
+        let line = format!("{what} argument '{}' to SENTINEL CONFIG SET", text(arg));
         Err(error(line))
     };
-    for (at, pair) in words.chunks(2).enumerate() {
-        let mut earlier = words.chunks(2).take(at);
+    for (at, pair) in argv.chunks(2).enumerate() {
+        let mut earlier = argv.chunks(2).take(at);
         if earlier.any(|other| other[0].eq_ignore_ascii_case(pair[0])) {
             return refuse("Duplicate", pair[0]);
         }
     }
-    for pair in words.chunks(2) {
+    for pair in argv.chunks(2) {
         let name = text(pair[0]).to_ascii_lowercase();
         let is_valid = match name.as_str() {
             LOGLEVEL => Choice::from_word(pair[1])
@@ -204,8 +204,8 @@ fn set_options(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
 }
 
 pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
-    let words: Vec<&[u8]> = call.args.iter_from(2).collect();
-    if words.is_empty() {
+    let argv: Vec<&[u8]> = call.args.iter_from(2).collect();
+    if argv.is_empty() {
         let rows = watcher.state.timers.rows();
         call.reply.map(rows.len());
         for (name, span) in rows {
@@ -216,7 +216,7 @@ pub(super) fn debug(watcher: &mut Watcher, call: &mut Call<'_>) -> Outcome {
         return Ok(());
     }
     let mut timers = watcher.state.timers;
-    for pair in words.chunks(2) {
+    for pair in argv.chunks(2) {
         let name = text(pair[0]);
         let mut rows = timers.rows().into_iter();
         let row = rows.find(|(known, _)| known.eq_ignore_ascii_case(&name));

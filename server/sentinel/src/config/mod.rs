@@ -85,16 +85,16 @@ pub struct Config {
 }
 
 /// Whether a word can be the id of a sentinel.
-pub(crate) fn is_id(word: &[u8]) -> bool {
-    !word.is_empty() && word.len() <= ID_DIGITS && word.iter().all(u8::is_ascii_alphanumeric)
+pub(crate) fn is_id(arg: &[u8]) -> bool {
+    !arg.is_empty() && arg.len() <= ID_DIGITS && arg.iter().all(u8::is_ascii_alphanumeric)
 }
 
 /// Checks the name of a primary. It must not contain characters that separate the fields of hello messages or of the
 /// configuration file.
-pub(crate) fn read_name(word: &[u8]) -> Result<String, ErrorText> {
+pub(crate) fn read_name(arg: &[u8]) -> Result<String, ErrorText> {
     let fits = |byte: &u8| byte.is_ascii_graphic() && !b",\"'\\".contains(byte);
-    if word.iter().all(fits) && !word.is_empty() {
-        Ok(text(word))
+    if arg.iter().all(fits) && !arg.is_empty() {
+        Ok(text(arg))
     } else {
         Err("A master's name has neither spaces nor commas nor quotes.")
     }
@@ -108,11 +108,11 @@ fn is_option(directive: &str) -> bool {
 }
 
 /// A word of a command or of the file as text.
-pub(crate) fn text(word: &[u8]) -> String {
-    String::from_utf8_lossy(word).into_owned()
+pub(crate) fn text(arg: &[u8]) -> String {
+    String::from_utf8_lossy(arg).into_owned()
 }
 
 /// A word of a command or of the file as a number.
-pub(crate) fn number<T: FromStr>(word: &[u8]) -> Option<T> {
-    str::from_utf8(word).ok()?.parse().ok()
+pub(crate) fn number<T: FromStr>(arg: &[u8]) -> Option<T> {
+    str::from_utf8(arg).ok()?.parse().ok()
 }

@@ -73,14 +73,14 @@ impl Config {
         pass: Pass,
         is_script: &mut dyn FnMut(&str) -> bool,
     ) -> Result<(), ErrorText> {
-        let words = split(line).map_err(|_| "Unbalanced quotes in configuration line")?;
-        let words: Vec<&[u8]> = words.iter().skip(1).map(Vec::as_slice).collect();
-        let (directive, words) = words.split_first().ok_or(UNKNOWN)?;
+        let argv = split(line).map_err(|_| "Unbalanced quotes in configuration line")?;
+        let argv: Vec<&[u8]> = argv.iter().skip(1).map(Vec::as_slice).collect();
+        let (directive, argv) = argv.split_first().ok_or(UNKNOWN)?;
         let directive = text(directive).to_ascii_lowercase();
         match (pass, is_option(&directive), directive == "monitor") {
-            (Pass::Options, true, _) => self.read_option(&directive, words),
-            (Pass::Monitor, _, true) => self.read_monitor(words),
-            (Pass::Rest, false, false) => self.read_of_primary(&directive, words, is_script),
+            (Pass::Options, true, _) => self.read_option(&directive, argv),
+            (Pass::Monitor, _, true) => self.read_monitor(argv),
+            (Pass::Rest, false, false) => self.read_of_primary(&directive, argv, is_script),
             _ => Ok(()),
         }
     }
@@ -94,8 +94,8 @@ impl Config {
         self.epoch = epochs.fold(self.epoch, u64::max);
     }
 
-    fn read_option(&mut self, directive: &str, words: &[&[u8]]) -> Result<(), ErrorText> {
-        let [word] = words else { return Err(UNKNOWN) };
+    fn read_option(&mut self, directive: &str, argv: &[&[u8]]) -> Result<(), ErrorText> {
+        let [word] = argv else { return Err(UNKNOWN) };
         match directive {
             "myid" if word.len() == ID_DIGITS && is_id(word) => self.id = Some(text(word)),
             "myid" => return Err("Malformed Sentinel id in myid option."),
@@ -105,8 +105,8 @@ impl Config {
         Ok(())
     }
 
-    fn read_monitor(&mut self, words: &[&[u8]]) -> Result<(), ErrorText> {
-        let [name, host, port, quorum] = words else {
+    fn read_monitor(&mut self, argv: &[&[u8]]) -> Result<(), ErrorText> {
+        let [name, host, port, quorum] = argv else {
             return Err(UNKNOWN);
         };
         let name = read_name(name)?;
@@ -126,7 +126,7 @@ impl Config {
     fn read_of_primary(
         &mut self,
         directive: &str,
-        words: &[&[u8]],
+        argv: &[&[u8]],
         is_script: &mut dyn FnMut(&str) -> bool,
     ) -> Result<(), ErrorText> {
         let expected = match directive {
@@ -137,7 +137,7 @@ impl Config {
             "quorum" => return Err(UNKNOWN),
             _ => value_words(directive).ok_or(UNKNOWN)?,
         };
-        let Some((name, values)) = words.split_first().filter(|(_, v)| v.len() == expected) else {
+        let Some((name, values)) = argv.split_first().filter(|(_, v)| v.len() == expected) else {
             return Err(UNKNOWN);
         };
         let mut primaries = self.watched.iter_mut();
@@ -166,22 +166,22 @@ impl Config {
 
 impl Options {
     /// Sets an option from SENTINEL CONFIG SET or from a line of the file.
-    pub(crate) fn set(&mut self, name: &str, word: &[u8]) -> Result<(), ErrorText> {
+    pub(crate) fn set(&mut self, name: &str, arg: &[u8]) -> Result<(), ErrorText> {
         match name {
-            "announce-ip" if word.is_empty() => self.announce_ip = None,
+            "announce-ip" if arg.is_empty() => self.announce_ip = None,
             "announce-ip" => {
-                let host = read_host(word).ok_or("Invalid address in announce-ip option.")?;
+                let host = read_host(arg).ok_or("Invalid address in announce-ip option.")?;
                 self.announce_ip = Some(host);
             }
             "announce-port" => {
-                let port: u16 = number(word).ok_or("Invalid port in announce-port option.")?;
+                let port: u16 = number(arg).ok_or("Invalid port in announce-port option.")?;
                 self.announce_port = Some(port).filter(|port| *port > 0);
             }
-            "resolve-hostnames" => self.resolve_hostnames = yes_or_no(word, RESOLVE)?,
-            "announce-hostnames" => self.announce_hostnames = yes_or_no(word, ANNOUNCE)?,
-            "deny-scripts-reconfig" => self.allow_scripts_reconfig = !yes_or_no(word, DENY)?,
-            "sentinel-user" => self.peer_user = word.to_vec(),
-            "sentinel-pass" => self.peer_password = word.to_vec(),
+            "resolve-hostnames" => self.resolve_hostnames = yes_or_no(arg, RESOLVE)?,
+            "announce-hostnames" => self.announce_hostnames = yes_or_no(arg, ANNOUNCE)?,
+            "deny-scripts-reconfig" => self.allow_scripts_reconfig = !yes_or_no(arg, DENY)?,
+            "sentinel-user" => self.peer_user = arg.to_vec(),
+            "sentinel-pass" => self.peer_password = arg.to_vec(),
             _ => return Err(UNKNOWN),
         }
         Ok(())
@@ -192,17 +192,17 @@ const RESOLVE: ErrorText = "Please specify yes or no for the resolve-hostnames o
 const ANNOUNCE: ErrorText = "Please specify yes or no for the announce-hostnames option.";
 const DENY: ErrorText = "Please specify yes or no for the deny-scripts-reconfig options.";
 
-fn yes_or_no(word: &[u8], why: ErrorText) -> Result<bool, ErrorText> {
-    match word {
-        _ if word.eq_ignore_ascii_case(b"yes") => Ok(true),
-        _ if word.eq_ignore_ascii_case(b"no") => Ok(false),
+fn yes_or_no(arg: &[u8], why: ErrorText) -> Result<bool, ErrorText> {
+    match arg {
+        _ if arg.eq_ignore_ascii_case(b"yes") => Ok(true),
+        _ if arg.eq_ignore_ascii_case(b"no") => Ok(false),
         _ => Err(why),
     }
 }
 
 /// Parses an epoch. A malformed one is an error: if it were read as 0, this sentinel could vote twice.
-fn read_epoch(word: &[u8]) -> Result<u64, ErrorText> {
-    number(word).ok_or("An epoch must be a number.")
+fn read_epoch(arg: &[u8]) -> Result<u64, ErrorText> {
+    number(arg).ok_or("An epoch must be a number.")
 }
 
 #[cfg(test)]

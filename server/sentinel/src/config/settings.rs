@@ -75,18 +75,18 @@ impl Settings {
     }
 
     /// Parses the quorum of a newly monitored primary, and returns the default settings with that quorum.
-    pub(crate) fn with_quorum(word: &[u8], timers: &Timers) -> Result<Self, ErrorText> {
-        Ok(Self::new(count(word).ok_or(QUORUM)?, timers))
+    pub(crate) fn with_quorum(arg: &[u8], timers: &Timers) -> Result<Self, ErrorText> {
+        Ok(Self::new(count(arg).ok_or(QUORUM)?, timers))
     }
 
-    /// Sets the option `name`, which is in lower case. [`value_words`] says how many `words` it takes.
-    pub(crate) fn set(&mut self, name: &str, words: &[&[u8]]) -> Result<(), ErrorText> {
+    /// Sets the option `name`, which is in lower case. [`value_words`] says how many `argv` it takes.
+    pub(crate) fn set(&mut self, name: &str, argv: &[&[u8]]) -> Result<(), ErrorText> {
         debug_assert_eq!(
-            Some(words.len()),
+            Some(argv.len()),
             value_words(name),
             "the caller checks the number"
         );
-        let word = words[0];
+        let word = argv[0];
         let positive_span = || span(word).filter(|span| span.0 > 0).ok_or(SPAN);
         match name {
             "down-after-milliseconds" => self.down_after = positive_span()?,
@@ -100,7 +100,7 @@ impl Settings {
             "master-reboot-down-after-period" | "primary-reboot-down-after-period" => {
                 self.reboot_down_after = span(word).ok_or(SPAN)?;
             }
-            "rename-command" => self.rename(word, words[1])?,
+            "rename-command" => self.rename(word, argv[1])?,
             _ => return Err(UNKNOWN),
         }
         Ok(())
@@ -146,7 +146,7 @@ impl Settings {
     }
 
     fn rename(&mut self, from: &[u8], to: &[u8]) -> Result<(), ErrorText> {
-        let is_plain = |word: &[u8]| !word.is_empty() && word.iter().all(u8::is_ascii_graphic);
+        let is_plain = |arg: &[u8]| !arg.is_empty() && arg.iter().all(u8::is_ascii_graphic);
         if !is_plain(from) || !is_plain(to) {
             return Err("A command's name has no spaces.");
         }
@@ -161,18 +161,18 @@ impl Settings {
 }
 
 /// Parses a number from 1 to 2^31-1.
-fn count(word: &[u8]) -> Option<u32> {
-    number(word).filter(|count| (1..=i32::MAX.unsigned_abs()).contains(count))
+fn count(arg: &[u8]) -> Option<u32> {
+    number(arg).filter(|count| (1..=i32::MAX.unsigned_abs()).contains(count))
 }
 
 /// Parses a number of milliseconds. Like Redis, accepts only values that fit into 32 bits.
-pub(crate) fn span(word: &[u8]) -> Option<Micros> {
-    number::<u32>(word).map(|millis| Micros::from_millis(millis.into()))
+pub(crate) fn span(arg: &[u8]) -> Option<Micros> {
+    number::<u32>(arg).map(|millis| Micros::from_millis(millis.into()))
 }
 
 /// Parses the path of a script. An empty word gives `None`, which removes the script.
-fn path(word: &[u8]) -> Result<Option<String>, ErrorText> {
-    let path = str::from_utf8(word).map_err(|_| "A script's name must be readable text.")?;
+fn path(arg: &[u8]) -> Result<Option<String>, ErrorText> {
+    let path = str::from_utf8(arg).map_err(|_| "A script's name must be readable text.")?;
     Ok((!path.is_empty()).then(|| path.to_owned()))
 }
 
@@ -184,9 +184,9 @@ mod tests {
         Settings::new(2, &Timers::default())
     }
 
-    fn set(settings: &mut Settings, name: &str, words: &[&str]) -> Result<(), ErrorText> {
-        let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-        settings.set(&name.to_ascii_lowercase(), &words)
+    fn set(settings: &mut Settings, name: &str, argv: &[&str]) -> Result<(), ErrorText> {
+        let argv: Vec<&[u8]> = argv.iter().map(|word| word.as_bytes()).collect();
+        settings.set(&name.to_ascii_lowercase(), &argv)
     }
 
     #[test]
@@ -203,9 +203,9 @@ mod tests {
         set(&mut some, "rename-command", &["CONFIG", "x1"]).unwrap();
         let mut again = settings();
         for (name, line) in some.lines() {
-            let words = dovetail_config::text::split(&line).unwrap();
-            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-            again.set(name, &words).unwrap();
+            let argv = dovetail_config::text::split(&line).unwrap();
+            let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+            again.set(name, &argv).unwrap();
         }
         assert_eq!(again, some);
         assert_eq!(again.name_of("CONFIG"), "x1");

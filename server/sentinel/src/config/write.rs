@@ -62,7 +62,7 @@ fn key_of(line: &[u8]) -> Vec<Vec<u8>> {
 fn lines(state: &Config) -> Vec<Vec<u8>> {
     let mut texts = Vec::new();
     let mut add =
-        |words: &[&[u8]]| texts.push([b"sentinel".as_slice(), &words.join(&b' ')].join(&b' '));
+        |argv: &[&[u8]]| texts.push([b"sentinel".as_slice(), &argv.join(&b' ')].join(&b' '));
     if let Some(id) = &state.id {
         add(&[b"myid", id.as_bytes()]);
     }

@@ -551,7 +551,7 @@ impl RecoveryRun {
             } => {
                 if contains(found, b"This change is in memory, but not in the AOF yet") {
                     // It counts as a change, but not as one that the server has acknowledged.
-                    return if is_done {
+                    return if *is_done {
                         Ok(())
                     } else {
                         Err(format!("client {client} gets {shown} for a refused write"))

@@ -226,8 +226,8 @@ fn digest_all(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 
 fn digest_value(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let mut digests = Vec::new();
-    for word in args.iter_from(2) {
-        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(word));
+    for arg in args.iter_from(2) {
+        let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.key(arg));
         let digest = entry.map(|entry| with_value(ctx.keyspace, entry, digest::of_value));
         digests.push(digest.transpose()?.unwrap_or_default());
     }
@@ -299,8 +299,8 @@ fn populate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn replicate(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
-    ctx.propagation.force_for_replicas(&words);
+    let argv: Vec<&[u8]> = args.iter_from(2).collect();
+    ctx.propagation.force_for_replicas(&argv);
     ctx.reply.ok();
     Ok(())
 }
@@ -358,8 +358,8 @@ const PATTERN_BYTES: usize = 32;
 const PATTERN_LETTERS: &[u8] = b"**?[]^-\\ab";
 
 /// Parses the argument of a DEBUG switch: any integer except 0 means on.
-fn is_on(word: &[u8]) -> bool {
-    parse_i64(word).is_some_and(|number| number != 0)
+fn is_on(arg: &[u8]) -> bool {
+    parse_i64(arg).is_some_and(|number| number != 0)
 }
 
 #[cfg(test)]

@@ -44,8 +44,8 @@ const TYPES: &[(&str, Writer)] = &[
 ];
 
 pub(super) fn protocol(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let word = args.get(2);
-    let Some((name, write)) = TYPES.iter().find(|(name, _)| is(word, name)) else {
+    let arg = args.get(2);
+    let Some((name, write)) = TYPES.iter().find(|(name, _)| is(arg, name)) else {
         let names: Vec<&str> = TYPES.iter().map(|(name, _)| *name).collect();
         return Err(CmdError::text(format!(
             "ERR Wrong protocol type name. Please use one of the following: {}",

@@ -68,13 +68,13 @@ impl<'a> Filter<'a> {
         } else {
             "ERR Invalid client ID"
         };
-        let client_id = |word| parse_as::<u64>(word).filter(|id| *id > 0).ok_or(bad_id);
-        while let Some(word) = options.next() {
-            let (name, negated) = match word {
+        let client_id = |arg| parse_as::<u64>(arg).filter(|id| *id > 0).ok_or(bad_id);
+        while let Some(arg) = options.next() {
+            let (name, negated) = match arg {
                 [b'n' | b'N', b'o' | b'O', b't' | b'T', b'-', rest @ ..] => (rest, true),
-                _ => (word, false),
+                _ => (arg, false),
             };
-            if is(word, "skipme") {
+            if is(arg, "skipme") {
                 let answer = choice(options.value()?, &[("yes", true), ("no", false)]);
                 skip_me = answer.ok_or(CmdError::Syntax)?;
             } else if is(name, "id") {

@@ -8,8 +8,8 @@ use dovetail_command::options::{choice, is};
 use dovetail_command::{CmdError, Outcome, refuse};
 use dovetail_resp::Args;
 
-fn switch(word: &[u8]) -> Result<bool, CmdError> {
-    choice(word, &[("on", true), ("off", false)]).ok_or(CmdError::Syntax)
+fn switch(arg: &[u8]) -> Result<bool, CmdError> {
+    choice(arg, &[("on", true), ("off", false)]).ok_or(CmdError::Syntax)
 }
 
 pub(super) fn capa(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {

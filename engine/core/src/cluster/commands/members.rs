@@ -21,9 +21,9 @@ pub(super) fn bump_epoch(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
 }
 
 pub(super) fn count_failure_reports(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
-    let word = args.get(2);
-    let reports = bus(ctx)?.count_failure_reports(node_id(word)?);
-    let unknown = || CmdError::quoting("ERR Unknown node ", word, "");
+    let arg = args.get(2);
+    let reports = bus(ctx)?.count_failure_reports(node_id(arg)?);
+    let unknown = || CmdError::quoting("ERR Unknown node ", arg, "");
     ctx.reply.count(reports.ok_or_else(unknown)?);
     Ok(())
 }
@@ -54,9 +54,9 @@ pub(super) fn meet(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return Err(ctx.usage_error(args));
     }
     let number = |index: usize, what: &str| {
-        let word = args.get(index);
+        let arg = args.get(index);
         let text = format!("ERR Invalid {what} port specified: ");
-        parse_i64(word).ok_or_else(|| CmdError::quoting(&text, word, ""))
+        parse_i64(arg).ok_or_else(|| CmdError::quoting(&text, arg, ""))
     };
     let port = number(3, "base")?;
     let bus_port = match args.len() {

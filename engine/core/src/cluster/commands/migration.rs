@@ -72,8 +72,8 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
 /// Whether word `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
 /// `SLOTSRANGE`.
 pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
-    let word = args.try_get(at);
-    word.is_some_and(|word| is(word.strip_suffix(b"\0").unwrap_or(word), wanted))
+    let arg = args.try_get(at);
+    arg.is_some_and(|arg| is(arg.strip_suffix(b"\0").unwrap_or(arg), wanted))
 }
 
 pub(super) fn migrate_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {

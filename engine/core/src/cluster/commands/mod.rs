@@ -317,13 +317,13 @@ fn finish(ctx: &mut ServerCtx<'_>, result: Result<(), Refused>) -> Outcome {
     Ok(())
 }
 
-fn node_id(word: &[u8]) -> Result<NodeId, CmdError> {
-    let id = NodeId::parse(word);
-    id.ok_or_else(|| CmdError::quoting("ERR Unknown node ", word, ""))
+fn node_id(arg: &[u8]) -> Result<NodeId, CmdError> {
+    let id = NodeId::parse(arg);
+    id.ok_or_else(|| CmdError::quoting("ERR Unknown node ", arg, ""))
 }
 
-fn slot(word: &[u8]) -> Result<u16, CmdError> {
-    let slot = parse_i64(word).and_then(valid_slot);
+fn slot(arg: &[u8]) -> Result<u16, CmdError> {
+    let slot = parse_i64(arg).and_then(valid_slot);
     Ok(slot.ok_or("ERR Invalid or out of range slot")?)
 }
 

@@ -25,8 +25,8 @@ struct Place<'a> {
 }
 
 impl<'a> Place<'a> {
-    fn parse(word: &'a [u8]) -> Option<Self> {
-        let (node, rest) = std::str::from_utf8(word).ok()?.split_once("-{")?;
+    fn parse(arg: &'a [u8]) -> Option<Self> {
+        let (node, rest) = std::str::from_utf8(arg).ok()?.split_once("-{")?;
         let (tag, position) = rest.rsplit_once("}-")?;
         let is_whole = !node.contains('-') && !tag.is_empty() && !tag.contains('}');
         let position = position.parse().ok().filter(|_| is_whole)?;

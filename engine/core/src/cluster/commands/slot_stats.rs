@@ -83,12 +83,12 @@ fn read_order(args: &Args<'_>) -> Result<(usize, bool), CmdError> {
         "ERR Limit has to lie in between 1 and 16384 (maximum number of slots).";
     let (mut limit, mut is_ascending, all) = (None, None, usize::from(SLOTS));
     let mut options = Options::from(args, 4);
-    while let Some(word) = options.next() {
-        let is_repeated = if is(word, "limit") {
+    while let Some(arg) = options.next() {
+        let is_repeated = if is(arg, "limit") {
             let number = parse_positive(options.value()?).filter(|number| *number <= all);
             limit.replace(number.ok_or(WRONG_LIMIT)?).is_some()
-        } else if is(word, "asc") || is(word, "desc") {
-            is_ascending.replace(is(word, "asc")).is_some()
+        } else if is(arg, "asc") || is(arg, "desc") {
+            is_ascending.replace(is(arg, "asc")).is_some()
         } else {
             return Err(CmdError::Syntax);
         };

@@ -159,8 +159,8 @@ impl Export {
     }
 
     /// Adds a message of `CLUSTER SYNCSLOTS` to the queue.
-    pub(super) fn send(&mut self, word: &[u8]) {
-        write_sync(&mut self.queue, &[word]);
+    pub(super) fn send(&mut self, arg: &[u8]) {
+        write_sync(&mut self.queue, &[arg]);
     }
 
     /// How many bytes of keys may be added to the queue now. The budget grows with the queued changes, so that the

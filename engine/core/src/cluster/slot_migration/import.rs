@@ -380,9 +380,9 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
     Ok(())
 }
 
-fn answer_source(server: &mut ServerState, conn: ConnId, word: &[u8]) {
+fn answer_source(server: &mut ServerState, conn: ConnId, arg: &[u8]) {
     let mut bytes = Vec::new();
-    write_sync(&mut bytes, &[word]);
+    write_sync(&mut bytes, &[arg]);
     server.append_output(conn, &bytes);
 }
 

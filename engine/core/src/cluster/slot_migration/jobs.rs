@@ -71,9 +71,9 @@ fn note_copied_slots(server: &mut ServerState, mut copied: SlotSet) {
 }
 
 /// Writes `CLUSTER SYNCSLOTS` with these words.
-pub(super) fn write_sync(out: &mut Vec<u8>, words: &[&[u8]]) {
+pub(super) fn write_sync(out: &mut Vec<u8>, argv: &[&[u8]]) {
     let name: [&[u8]; 2] = [b"CLUSTER", b"SYNCSLOTS"];
-    command(out, [&name, words].concat());
+    command(out, [&name, argv].concat());
 }
 
 /// The first and the last slot of each range, as words of a command.

@@ -34,9 +34,9 @@ impl Imports {
     }
 }
 
-fn tell_replicas(server: &mut ServerState, words: &[&[u8]]) {
+fn tell_replicas(server: &mut ServerState, argv: &[&[u8]]) {
     if server.replication.streams() {
-        write_sync(server.replication.for_replicas_only(), words);
+        write_sync(server.replication.for_replicas_only(), argv);
     }
 }
 
@@ -68,10 +68,10 @@ fn announce_former_moves(server: &mut ServerState) {
     let Some(bus) = server.cluster.as_deref() else {
         return;
     };
-    let mut words = vec![b"MOVES".to_vec()];
+    let mut argv = vec![b"MOVES".to_vec()];
     for open in bus.open_slots() {
         let (slot, other) = (open.slot.to_string(), open.other.digits());
-        words.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
+        argv.extend([open_word(&open).to_vec(), slot.into_bytes(), other.to_vec()]);
     }
     let migrations = &server.migrations;
     let left: [(&[u8], _); 2] = [
@@ -81,12 +81,12 @@ fn announce_former_moves(server: &mut ServerState) {
     for (word, slots) in left {
         for (first, last) in slots.ranges() {
             let range = [first, last].map(|slot| slot.to_string().into_bytes());
-            words.push(word.to_vec());
-            words.extend(range);
+            argv.push(word.to_vec());
+            argv.extend(range);
         }
     }
-    let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
-    tell_replicas(server, &words);
+    let argv: Vec<&[u8]> = argv.iter().map(Vec::as_slice).collect();
+    tell_replicas(server, &argv);
 }
 
 /// Tells the replicas which slots move key by key. If a replica replaces this node, it must redirect clients to the

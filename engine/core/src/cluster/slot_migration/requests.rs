@@ -121,8 +121,8 @@ fn send_slot_request(server: &mut ServerState, name: NodeId, ticket: ConnectTick
         return;
     };
     write_login(output.tail(), &server_login(&server.config));
-    let mut words: Vec<&[u8]> = vec![b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE"];
-    words.extend(ranges.iter().map(String::as_bytes));
-    words.extend([b"NODE".as_slice(), &target]);
-    command(output.tail(), words);
+    let mut argv: Vec<&[u8]> = vec![b"CLUSTER", b"MIGRATESLOTS", b"SLOTSRANGE"];
+    argv.extend(ranges.iter().map(String::as_bytes));
+    argv.extend([b"NODE".as_slice(), &target]);
+    command(output.tail(), argv);
 }

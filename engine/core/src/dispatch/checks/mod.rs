@@ -378,32 +378,32 @@ fn leaves_primary(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>) -> b
     }
     let replication = &ctx.server.replication;
     let (fence, primary) = (replication.fence(), replication.primary());
-    let word = |index| args.try_get(index).unwrap_or_default();
+    let arg = |index| args.try_get(index).unwrap_or_default();
     match spec.name {
         "replicaof" | "slaveof" | "failover" if ctx.server.cluster.is_some() => false,
-        "replicaof" | "slaveof" => match parse_u64(word(2)).map(u16::try_from) {
+        "replicaof" | "slaveof" => match parse_u64(arg(2)).map(u16::try_from) {
             Some(Ok(port)) => {
                 let is_same = primary.is_some_and(|it| {
-                    it.port == port && it.host.as_bytes().eq_ignore_ascii_case(word(1))
+                    it.port == port && it.host.as_bytes().eq_ignore_ascii_case(arg(1))
                 });
                 !is_same || fence.is_active
             }
-            _ => is(word(1), "no") && is(word(2), "one"),
+            _ => is(arg(1), "no") && is(arg(2), "one"),
         },
-        "failover" if args.len() == 3 && is(word(1), "fence") => {
-            parse_u64(word(2)).is_some_and(|epoch| epoch >= fence.epoch)
+        "failover" if args.len() == 3 && is(arg(1), "fence") => {
+            parse_u64(arg(2)).is_some_and(|epoch| epoch >= fence.epoch)
         }
-        "failover" => is(word(1), "abort") && replication.failover() != FailoverPhase::None,
+        "failover" => is(arg(1), "abort") && replication.failover() != FailoverPhase::None,
         "psync" => {
-            is(word(3), "failover")
-                && ReplicationId::parse(word(1)) == Some(replication.history.id)
+            is(arg(3), "failover")
+                && ReplicationId::parse(arg(1)) == Some(replication.id())
                 && !fence.is_active
         }
         "shutdown" => {
             let mut options = ShutdownOptions::default();
-            for word in args.iter_from(1) {
+            for arg in args.iter_from(1) {
                 // ABORT is no such option.
-                let Some(option) = options.named(word) else {
+                let Some(option) = options.named(arg) else {
                     return false;
                 };
                 *option = true;
@@ -553,8 +553,8 @@ fn changes_computed_string(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<
     let changes = |command, args: &Args<'_>| {
         let spec = ctx.commands.row(command).spec;
         let flags = effective_flags(ctx, command, args);
-        let is_used = |word: usize| {
-            let key = ctx.keyspace.key(args.get(word));
+        let is_used = |index: usize| {
+            let key = ctx.keyspace.key(args.get(index));
             computation.reads(ctx.db, key.hash)
         };
         flags.intersects(Flags::WRITE.union(Flags::MAY_REPLICATE))

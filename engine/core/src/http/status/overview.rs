@@ -199,7 +199,7 @@ fn slow_log(view: &View<'_, '_>, json: &mut JsonText) {
 /// The name of a logged command, with its subcommand if it has one.
 fn command_name<'c>(ctx: &'c ServerCtx<'_>, entry: &SlowEntry) -> &'c str {
     let words: Vec<&[u8]> = entry.words.iter().take(2).map(|word| &**word).collect();
-    let command = ctx.commands.resolve(&OwnedArgs::from_words(&words).args());
+    let command = ctx.commands.resolve(&OwnedArgs::from_argv(&words).args());
     command.map_or("unknown", |id| &ctx.commands.row(id).full_name)
 }
 

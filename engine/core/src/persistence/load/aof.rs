@@ -163,12 +163,12 @@ fn replay_some(
         let LogItem::Command { args, start, .. } = item else {
             continue;
         };
-        let word = args.get(0);
-        if word.eq_ignore_ascii_case(b"multi") {
+        let arg = args.get(0);
+        if arg.eq_ignore_ascii_case(b"multi") {
             part.queue = Some(Vec::new());
             continue;
         }
-        if word.eq_ignore_ascii_case(b"exec")
+        if arg.eq_ignore_ascii_case(b"exec")
             && let Some(queue) = part.queue.take()
         {
             for (command, args, start) in queue {
@@ -177,8 +177,8 @@ fn replay_some(
             continue;
         }
         let Ok(command) = find_command(&dispatcher.ctx, &args) else {
-            let why = unknown_command(word, name, start);
-            let module = opaque::module_of_command(dispatcher.ctx.commands.modules(), word);
+            let why = unknown_command(arg, name, start);
+            let module = opaque::module_of_command(dispatcher.ctx.commands.modules(), arg);
             return Err(match module {
                 Some(module) => format!("{why}: it needs {module}; {}", opaque::LOG_ADVICE),
                 None => why,
@@ -288,7 +288,7 @@ fn bad(name: &str, error: &LogError) -> String {
     )
 }
 
-fn unknown_command(word: &[u8], name: &str, at: u64) -> String {
-    let word = shown(word);
-    format!("Unknown command '{word}' reading the append only file {name} at byte {at}")
+fn unknown_command(arg: &[u8], name: &str, at: u64) -> String {
+    let arg = shown(arg);
+    format!("Unknown command '{arg}' reading the append only file {name} at byte {at}")
 }

@@ -23,20 +23,20 @@ struct FailoverRequest {
 impl FailoverRequest {
     fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
         let (mut request, mut options) = (Self::default(), Options::from(args, 1));
-        while let Some(word) = options.next() {
-            if is(word, "to") && request.target.is_none() && options.left() >= 2 {
+        while let Some(arg) = options.next() {
+            if is(arg, "to") && request.target.is_none() && options.left() >= 2 {
                 let host = String::from_utf8_lossy(options.value()?).into_owned();
                 let port = u16::try_from(options.integer()?).map_err(|_| CmdError::NotInteger)?;
                 request.target = Some((host, port));
-            } else if is(word, "timeout") && request.timeout.is_none() {
+            } else if is(arg, "timeout") && request.timeout.is_none() {
                 let millis = u64::try_from(options.integer()?).unwrap_or(0);
                 if millis == 0 {
                     return refuse("ERR FAILOVER timeout must be greater than 0");
                 }
                 request.timeout = Some(Micros::from_millis(millis));
-            } else if is(word, "force") && !request.is_forced {
+            } else if is(arg, "force") && !request.is_forced {
                 request.is_forced = true;
-            } else if is(word, "abort") && args.len() == 2 {
+            } else if is(arg, "abort") && args.len() == 2 {
                 request.is_abort = true;
             } else {
                 return Err(CmdError::Syntax);

@@ -62,20 +62,20 @@ fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR METRICS parameter is required");
     }
     let mut options = metrics(&mut words)?;
-    while let Some(word) = words.next() {
+    while let Some(arg) = words.next() {
         let mut number = |most: u64, refusal: &'static str| {
             let number = parse_as(words.value()?).filter(|number| (1..=most).contains(number));
             number.ok_or(CmdError::fixed(refusal))
         };
-        if is(word, "count") {
+        if is(arg, "count") {
             let count = number(COUNT_MAX, "ERR COUNT must be between 1 and 64")?;
             options.count = usize::try_from(count).unwrap_or(COUNT);
-        } else if is(word, "duration") {
+        } else if is(arg, "duration") {
             let refusal = "ERR DURATION must be between 1 and 1000000";
             options.duration = Some(Micros::from_secs(number(DURATION_MAX, refusal)?));
-        } else if is(word, "sample") {
+        } else if is(arg, "sample") {
             options.sample_ratio = number(SAMPLE_MAX, "ERR SAMPLE ratio must be positive")?;
-        } else if is(word, "slots") && words.left() > 0 {
+        } else if is(arg, "slots") && words.left() > 0 {
             return refuse("ERR SLOTS parameter cannot be used in non-cluster mode");
         } else {
             return Err(CmdError::Syntax);
@@ -92,15 +92,15 @@ fn start(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Parses the option METRICS of HOTKEYS START: a count, followed by CPU, NET or both. The other options get their
 /// defaults.
-fn metrics(words: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
-    let count = parse_positive(words.value()?).filter(|count| *count <= 2);
+fn metrics(options: &mut Options<'_>) -> Result<SessionOptions, CmdError> {
+    let count = parse_positive(options.value()?).filter(|count| *count <= 2);
     let count = count.ok_or("ERR METRICS count must be > 0 and <= 2")?;
-    if words.left() < count {
+    if options.left() < count {
         return refuse("ERR METRICS count does not match number of metric types provided");
     }
     let (mut cpu, mut net) = (false, false);
     for _ in 0..count {
-        let word = words.value()?;
+        let word = options.value()?;
         let (metric, twice) = if is(word, "cpu") {
             (&mut cpu, "ERR METRICS CPU defined more than once!")
         } else if is(word, "net") {

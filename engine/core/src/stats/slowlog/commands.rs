@@ -150,20 +150,20 @@ fn optional_count(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<usize, CmdErro
 }
 
 /// Parses the number of entries; -1 means all.
-fn count(word: &[u8]) -> Result<usize, CmdError> {
+fn count(arg: &[u8]) -> Result<usize, CmdError> {
     let text = "ERR count should be greater than or equal to -1";
-    match word {
+    match arg {
         b"-1" => Ok(usize::MAX),
-        _ => Ok(parse_as(word).ok_or(text)?),
+        _ => Ok(parse_as(arg).ok_or(text)?),
     }
 }
 
-/// Returns the log that `word`, the type argument of COMMANDLOG, selects.
-fn log<'o>(stats: &'o mut Stats, word: &[u8]) -> Result<&'o mut SlowLog, CmdError> {
-    match word {
-        word if is(word, "slow") => Ok(&mut stats.slowlog),
-        word if is(word, "large-request") => Ok(&mut stats.large_requests),
-        word if is(word, "large-reply") => Ok(&mut stats.large_replies),
+/// Returns the log that `arg`, the type argument of COMMANDLOG, selects.
+fn log<'o>(stats: &'o mut Stats, arg: &[u8]) -> Result<&'o mut SlowLog, CmdError> {
+    match arg {
+        arg if is(arg, "slow") => Ok(&mut stats.slowlog),
+        arg if is(arg, "large-request") => Ok(&mut stats.large_requests),
+        arg if is(arg, "large-reply") => Ok(&mut stats.large_replies),
         _ => refuse("ERR type should be one of the following: slow, large-request, large-reply"),
     }
 }

@@ -189,12 +189,12 @@ fn cut_words(args: &Args<'_>, limits: EntryLimits) -> Vec<Box<[u8]>> {
     words
 }
 
-fn cut_word(word: &[u8], most: usize) -> Box<[u8]> {
-    if word.len() <= most {
-        return word.into();
+fn cut_word(arg: &[u8], most: usize) -> Box<[u8]> {
+    if arg.len() <= most {
+        return arg.into();
     }
-    let mut cut = word[..most].to_vec();
-    cut.extend_from_slice(format!("... ({} more bytes)", word.len() - most).as_bytes());
+    let mut cut = arg[..most].to_vec();
+    cut.extend_from_slice(format!("... ({} more bytes)", arg.len() - most).as_bytes());
     cut.into()
 }
 
@@ -203,8 +203,8 @@ mod tests {
     use super::*;
     use dovetail_resp::OwnedArgs;
 
-    fn add(log: &mut SlowLog, words: &[&[u8]]) {
-        let owned = OwnedArgs::from_words(words);
+    fn add(log: &mut SlowLog, argv: &[&[u8]]) {
+        let owned = OwnedArgs::from_argv(argv);
         let notable = LoggedRun {
             args: &owned.args(),
             limits: EntryLimits::of(&Config::default()),

@@ -22,21 +22,21 @@ pub(super) fn path_word<'a>(args: &Args<'a>) -> &'a [u8] {
     args.try_get(2).unwrap_or(DEFAULT_PATH)
 }
 
-/// Returns true if the path `word`, which need not be valid, is of the legacy dialect.
-pub(super) fn is_legacy(word: &[u8]) -> bool {
-    !matches!(word, [b'$'] | [b'$', b'.' | b'[', ..])
+/// Returns true if the path `arg`, which need not be valid, is of the legacy dialect.
+pub(super) fn is_legacy(arg: &[u8]) -> bool {
+    !matches!(arg, [b'$'] | [b'$', b'.' | b'[', ..])
 }
 
-pub(super) fn utf8(word: &[u8]) -> Result<&str, CmdError> {
-    str::from_utf8(word).map_err(|_| NOT_UTF8)
+pub(super) fn utf8(arg: &[u8]) -> Result<&str, CmdError> {
+    str::from_utf8(arg).map_err(|_| NOT_UTF8)
 }
 
-pub(super) fn parse_path(word: &[u8]) -> Result<Path<'_>, CmdError> {
-    Ok(Path::parse(utf8(word)?)?)
+pub(super) fn parse_path(arg: &[u8]) -> Result<Path<'_>, CmdError> {
+    Ok(Path::parse(utf8(arg)?)?)
 }
 
-pub(super) fn parse_index(word: &[u8]) -> Result<i64, CmdError> {
-    parse_i64(word).ok_or(NOT_INTEGER)
+pub(super) fn parse_index(arg: &[u8]) -> Result<i64, CmdError> {
+    parse_i64(arg).ok_or(NOT_INTEGER)
 }
 
 /// Returns the position for `index` in an array of `len` elements, or `None` if it is before the first one. A
@@ -59,8 +59,8 @@ pub(super) fn depth_max(ctx: &Ctx<'_>) -> usize {
 }
 
 /// Parses an argument as JSON. The reply for invalid JSON begins with `code`: some commands have none.
-pub(super) fn parse_json(ctx: &Ctx<'_>, word: &[u8], code: &str) -> Result<Parsed, CmdError> {
-    let parsed = text::parse(utf8(word)?, depth_max(ctx));
+pub(super) fn parse_json(ctx: &Ctx<'_>, arg: &[u8], code: &str) -> Result<Parsed, CmdError> {
+    let parsed = text::parse(utf8(arg)?, depth_max(ctx));
     parsed.map_err(|error| CmdError::text(format!("{code}{error}")))
 }
 

@@ -36,8 +36,8 @@ pub(super) fn arrinsert(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, index: Option<i64>) -> Outcome {
     let (first, event) = index.map_or((3, "json.arrappend"), |_| (4, "json.arrinsert"));
     let (mut elements, mut depth) = (Vec::new(), 0);
-    for word in args.iter_from(first) {
-        let value = parse_json(ctx, word, "")?;
+    for arg in args.iter_from(first) {
+        let value = parse_json(ctx, arg, "")?;
         elements.extend_from_slice(&value.bytes);
         depth = depth.max(value.depth);
     }

@@ -93,15 +93,15 @@ pub(super) struct Targets<'a> {
 }
 
 impl<'a> Targets<'a> {
-    /// Finds the matches of the path `word` in the document at `key`.
+    /// Finds the matches of the path `arg` in the document at `key`.
     pub(super) fn find(
         ctx: &'a Ctx<'_>,
         args: &Args<'_>,
         key: &Key<'_>,
-        word: &[u8],
+        arg: &[u8],
     ) -> Result<Self, CmdError> {
         let root = peek(ctx, key)?.ok_or(NO_KEY)?;
-        let path = parse_path(word)?;
+        let path = parse_path(arg)?;
         let budget = budget_of(ctx, args);
         Ok(Self {
             matches: locate(&path, root, &budget)?,

@@ -35,15 +35,15 @@ impl<'a> GetRequest<'a> {
     fn read(ctx: &Ctx<'_>, args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);
-        while let Some(word) = options.next() {
+        while let Some(arg) = options.next() {
             let mut value = || options.next().ok_or_else(|| ctx.arity_error());
-            if is(word, "indent") {
+            if is(arg, "indent") {
                 request.style.indent = utf8(value()?)?.as_bytes();
-            } else if is(word, "newline") {
+            } else if is(arg, "newline") {
                 request.style.newline = utf8(value()?)?.as_bytes();
-            } else if is(word, "space") {
+            } else if is(arg, "space") {
                 request.style.space = utf8(value()?)?.as_bytes();
-            } else if is(word, "format") {
+            } else if is(arg, "format") {
                 if !ctx.reply.is_resp3() {
                     return Err(FORMAT_NEEDS_RESP3);
                 }
@@ -51,10 +51,10 @@ impl<'a> GetRequest<'a> {
                     format if is(format, "string") => None,
                     format => Some(expanded_format(format)?),
                 };
-            } else if !is(word, "noescape") {
+            } else if !is(arg, "noescape") {
                 match request.first_path {
-                    None => request.first_path = Some(word),
-                    Some(_) => request.more_paths.push(word),
+                    None => request.first_path = Some(arg),
+                    Some(_) => request.more_paths.push(arg),
                 }
             }
         }

@@ -238,11 +238,11 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(error("ERR unknown subcommand - try `JSON.DEBUG HELP`"));
     }
     let key = ctx.key(args.try_get(2).ok_or_else(|| ctx.arity_error())?);
-    let word = args.try_get(3).unwrap_or(DEFAULT_PATH);
+    let arg = args.try_get(3).unwrap_or(DEFAULT_PATH);
     let budget = budget_of(ctx, args);
     read(ctx, &key, &mut |root, reply| {
         let mut answer = |values: &[ValueRef<'_>]| {
-            match (is_legacy(word), values) {
+            match (is_legacy(arg), values) {
                 (false, _) => reply_each(reply, values, &|reply, it| reply.count(it.memory())),
                 (true, [first, ..]) => reply.count(first.memory()),
                 (true, []) if root.is_some() => return Err(NO_PATH),
@@ -251,7 +251,7 @@ pub(super) fn debug(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
             Ok(())
         };
         match root {
-            Some(root) => with_matches(&parse_path(word)?, root, &budget, &mut answer),
+            Some(root) => with_matches(&parse_path(arg)?, root, &budget, &mut answer),
             None => answer(&[]),
         }
     })

@@ -85,12 +85,12 @@ fn reply_done(ctx: &mut Ctx<'_>, is_done: bool) -> Outcome {
 fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narrow>), CmdError> {
     let (mut condition, mut narrow) = (Condition::Always, None);
     let mut options = Options::from(args, 4);
-    while let Some(word) = options.next() {
-        if is(word, "nx") && condition == Condition::Always {
+    while let Some(arg) = options.next() {
+        if is(arg, "nx") && condition == Condition::Always {
             condition = Condition::IfMissing;
-        } else if is(word, "xx") && condition == Condition::Always {
+        } else if is(arg, "xx") && condition == Condition::Always {
             condition = Condition::IfExists;
-        } else if is(word, "fpha") {
+        } else if is(arg, "fpha") {
             narrow = match options.next().ok_or_else(|| ctx.arity_error())? {
                 name if is(name, "bf16") => Some(Narrow::BF16),
                 name if is(name, "fp16") => Some(Narrow::F16),
@@ -99,15 +99,15 @@ fn set_options(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<(Condition, Option<Narr
                 _ => return Err(error("ERR invalid FPHA type")),
             };
         } else {
-            format_option(ctx, word, &mut options)?;
+            format_option(ctx, arg, &mut options)?;
         }
     }
     Ok((condition, narrow))
 }
 
-/// Checks that `word` is the option FORMAT, and that the next argument says that the value is JSON text.
-fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outcome {
-    if !is(word, "format") {
+/// Checks that `arg` is the option FORMAT, and that the next argument says that the value is JSON text.
+fn format_option(ctx: &Ctx<'_>, arg: &[u8], options: &mut Options<'_>) -> Outcome {
+    if !is(arg, "format") {
         return Err(CmdError::Syntax);
     }
     match options.next().ok_or_else(|| ctx.arity_error())? {
@@ -116,22 +116,22 @@ fn format_option(ctx: &Ctx<'_>, word: &[u8], options: &mut Options<'_>) -> Outco
     }
 }
 
-/// Plans to store `value` at the path `word` of the document `root`, which is `None` if the key does not exist.
+/// Plans to store `value` at the path `arg` of the document `root`, which is `None` if the key does not exist.
 fn plan_set<'v>(
     ctx: &Ctx<'_>,
     budget: &PathBudget,
     root: Option<ValueRef<'_>>,
-    word: &[u8],
+    arg: &[u8],
     value: &'v Parsed,
     condition: Condition,
 ) -> Result<Write<'v>, CmdError> {
     let Some(root) = root else {
         return match condition {
             Condition::IfExists => Ok(Write::Nothing),
-            _ => create(word, value),
+            _ => create(arg, value),
         };
     };
-    let path = parse_path(word)?;
+    let path = parse_path(arg)?;
     if path.is_root() && condition != Condition::IfMissing {
         return Ok(Write::Whole(&value.bytes));
     }
@@ -151,8 +151,8 @@ fn plan_set<'v>(
 }
 
 /// Plans to create a key. A new key accepts only the path of the root.
-fn create<'v>(word: &[u8], value: &'v Parsed) -> Result<Write<'v>, CmdError> {
-    match word {
+fn create<'v>(arg: &[u8], value: &'v Parsed) -> Result<Write<'v>, CmdError> {
+    match arg {
         b"$" | b"." => Ok(Write::Whole(&value.bytes)),
         _ => Err(NOT_AT_ROOT),
     }
@@ -257,12 +257,12 @@ fn rehearse(
         budget.reserve(root, 2 * root.memory())?;
         let mut copy = Document::new(&root.to_packed());
         for (at, value) in writes {
-            let word = args.get(at + 1);
+            let arg = args.get(at + 1);
             match plan_set(
                 ctx,
                 budget,
                 Some(copy.root()),
-                word,
+                arg,
                 value,
                 Condition::Always,
             ) {
@@ -285,17 +285,17 @@ fn rehearse(
 /// Replies: OK, or null if the parent of the path is missing.
 pub(super) fn merge(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     let mut options = Options::from(args, 4);
-    while let Some(word) = options.next() {
-        format_option(ctx, word, &mut options)?;
+    while let Some(arg) = options.next() {
+        format_option(ctx, arg, &mut options)?;
     }
-    let (key, word) = (ctx.key(args.get(1)), args.get(2));
+    let (key, arg) = (ctx.key(args.get(1)), args.get(2));
     let root = peek(ctx, &key)?;
     let value = parse_json(ctx, args.get(3), "")?;
     let patch = Patch::new(&value.bytes);
     let write = match root {
-        None => create(word, &value)?,
+        None => create(arg, &value)?,
         Some(root) => {
-            let path = parse_path(word)?;
+            let path = parse_path(arg)?;
             let budget = budget_of(ctx, args);
             let matches = locate(&path, root, &budget)?;
             check_growth(ctx, &budget, root, matches.len(), patch::cost(&value.bytes))?;

@@ -73,7 +73,7 @@ impl Server {
 
     /// Does what the handlers of the commands in a rewritten AOF do.
     fn run(&mut self, words: &[&[u8]]) {
-        let (catalog, args) = (&mut self.catalog, OwnedArgs::from_words(words));
+        let (catalog, args) = (&mut self.catalog, OwnedArgs::from_argv(words));
         let from = |first| Options::from(&args.args(), first);
         let present = || catalog.resolve(words[1]).unwrap().borrow().schema().clone();
         let schema = match words[0] {

@@ -26,7 +26,7 @@ const PARAMETERS: &[(&[u8], &[u8])] = &[
 ];
 
 fn schema() -> Schema {
-    let words = OwnedArgs::from_words(&SCHEMA.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let words = OwnedArgs::from_argv(&SCHEMA.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     let members = Members {
         seed: 0,
         types: dovetail_indexes::INDEXES.to_vec(),

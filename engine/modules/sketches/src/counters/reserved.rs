@@ -97,16 +97,16 @@ pub(crate) fn store(
     ctx.reply.ok();
 }
 
-/// Parses `word` as an integer above 0. Anything else gives the error text `invalid`.
-pub(crate) fn positive(word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
-    let number = parse_i64(word).filter(|number| *number > 0);
+/// Parses `arg` as an integer above 0. Anything else gives the error text `invalid`.
+pub(crate) fn positive(arg: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
+    let number = parse_i64(arg).filter(|number| *number > 0);
     Ok(number.ok_or(CmdError::fixed(invalid))?.cast_unsigned())
 }
 
-/// Parses `word` as the number of rows of a table, like [`positive`]. Clients get at most [`DEPTH_MAX`] rows; the AOF
+/// Parses `arg` as the number of rows of a table, like [`positive`]. Clients get at most [`DEPTH_MAX`] rows; the AOF
 /// and the primary get any number.
-pub(crate) fn depth(ctx: &Ctx<'_>, word: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
-    let depth = positive(word, invalid)?;
+pub(crate) fn depth(ctx: &Ctx<'_>, arg: &[u8], invalid: &'static str) -> Result<u64, CmdError> {
+    let depth = positive(arg, invalid)?;
     if depth > DEPTH_MAX && !ctx.replays_records() {
         return Err(CmdError::text(format!(
             "{invalid}, the maximum is {DEPTH_MAX}"

@@ -28,7 +28,7 @@ pub(super) fn load<T: ModuleValue>(
 pub(super) fn rebuild<F: Filter>(filter: &F) -> (F, usize) {
     let mut commands = Vec::new();
     let mut collect =
-        |words: &[&[u8]]| commands.push((parse_i64(words[2]).unwrap(), words[3].to_vec()));
+        |argv: &[&[u8]]| commands.push((parse_i64(argv[2]).unwrap(), argv[3].to_vec()));
     let mut from = Position::START;
     while let Rebuilt::Until(next) = filter.commands(b"k", from, &mut collect) {
         from = next;

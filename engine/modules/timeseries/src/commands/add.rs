@@ -35,11 +35,11 @@ struct Added {
 }
 
 /// Parses the timestamp of a new sample; `*` is the present time.
-fn parse_sample_time(ctx: &Ctx<'_>, word: &[u8]) -> Result<u64, CmdError> {
-    if word == b"*" {
+fn parse_sample_time(ctx: &Ctx<'_>, arg: &[u8]) -> Result<u64, CmdError> {
+    if arg == b"*" {
         return Ok(ctx.now.unix_ms());
     }
-    let time = parse_i64(word).ok_or_else(|| error("invalid timestamp"))?;
+    let time = parse_i64(arg).ok_or_else(|| error("invalid timestamp"))?;
     u64::try_from(time).map_err(|_| error("invalid timestamp, must be a nonnegative integer"))
 }
 
@@ -241,11 +241,11 @@ fn propagate_samples(ctx: &mut Ctx<'_>, args: &Args<'_>, samples: &[(usize, Adde
         }
     } else if !samples.is_empty() {
         let times: Vec<_> = samples.iter().map(|it| Digits::of_u64(it.1.time)).collect();
-        let mut words: Vec<&[u8]> = vec![b"TS.MADD"];
+        let mut argv: Vec<&[u8]> = vec![b"TS.MADD"];
         for (&(at, _), time) in samples.iter().zip(&times) {
-            words.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
+            argv.extend([args.get(at), time.as_bytes(), args.get(at + 2)]);
         }
-        ctx.propagate_as(&words);
+        ctx.propagate_as(&argv);
     }
 }
 

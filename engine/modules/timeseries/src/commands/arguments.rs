@@ -48,8 +48,8 @@ pub(super) fn integer_at(words: Words<'_>, index: usize) -> Option<i64> {
 }
 
 /// Parses a timestamp: an integer of at least 0.
-pub(super) fn parse_time(word: &[u8]) -> Option<u64> {
-    u64::try_from(parse_i64(word)?).ok()
+pub(super) fn parse_time(arg: &[u8]) -> Option<u64> {
+    u64::try_from(parse_i64(arg)?).ok()
 }
 
 /// Parses the two ends of a range of time. `-` and `+` stand for the earliest and the latest time.

@@ -44,8 +44,8 @@ impl<'w> Shown<'w> {
             None => return Ok(Self::Selected(&[])),
             Some(rest) => rest,
         };
-        let is_keyword = |word: &[u8]| AFTER_SELECTED_LABELS.iter().any(|it| is(word, it));
-        match rest.iter().take_while(|word| !is_keyword(word)).count() {
+        let is_keyword = |arg: &[u8]| AFTER_SELECTED_LABELS.iter().any(|it| is(arg, it));
+        match rest.iter().take_while(|arg| !is_keyword(arg)).count() {
             0 => Err(error("SELECT_LABELS should have at least 1 parameter")),
             len if len > SELECTED_LABELS_MAX => Err(error("reached max size for SELECT_LABELS")),
             _ if shows_all => Err(error("cannot accept WITHLABELS and SELECT_LABELS together")),
@@ -144,8 +144,8 @@ fn read_matches(
 
 /// Replies: the matching keys, in ascending order.
 pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let mut matches = Filter::parse(&words)?.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
+    let argv: Vec<&[u8]> = args.iter_from(1).collect();
+    let mut matches = Filter::parse(&argv)?.find(ctx.keyspace, ctx.db, &ctx.budget(args))?;
     retain_readable(ctx, &mut matches);
     ctx.reply.set(matches.len());
     matches.iter().for_each(|(name, _)| ctx.reply.bulk(name));
@@ -154,11 +154,11 @@ pub(super) fn queryindex(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 
 /// Replies: for each matching series its key, the labels that were asked for, and its newest sample.
 pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let at = position(&words, "FILTER").ok_or_else(|| ctx.arity_error())?;
-    let shown = Shown::parse(&words[..at])?;
-    let has_latest = position(&words[..at], "LATEST").is_some();
-    let filter = Filter::parse(&words[at + 1..])?;
+    let argv: Vec<&[u8]> = args.iter_from(1).collect();
+    let at = position(&argv, "FILTER").ok_or_else(|| ctx.arity_error())?;
+    let shown = Shown::parse(&argv[..at])?;
+    let has_latest = position(&argv[..at], "LATEST").is_some();
+    let filter = Filter::parse(&argv[at + 1..])?;
     let budget = ctx.budget(args);
     read_matches(ctx, &filter, &budget, &|matches, links, reply| {
         shown.afford(matches, &budget)?;
@@ -176,11 +176,11 @@ pub(super) fn mget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 ///
 /// Replies: for each matching series, or each group of them, a name, the labels that were asked for, and samples.
 pub(super) fn mrange(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome {
-    let words: Vec<&[u8]> = args.iter_from(1).collect();
-    let at = position(&words[2..], "FILTER").map(|at| at + 2);
-    let options = &words[..at.unwrap_or(words.len())];
+    let argv: Vec<&[u8]> = args.iter_from(1).collect();
+    let at = position(&argv[2..], "FILTER").map(|at| at + 2);
+    let options = &argv[..at.unwrap_or(argv.len())];
     let mut query = parse_query(options, order, ctx.command_name())?;
-    let rest = &words[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
+    let rest = &argv[at.ok_or_else(|| error("missing FILTER argument"))? + 1..];
     let shown = Shown::parse(options)?;
     let has_latest = position(options, "LATEST").is_some();
     if position(options, "GROUPBY").is_some() {

@@ -86,22 +86,22 @@ fn propagate_creation(ctx: &mut Ctx<'_>, key: &Key<'_>, series: &Series) {
     let chunk_size = Digits::of_u64(series.samples.chunk_size.into());
     let ignored_time = Digits::of_u64(series.ignore.time);
     let ignored_value = DoubleText::of(series.ignore.value);
-    let mut words: Vec<&[u8]> = vec![b"TS.CREATE", key.bytes];
-    words.extend([b"RETENTION", retention.as_bytes()]);
-    words.extend([b"CHUNK_SIZE", chunk_size.as_bytes()]);
-    words.extend([b"ENCODING", series.samples.encoding().word().as_bytes()]);
-    words.extend([b"IGNORE", ignored_time.as_bytes(), ignored_value.as_bytes()]);
+    let mut argv: Vec<&[u8]> = vec![b"TS.CREATE", key.bytes];
+    argv.extend([b"RETENTION", retention.as_bytes()]);
+    argv.extend([b"CHUNK_SIZE", chunk_size.as_bytes()]);
+    argv.extend([b"ENCODING", series.samples.encoding().word().as_bytes()]);
+    argv.extend([b"IGNORE", ignored_time.as_bytes(), ignored_value.as_bytes()]);
     if let Some(policy) = series.policy {
-        words.extend([b"DUPLICATE_POLICY", policy.word().as_bytes()]);
+        argv.extend([b"DUPLICATE_POLICY", policy.word().as_bytes()]);
     }
-    words.push(b"LABELS");
-    words.extend(series.labels.iter().flat_map(<[_; 2]>::from));
-    ctx.propagate_as(&words);
+    argv.push(b"LABELS");
+    argv.extend(series.labels.iter().flat_map(<[_; 2]>::from));
+    ctx.propagate_as(&argv);
 }
 
-/// The value of an enum of the configuration that `word` names.
-fn choose<T: Choice>(word: &[u8]) -> Option<T> {
-    let index = T::WORDS.iter().position(|known| is(word, known))?;
+/// The value of an enum of the configuration that `arg` names.
+fn choose<T: Choice>(arg: &[u8]) -> Option<T> {
+    let index = T::WORDS.iter().position(|known| is(arg, known))?;
     Some(T::VALUES[index])
 }
 
@@ -227,9 +227,9 @@ fn add_compaction(
     settings.create(ctx, &destination);
     links::link(ctx, source, &destination, aggregation);
     let align = aggregation.align.to_string();
-    let mut words: Vec<&[u8]> = vec![b"TS.CREATERULE", source.bytes, &name, b"AGGREGATION"];
-    words.extend([&aggregator, &duration, &align].map(String::as_bytes));
-    ctx.propagate_as(&words);
+    let mut argv: Vec<&[u8]> = vec![b"TS.CREATERULE", source.bytes, &name, b"AGGREGATION"];
+    argv.extend([&aggregator, &duration, &align].map(String::as_bytes));
+    ctx.propagate_as(&argv);
 }
 
 /// The key of a destination that a policy creates. In a cluster it gets a hash tag if it needs one to be in the slot

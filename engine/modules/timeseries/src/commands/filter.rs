@@ -25,13 +25,13 @@ struct Condition<'w> {
 }
 
 impl<'w> Condition<'w> {
-    fn parse(word: &'w [u8]) -> Option<Self> {
-        let at = word.iter().position(|byte| *byte == b'=')?;
-        let (name, is_equal) = match &word[..at] {
+    fn parse(arg: &'w [u8]) -> Option<Self> {
+        let at = arg.iter().position(|byte| *byte == b'=')?;
+        let (name, is_equal) = match &arg[..at] {
             [name @ .., b'!'] => (name, false),
             name => (name, true),
         };
-        let value = &word[at + 1..];
+        let value = &arg[at + 1..];
         let values = match value.strip_prefix(b"=").unwrap_or(value) {
             [] => None,
             b"()" => Some(Vec::new()),

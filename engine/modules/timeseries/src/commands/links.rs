@@ -147,8 +147,8 @@ pub(super) fn createrule(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return Err(ctx.arity_error());
     }
     let mut aggregation = parse_aggregation(&[args.get(4), args.get(5)])?;
-    if let Some(word) = args.try_get(6) {
-        aggregation.align = parse_time(word).ok_or_else(|| unparsable("alignTimestamp"))?;
+    if let Some(arg) = args.try_get(6) {
+        aggregation.align = parse_time(arg).ok_or_else(|| unparsable("alignTimestamp"))?;
     }
     let (source, destination) = (ctx.key(args.get(1)), ctx.key(args.get(2)));
     if source.bytes == destination.bytes {

@@ -80,11 +80,11 @@ pub(super) fn range(ctx: &mut Ctx<'_>, args: &Args<'_>, order: Order) -> Outcome
         Order::OldestFirst => "ts.range",
         Order::NewestFirst => "ts.revrange",
     };
-    let words: Vec<&[u8]> = args.iter_from(2).collect();
+    let argv: Vec<&[u8]> = args.iter_from(2).collect();
     let budget = ctx.budget(args);
     read_series(ctx, args.get(1), &|series, links, reply| {
-        let query = parse_query(&words, order, command)?;
-        let series = links.visible(args.get(1), series, position(&words, "LATEST").is_some());
+        let query = parse_query(&argv, order, command)?;
+        let series = links.visible(args.get(1), series, position(&argv, "LATEST").is_some());
         match query.bucketing {
             None => reply_selected(reply, &query, series),
             Some(_) => reply_rows(reply, &query.rows(series, &mut room_for(reply, &budget))?),

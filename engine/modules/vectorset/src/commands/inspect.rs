@@ -193,8 +193,8 @@ pub(super) fn info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// An end of the range of VRANGE. `-` and `+` are both unbounded.
-fn bound(word: &[u8]) -> Option<Bound<&[u8]>> {
-    match word {
+fn bound(arg: &[u8]) -> Option<Bound<&[u8]>> {
+    match arg {
         b"-" | b"+" => Some(Bound::Unbounded),
         [b'[', name @ ..] if !name.is_empty() => Some(Bound::Included(name)),
         [b'(', name @ ..] if !name.is_empty() => Some(Bound::Excluded(name)),

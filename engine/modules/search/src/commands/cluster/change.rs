@@ -36,7 +36,7 @@ const fn row(name: &'static str, flags: Flags) -> Spec {
 
 /// Runs the command that the arguments from `first` on name, on this shard alone.
 fn change_here(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
-    let words = OwnedArgs::from_words(&args.iter_from(first).collect::<Vec<_>>());
+    let words = OwnedArgs::from_argv(&args.iter_from(first).collect::<Vec<_>>());
     let (commands, outer) = (ctx.commands, ctx.command);
     let inner = commands.find_full(args.get(first)).filter(|&it| {
         commands.row(it).spec.accepts(&words.args()) && carrier(ctx, it) == ctx.command_name()

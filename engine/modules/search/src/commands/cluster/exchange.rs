@@ -213,7 +213,7 @@ impl Exchange {
                         slots: shard.slots,
                         definition: self.definition,
                     },
-                    words: OwnedArgs::from_words(&words),
+                    words: OwnedArgs::from_argv(&words),
                     kept: None,
                     reply: ReplyBuf::new(),
                     parsed: 0,

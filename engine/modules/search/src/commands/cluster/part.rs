@@ -78,7 +78,7 @@ fn run_part(ctx: &mut Ctx<'_>, args: &Args<'_>, first: usize) -> Outcome {
     };
     let (words, mut kept) = module::resume::<(OwnedArgs, Kept)>(ctx).unwrap_or_else(|| {
         let words: Vec<_> = args.iter_from(first + 2).collect();
-        (OwnedArgs::from_words(&words), None)
+        (OwnedArgs::from_argv(&words), None)
     });
     let turn = slice(ctx, expected, &words.args(), &mut kept);
     turn.or_else(|stop| stop.outcome(ctx, (words, kept)))

@@ -121,12 +121,12 @@ fn error(text: &str) -> CmdError {
 }
 
 /// Parses a floating-point number. Anything else gives the error `invalid`.
-fn number(word: &[u8], invalid: &str) -> Result<f64, CmdError> {
-    parse_score(word).ok_or_else(|| error(invalid))
+fn number(arg: &[u8], invalid: &str) -> Result<f64, CmdError> {
+    parse_score(arg).ok_or_else(|| error(invalid))
 }
 
-fn compression(word: &[u8], limit: Limit) -> Result<u32, CmdError> {
-    let number = parse_i64(word).ok_or_else(|| error("error parsing compression parameter"))?;
+fn compression(arg: &[u8], limit: Limit) -> Result<u32, CmdError> {
+    let number = parse_i64(arg).ok_or_else(|| error("error parsing compression parameter"))?;
     if number <= 0 {
         return Err(error(
             "compression parameter needs to be a positive integer",
@@ -166,8 +166,8 @@ fn reset(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 fn add(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     edit(ctx, args, "tdigest.add", |digest: &mut Digest, reply| {
         let mut values = Vec::with_capacity(args.len() - 2);
-        for word in args.iter_from(2) {
-            let mean = number(word, "error parsing val parameter")?;
+        for arg in args.iter_from(2) {
+            let mean = number(arg, "error parsing val parameter")?;
             if !mean.is_finite() {
                 return Err(error("val parameter needs to be a finite number"));
             }
@@ -275,8 +275,8 @@ fn answer_each(
     })
 }
 
-fn parse_quantile(word: &[u8]) -> Result<f64, CmdError> {
-    let q = number(word, "error parsing quantile")?;
+fn parse_quantile(arg: &[u8]) -> Result<f64, CmdError> {
+    let q = number(arg, "error parsing quantile")?;
     if (0.0..=1.0).contains(&q) {
         Ok(q)
     } else {
@@ -284,12 +284,12 @@ fn parse_quantile(word: &[u8]) -> Result<f64, CmdError> {
     }
 }
 
-fn parse_value(word: &[u8]) -> Result<f64, CmdError> {
-    number(word, "error parsing value")
+fn parse_value(arg: &[u8]) -> Result<f64, CmdError> {
+    number(arg, "error parsing value")
 }
 
-fn parse_rank(word: &[u8]) -> Result<f64, CmdError> {
-    match parse_i64(word) {
+fn parse_rank(arg: &[u8]) -> Result<f64, CmdError> {
+    match parse_i64(arg) {
         None => Err(error("error parsing rank")),
         Some(..0) => Err(error("rank needs to be non negative")),
         Some(rank) => Ok(rank as f64),
@@ -301,7 +301,7 @@ fn quantile(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 fn cdf(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
-    let parse = |word: &[u8]| number(word, "error parsing cdf");
+    let parse = |arg: &[u8]| number(arg, "error parsing cdf");
     answer_each(ctx, args, parse, Double(Digest::cdf))
 }
 

@@ -80,16 +80,16 @@ impl Request {
         let mut request = Self {
             capacity: Some(capacity),
             error: Some(error),
-            is_fixed: args.iter_from(4).any(|word| is(word, "nonscaling")),
+            is_fixed: args.iter_from(4).any(|arg| is(arg, "nonscaling")),
             ..Self::default()
         };
         let mut words = args.iter_from(4);
-        if words.any(|word| is(word, "expansion")) {
-            let word = words.next().ok_or(CmdError::fixed("ERR no expansion"))?;
+        if words.any(|arg| is(arg, "expansion")) {
+            let arg = words.next().ok_or(CmdError::fixed("ERR no expansion"))?;
             if request.is_fixed {
                 return Err(CmdError::fixed("Nonscaling filters cannot expand"));
             }
-            let expansion = parse_i64(word).filter(|number| *number <= u32::MAX.into());
+            let expansion = parse_i64(arg).filter(|number| *number <= u32::MAX.into());
             let expansion = positive(expansion.ok_or(CmdError::fixed("ERR bad expansion"))?);
             let too_low = CmdError::fixed("ERR expansion should be greater or equal to 1");
             request.expansion = Some(expansion.ok_or(too_low)?);
@@ -107,9 +107,9 @@ impl Request {
         }
         let (mut request, mut options) = (Self::default(), Options::from(args, 2));
         let (mut is_in_range, mut has_items) = (true, false);
-        while let Some(word) = options.next() {
+        while let Some(arg) = options.next() {
             let mut value = || options.next().ok_or_else(|| ctx.arity_error());
-            let letter = |index: usize| word.get(index).map_or(0, u8::to_ascii_lowercase);
+            let letter = |index: usize| arg.get(index).map_or(0, u8::to_ascii_lowercase);
             match (letter(0), letter(1), letter(2)) {
                 (b'i', ..) => {
                     has_items = options.left() > 0;
@@ -131,12 +131,12 @@ impl Request {
                 }
                 (b'n', _, b'c') => request.must_exist = true,
                 (b'n', ..) => request.is_fixed = true,
-                _ if is(word, "tightening") => request.tightening = Some(tightening(value()?)?),
-                _ if is(word, "seed") => {
+                _ if is(arg, "tightening") => request.tightening = Some(tightening(value()?)?),
+                _ if is(arg, "seed") => {
                     let seed = Seed::try_from(value()?);
                     request.seed = Some(seed.map_err(|_| CmdError::fixed("ERR invalid seed"))?);
                 }
-                _ if is(word, "validatescaleto") => {
+                _ if is(arg, "validatescaleto") => {
                     let items = parse_i64(value()?).and_then(positive);
                     request.scale_to = Some(items.ok_or(CmdError::fixed("ERR bad capacity"))?);
                 }
@@ -230,8 +230,8 @@ impl Request {
     }
 }
 
-fn tightening(word: &[u8]) -> Result<f64, CmdError> {
-    let ratio = parse_double(word).ok_or(CmdError::fixed("ERR bad tightening ratio"))?;
+fn tightening(arg: &[u8]) -> Result<f64, CmdError> {
+    let ratio = parse_double(arg).ok_or(CmdError::fixed("ERR bad tightening ratio"))?;
     fraction(ratio).ok_or(CmdError::fixed("ERR (0 < tightening ratio range < 1)"))
 }
 

@@ -229,8 +229,8 @@ fn add(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
 /// this accepts the same abbreviations.
 fn insert(ctx: &mut Ctx<'_>, args: &Args<'_>, copies: Copies) -> Outcome {
     let (mut options, mut shape, mut may_create) = (Options::from(args, 2), None, true);
-    while let Some(word) = options.next() {
-        match word.first().map(u8::to_ascii_lowercase) {
+    while let Some(arg) = options.next() {
+        match arg.first().map(u8::to_ascii_lowercase) {
             Some(b'i') => break,
             Some(b'n') => may_create = false,
             Some(b'c') => {
