@@ -1,4 +1,4 @@
-//! Creates the parts of a server from its configuration, and runs them.
+//! Creates the components of a server from its configuration, and runs them.
 
 use crate::backends::Backends;
 use crate::cluster::ClusterNode;
@@ -60,7 +60,7 @@ pub(crate) struct Assembly {
 }
 
 impl Assembly {
-    /// Opens the listeners and creates all parts.
+    /// Opens the listeners and creates all components.
     ///
     /// # Errors
     /// With the line for the log, for example when an address is in use, the poller is not available, or a
@@ -127,7 +127,7 @@ impl Assembly {
         })
     }
 
-    /// The startup lines for the server's log about the available memory and processor time, and the disk for cold values.
+    /// The startup lines for the server's log about the available memory and CPU time, and the disk for cold values.
     pub(crate) fn about_resources(&self) -> Vec<(LogEvent, String)> {
         let mut lines = self.resources.report(self.engine.config());
         lines.extend(cold::report(&self.engine.config().tiered));

@@ -211,7 +211,7 @@ fn matching_paths(base: &Path, component: Component<'_>) -> Vec<PathBuf> {
 /// Passes the contents of the file at `path` to `edit`, and replaces the file by the result. Even after a power
 /// loss, the file is either the old or the new one. Keeps its permissions, and creates a missing file.
 ///
-/// In a container, the file may be a mount point or lie in a read-only folder, so that it cannot be replaced. The
+/// In a container, the file may be a mount point or lie in a read-only directory, so that it cannot be replaced. The
 /// text is then written into the old file.
 ///
 /// # Errors
@@ -285,15 +285,15 @@ pub(crate) fn replace(
     file.set_permissions(fs::Permissions::from_mode(mode))?;
     file.sync_all()?;
     fs::rename(temporary, path)?;
-    // The new name survives a power loss only after the folder is synced.
+    // The new name survives a power loss only after the directory is synced.
     sync_folder(path)
 }
 
-/// Syncs the folder that contains `path`, so that a rename in it survives a power loss.
+/// Syncs the directory that contains `path`, so that a rename in it survives a power loss.
 pub(crate) fn sync_folder(path: &Path) -> io::Result<()> {
     let folder = path.parent().unwrap_or(Path::new("."));
     match File::open(folder)?.sync_all() {
-        // Some file systems cannot sync folders.
+        // Some file systems cannot sync directories.
         Err(error) if error.kind() == io::ErrorKind::InvalidInput => Ok(()),
         done => done,
     }

@@ -1,4 +1,4 @@
-//! The server program: reads the configuration, assembles the parts and runs the event loop.
+//! The server program: reads the configuration, assembles the components and runs the event loop.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -9,7 +9,7 @@
 //! | `health` | asks a running server how it is |
 //! | `config_file` | reads the configuration from files, standard input and options; rewrites the file |
 //! | `backends` | the registry of backends, in which directives find them by name |
-//! | `assemble` | creates the parts of a server and runs them |
+//! | `assemble` | creates the components of a server and runs them |
 //! | `listeners` | the listening sockets |
 //! | `cluster` | the file of a node of a cluster, and its cluster bus |
 //! | `replication_log` | the log through which changes travel to other servers |
@@ -25,7 +25,7 @@
 //! | `daemon` | continues in the background |
 //! | `supervisor` | notifies systemd or upstart |
 //! | `tls` | the certificates in use |
-//! | `resources` | how much memory and processor time the server may use |
+//! | `resources` | how much memory and CPU time the server may use |
 //! | `restart` | starts the program again in the same process |
 //! | `panic` | writes a bug report when the program panics |
 //! | `sentinel` | the same program as a sentinel |

@@ -1,6 +1,6 @@
 //! The listening sockets. At startup and on CONFIG SET, either all new sockets are opened or nothing changes.
 //!
-//! Invariant: the poller watches exactly these listeners, at the latest after the current turn.
+//! Invariant: the poller watches exactly these listeners, at the latest after the current iteration.
 
 use crate::config_file::reason;
 use crate::logging::Log;

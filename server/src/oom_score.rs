@@ -1,4 +1,4 @@
-//! The out-of-memory score of the process. When memory runs out, the kernel kills the process with the highest one.
+//! The OOM score of the process (`oom-score-adj`). When memory runs out, the kernel kills the process with the highest one.
 
 use crate::config_file::reason;
 use dovetail_config::{Config, OomScoreAdj};

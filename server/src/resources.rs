@@ -1,4 +1,4 @@
-//! How much memory and processor time the server may use, and the limits that follow from that: `maxmemory auto` and
+//! How much memory and CPU time the server may use, and the limits that follow from that: `maxmemory auto` and
 //! `maxmemory-clients auto`.
 //!
 //! The limits are a percentage of memory, not memory minus a fixed reserve, because the overhead grows with the
@@ -18,7 +18,7 @@ const SAVED_PERCENT: u64 = 60;
 const UNSAVED_PERCENT: u64 = 80;
 const MIB: u64 = 1 << 20;
 
-/// The memory and processor time that this process may use.
+/// The memory and CPU time that this process may use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Resources {
     allowance: Allowance,
@@ -53,7 +53,7 @@ impl Resources {
         self.limit().unwrap_or(self.machine_bytes)
     }
 
-    /// The processor time that the process may use, in percent of one core; 0 if that is not known.
+    /// The CPU time that the process may use, in percent of one core; 0 if that is not known.
     pub(crate) fn cpu_percent(&self) -> u64 {
         self.allowance.cpu_percent.unwrap_or(0)
     }
@@ -75,7 +75,7 @@ impl Resources {
         }
     }
 
-    /// The lines for the server's log about the available memory and processor time, and the limits derived from
+    /// The lines for the server's log about the available memory and CPU time, and the limits derived from
     /// them.
     pub(crate) fn report(&self, config: &Config) -> Vec<(LogEvent, String)> {
         let memory = memory_text(self.memory_bytes() / MIB * MIB);

@@ -1,10 +1,10 @@
-//! A folder for the files of a unit test.
+//! A directory for the files of a unit test.
 
 use std::fs;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A new, empty folder. Dropping the value removes it.
+/// A new, empty directory. Dropping the value removes it.
 pub(crate) struct Folder(pub(crate) PathBuf);
 
 impl Folder {

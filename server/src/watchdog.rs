@@ -1,7 +1,7 @@
 //! Writes to the server's log while the event loop is blocked, if `watchdog-period` is set. The engine logs a slow
 //! command only when it ends, so a command that never ends would leave no trace.
 //!
-//! Shape: a thread wakes the event loop, waits for the period, and checks whether the loop has begun a turn.
+//! Shape: a thread wakes the event loop, waits for the period, and checks whether the loop has begun an iteration.
 
 use crate::logging::Log;
 use dovetail_backends::sys::cpus::{self, Part};

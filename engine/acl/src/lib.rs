@@ -1,4 +1,4 @@
-//! ACL users, and the rules that say what each of them may do.
+//! ACL users, and the rules that give each of them its permissions.
 //!
 //! Shape: [`Acl`] has all users by name. A [`User`] is immutable: a change creates a new version, which the
 //! executor gives to the user's clients. A user has [`Selector`]s, and a request is allowed if one selector allows its

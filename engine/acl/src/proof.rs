@@ -1,4 +1,4 @@
-//! How two nodes of a cluster show each other that they know a password, without sending it (decision 0031).
+//! Challenge-response authentication: two nodes show each other that they know a password, without sending it (decision 0031).
 //!
 //! Format: a proof is an HMAC-SHA-256. Its key is the SHA-256 digest of the password, because that is all that a server
 //! keeps of a user's password. Its message is the role, and then each field of the [`Challenge`] after its length.

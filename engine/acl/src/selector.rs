@@ -183,7 +183,7 @@ impl Selector {
         Ok(())
     }
 
-    /// Whether the command is allowed; `argument` is the word after its name.
+    /// Whether the command is allowed; `argument` is the one after its name.
     #[must_use]
     #[inline]
     pub fn allows_command(&self, command: u16, argument: Option<&[u8]>) -> bool {

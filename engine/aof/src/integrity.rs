@@ -1,22 +1,22 @@
-//! Seals: checksum lines in the append-only log. Each seal covers the batch of commands before it.
+//! Checksum lines in the AOF, which detect corruption. Each covers the batch of commands before it.
 //!
 //! Format: `#DT:crc=<16 hex digits> len=<n>` covers the `n` bytes since the previous `#DT:` line. The
-//! checksum is CRC-64/XZ over the checksum of the previous seal (eight bytes, little-endian; zero at the
-//! beginning of a file) and these bytes. So the seals form a chain, and a missing batch makes the next seal
-//! invalid. `#DT:open crc=<16 hex digits>` begins a new chain after bytes that have no seal. It repeats the
-//! checksum of the last seal.
-//! Cost: about 20 GB/s on processors with carry-less multiplication.
+//! checksum is CRC-64/XZ over the checksum of the previous checksum line (eight bytes, little-endian; zero at the
+//! beginning of a file) and these bytes. So the checksum lines form a chain, and a missing batch makes the next checksum line
+//! invalid. `#DT:open crc=<16 hex digits>` begins a new chain after bytes that have no checksum line. It repeats the
+//! checksum in the last checksum line.
+//! Cost: about 20 GB/s on CPUs with carry-less multiplication.
 
 use crc64fast::Digest;
 use std::fmt;
 
-/// The prefix of seal lines. Other servers ignore them, because every line that begins with `#` is an annotation.
+/// The prefix of checksum lines. Other servers ignore them, because every line that begins with `#` is an annotation.
 pub(super) const SEAL_PREFIX: &[u8] = b"#DT:";
 const CRC: &[u8] = b"crc=";
 const OPEN: &[u8] = b"open crc=";
 const LEN: &[u8] = b" len=";
 const CRC_DIGITS: usize = 16;
-/// The length of the shortest seal, including its line end.
+/// The length of the shortest checksum line, including its line end.
 pub(super) const SEAL_BYTES_MIN: usize = 4 + 4 + CRC_DIGITS + 5 + 1 + 2;
 
 const _: () = assert!(
@@ -24,24 +24,24 @@ const _: () = assert!(
     "a reader would not find the shortest seal inside a damaged record"
 );
 
-/// Writes the seals (checksum lines) of one file of the log.
+/// Writes the checksum lines of one file of the AOF.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sealer {
-    /// The checksum of the last seal.
+    /// The checksum in the last checksum line.
     previous: u64,
     /// Set if the file ends with bytes that no checksum covers. A `#DT:open` line must then precede the next batch.
     must_open: bool,
 }
 
 impl Sealer {
-    /// A sealer for an empty file.
+    /// A checksum writer for an empty file.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Creates a sealer to append to a file that has bytes after its last seal (checksum line). `previous` is the
-    /// checksum of that seal, or zero if there is none.
+    /// Creates a checksum writer to append to a file that has bytes after its last checksum line. `previous` is the
+    /// checksum in that checksum line, or zero if there is none.
     #[must_use]
     pub fn resumed(previous: u64) -> Self {
         Self {
@@ -50,7 +50,7 @@ impl Sealer {
         }
     }
 
-    /// Creates a sealer to append to a file that ends with a seal (checksum line) whose checksum is `previous`.
+    /// Creates a checksum writer to append to a file that ends with a checksum line whose checksum is `previous`.
     #[must_use]
     pub fn following(previous: u64) -> Self {
         Self {
@@ -59,8 +59,8 @@ impl Sealer {
         }
     }
 
-    /// Returns the checksum of the last seal, and whether the file ends with that seal. Pass the checksum to
-    /// [`Self::following`] or [`Self::resumed`] to recreate this sealer.
+    /// Returns the checksum in the last checksum line, and whether the file ends with that checksum line. Pass the checksum to
+    /// [`Self::following`] or [`Self::resumed`] to recreate this checksum writer.
     #[must_use]
     pub const fn state(&self) -> (u64, bool) {
         (self.previous, !self.must_open)
@@ -72,7 +72,7 @@ impl Sealer {
         self.must_open = true;
     }
 
-    /// Appends a seal (checksum line) that covers `out[from..]`. That range must hold all bytes since the last seal.
+    /// Appends a checksum line that covers `out[from..]`. That range must hold all bytes since the last checksum line.
     pub fn seal(&mut self, out: &mut Vec<u8>, mut from: usize) {
         if self.must_open {
             let line = format!("#DT:open crc={:016x}\r\n", self.previous);
@@ -142,17 +142,17 @@ fn hex(digits: &[u8]) -> Option<u64> {
     u64::from_str_radix(str::from_utf8(digits).ok()?, 16).ok()
 }
 
-/// Why a seal (a checksum line in the log) is invalid.
+/// Why a checksum line is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SealError {
-    /// The checksum in the seal does not match the bytes that it covers.
+    /// The checksum in the line does not match the bytes that it covers.
     Checksum,
-    /// The length in the seal does not match the number of bytes since the previous seal.
+    /// The length in the line does not match the number of bytes since the previous checksum line.
     Length,
-    /// A `#DT:open` line repeats a checksum that differs from that of the last seal before it.
+    /// A `#DT:open` line repeats a checksum that differs from that of the last checksum line before it.
     Chain,
-    /// The line of the seal is damaged.
+    /// The checksum line is damaged.
     Line,
     /// The checksum line lies inside a record, because a damaged length makes that record extend over it.
     Swallowed,
@@ -170,14 +170,14 @@ impl fmt::Display for SealError {
     }
 }
 
-/// Verifies the bytes of a log file against its seals (checksum lines).
+/// Verifies the bytes of an AOF file against its checksum lines.
 pub(super) struct SealChecker {
     digest: Digest,
-    /// The checksum of the last seal.
+    /// The checksum in the last checksum line.
     pub(super) previous: u64,
     /// Offset after the last `#DT:` line.
     pub(super) since: u64,
-    /// The number of valid seals.
+    /// The number of valid checksum lines.
     pub(super) seals: u64,
 }
 
@@ -234,9 +234,9 @@ impl SealChecker {
         Ok(covered)
     }
 
-    /// Whether `bytes`, which should be a single record at offset `at`, contain a real seal and not just a value
-    /// that looks like one. A seal is real if its stated length equals its distance from the last seal of the file,
-    /// or if it forms a valid chain with another seal in `bytes`.
+    /// Whether `bytes`, which should be a single record at offset `at`, contain a real checksum line and not just a value
+    /// that looks like one. A checksum line is real if its stated length equals its distance from the last checksum line of
+    /// the file, or if it forms a valid chain with another checksum line in `bytes`.
     pub(super) fn contains_seal(&self, bytes: &[u8], at: u64) -> bool {
         debug_assert!(
             at >= self.since,

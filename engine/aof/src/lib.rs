@@ -1,4 +1,4 @@
-//! The format of the append-only log (AOF): file names, manifest, records and checksums.
+//! The format of the append-only file (AOF): file names, manifest, records and checksums.
 //!
 //! | module | what it does |
 //! | --- | --- |
@@ -6,7 +6,7 @@
 //! | [`manifest`] | reads and writes the manifest, the list of the files |
 //! | [`write`](mod@write) | encodes commands and annotations |
 //! | [`record`] | decodes commands and annotations from chunks of a file |
-//! | [`integrity`] | writes and verifies seals, which are checksum lines after batches of commands |
+//! | [`integrity`] | writes and verifies checksum lines after batches of commands |
 //!
 //! Source: the documented formats of Redis 7.0 to 8.0 and Valkey 9; `docs/formats/aof.md`.
 

@@ -1,4 +1,4 @@
-//! The manifest: the list of the files of an append-only log, in loading order.
+//! The manifest: the list of the files of an AOF, in loading order.
 //!
 //! Format: one line per file, `file NAME seq NUMBER type b|h|i` (base, history, incremental). Some servers
 //! add the replication offsets at the beginning and end of an incremental file. This server adds the length
@@ -20,10 +20,10 @@ const WORDS_MIN: usize = 2 * REQUIRED_KEYS.len();
 /// The highest allowed sequence number.
 const SEQ_MAX: u64 = 1 << 62;
 
-/// One file of the log.
+/// One file of the AOF.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManifestEntry {
-    /// The name of the file in the directory of the log.
+    /// The name of the file in the directory of the AOF.
     pub name: String,
     /// The sequence number of the file, from 1.
     pub seq: u64,
@@ -100,7 +100,7 @@ impl fmt::Display for ManifestError {
 
 impl std::error::Error for ManifestError {}
 
-/// The files of a log.
+/// The files of an AOF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Manifest {
     /// The base file, which is loaded first.

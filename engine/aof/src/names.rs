@@ -1,4 +1,4 @@
-//! The names of the files of an append-only log. `prefix` is always the value of `appendfilename`.
+//! The names of the files of an AOF. `prefix` is always the value of `appendfilename`.
 
 use dovetail_base::number::parse_u64;
 
@@ -23,7 +23,7 @@ impl BaseFormat {
     }
 }
 
-/// The role of a file in the log, according to its name.
+/// The role of a file in the AOF, according to its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileKind {
     /// The base file with this sequence number.
@@ -112,7 +112,7 @@ pub fn rewriting_process(folder: &str, prefix: &str, name: &str) -> Option<u32> 
     pid(rest).or_else(|| pid(rest.strip_prefix("bg-")?))
 }
 
-/// The role of the file `name` in the directory of the log; `None` if it does not belong to the log.
+/// The role of the file `name` in the directory of the AOF; `None` if it does not belong to the AOF.
 #[must_use]
 pub fn file_kind(prefix: &str, name: &str) -> Option<FileKind> {
     if name == manifest(prefix) {

@@ -1,8 +1,8 @@
-//! Decodes the commands and annotations of an append-only log from chunks of the file.
+//! Decodes the commands and annotations of an AOF from chunks of the file.
 //!
 //! Usage: the caller reads from the file into [`Reader::room`], calls [`Reader::mark_filled`] with the number
 //! of bytes, and takes items until there is none. At the end of the file, [`Reader::end`] says whether the
-//! last record is complete. The reader does not parse the words of an incomplete record again when more bytes
+//! last record is complete. The reader does not parse the arguments of an incomplete record again when more bytes
 //! arrive.
 //! Limits: the reader allocates memory for bytes that have arrived, not for a length that the file states.
 //! Not here: repairing a truncated file, and executing the commands.
@@ -15,9 +15,9 @@ use dovetail_base::number::{parse_i64, parse_u64};
 use dovetail_resp::{Args, LARGE_ARG_BYTES, Span};
 use std::fmt;
 
-/// The default limit for the bytes of a word.
+/// The default limit for the bytes of an argument.
 pub const WORD_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// The maximum number of words of a command.
+/// The maximum number of arguments of a command.
 const WORDS_MAX: u64 = i32::MAX as u64;
 /// The maximum number of digits of a count or a length. Each number with so many digits fits into a `u64`.
 const DIGITS_MAX: usize = 19;
@@ -33,12 +33,12 @@ const _: () = assert!(
     "a seal is an annotation, and an annotation fits into the buffer"
 );
 
-/// A complete element of the log.
+/// A complete element of the AOF.
 #[derive(Clone, Copy, Debug)]
 pub enum LogItem<'a> {
     /// A command.
     Command {
-        /// The words of the command.
+        /// The arguments of the command.
         args: Args<'a>,
         /// Offset of its first byte.
         start: u64,
@@ -47,14 +47,14 @@ pub enum LogItem<'a> {
     },
     /// The unix time in seconds when the server wrote the next commands.
     Timestamp(i64),
-    /// A seal (checksum line) that is valid, with the number of bytes that it covers. The number is 0 for the line
-    /// that begins a new chain of seals.
+    /// A checksum line that is valid, with the number of bytes that it covers. The number is 0 for the line
+    /// that begins a new chain of checksum lines.
     Sealed(u64),
     /// Any other annotation, without `#` and newline.
     Annotation(&'a [u8]),
 }
 
-/// Why the log has an invalid format.
+/// Why the AOF has an invalid format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum FormatError {
@@ -62,13 +62,13 @@ pub enum FormatError {
     Record,
     /// A snapshot begins here, which is allowed only in a base file.
     Snapshot,
-    /// A word of a command was expected.
+    /// An argument of a command was expected.
     Word,
     /// A digit or the end of a number was expected.
     Number,
     /// A count or length is 0 or too large.
     Limit,
-    /// The word does not end after its stated length.
+    /// The argument does not end after its stated length.
     WordEnd,
     /// An annotation is too long or contains a zero byte.
     Annotation,
@@ -94,7 +94,7 @@ impl fmt::Display for FormatError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LogError {
-    /// The data does not have the format of a log.
+    /// The data does not have the format of an AOF.
     Format {
         /// Offset of the first invalid byte.
         at: u64,
@@ -103,13 +103,13 @@ pub enum LogError {
         /// The reason.
         reason: FormatError,
     },
-    /// A seal shows that the data was damaged after it was written.
+    /// A checksum line shows that the data was damaged after it was written.
     Corrupt {
-        /// Offset of the first byte that the seal covers.
+        /// Offset of the first byte that the checksum line covers.
         from: u64,
-        /// Offset after the last byte that the seal covers.
+        /// Offset after the last byte that the checksum line covers.
         to: u64,
-        /// How the seal failed to verify.
+        /// How the checksum line failed to verify.
         reason: SealError,
     },
 }
@@ -133,7 +133,7 @@ impl fmt::Display for LogError {
 
 impl std::error::Error for LogError {}
 
-/// How a log ends.
+/// How an AOF ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tail {
     /// The file ends with a complete record, outside of any transaction.
@@ -159,7 +159,7 @@ pub enum Tail {
 }
 
 impl Tail {
-    /// The length to which the file can be truncated; `None` if the log is complete.
+    /// The length to which the file can be truncated; `None` if the AOF is complete.
     #[must_use]
     pub fn cut(self) -> Option<u64> {
         match self {
@@ -173,9 +173,9 @@ impl Tail {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Record,
-    /// The reader expects this many more words of the command.
+    /// The reader expects this many more arguments of the command.
     Words(u64),
-    /// The reader expects a word of this length, and then this many more words.
+    /// The reader expects an argument of this length, and then this many more arguments.
     Word(usize, u64),
     /// The reader expects only zero bytes up to the end of the file. If another byte follows, it returns the stored
     /// error.
@@ -197,7 +197,7 @@ enum Stop {
     Failed(LogError),
 }
 
-/// Reads one file of a log.
+/// Reads one file of an AOF.
 #[derive(Debug)]
 pub struct Reader {
     /// The first `filled` bytes are data of the file; the rest is free space.
@@ -210,10 +210,10 @@ pub struct Reader {
     /// Position of the next byte to parse in the buffer.
     at: usize,
     stage: Stage,
-    /// The words of the current record.
+    /// The arguments of the current record.
     spans: Vec<Span>,
     large: Vec<Bytes>,
-    /// Bytes of the longest word of the current record.
+    /// Bytes of the longest argument of the current record.
     longest: usize,
     word_bytes_max: u64,
     /// The length of the file; 0 if the bytes come from a connection.
@@ -225,7 +225,7 @@ pub struct Reader {
     multi: Option<u64>,
     /// The offset after the last complete item outside of a transaction. The file can safely be truncated there.
     cut: u64,
-    /// The checksum in the last seal (checksum line) before the offset `cut`.
+    /// The checksum in the last checksum line before the offset `cut`.
     last_seal: u64,
 }
 
@@ -269,7 +269,7 @@ impl Reader {
         self.buf.capacity()
     }
 
-    /// Raises the limit for words to `bytes`. The reader must accept every word that `proto-max-bulk-len`
+    /// Raises the limit for arguments to `bytes`. The reader must accept every argument that `proto-max-bulk-len`
     /// lets clients send.
     #[must_use]
     pub fn with_word_limit(mut self, bytes: u64) -> Self {
@@ -277,7 +277,7 @@ impl Reader {
         self
     }
 
-    /// Sets the length of the file. A word above the limit is accepted if it fits into the file, because
+    /// Sets the length of the file. An argument above the limit is accepted if it fits into the file, because
     /// `proto-max-bulk-len` may have been larger when it was written. If it reaches beyond the end, its length is
     /// damaged.
     #[must_use]
@@ -364,7 +364,7 @@ impl Reader {
         self.cut
     }
 
-    /// The number of seals that have been read and verified.
+    /// The number of checksum lines that have been read and verified.
     #[must_use]
     pub fn seals(&self) -> u64 {
         self.checker.seals
@@ -423,7 +423,7 @@ impl Reader {
     }
 
     /// Shows `visit` the next complete commands without taking them, until it returns false or they would have more
-    /// than `words` words in all. Returns the offset after the last one. It checks little, and stops at what it does
+    /// than `words` arguments in all. Returns the offset after the last one. It checks little, and stops at what it does
     /// not understand: use it only for hints.
     pub fn peek_commands(&self, mut words: usize, visit: &mut dyn FnMut(&Args<'_>) -> bool) -> u64 {
         let bytes = &self.buf[self.start..self.filled];
@@ -440,7 +440,7 @@ impl Reader {
     }
 
     /// If the record is a script that [`optional`](crate::write::optional) has wrapped around a command, replaces its
-    /// words with that command. `from` is the position of the record in the buffer.
+    /// arguments with that command. `from` is the position of the record in the buffer.
     fn unwrap_optional(&mut self, from: usize) {
         let args = Args::new(&self.buf[from..], &self.spans, &self.large);
         if self.spans.len() > 5 && args.get(0) == b"EVAL" && args.get(1) == OPTIONAL {
@@ -479,7 +479,7 @@ impl Reader {
     /// Returns how the file ends. Call it after all bytes of the file have been read.
     ///
     /// # Errors
-    /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid seal: then
+    /// Repeats the error of an earlier call. Also fails if the incomplete last record contains a valid checksum line: then
     /// the file is damaged, not truncated, because a length in that record is wrong.
     pub fn end(&self) -> Result<Tail, LogError> {
         let cut = self.cut;
@@ -632,7 +632,7 @@ impl Reader {
         Ok((value, at + 2))
     }
 
-    /// Reads a word of length `len`. Returns the position after its line.
+    /// Reads an argument of length `len`. Returns the position after its line.
     fn word(&mut self, len: usize) -> Result<usize, Stop> {
         // Check each byte of the line end as soon as it arrives, to find a wrong length early.
         let end = self.at.saturating_add(len);
@@ -699,8 +699,8 @@ fn annotation_text(line: &[u8]) -> &[u8] {
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
-/// Finds the words of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
-/// words. `None` if the record is incomplete or invalid, or has more than `words_max` words.
+/// Finds the arguments of the record at position `at` of `bytes`, and returns the position after it. An annotation has no
+/// arguments. `None` if the record is incomplete or invalid, or has more than `words_max` arguments.
 fn peek_record(bytes: &[u8], at: usize, words_max: usize, spans: &mut Vec<Span>) -> Option<usize> {
     // The number after the mark at position `at`, and the position after its line.
     let number = |at: usize, mark: u8| {

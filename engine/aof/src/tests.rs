@@ -1,4 +1,4 @@
-//! Tests of the append-only log: write it, then read it truncated, in chunks, or damaged.
+//! Tests of the AOF: write it, then read it truncated, in chunks, or damaged.
 
 use super::names::BaseFormat;
 use super::*;
@@ -27,7 +27,7 @@ impl Read {
     }
 }
 
-/// The result of reading a log: the items up to its end or an error.
+/// The result of reading an AOF: the items up to its end or an error.
 #[derive(Debug)]
 struct ReadResult {
     items: Vec<Read>,
@@ -67,11 +67,11 @@ fn read(log: &[u8]) -> ReadResult {
     read_in(log, &[usize::MAX])
 }
 
-/// A log with its items and the positions of their ends.
+/// An AOF with its items and the positions of their ends.
 #[derive(Clone, Debug, Default)]
 struct Log {
     bytes: Vec<u8>,
-    /// Ends of items outside of transactions: the log can be truncated there.
+    /// Ends of items outside of transactions: the AOF can be truncated there.
     safe: Vec<usize>,
     /// Ends of items inside of transactions.
     inside: Vec<usize>,
@@ -100,7 +100,7 @@ impl Log {
         self.mark(true);
     }
 
-    /// A log of random batches, with or without seals.
+    /// An AOF of random batches, with or without checksum lines.
     fn random(rng: &mut Rng, sealed: bool) -> Self {
         let mut log = Self {
             safe: vec![0],
@@ -136,7 +136,7 @@ impl Log {
     fn random_command(&mut self, rng: &mut Rng, is_safe: bool) {
         let mut value = vec![0; usize::try_from(rng.below(60)).unwrap()];
         rng.fill(&mut value);
-        // Some values contain text that looks like records or seals.
+        // Some values contain text that looks like records or checksum lines.
         match rng.below(4) {
             0 => value.extend_from_slice(b"\r\n*1\r\n$4\r\nEXEC\r\n"),
             1 => value.extend_from_slice(b"\r\n#DT:crc=0123456789abcdef len=7\r\n"),
@@ -180,7 +180,7 @@ fn a_truncated_log_is_not_reported_as_damaged_and_keeps_complete_transactions() 
             let result = read_in(&log.bytes[..len], &[37]);
             let expected = log.expected(len);
             assert_eq!(result.end, Ok(expected), "{len} of {log:?}");
-            // After truncation to the reported length, the log is complete and has the first items.
+            // After truncation to the reported length, the AOF is complete and has the first items.
             if let Some(cut) = expected.cut() {
                 let again = read(&log.bytes[..usize::try_from(cut).unwrap()]);
                 assert_eq!(again.end, Ok(Tail::Complete));
@@ -196,7 +196,7 @@ fn a_file_that_ends_in_zeros_can_be_truncated_before_them() {
     for round in 0..20 {
         let log = Log::random(&mut rng, round % 2 == 0);
         for len in 0..log.bytes.len() {
-            // A word that itself ends in zeros looks the same; the result is correct for it, too.
+            // An argument that itself ends in zeros looks the same; the result is correct for it, too.
             let mut zeroed = log.bytes[..len].to_vec();
             zeroed.resize(log.bytes.len().max(len + 700), 0);
             let result = read_in(&zeroed, &[100]);
@@ -225,7 +225,7 @@ fn a_flipped_bit_in_a_sealed_log_is_detected_or_changes_no_command() {
                 if result.end.is_err() {
                     continue;
                 }
-                // Damage to the last seal may stay undetected, but then the commands are unchanged.
+                // Damage to the last checksum line may stay undetected, but then the commands are unchanged.
                 let found: Vec<_> = result.items.iter().filter(is_command).collect();
                 assert_eq!(found, commands, "bit {bit} of byte {at}: {:?}", result.end);
             }
@@ -287,7 +287,7 @@ fn sealing_continues_after_another_server_has_appended_commands() {
     sealer.seal(&mut log.bytes, from);
     let result = read(&log.bytes);
     assert_eq!((result.end, result.reader.seals()), (Ok(Tail::Complete), 2));
-    // When the file ends with a seal, no `open` line is needed.
+    // When the file ends with a checksum line, no `open` line is needed.
     let mut sealer = result.reader.sealer();
     let from = log.bytes.len();
     log.command(&[b"SET", b"d", b"4"], true);
@@ -321,7 +321,7 @@ fn seals_written_after_a_truncation_continue_the_chain() {
     }
 }
 
-/// The offset and the error of an invalid log.
+/// The offset and the error of an invalid AOF.
 fn reason(log: &[u8]) -> (u64, FormatError) {
     match read_in(log, &[1]).end {
         Err(LogError::Format { at, reason, .. }) => (at, reason),
@@ -559,7 +559,7 @@ fn new_files_never_have_the_name_of_a_listed_one() {
     assert_eq!(manifest.history.len(), 4);
     // The server will delete the files of the history, so their numbers are not free.
     assert_eq!(manifest.next_incr(p).seq, 4);
-    // A log of Redis 6 that became the base file has another name, but also the number 1.
+    // An AOF of Redis 6 that became the base file has another name, but also the number 1.
     let old = Manifest::parse(b"file appendonly.aof seq 1 type b\n").unwrap();
     assert_eq!(old.next_incr(p).seq, 1);
     assert_eq!(old.next_base(p, BaseFormat::Rdb).seq, 2);

@@ -1,4 +1,4 @@
-//! Encodes the commands and annotations of an append-only log.
+//! Encodes the commands and annotations of an AOF.
 //!
 //! Replicas receive the same bytes, without the annotations. Redis 7.0 must understand all of them: see [`optional`].
 
@@ -19,11 +19,11 @@ where
 
 /// The script that runs an [`optional`] command. `pcall` ignores the error of a server that does not know it.
 pub(super) const OPTIONAL: &[u8] = b"redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2))";
-/// The maximum number of elements in one [`optional`] command, because a script can pass on fewer than 8000 words.
+/// The maximum number of elements in one [`optional`] command, because a script can pass on fewer than 8000 arguments.
 pub const OPTIONAL_ELEMENTS_MAX: usize = 1000;
 
 /// Writes a command that only newer servers know, such as the expiry of a hash field, inside a script so that older
-/// servers skip it. As a plain command it would stop them from loading the log, or make them ignore its whole
+/// servers skip it. As a plain command it would stop them from loading the AOF, or make them ignore its whole
 /// transaction. [`Reader`](super::Reader) returns the unwrapped command. `argv` are the name, the key and the
 /// arguments.
 pub fn optional(out: &mut Vec<u8>, argv: &[&[u8]]) {
@@ -48,13 +48,13 @@ pub fn request(out: &mut Vec<u8>, args: &Args<'_>) {
     }
 }
 
-/// Writes the header of a command with `count` words. Call [`bulk`] for each word afterwards.
+/// Writes the header of a command with `count` arguments. Call [`bulk`] for each argument afterwards.
 pub fn header(out: &mut Vec<u8>, count: usize) {
     debug_assert!(count > 0, "no server can read a command without words");
     length_line(out, b'*', count);
 }
 
-/// Writes a word of a command.
+/// Writes an argument of a command.
 #[inline]
 pub fn bulk(out: &mut Vec<u8>, arg: &[u8]) {
     bulk_header(out, arg.len());
@@ -62,7 +62,7 @@ pub fn bulk(out: &mut Vec<u8>, arg: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes the length of a word. The word and a line end must follow.
+/// Writes the length of an argument. The argument and a line end must follow.
 #[inline]
 pub fn bulk_header(out: &mut Vec<u8>, len: usize) {
     length_line(out, b'$', len);

@@ -1,4 +1,4 @@
-//! Decides which nodes have failed, and whether the cluster can serve clients.
+//! Failure detection (PFAIL, FAIL): decides which nodes have failed, and whether the cluster can serve clients.
 //!
 //! A node that does not answer this node is suspected (PFAIL). It has failed (FAIL) when a majority of the primaries
 //! with slots suspects it. The first node that sees this majority tells all others.

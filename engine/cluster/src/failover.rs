@@ -1,4 +1,4 @@
-//! A replica replaces its primary: because the primary has failed, or because an operator asks for it.
+//! Failover and its election: a replica replaces its primary, because that has failed or because an operator asks for it.
 //!
 //! Shape: each replica waits, so that the replica with the most data starts its election first. It asks all
 //! primaries with slots for their votes, in a new epoch. A majority makes it the primary, with that epoch for its

@@ -33,7 +33,7 @@ struct HeldMessage {
     kind: MessageKind,
     /// Whether this is the first message on its connection, which identifies this node. No message may overtake it.
     is_greeting: bool,
-    /// The version of `nodes.conf` that the message waits for; `None` until the turn that queued it ends.
+    /// The version of `nodes.conf` that the message waits for; `None` until the iteration that queued it ends.
     version: Option<u64>,
 }
 
@@ -53,7 +53,7 @@ impl HeldMessages {
         self.bytes.values().sum()
     }
 
-    /// Whether a message was queued in the current turn, so that it has no `nodes.conf` version to wait for yet.
+    /// Whether a message was queued in the current iteration, so that it has no `nodes.conf` version to wait for yet.
     pub(crate) fn has_new_messages(&self) -> bool {
         let last = self.messages.back();
         last.is_some_and(|message| message.version.is_none())

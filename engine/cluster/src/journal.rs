@@ -1,6 +1,6 @@
 //! The journal beside `nodes.conf`: it stores each new version before that file is replaced.
 //!
-//! Replacing a file needs a sync of the new file and of the folder. Overwriting a file whose blocks are already
+//! Replacing a file needs a sync of the new file and of the directory. Overwriting a file whose blocks are already
 //! allocated is much faster. So a node writes a version into the journal, goes on, and replaces `nodes.conf`
 //! meanwhile.
 //!

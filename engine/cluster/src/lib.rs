@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `bus` | the `Machine` that joins the parts; processes messages; what the subcommands of CLUSTER change and show |
 //! | `saves` | part: writes `nodes.conf`, and holds back the views that depend on it |
-//! | `ownership` | part: claims of slots, slots that move, and the role of this node |
+//! | `ownership` | part: claims of slots, slots that migrate, and the role of this node |
 //! | `failover` | elections, votes and manual failovers; the `NodeState` holds their state |
 //! | `replica_migration` | part: replicas move to primaries that have none |
 //! | `pings` | part: keeps the connections, and sends PING |

@@ -55,7 +55,7 @@ pub(crate) struct Links {
     inbound: BTreeMap<ConnId, Inbound>,
     /// The number of accepted connections whose node has not identified itself.
     strangers: usize,
-    /// The accepted connections that have output to send at the end of this turn.
+    /// The accepted connections that have output to send at the end of this iteration.
     to_send: Vec<ConnId>,
     actions: Vec<Action>,
     /// Whether new connections use TLS.
@@ -305,7 +305,7 @@ impl Links {
         actions.append(&mut self.actions);
     }
 
-    /// Gives the output of this turn to the poller.
+    /// Gives the output of this iteration to the poller.
     pub(crate) fn send_output(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize) {
         self.outbound.send_output(send);
         for conn in self.to_send.drain(..) {

@@ -1,4 +1,4 @@
-//! Replicas move to primaries that have no replica, so that these primaries can be replaced if they fail.
+//! Replica migration: replicas move to orphaned primaries, which have none, so that these can be replaced if they fail.
 
 use crate::flags::NodeFlags;
 use crate::node::{Node, NodeKey};

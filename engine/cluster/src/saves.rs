@@ -173,7 +173,7 @@ impl Saves {
         }
     }
 
-    /// Ends the turn: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
+    /// Ends the iteration: begins to write `nodes.conf` if it is outdated, and releases the messages and the view that do
     /// not wait for it. `has_news`: the view may have changed.
     pub(crate) fn end_turn(
         &mut self,

@@ -293,7 +293,7 @@ impl NodeTable {
             );
             voters += usize::from(node.has_slots());
             assigned += node.slots.len();
-            // Simulations run this check after each turn, so it compares whole ranges for speed.
+            // Simulations run this check after each iteration, so it compares whole ranges for speed.
             for (first, last) in node.slots.ranges() {
                 let owners = &self.owners[usize::from(first)..=usize::from(last)];
                 assert!(

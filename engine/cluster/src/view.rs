@@ -172,7 +172,7 @@ impl ClusterView {
     }
 
     /// Whether this node serves nothing in this view that it did not serve in `other`: it has gained neither slots
-    /// nor the primary role, and has begun no slot move.
+    /// nor the primary role, and has begun no slot migration.
     pub(crate) fn allows_no_more_than(&self, other: &Self) -> bool {
         if self.nodes.is_empty() || other.nodes.is_empty() {
             return false;

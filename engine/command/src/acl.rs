@@ -1,6 +1,6 @@
-//! Whether the rules of a user allow a request.
+//! ACL permission checks: whether the rules of a user allow a request.
 //!
-//! The command's row says which keys, channels and databases a request uses, and how. The rules are in `acl`.
+//! The command's row says which keys, channels and databases a request uses, and how. The rules are in `dovetail_acl`.
 
 use crate::keys::{KeyArg, find_key, find_option, resolved_flags};
 use crate::options::parse_as;
@@ -33,7 +33,7 @@ pub struct Request<'a> {
 pub struct Denial {
     /// The command, key, channel or database that the rules of the user do not allow.
     pub reason: DeniedFor,
-    /// The index of the word that is denied. 0 stands for the command, or for the selected database.
+    /// The index of the argument that is denied. 0 stands for the command, or for the selected database.
     word: usize,
 }
 

@@ -8,7 +8,7 @@
 //! | keeps memory between slices | [`Ctx::pooled_budget`] |
 //! | stores much more than its request holds | [`Ctx::afford_growth`] |
 //!
-//! The executor limits the reply of a read without any call. Replayed changes have no limits: their primary has accepted them.
+//! The dispatcher limits the reply of a read without any call. Replayed changes have no limits: their primary has accepted them.
 
 use super::keys::keys_of;
 use super::spec::Begin;

@@ -1,6 +1,6 @@
 //! How a handler reads values that may be cold: those of keys that its key specification does not name.
 //!
-//! The executor fetches the values of all named keys before the handler runs, so most handlers do not need this module.
+//! The dispatcher fetches the values of all named keys before the handler runs, so most handlers do not need this module.
 
 use super::{CmdError, Ctx, Wait};
 use dovetail_dataset::keyspace::cold::{Share, Spilled, Tiering};

@@ -44,7 +44,7 @@ pub fn propagate_stored(
     }
 }
 
-/// Propagates the command that consists of the words in `head` and then `rest`, instead of the running command.
+/// Propagates the command that consists of the arguments in `head` and then `rest`, instead of the running command.
 pub fn propagate_list<'w>(ctx: &mut Ctx<'_>, head: &[&[u8]], rest: impl Iterator<Item = &'w [u8]>) {
     if ctx.propagation.is_recording() {
         let mut words = Vec::with_capacity(head.len() + rest.size_hint().0);
@@ -60,7 +60,7 @@ pub fn notify_key_miss(ctx: &mut Ctx<'_>, key: &Key<'_>) {
     ctx.notify(EventClasses::KEY_MISS, "keymiss", key.bytes);
 }
 
-/// Calls `found` to reply from the value of the key at word 1, or `missing` if the key does not exist.
+/// Calls `found` to reply from the value of the key at argument 1, or `missing` if the key does not exist.
 ///
 /// # Errors
 /// The errors of `found`.
@@ -80,7 +80,7 @@ pub fn read<'r>(
     found(entry, &mut ctx.reply)
 }
 
-/// Replies with a number computed from the value of the key at word 1; 0 when the key does not exist.
+/// Replies with a number computed from the value of the key at argument 1; 0 when the key does not exist.
 ///
 /// # Errors
 /// The errors of `number`.
@@ -252,7 +252,7 @@ pub fn range_of(start: i64, stop: i64, len: usize) -> Range<usize> {
     }
 }
 
-/// Reads the `numkeys` argument at word `at`.
+/// Reads the `numkeys` argument at index `at`.
 ///
 /// # Errors
 /// When it is not an integer above 0.

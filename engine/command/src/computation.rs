@@ -152,7 +152,7 @@ impl Computation {
     }
 }
 
-/// Whether two words are equal. Compares their addresses first, so that a long word need not be read.
+/// Whether two arguments are equal. Compares their addresses first, so that a long argument need not be read.
 fn is_same_word((a, b): (&[u8], &[u8])) -> bool {
     std::ptr::eq(a, b) || a == b
 }

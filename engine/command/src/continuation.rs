@@ -1,8 +1,8 @@
-//! Requests that do long work in slices, such as a search over all documents.
+//! Continuations: requests that yield, and do long work in time slices, such as a search over all documents.
 //!
 //! Shape: after a slice, the handler leaves its progress here and its request is postponed. The clients wait in one
-//! queue, and share the time of a turn. Then the request runs from the start, and its handler takes the progress back.
-//! Invariant: only the request that has left a progress gets it.
+//! queue, and share the time of an iteration. Then the request runs from the start, and its handler takes the progress back.
+//! Invariant: only the request that has left a continuation gets it.
 
 use dovetail_base::ConnId;
 use dovetail_base::budget::Pool;

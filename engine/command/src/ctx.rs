@@ -1,4 +1,4 @@
-//! What the handler of a data command may access.
+//! The context of a data command: what its handler may access.
 //!
 //! A handler changes the keyspace and the other fields of [`Ctx`] directly. For everything that concerns its connection or
 //! another feature it asks the trait [`Server`], so data commands compile without Lua, replication and the cluster bus.
@@ -173,7 +173,7 @@ pub struct Ctx<'a, S: ?Sized = dyn Server + 'a> {
     pub keyspace: &'a mut Keyspace,
     /// The selected database.
     pub db: DbIndex,
-    /// The current time; all commands of one event loop turn see the same.
+    /// The current time; all commands of one event loop iteration see the same.
     pub now: Now,
     /// The connection that sent the command.
     pub conn: ConnId,
@@ -198,7 +198,7 @@ pub struct Ctx<'a, S: ?Sized = dyn Server + 'a> {
     pub first_key_hash: Option<(*const u8, u64)>,
     /// The clock that measures how long commands take.
     pub stopwatch: Stopwatch,
-    /// The stopwatch reading at the end of the last command. The next command is timed from there, so each command
+    /// The monotonic time at the end of the last command. The next command is timed from there, so each command
     /// needs only one reading.
     pub measured_ns: u64,
     /// The rest of the server.
@@ -217,7 +217,7 @@ impl<S: ?Sized> std::fmt::Debug for Ctx<'_, S> {
 
 impl<S: Server + ?Sized> Ctx<'_, S> {
     /// `word` as a key with its hash. Reuses the hash that the executor computed, if it is for the same
-    /// word.
+    /// argument.
     #[inline]
     #[must_use]
     pub fn key<'k>(&self, word: &'k [u8]) -> Key<'k> {

@@ -85,7 +85,7 @@ impl CmdError {
         Self::Text(Cow::Owned(text.into()))
     }
 
-    /// An error that quotes a word of the request; `before` includes the prefix.
+    /// An error that quotes an argument of the request; `before` includes the prefix.
     #[must_use]
     pub fn quoting(before: &str, arg: &[u8], after: &str) -> Self {
         debug_assert!(

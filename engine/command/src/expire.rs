@@ -1,4 +1,4 @@
-//! Expire times in the arguments of commands: EX, PX, EXAT, PXAT.
+//! Expire times (TTLs) in the arguments of commands: EX, PX, EXAT, PXAT.
 
 use super::options::integer;
 use super::{CmdError, Ctx};
@@ -30,7 +30,7 @@ impl Unit {
         }
     }
 
-    /// The unit for the option `arg`: EX, PX, EXAT or PXAT. `None` for any other word.
+    /// The unit for the option `arg`: EX, PX, EXAT or PXAT. `None` for any other argument.
     #[must_use]
     pub fn named(arg: &[u8]) -> Option<Self> {
         let table = [
@@ -67,7 +67,7 @@ pub enum ExpireCondition {
 }
 
 impl ExpireCondition {
-    /// Parses NX, XX, GT or LT. `None` for any other word.
+    /// Parses NX, XX, GT or LT. `None` for any other argument.
     #[must_use]
     pub fn named(arg: &[u8]) -> Option<Self> {
         let table = [

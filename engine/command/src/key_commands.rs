@@ -1,5 +1,4 @@
-//! Writes a key as the commands that create it: for the append-only file, and for the target node when its slot
-//! moves.
+//! Writes a key as the commands that create it: for an AOF rewrite, and for the target node of a slot migration.
 
 use dovetail_aof::write as log;
 use dovetail_base::number::Digits;
@@ -16,7 +15,7 @@ use dovetail_dataset::value::{Item, with_text};
 /// Elements per command when a large value is written as commands.
 const ITEMS_PER_COMMAND: usize = 64;
 
-/// When a slot moves, longer strings are sent to the target node in parts of this size.
+/// When a slot migrates, longer strings are sent to the target node in parts of this size.
 const STRING_PART_BYTES: usize = 256 << 10;
 
 /// The maximum length of a string in a [`StringBatch`]. A longer one gets a command of its own.
@@ -114,7 +113,7 @@ fn write_expire_time<O: CommandOutput>(out: &mut O, entry: Entry<'_>) {
 /// Short strings that are created by one MSET, which is much faster than a SET for each.
 #[derive(Debug, Default)]
 pub struct StringBatch {
-    /// The keys and values, as words of the command.
+    /// The keys and values, as arguments of the command.
     words: Vec<u8>,
     keys: usize,
 }

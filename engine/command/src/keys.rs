@@ -1,4 +1,4 @@
-//! Finds the keys among the words of a request, by the key specifications of the command.
+//! Finds the keys among the arguments of a request, by the key specs of the command (`getKeysFromCommand` in Redis).
 
 use super::options::{is, parse_as};
 use super::rows::{CHANGE, OVERWRITE, READ};
@@ -9,7 +9,7 @@ use dovetail_resp::Args;
 /// A key of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyArg {
-    /// The index of the word.
+    /// The index of the argument.
     pub index: usize,
     /// How the command uses the key.
     pub flags: KeyFlags,
@@ -18,7 +18,7 @@ pub struct KeyArg {
 /// Why the keys of a request cannot be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeysError {
-    /// The key count is not a number, is negative, or exceeds the number of words.
+    /// The key count is not a number, is negative, or exceeds the number of arguments.
     Invalid,
 }
 
@@ -109,7 +109,7 @@ pub fn keys_of(spec: &CommandInfo, args: &Args<'_>) -> Result<Vec<KeyArg>, KeysE
     for keys in spec.keys {
         let first = found.len();
         found.extend(key_words(spec, keys, args)?);
-        // MIGRATE takes either one key at word 3, or an empty word there and keys after KEYS.
+        // MIGRATE takes either one key at argument 3, or an empty argument there and keys after KEYS.
         let replaces_first = keys.flags.intersects(KeyFlags::INCOMPLETE) && found.len() > first;
         let is_named = |key: KeyArg| !args.get(key.index).is_empty();
         if replaces_first && found.drain(..first).any(is_named) {
@@ -258,7 +258,7 @@ fn begin_of(spec: &CommandInfo, keys: &Keys, args: &Args<'_>) -> Option<usize> {
 /// The position of the option `keyword` in a request. Skips the values of other options, because a value may equal
 /// the keyword: in `SORT key BY store STORE target`, the first `store` is a pattern.
 ///
-/// The last occurrence of the option counts, unless it `takes_rest`: all words after the first one are then its values.
+/// The last occurrence of the option counts, unless it `takes_rest`: all arguments after the first one are then its values.
 pub(super) fn find_option(
     spec: &CommandInfo,
     keyword: &str,
@@ -287,7 +287,7 @@ pub(super) fn find_option(
     found
 }
 
-/// How many values the option `arg` takes: the number of lower-case words after it in the command's syntax text.
+/// How many values the option `arg` takes: the number of lower-case arguments after it in the command's syntax text.
 fn values_of_option(spec: &CommandInfo, arg: &[u8]) -> usize {
     let parts = spec.syntax.split(|byte: char| " []<>|".contains(byte));
     let mut parts = parts.filter(|part| !part.is_empty());

@@ -1,6 +1,6 @@
-//! Texts that say which missing module a value or a command needs.
+//! Error messages for opaque values and unknown commands, which say which module is missing.
 //!
-//! A value is *carried* if this server cannot read it: the server keeps its bytes, and saves them as it loaded them.
+//! A value is *opaque* if this server cannot read it: the server keeps its bytes, and saves them as it loaded them.
 
 use crate::keys::find_key;
 use crate::options::is;
@@ -9,7 +9,7 @@ use dovetail_dataset::value::module::{Opaque, StoredType, boxed};
 use dovetail_resp::Args;
 use dovetail_seam::value_type::{ModuleValue as _, TypeName};
 
-/// Advice for the operator when a log contains a command of a module that this server does not have.
+/// Advice for the operator when an AOF contains a command of a module that this server does not have.
 pub const LOG_ADVICE: &str = "run BGREWRITEAOF with aof-use-rdb-preamble yes on the server that wrote the log, while no \
     client uses the module; this server keeps the data of any module in a snapshot";
 
@@ -87,7 +87,7 @@ pub fn module_name(modules: &[&Module], name: TypeName) -> Option<&'static str> 
         .or_else(|| Some(FOREIGN.iter().find(has_it)?.name))
 }
 
-/// Names a carried type, and says why a server with `modules` cannot read it. The text begins with "the type".
+/// Names an opaque type, and says why a server with `modules` cannot read it. The text begins with "the type".
 #[must_use]
 pub fn describe(modules: &[&Module], carried: StoredType) -> String {
     let name = carried.name;
@@ -146,17 +146,17 @@ pub fn module_of_command(modules: &[&Module], name: &[u8]) -> Option<String> {
     (!is_own).then(|| UNNAMED.to_owned())
 }
 
-/// Says that `key` holds a carried value, and of which type; `None` if it holds none.
+/// Says that `key` holds an opaque value, and of which type; `None` if it holds none.
 fn about_key(ctx: &Ctx<'_>, key: &[u8]) -> Option<String> {
     let entry = ctx.keyspace.peek_db(ctx.db).peek(&ctx.keyspace.key(key))?;
-    // Carried values are never cold.
+    // Opaque values are never cold.
     let entry = Some(entry).filter(|entry| !entry.is_cold())?;
     let carried = StoredType::carried(boxed::<Opaque>(entry)?.id());
     let what = describe(ctx.commands.modules(), carried);
     Some(format!("the key holds a value of {what}"))
 }
 
-/// If `command` may have failed with `error` because one of its keys holds a carried value, says which module that
+/// If `command` may have failed with `error` because one of its keys holds an opaque value, says which module that
 /// value needs. The commands of modules have their own errors for a wrong type, so each of their errors counts.
 #[cold]
 #[must_use]
@@ -178,7 +178,7 @@ pub fn reason_for_error(
     found.ok().and(reason)
 }
 
-/// If the unknown command in `args` belongs to a widely used module, or names a key with a carried value, says which
+/// If the unknown command in `args` belongs to a widely used module, or names a key with an opaque value, says which
 /// module it needs. Only a client that may read the key learns about its value.
 #[must_use]
 pub fn reason_for_unknown_command(

@@ -1,4 +1,4 @@
-//! A reader for the options of a command: word by word, with conversion to numbers.
+//! A parser for the options of a command: one argument at a time, with conversion to numbers.
 
 use super::{CmdError, Ctx, refuse};
 use dovetail_base::double::parse_score;
@@ -8,7 +8,7 @@ use dovetail_dataset::keyspace::Keyspace;
 use dovetail_dataset::rdb::Compression;
 use dovetail_resp::Args;
 
-/// The words of a request that have not been read yet.
+/// The arguments of a request that have not been read yet.
 #[derive(Clone, Copy, Debug)]
 pub struct Options<'a> {
     args: Args<'a>,
@@ -16,7 +16,7 @@ pub struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    /// Starts at word `from`.
+    /// Starts at argument `from`.
     #[must_use]
     #[inline]
     pub fn from(args: &Args<'a>, from: usize) -> Self {
@@ -26,19 +26,19 @@ impl<'a> Options<'a> {
         }
     }
 
-    /// Index of the next word.
+    /// Index of the next argument.
     #[must_use]
     pub fn position(&self) -> usize {
         self.next
     }
 
-    /// How many words are left.
+    /// How many arguments are left.
     #[must_use]
     pub fn left(&self) -> usize {
         self.args.len().saturating_sub(self.next)
     }
 
-    /// Reads the next word, if there is one.
+    /// Reads the next argument, if there is one.
     #[inline]
     #[expect(
         clippy::should_implement_trait,
@@ -50,13 +50,13 @@ impl<'a> Options<'a> {
         Some(word)
     }
 
-    /// Returns the next word without consuming it.
+    /// Returns the next argument without consuming it.
     #[must_use]
     pub fn peek(&self) -> Option<&'a [u8]> {
         self.args.try_get(self.next)
     }
 
-    /// Consumes the next word if it is `keyword`, ignoring case. Returns whether it did.
+    /// Consumes the next argument if it is `keyword`, ignoring case. Returns whether it did.
     pub fn take(&mut self, keyword: &str) -> bool {
         debug_assert!(!keyword.is_empty(), "an empty word is no option");
         let found = self.peek().is_some_and(|word| is(word, keyword));
@@ -64,16 +64,16 @@ impl<'a> Options<'a> {
         found
     }
 
-    /// Skips the next `words` words, which must exist.
+    /// Skips the next `words` arguments, which must exist.
     pub fn skip(&mut self, words: usize) {
         debug_assert!(words <= self.left(), "there are only {} words", self.left());
         self.next += words;
     }
 
-    /// Checks that all words have been read.
+    /// Checks that all arguments have been read.
     ///
     /// # Errors
-    /// [`CmdError::Syntax`] when a word is left.
+    /// [`CmdError::Syntax`] when an argument is left.
     pub fn end(&self) -> Result<(), CmdError> {
         self.peek().map_or(Ok(()), |_| Err(CmdError::Syntax))
     }
@@ -81,7 +81,7 @@ impl<'a> Options<'a> {
     /// Reads the value of an option.
     ///
     /// # Errors
-    /// [`CmdError::Syntax`] when there is no word left.
+    /// [`CmdError::Syntax`] when there is no argument left.
     pub fn value(&mut self) -> Result<&'a [u8], CmdError> {
         self.next().ok_or(CmdError::Syntax)
     }
@@ -89,7 +89,7 @@ impl<'a> Options<'a> {
     /// Reads the value of an option as an integer.
     ///
     /// # Errors
-    /// When there is no word left, or the word is not an integer.
+    /// When there is no argument left, or the argument is not an integer.
     pub fn integer(&mut self) -> Result<i64, CmdError> {
         integer(self.value()?)
     }

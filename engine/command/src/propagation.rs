@@ -1,9 +1,9 @@
-//! Records each change of the dataset as commands that replay it, for the append-only file and for replicas.
+//! Propagation: encodes each change of the dataset as commands that replay it, for the AOF and for replicas.
 //!
 //! Shape: records (RESP arrays of bulk strings) one after the other, with a `SELECT` where the database changes. All
 //! records of one request form a unit: several records are enclosed in `MULTI` and `EXEC`, a single record is not.
 //! Invariants: 1. the same records always produce the same dataset, independent of clock and random numbers; 2. a
-//! command that changed nothing is not recorded, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
+//! command that changed nothing is not propagated, except for FLUSHALL and FLUSHDB; 3. a unit is only flushed when it
 //! is complete; 4. records use only commands and options of Redis 7.0, because any kind of server may replay them.
 //! Newer commands go into optional records, which older servers skip.
 //!
@@ -58,14 +58,14 @@ impl RemovalCommand {
     }
 }
 
-/// A range of the recorded bytes that only replicas get, and the bytes that the append-only file gets instead.
+/// A range of the propagated bytes that only replicas get, and the bytes that the append-only file gets instead.
 #[derive(Debug)]
 struct LogEdit {
     range: Range<usize>,
     replacement: Vec<u8>,
 }
 
-/// Recorded changes that have not been flushed yet, in order.
+/// Propagated changes that have not been flushed yet, in order.
 #[derive(Debug, Default)]
 pub struct Propagation {
     is_recording: bool,
@@ -82,41 +82,41 @@ pub struct Propagation {
     pub targets: ChangeTargets,
     /// The ranges where the append-only file gets different bytes than the replicas, in order.
     log_edits: Vec<LogEdit>,
-    /// Whether any script since the start has withheld a change from the log or from the replicas.
+    /// Whether any script since the start has withheld a change from the AOF or from the replicas.
     has_diverged: bool,
     /// The encoded commands that are propagated instead of the running command.
     replacement: Vec<u8>,
     replacement_records: usize,
-    /// If set, the running command is propagated to these targets (log, replicas) even if it changes nothing.
+    /// If set, the running command is propagated to these targets (AOF, replicas) even if it changes nothing.
     forced: Option<ChangeTargets>,
 }
 
 impl Propagation {
-    /// Whether changes are recorded. If not, callers must not add records.
+    /// Whether changes are propagated. If not, callers must not add records.
     #[must_use]
     #[inline]
     pub const fn is_recording(&self) -> bool {
         self.is_recording
     }
 
-    /// Switches recording on or off. The first record after a switch selects its database.
+    /// Switches propagation on or off. The first record after a switch selects its database.
     pub fn set_recording(&mut self, is_on: bool) {
         if self.is_recording != is_on {
             self.is_recording = is_on;
-            // Drop the open unit: it began or ended while recording was off, so it is incomplete.
+            // Drop the open unit: it began or ended while propagation was off, so it is incomplete.
             self.unit = None;
             self.clear();
             self.force_select();
         }
     }
 
-    /// Makes the next record begin with a `SELECT`. Needed when a replica or a new log file starts at this offset
+    /// Makes the next record begin with a `SELECT`. Needed when a replica or a new AOF file starts at this offset
     /// and lacks the earlier records.
     pub fn force_select(&mut self) {
         self.db = None;
     }
 
-    /// The memory of the buffers for recorded changes, in bytes.
+    /// The memory of the buffers for propagated changes, in bytes.
     #[must_use]
     pub const fn memory(&self) -> usize {
         self.bytes.capacity() + self.replacement.capacity()
@@ -138,7 +138,7 @@ impl Propagation {
         }
     }
 
-    /// The offset of the first recorded byte that has not been flushed yet.
+    /// The offset of the first propagated byte that has not been flushed yet.
     #[must_use]
     pub const fn start_offset(&self) -> u64 {
         self.start_offset
@@ -288,7 +288,7 @@ impl Propagation {
         self.end_unit();
     }
 
-    /// Records `argv` instead of the running command, if the command changes the dataset. Several
+    /// Propagates `argv` instead of the running command, if the command changes the dataset. Several
     /// calls make several records, in order.
     pub fn replace_with(&mut self, argv: &[&[u8]]) {
         debug_assert!(!argv.is_empty(), "a record needs the name of a command");
@@ -303,7 +303,7 @@ impl Propagation {
         self.replacement_records += 1;
     }
 
-    /// Records a DEL of `key` and the commands that recreate its value, instead of the running command.
+    /// Propagates a DEL of `key` and the commands that recreate its value, instead of the running command.
     pub fn replace_with_value(&mut self, key: &[u8], entry: Option<Entry<'_>>) {
         self.replace_with(&[b"DEL", key]);
         if let Some(entry) = entry {
@@ -320,12 +320,12 @@ impl Propagation {
     }
 
     /// Propagates the running command even if it changes nothing here, because it may change a replica's or the
-    /// log's data.
+    /// AOF's data.
     pub const fn force(&mut self) {
         self.forced = Some(self.targets);
     }
 
-    /// Propagates `argv` to the replicas, but not to the log, instead of the running command, even if no data
+    /// Propagates `argv` to the replicas, but not to the AOF, instead of the running command, even if no data
     /// change.
     pub fn force_for_replicas(&mut self, argv: &[&[u8]]) {
         if self.is_recording {
@@ -337,7 +337,7 @@ impl Propagation {
         }
     }
 
-    /// Omits the running command from the records, because all its changes are recorded already.
+    /// Omits the running command from the records, because all its changes are propagated already.
     pub const fn leave_out(&mut self) {
         self.forced = Some(ChangeTargets {
             log: false,
@@ -345,13 +345,13 @@ impl Propagation {
         });
     }
 
-    /// Whether the running command is recorded even if it changes nothing.
+    /// Whether the running command is propagated even if it changes nothing.
     #[must_use]
     pub const fn is_forced(&self) -> bool {
         self.forced.is_some()
     }
 
-    /// Records the running command under `name`, because a server that replays it may not know the name that the
+    /// Propagates the running command under `name`, because a server that replays it may not know the name that the
     /// client used.
     pub fn rename_command(&mut self, name: &str, args: &Args<'_>) {
         let argv: Vec<&[u8]> = std::iter::once(name.as_bytes())
@@ -368,7 +368,7 @@ impl Propagation {
         self.forced = None;
     }
 
-    /// Records the finished command (`args`, or the commands that replace it) if `is_needed` says that it must be
+    /// Propagates the finished command (`args`, or the commands that replace it) if `is_needed` says that it must be
     /// propagated.
     #[inline]
     pub fn end_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
@@ -382,7 +382,7 @@ impl Propagation {
         }
     }
 
-    /// Records a finished command that is forced, is replaced by other records, or goes only to the log or to
+    /// Propagates a finished command that is forced, is replaced by other records, or goes only to the AOF or to
     /// replicas.
     fn end_special_command(&mut self, db: DbIndex, args: &Args<'_>, is_needed: bool) {
         let targets = self.forced.unwrap_or(self.targets);
@@ -407,7 +407,7 @@ impl Propagation {
         self.begin_command();
     }
 
-    /// Restricts the records from position `start` on to `targets`: only the log, or only the replicas.
+    /// Restricts the records from position `start` on to `targets`: only the AOF, or only the replicas.
     #[cold]
     fn limit_record(&mut self, start: usize, targets: ChangeTargets) {
         debug_assert!(
@@ -419,7 +419,7 @@ impl Propagation {
         let replacement = if targets.log {
             let records = self.bytes.split_off(start);
             // Delayed replies wait for an offset, and offsets count only the bytes for replicas. So send the
-            // replicas a PING, which gives this log-only change an offset.
+            // replicas a PING, which gives this AOF-only change an offset.
             write::command(&mut self.bytes, [b"PING"]);
             records
         } else {
@@ -430,18 +430,18 @@ impl Propagation {
         self.has_diverged = true;
     }
 
-    /// Whether a script has used `redis.set_repl` to withhold a change, so that the log and the replicas may differ.
+    /// Whether a script has used `redis.set_repl` to withhold a change, so that the AOF and the replicas may differ.
     #[must_use]
     pub const fn has_diverged(&self) -> bool {
         self.has_diverged
     }
 
-    /// Records the removal of a key that the server itself removed: it expired or was evicted.
+    /// Propagates the removal of a key that the server itself removed: it expired or was evicted.
     pub fn record_removal(&mut self, db: DbIndex, key: &[u8], by: RemovalCommand) {
         self.record(db, &[by.name(), key]);
     }
 
-    /// Records the command `argv` for a removal that the server made on its own, without a request.
+    /// Propagates the command `argv` for a removal that the server made on its own, without a request.
     pub fn record(&mut self, db: DbIndex, argv: &[&[u8]]) {
         debug_assert!(
             self.is_recording,
@@ -452,14 +452,14 @@ impl Propagation {
         self.count(1);
     }
 
-    /// Records a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
+    /// Propagates a command that belongs to no request. Servers that do not know it skip it; see [`write::optional`].
     pub fn record_optional(&mut self, db: DbIndex, argv: &[&[u8]]) {
         self.select(db);
         write::optional(&mut self.bytes, argv);
         self.count(1);
     }
 
-    /// Asserts what must be true between two turns, unless a script is suspended.
+    /// Asserts what must be true between two iterations, unless a script is suspended.
     ///
     /// # Panics
     /// When an invariant is broken.

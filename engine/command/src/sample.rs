@@ -24,7 +24,7 @@ pub struct SampleRequest {
 }
 
 impl SampleRequest {
-    /// Reads the optional count at word 2.
+    /// Reads the optional count at argument 2.
     ///
     /// # Errors
     /// When the count is not an integer, or is `i64::MIN`.
@@ -41,7 +41,7 @@ impl SampleRequest {
     /// Reads the optional count and the optional `keyword`: WITHVALUES or WITHSCORES.
     ///
     /// # Errors
-    /// When the count is invalid or too large for pairs, or there is another word.
+    /// When the count is invalid or too large for pairs, or there is another argument.
     pub fn read_with_pairs(args: &Args<'_>, keyword: &str) -> Result<Self, CmdError> {
         let mut wanted = Self::read_count(args)?;
         wanted.is_paired = match args.try_get(3) {
@@ -59,7 +59,7 @@ impl SampleRequest {
         Ok(wanted)
     }
 
-    /// Calls `found` with the value of the key at word 1 and a [`Sampler`] that writes the reply.
+    /// Calls `found` with the value of the key at argument 1 and a [`Sampler`] that writes the reply.
     ///
     /// Replies: null or an empty array when the key does not exist.
     ///

@@ -92,7 +92,7 @@ pub struct ScanOptions<'a> {
 }
 
 impl<'a> ScanOptions<'a> {
-    /// Reads the words from `from` on.
+    /// Reads the arguments from `from` on.
     ///
     /// # Errors
     /// An option that the command does not take, or a count below 1.

@@ -89,7 +89,7 @@ bit_set! {
         MOVES_KEYS = 12, "moves_keys";
         /// An admin command that a replica nevertheless accepts in the replication stream: CLUSTER SYNCSLOTS.
         CONCERNS_REPLICAS = 13, "concerns_replicas";
-        /// Looks only at the names, types and deadlines of its keys, so cold values stay on disk: EXISTS, TTL.
+        /// Looks only at the names, types and expire times of its keys, so cold values stay on disk: EXISTS, TTL.
         IGNORES_VALUES = 14, "ignores_values";
         /// Does nothing but delete keys, so it may run while a damaged cold value fails the snapshots: DEL, FLUSHDB.
         ONLY_DELETES = 15, "only_deletes";
@@ -219,13 +219,13 @@ pub enum Begin {
 /// Which arguments are keys, counted from the start position: `find_keys` in the reply of COMMAND.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Find {
-    /// All words up to `last` (relative; negative: from the end), in steps of `step`.
+    /// All arguments up to `last` (relative; negative: from the end), in steps of `step`.
     Range {
-        /// The position of the last key, relative to the first key; -1 is the last word of the request.
+        /// The position of the last key, relative to the first key; -1 is the last argument of the request.
         last: i16,
         /// Distance between keys.
         step: u16,
-        /// 0 or 1: no limit; n: only the first 1/n of the remaining words are keys, as in XREAD with n = 2.
+        /// 0 or 1: no limit; n: only the first 1/n of the remaining arguments are keys, as in XREAD with n = 2.
         limit: u16,
     },
     /// A `numkeys` argument gives the number of keys.
@@ -248,7 +248,7 @@ pub struct Keys {
     pub flags: KeyFlags,
     /// Where the keys begin.
     pub begin: Begin,
-    /// Which words after the start are keys.
+    /// Which arguments after the start are keys.
     pub find: Find,
     /// A note for users; may be empty.
     pub notes: &'static str,
@@ -264,14 +264,14 @@ impl Keys {
         }
     }
 
-    /// Whether the words are keys. Others only decide the hash slot, such as the channel of SPUBLISH.
+    /// Whether the arguments are keys. Others only decide the hash slot, such as the channel of SPUBLISH.
     #[must_use]
     pub const fn are_real(&self) -> bool {
         !self.flags.intersects(KeyFlags::NOT_KEY)
     }
 
-    /// The words after `keyword` are keys: all of them if `limit` is 0, the first half if it is 2. The search for the
-    /// keyword starts at word `from`.
+    /// The arguments after `keyword` are keys: all of them if `limit` is 0, the first half if it is 2. The search for the
+    /// keyword starts at argument `from`.
     #[must_use]
     pub const fn all_after(keyword: &'static str, from: i16, limit: u16, flags: KeyFlags) -> Self {
         let (last, step) = (-1, 1);
@@ -279,13 +279,13 @@ impl Keys {
         Self::new(Begin::Keyword(keyword, from), find, flags)
     }
 
-    /// One key at word 1.
+    /// One key at argument 1.
     #[must_use]
     pub const fn first(flags: KeyFlags) -> Self {
         Self::at(1, flags)
     }
 
-    /// One key at word `index`.
+    /// One key at argument `index`.
     #[must_use]
     pub const fn at(index: u16, flags: KeyFlags) -> Self {
         Self::range(index, 0, 1, flags)
@@ -297,7 +297,7 @@ impl Keys {
         Self::range(1, -1, 1, flags)
     }
 
-    /// Every `step`th word from `index` to `last` is a key. `last` is relative to `index`, or to the end if
+    /// Every `step`th argument from `index` to `last` is a key. `last` is relative to `index`, or to the end if
     /// negative.
     #[must_use]
     pub const fn range(index: u16, last: i16, step: u16, flags: KeyFlags) -> Self {
@@ -311,13 +311,13 @@ impl Keys {
         Self::new(Begin::Index(index), find, flags)
     }
 
-    /// A count at word `index`, followed by that many keys.
+    /// A count at argument `index`, followed by that many keys.
     #[must_use]
     pub const fn counted(index: u16, flags: KeyFlags) -> Self {
         Self::counted_step(index, 1, flags)
     }
 
-    /// A count at word `index`, followed by that many keys at a distance of `step`.
+    /// A count at argument `index`, followed by that many keys at a distance of `step`.
     #[must_use]
     pub const fn counted_step(index: u16, step: u16, flags: KeyFlags) -> Self {
         debug_assert!(index > 0, "word 0 is the name of the command");
@@ -330,7 +330,7 @@ impl Keys {
         Self::new(Begin::Index(index), find, flags)
     }
 
-    /// One key after `keyword`. The search starts at word `from`.
+    /// One key after `keyword`. The search starts at argument `from`.
     #[must_use]
     pub const fn after(keyword: &'static str, from: i16, flags: KeyFlags) -> Self {
         debug_assert!(!keyword.is_empty(), "an empty word is no keyword");
@@ -417,7 +417,7 @@ pub enum Run {
 pub struct CommandInfo {
     /// The name in lower case; for a subcommand without the container's name.
     pub name: &'static str,
-    /// The arity as in Redis: the number of words, including command and subcommand; negative: at least that many.
+    /// The arity as in Redis: the number of arguments, including command and subcommand; negative: at least that many.
     pub arity: i16,
     /// If not empty: the only optional argument that the command accepts, a keyword at the end of the request.
     pub last_word: &'static str,

@@ -26,8 +26,8 @@ pub fn text_of(entry: Entry<'_>) -> Result<StringRef<'_>, CmdError> {
 pub enum LengthLimit {
     /// For commands of clients: `proto-max-bulk-len`.
     Bytes(u64),
-    /// For changes replayed from the log or the primary: only memory limits the length, because `proto-max-bulk-len`
-    /// may have been higher when they were recorded.
+    /// For changes replayed from the AOF or the primary: only memory limits the length, because `proto-max-bulk-len`
+    /// may have been higher when they were propagated.
     Memory,
 }
 
@@ -50,7 +50,7 @@ impl LengthLimit {
         let len = one.checked_add(other).ok_or(CmdError::StringTooLong)?;
         let fits = match self {
             Self::Bytes(limit) => u64::try_from(len).is_ok_and(|len| len <= limit),
-            // A huge offset in a damaged log must not crash the process, so test whether the allocation succeeds.
+            // A huge offset in a damaged AOF must not crash the process, so test whether the allocation succeeds.
             Self::Memory => len <= TRIED_BYTES || Vec::<u8>::new().try_reserve_exact(len).is_ok(),
         };
         fits.then_some(len).ok_or(CmdError::StringTooLong)

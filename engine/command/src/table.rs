@@ -1,4 +1,4 @@
-//! The table of all commands: lookup by name, `rename-command` included.
+//! The command table: lookup by name (`lookupCommand` in Redis), `rename-command` included.
 //!
 //! Shape: a vector of rows, where subcommands follow their container, and an open-addressed hash index
 //! over lower-case names.
@@ -266,7 +266,7 @@ impl CommandTable {
         self.resolve_sub(id, args)
     }
 
-    /// Finds the command of a change replayed from the log or the primary. Accepts original names, because
+    /// Finds the command of a change replayed from the AOF or the primary. Accepts original names, because
     /// `rename-command` restricts only clients. Accepts new names too, because other servers propagate a command
     /// under the name that their client used.
     ///

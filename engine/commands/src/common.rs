@@ -59,7 +59,7 @@ pub(crate) trait PopEnd: Copy {
     fn pop(self, ctx: &mut Ctx<'_>, key: &Key<'_>, count: usize, nests: bool);
 }
 
-/// The first key that exists among the words at the indexes `keys`, and the number of its elements.
+/// The first key that exists among the arguments at the indexes `keys`, and the number of its elements.
 #[inline]
 fn first_existing<'k, E: PopEnd>(
     ctx: &Ctx<'_>,

@@ -1,9 +1,9 @@
-//! The end of a turn: the order in which the parts do their work, and when each is due next.
+//! The hooks that run at the end of each iteration of the event loop (`beforeSleep` in Redis), and when each is due next.
 //!
-//! Shape: a row for each duty. All of them run at the end of every turn, in the order of the rows, and each
-//! returns at once if it has nothing to do. The same row says when its duty is due next: the event loop
+//! Shape: a row for each hook. All of them run at the end of every iteration, in the order of the rows, and each
+//! returns at once if it has nothing to do. The same row says when its hook is due next: the event loop
 //! sleeps until the earliest of these times, or until there is an event. Long work runs in slices, which share one budget
-//! (`server::slice`).
+//! (`server_state::slice`).
 
 use crate::blocking::{
     announce_own_changes, answer_unblocked_clients, continue_computation, next_end_of_wait,
@@ -26,20 +26,20 @@ use crate::{AT_ONCE, Engine, NEVER};
 use dovetail_base::Micros;
 use dovetail_seam::machine::Outbox;
 
-/// The value of `Hook::when` for a duty that runs in every turn.
+/// The value of `Hook::when` for a hook that runs in every iteration.
 const ALWAYS: u8 = 0;
-/// The duty waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
+/// The hook waits while a script is suspended: it would change or show a dataset that the script has changed only in part.
 const BETWEEN_SCRIPTS: u8 = 1;
-/// Only a node of a cluster has the duty.
+/// Only a node of a cluster has the hook.
 const IN_CLUSTER: u8 = 2;
 
-/// Work at the end of a turn.
+/// Work at the end of an iteration.
 struct Hook {
-    /// The conditions under which the duty runs, as bits such as `IN_CLUSTER`.
+    /// The conditions under which the hook runs, as bits such as `IN_CLUSTER`.
     when: u8,
     /// Does the work that can be done now.
     run: fn(&mut Engine),
-    /// When the duty must run again if there is no event before. [`NEVER`]: only an event or another duty makes new work.
+    /// When the hook must run again if there is no event before. [`NEVER`]: only an event or another hook makes new work.
     due: fn(&Engine) -> Micros,
 }
 
@@ -54,7 +54,7 @@ const HOOKS: &[Hook] = &[
         },
         due: |engine| engine.signals.due(&engine.server),
     },
-    // This row only sets a wakeup time. Replication links are served before all duties, like the events of sockets.
+    // This row only sets a wakeup time. Replication links are served before all hooks, like the events of sockets.
     Hook {
         when: ALWAYS,
         run: |_| {},
@@ -149,7 +149,7 @@ const HOOKS: &[Hook] = &[
         run: |engine| engine.node.delete_keys(&mut engine.server),
         due: |engine| engine.node.next_deletion(&engine.server),
     },
-    // The primary's changes must be in the log of this turn, and every change must be in the stream before
+    // The primary's changes must be in the AOF of this iteration, and every change must be in the stream before
     // replicas are served and before clients get their replies.
     Hook {
         when: BETWEEN_SCRIPTS,
@@ -164,7 +164,7 @@ const HOOKS: &[Hook] = &[
         },
         due: |engine| next_log_write(&engine.server),
     },
-    // The target of a move of slots must see the dataset after all changes of this turn.
+    // The target of a slot migration must see the dataset after all changes of this iteration.
     Hook {
         when: BETWEEN_SCRIPTS | IN_CLUSTER,
         run: |engine| engine.node.continue_moves(&mut engine.server),
@@ -192,7 +192,7 @@ const HOOKS: &[Hook] = &[
         run: |engine| unblock_satisfied_waits(&mut engine.server),
         due: |_| NEVER,
     },
-    // The store for cold values comes after all duties that run commands, so that it starts their reads in this turn.
+    // The store for cold values comes after all hooks that run commands, so that it starts their reads in this iteration.
     Hook {
         when: ALWAYS,
         run: |engine| engine.store_turns.turn(&mut engine.server),
@@ -230,7 +230,7 @@ const HOOKS: &[Hook] = &[
 ];
 
 impl Engine {
-    /// Ends a turn after all its events were handled.
+    /// Ends an iteration after all its events were handled.
     pub(crate) fn finish_turn(&mut self, out: &Outbox) {
         if !self.server.replication.links().is_empty() {
             self.serve_links();
@@ -262,14 +262,14 @@ impl Engine {
         }
         server.budget.renew();
         for hook in HOOKS {
-            // Check before each duty: an earlier one may have suspended a script, and then some duties must wait.
+            // Check before each hook: an earlier one may have suspended a script, and then some hooks must wait.
             if hook.when & self.unmet_conditions() == 0 {
                 (hook.run)(self);
             }
         }
     }
 
-    /// When the first duty is due, if there is no event before.
+    /// When the first hook is due, if there is no event before.
     pub(crate) fn next_duty(&self) -> Micros {
         let unmet = self.unmet_conditions();
         let hooks = HOOKS.iter().filter(|hook| hook.when & unmet == 0);
@@ -301,7 +301,7 @@ impl Engine {
             self.requests.resume_unblocked(server);
         }
         if server.scripts.busy.is_none() {
-            // When the computation finishes, its client is resumed in the same turn.
+            // When the computation finishes, its client is resumed in the same iteration.
             continue_computation(server);
             self.requests.resume_postponed(server);
         }
@@ -317,7 +317,7 @@ impl Engine {
         }
     }
 
-    /// Runs the periodic work of all parts, `hz` times a second.
+    /// Runs the periodic work of all features, `hz` times a second.
     fn run_cron(&mut self) {
         let server = &mut self.server;
         if !self.cron.begin_cycle(server) {

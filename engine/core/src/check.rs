@@ -1,6 +1,6 @@
-//! Asserts the invariants that the shared state must satisfy between two turns. Only tests check them.
+//! Asserts the invariants that the shared state must satisfy between two iterations. Only tests check them.
 //!
-//! Shape: each part checks its own state. This file passes each table the other state that it must agree with.
+//! Shape: each feature checks its own state. This file passes each table the other state that it must agree with.
 
 use crate::blocking::check_computation;
 use crate::client::{Awaited, Conn, SessionFlags, WritePause};
@@ -187,7 +187,7 @@ fn check_write_pauses(server: &ServerState) {
     );
 }
 
-/// Asserts that every change is in the log and in the replication stream before a reply can show it.
+/// Asserts that every change is in the AOF and in the replication stream before a reply can show it.
 fn check_recording(server: &ServerState) {
     server.persistence.check(server.propagation.end_offset());
     if server.is_loading() || server.scripts.busy.is_some() {
@@ -218,7 +218,7 @@ fn check_recording(server: &ServerState) {
     );
 }
 
-/// Asserts that no effect of a command, and no reply in a spare buffer, is left over for the next turn.
+/// Asserts that no effect of a command, and no reply in a spare buffer, is left over for the next iteration.
 fn check_buffers(server: &ServerState) {
     assert!(
         !server.effects.any && !server.effects.run_script,
@@ -236,7 +236,7 @@ fn check_buffers(server: &ServerState) {
     );
 }
 
-/// Asserts that the pseudo-client for the primary's changes exists only on a replica, and the one for the log only
+/// Asserts that the pseudo-client for the primary's changes exists only on a replica, and the one for the AOF only
 /// while loading.
 fn check_internal_clients(server: &ServerState) {
     assert_eq!(

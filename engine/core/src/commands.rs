@@ -1,4 +1,4 @@
-//! The list of the commands of all features, and those that a sentinel reuses.
+//! The command table of the core: the commands of all features, and those that a sentinel reuses.
 
 use crate::ctx::ServerSpec;
 

@@ -1,4 +1,4 @@
-//! Periodic work, `hz` times a second, that belongs to no other part: statistics, and the checks of idle and slow clients.
+//! Periodic work, `hz` times a second (`serverCron` and `clientsCron` in Redis): statistics, and checks of idle and slow clients.
 
 use crate::alerts;
 use crate::client::{check_output_limit, is_idle};
@@ -34,7 +34,7 @@ impl Cron {
         self.next
     }
 
-    /// If a cycle of periodic work is due, schedules the next one. Returns whether the work must run in this turn.
+    /// If a cycle of periodic work is due, schedules the next one. Returns whether the work must run in this iteration.
     pub(crate) fn begin_cycle(&mut self, server: &ServerState) -> bool {
         if server.now.monotonic < self.next {
             return false;

@@ -1,4 +1,4 @@
-//! The context of the commands that need the whole server, and the answers to what data commands ask of it.
+//! The context of server commands, and the implementation of the trait `Server` for data commands.
 //!
 //! [`ServerCtx`] is the [`Ctx`] of data commands with a concrete type in its last field. So it coerces to theirs for free.
 

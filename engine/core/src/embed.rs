@@ -1,4 +1,4 @@
-//! The engine as a library: without sockets and a process, for one caller.
+//! The embedded engine: a library without sockets and a process, for one caller.
 
 use crate::commands::SERVER_FAMILIES;
 use crate::{Engine, EngineOptions};

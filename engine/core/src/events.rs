@@ -1,4 +1,4 @@
-//! Gives each event to the part that it is for.
+//! Routes each event of the poller to the feature that it is for.
 
 use crate::Engine;
 use crate::client::{
@@ -116,7 +116,7 @@ impl Engine {
         }
     }
 
-    /// Tells all parts that a client has disconnected, so that they forget it.
+    /// Tells all features that a client has disconnected, so that they forget it.
     pub(crate) fn on_closed(&mut self, conn: ConnId) {
         let server = &mut self.server;
         let Some(flags) = remove_client(server, conn) else {
@@ -130,7 +130,7 @@ impl Engine {
         }
     }
 
-    /// Passes on an event that may concern a visitor, or a connection to another server.
+    /// Passes on an event that may concern an HTTP client, or a connection to another server.
     fn pass_on(&mut self, event: &Event<'_>) {
         self.http_clients.on_event(&mut self.server, event);
         if let Some((purpose, ticket, event)) = outbound_event(&mut self.server, event) {
@@ -169,7 +169,7 @@ impl Engine {
         }
     }
 
-    /// Handles the events of all links, before the other work at the end of a turn.
+    /// Handles the events of all links, before the other work at the end of an iteration.
     pub(crate) fn serve_links(&mut self) {
         if !self.links.begin_turn(&mut self.server) {
             return;

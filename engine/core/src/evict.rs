@@ -1,7 +1,7 @@
-//! Eviction: removes keys when memory is over `maxmemory`.
+//! Eviction: removes keys when memory is over `maxmemory` (`performEvictions` in Redis).
 //!
 //! A command that may need memory first evicts keys, for a number of steps that `maxmemory-eviction-tenacity`
-//! limits. If that is not enough, the command runs anyway, and every turn continues to evict in the background. If
+//! limits. If that is not enough, the command runs anyway, and every iteration continues to evict in the background. If
 //! memory exceeds the limit by more than a small tolerance, a command ignores the step limit and evicts as much as
 //! was added since the last eviction. A command is refused only if no key may be evicted.
 //!
@@ -34,11 +34,11 @@ const TENACITY_UNBOUNDED: u32 = 100;
 const STEPS_PER_KEY: u32 = 8;
 /// How many allocations of deleted values eviction frees at a time.
 const PIECES: u32 = 512;
-/// Steps of eviction in the background per turn.
+/// Steps of eviction in the background per iteration.
 const STEPS_PER_SLICE: u32 = 2048;
 /// The steps per cron cycle in which eviction policies may discard their entries for deleted keys.
 const TIDY_PER_CYCLE: u32 = 4096;
-/// How many existing keys are registered with a new policy per turn.
+/// How many existing keys are registered with a new policy per iteration.
 const ANNOUNCED_PER_TURN: u32 = 1024;
 /// Memory may always exceed `maxmemory` by this many bytes before commands ignore their limit on eviction steps.
 const TOLERANCE_MIN: u64 = 1 << 20;
@@ -367,7 +367,7 @@ fn free_one(
     None
 }
 
-/// Adds the time since the stopwatch showed `begun` to that of `job`, and reports it to the latency monitor as `event`.
+/// Adds the time since the monotonic clock showed `begun` to that of `job`, and reports it to the latency monitor as `event`.
 /// Returns that time in nanoseconds.
 pub(super) fn note_time(ctx: &mut ServerCtx<'_>, job: Job, event: &'static str, begun: u64) -> u64 {
     let nanos = (ctx.stopwatch)().saturating_sub(begun);
@@ -430,7 +430,7 @@ pub(crate) fn evict_in_background(server: &mut ServerState) {
     slice.finish(server);
 }
 
-/// Whether eviction or its policy needs another turn at once.
+/// Whether eviction or its policy needs another iteration at once.
 pub(crate) fn has_eviction_work(server: &ServerState) -> bool {
     let may_go_on = !server.clients.is_paused() && !server.is_loading();
     server.keyspace.has_unregistered_keys() || (server.eviction.is_pending && may_go_on)

@@ -1,7 +1,7 @@
-//! Active expiry: removes expired keys that no command accesses, and expired elements of values.
+//! Active expiry (`activeExpireCycle` in Redis): removes keys and elements whose TTL has run out, and that no command accesses.
 //!
-//! With `expiry-cycle ordered`, an index by expire time knows which keys are due. Every turn removes some of
-//! them, for a limited time: short if turns are short, longer after a long turn or if many keys are due.
+//! With `expiry-cycle ordered`, an index by expire time knows which keys are due. Every iteration removes some of
+//! them, for a limited time: short if iterations are short, longer after a long iteration or if many keys are due.
 //! While any key is due, the event loop does not sleep. With `sampled`, `hz` times a second, 20 random keys
 //! of each database are checked, and 20 more while over a quarter of them were due, for at most a quarter of
 //! the time.
@@ -16,9 +16,9 @@ use dovetail_dataset::keyspace::expire::Sampled;
 
 /// The budget of steps through the expiry index for each key that is to be removed.
 const STEPS_PER_KEY: u32 = 16;
-/// Keys that are removed between two readings of the stopwatch.
+/// Keys that are removed between two readings of the monotonic clock.
 const BATCH_KEYS: u32 = 16;
-/// The maximum number of batches per turn, for each point of `active-expire-effort`.
+/// The maximum number of batches per iteration, for each point of `active-expire-effort`.
 const BATCHES_MAX: u32 = 16;
 /// The minimum time for a slice of expiry, in nanoseconds, for each point of `active-expire-effort`.
 const SLICE_NS_MIN: u64 = 50_000;
@@ -41,7 +41,7 @@ const EFFORT_PERCENT: u64 = 2;
 /// Random keys that are checked in a cycle to estimate the average time to live.
 const TTL_SAMPLES: u32 = 4;
 
-/// Active expiry, and what it remembers between turns.
+/// Active expiry, and what it remembers between iterations.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
     /// The unix time in milliseconds when keys were last checked.
@@ -50,18 +50,18 @@ pub(crate) struct Expiry {
     has_more_due: bool,
     /// The database that is checked first next time.
     from: usize,
-    /// The stopwatch reading after the last full batch of removals. The next slice may take a percentage of the time
+    /// The monotonic time after the last full batch of removals. The next slice may take a percentage of the time
     /// since then, so the first slice after a quiet period is long.
     ended: u64,
 }
 
 impl Expiry {
-    /// Whether expired keys are left over from the last slice, so that another turn is needed at once.
+    /// Whether expired keys are left over from the last slice, so that another iteration is needed at once.
     pub(crate) fn has_work(&self) -> bool {
         self.has_more_due
     }
 
-    /// Removes some expired keys at the end of a turn, if `expiry-cycle` is `ordered`. A writable replica removes
+    /// Removes some expired keys at the end of an iteration, if `expiry-cycle` is `ordered`. A writable replica removes
     /// only keys that its own clients have written.
     #[inline]
     pub(crate) fn turn(&mut self, server: &mut ServerState) {
@@ -199,7 +199,7 @@ impl Expiry {
         end_sampling(server, looked, stale);
     }
 
-    /// Removes expired elements of values until none is left, or the stopwatch reaches `ends`. Elements expire in
+    /// Removes expired elements of values until none is left, or the monotonic clock reaches `ends`. Elements expire in
     /// the order of their expire times even if keys are sampled.
     fn expire_elements_in_order(&mut self, server: &mut ServerState, ends: u64) {
         for index in self.in_turn(server) {

@@ -1,8 +1,8 @@
-//! The engine itself: one thread that runs the commands of all connections.
+//! The core of the engine: one thread that runs the commands of all connections.
 //!
-//! Shape: [`Engine`] is a [`Machine`], which the event loop drives in turns. A turn handles all events of one wakeup
-//! (`events`), and then gives each part its time (`before_sleep`). The replies are sent together when the turn ends.
-//! Invariant: a reply is sent only after its command was executed, recorded for the log and replicas,
+//! Shape: [`Engine`] is a [`Machine`], which the event loop drives in iterations. An iteration handles all events of one wakeup
+//! (`events`), and then runs the hooks of all features (`before_sleep`). The replies are sent together when the iteration ends.
+//! Invariant: a reply is sent only after its command was executed, propagated to the AOF and replicas,
 //! and made as durable as the configuration asks for.
 
 #![forbid(unsafe_code)]
@@ -107,7 +107,7 @@ pub struct EngineOptions {
     pub modules: &'static [&'static Module],
     /// The indexes for search, besides the built-in ones.
     pub indexes: &'static [&'static IndexType],
-    /// The documents that visitors can request over HTTP: `crate::http::HTTP_ENDPOINTS`.
+    /// The endpoints that HTTP clients can request: `crate::http::HTTP_ENDPOINTS`.
     pub http_endpoints: &'static [HttpEndpoint],
     /// The configuration to start with.
     pub config: Config,
@@ -215,12 +215,12 @@ impl Engine {
         &self.server.keyspace
     }
 
-    /// Turns on or off the recording of writes, in the form that the log and the replicas get.
+    /// Turns on or off the propagation of writes, in the form that the AOF and the replicas get.
     pub fn set_recording(&mut self, is_wanted: bool) {
         self.server.set_recording(is_wanted);
     }
 
-    /// The recorded changes. The caller that turned recording on reads and clears them between turns.
+    /// The propagated changes. The caller that turned propagation on reads and clears them between iterations.
     pub fn propagation(&mut self) -> &mut Propagation {
         &mut self.server.propagation
     }
@@ -244,7 +244,7 @@ impl Engine {
         }
     }
 
-    /// Whether the engine needs another turn without new events: a script is suspended, a long result is being
+    /// Whether the engine needs another iteration without new events: a script is suspended, a long result is being
     /// computed, a module has work to do, cold values are being read, MIGRATE must connect, or an attempt to connect has failed and must be reported.
     #[must_use]
     pub fn is_busy(&self) -> bool {
@@ -263,7 +263,7 @@ impl Engine {
             || server.outbound.has_work()
     }
 
-    /// Passes the actions that the parts have requested to the event loop, except those for replication links.
+    /// Passes the actions that the features have requested to the event loop, except those for replication links.
     #[inline]
     fn hand_over_actions(&mut self, out: &mut Outbox) {
         let actions = &mut self.server.out.actions;
@@ -369,7 +369,7 @@ impl Machine for Engine {
     }
 
     fn check_without_data(&self) {
-        // The last turn before the process ends may leave work undone.
+        // The last iteration before the process ends may leave work undone.
         if self.server.pending.shutdown == Shutdown::Running {
             check_world(&self.server);
             self.requests.check();

@@ -1,4 +1,4 @@
-//! The background work of the states of modules, such as building an index.
+//! The background work of modules, such as building an index.
 
 use crate::NEVER;
 use crate::pubsub::pass_on_changes;
@@ -6,9 +6,9 @@ use crate::server_state::{ServerState, TimeSlice};
 use crate::stats::Job;
 use dovetail_base::Micros;
 
-/// How long the states work in a turn, in nanoseconds.
+/// How long the states work in an iteration, in nanoseconds.
 const SLICE_NANOS: u64 = 250_000;
-/// The maximum number of steps of each state in one turn.
+/// The maximum number of steps of each state in one iteration.
 const STEPS_MAX: u32 = 64;
 
 /// When [`work_for_modules`] must run next.

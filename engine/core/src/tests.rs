@@ -47,7 +47,7 @@ use dovetail_seam::poller::{CertificateUsers, Close, Endpoint, Event, SocketInfo
 /// The other end of a connection: a client or another server.
 struct Peer {
     id: ConnId,
-    /// The large word that is being received, and its full length.
+    /// The large argument that is being received, and its full length.
     filling: Option<(Vec<u8>, usize)>,
     /// What the engine has sent to it since the test last looked.
     received: Vec<u8>,
@@ -153,7 +153,7 @@ impl Rig {
         self.act();
     }
 
-    /// A peer sends bytes. The turn continues.
+    /// A peer sends bytes. The iteration continues.
     fn send(&mut self, peer: usize, bytes: &[u8]) {
         let mut rest = bytes;
         while !rest.is_empty() && self.peers[peer].closed.is_none() {
@@ -201,7 +201,7 @@ impl Rig {
         }
     }
 
-    /// Ends the turn. Then the connections are gone that the engine has closed.
+    /// Ends the iteration. Then the connections are gone that the engine has closed.
     fn end_turn(&mut self) {
         let before: Vec<bool> = self.peers.iter().map(|p| p.closed.is_some()).collect();
         self.engine.end_turn(self.now(), &mut self.out);
@@ -239,7 +239,7 @@ impl Rig {
         String::from_utf8_lossy(&heard).into_owned()
     }
 
-    /// Sends inline commands at once, ends the turn, and returns the replies.
+    /// Sends inline commands at once, ends the iteration, and returns the replies.
     fn run(&mut self, peer: usize, lines: &[&str]) -> String {
         let wire: String = lines.iter().map(|line| format!("{line}\r\n")).collect();
         self.send(peer, wire.as_bytes());
@@ -247,7 +247,7 @@ impl Rig {
         self.received(peer)
     }
 
-    /// A peer half-closes its connection, and the turn ends.
+    /// A peer half-closes its connection, and the iteration ends.
     fn finish(&mut self, peer: usize) {
         let conn = self.peers[peer].id;
         self.event(Event::EndOfInput { conn });

@@ -247,7 +247,7 @@ impl<'a> Api<'a> {
         Ok(())
     }
 
-    /// `redis.set_repl`: sets whether the log and the replicas get the changes of the next commands.
+    /// `redis.set_repl`: sets whether the AOF and the replicas get the changes of the next commands.
     fn set_change_targets(&self, &Call { args, .. }: &Call<'_>) -> mlua::Result<()> {
         if args.len() != 1 {
             return Err(raise::reply("ERR redis.set_repl() requires one argument."));

@@ -57,7 +57,7 @@ pub struct Scripts {
     pub is_running: bool,
     /// Whether scripts may call DEBUG. DEBUG SET-DISABLE-DENY-SCRIPTS sets this.
     pub may_call_debug: bool,
-    /// The name of an unknown command that a script called while it was replayed from the log or the primary. If
+    /// The name of an unknown command that a script called while it was replayed from the AOF or the primary. If
     /// set, the replay has not reproduced the script's original changes.
     pub unknown_command: Option<Box<[u8]>>,
     /// The slow script that blocks the server, if any.

@@ -1,6 +1,6 @@
 //! The messages between the Lua VM and the executor, and the buffers that both use.
 //!
-//! Messages own their data. Large data (the words of a call, its reply, the reply of the script) is in
+//! Messages own their data. Large data (the arguments of a call, its reply, the reply of the script) is in
 //! [`SharedBuffers`], which are reused.
 
 use super::debugger::Transcript;
@@ -107,7 +107,7 @@ pub enum Resume {
     Run {
         /// The position of the script in the cache, or the number of the function.
         id: usize,
-        /// How many of the words are keys.
+        /// How many of the arguments are keys.
         keys: usize,
         /// Whether the function may keep its tables of keys and arguments; see [`Registration::may_keep_arguments`].
         may_keep_arguments: bool,
@@ -158,7 +158,7 @@ pub struct Registration {
     pub may_keep_arguments: bool,
 }
 
-/// The words of a request in one buffer.
+/// The arguments of a request in one buffer.
 #[derive(Debug, Default)]
 pub struct Words {
     bytes: Vec<u8>,
@@ -175,7 +175,7 @@ const _: () = assert!(
 const KEPT_BYTES: usize = 64 * 1024;
 
 impl Words {
-    /// Removes all words. Keeps the allocation unless it is large.
+    /// Removes all arguments. Keeps the allocation unless it is large.
     pub fn clear(&mut self) {
         self.bytes.clear();
         self.spans.clear();
@@ -184,7 +184,7 @@ impl Words {
         }
     }
 
-    /// Appends a word. Returns false when the request would be too long.
+    /// Appends an argument. Returns false when the request would be too long.
     #[must_use]
     pub fn push(&mut self, arg: &[u8]) -> bool {
         if self.bytes.len() + arg.len() > WORDS_BYTES_MAX {
@@ -195,7 +195,7 @@ impl Words {
         true
     }
 
-    /// Appends a word that `write` writes.
+    /// Appends an argument that `write` writes.
     pub fn push_with(&mut self, write: impl FnOnce(&mut Vec<u8>)) {
         let at = self.bytes.len();
         write(&mut self.bytes);
@@ -203,25 +203,25 @@ impl Words {
         self.spans.push(Span::inline(at, self.bytes.len() - at));
     }
 
-    /// How many words there are.
+    /// How many arguments there are.
     #[must_use]
     pub fn len(&self) -> usize {
         self.spans.len()
     }
 
-    /// The length of all words together.
+    /// The length of all arguments together.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether there are no words.
+    /// Whether there are no arguments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.spans.is_empty()
     }
 
-    /// The words as a request.
+    /// The arguments as a request.
     #[must_use]
     pub fn args(&self) -> Args<'_> {
         Args::new(&self.bytes, &self.spans, &[])
@@ -231,7 +231,7 @@ impl Words {
 /// Buffers that the VM and the executor both use.
 #[derive(Debug, Default)]
 pub struct SharedBuffers {
-    /// Words of a call, or the keys and arguments of a script.
+    /// Arguments of a call, or the keys and arguments of a script.
     pub words: RefCell<Words>,
     /// The reply of a command that the script called.
     pub reply: RefCell<ReplyBuf>,
@@ -247,7 +247,7 @@ pub struct SharedBuffers {
     pub place: RefCell<Option<(String, usize)>>,
     /// The protocol that the script has chosen for the replies of its calls.
     pub protocol: Cell<Protocol>,
-    /// Whether the log and the replicas get the changes of the script's next commands.
+    /// Whether the AOF and the replicas get the changes of the script's next commands.
     pub change_targets: Cell<ChangeTargets>,
     /// Memory of the VM in bytes.
     pub memory: Cell<usize>,

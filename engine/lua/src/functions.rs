@@ -1,7 +1,7 @@
 //! Libraries of functions, which FUNCTION manages and FCALL calls.
 //!
 //! Shape: a library is Lua code that registers functions when it is loaded. All libraries share one VM; scripts have
-//! another. The log, snapshots and replicas get only the source.
+//! another. The AOF, snapshots and replicas get only the source.
 //! Invariants: 1. if a library fails to load, its FUNCTION LOAD or RESTORE changes nothing; 2. no two libraries have
 //! functions whose names differ only in case; 3. loading a source again registers the same functions.
 
@@ -20,7 +20,7 @@ use std::rc::Rc;
 /// How long the code of a library may run during FUNCTION LOAD, in ticks of the VM: about half a second. Unlike
 /// time, ticks are the same on every machine.
 const LOAD_TICKS_MAX: u64 = 5_000;
-/// The limit in ticks for loading a library from a snapshot, the log or the primary. It is high because another
+/// The limit in ticks for loading a library from a snapshot, the AOF or the primary. It is high because another
 /// server may have allowed more; it exists so that a damaged file cannot hang the server.
 const REPLAY_TICKS_MAX: u64 = 1_000_000;
 
@@ -66,7 +66,7 @@ pub enum RestorePolicy {
 /// The context for loading a library: where it comes from, and where its log lines go.
 #[expect(missing_debug_implementations, reason = "a closure cannot be shown")]
 pub struct Loader<'l> {
-    /// Whether the library is replayed from a snapshot, the log or the primary. It may then take longer to load.
+    /// Whether the library is replayed from a snapshot, the AOF or the primary. It may then take longer to load.
     pub is_replay: bool,
     /// The bytes that the budget of the command allows the library; `None` for no limit but that of the VM.
     pub budget_bytes: Option<usize>,

@@ -61,7 +61,7 @@ pub struct BusyScript {
 pub struct BusyFunction {
     /// The name of the function.
     pub name: Bytes,
-    /// The words of the FCALL.
+    /// The arguments of the FCALL.
     pub words: Vec<Bytes>,
     /// When the function began.
     pub since: Now,
@@ -96,7 +96,7 @@ pub enum Callee {
 pub struct ScriptRun {
     /// The script or function to run.
     pub callee: Callee,
-    /// How many of the words are keys; the others are arguments.
+    /// How many of the arguments are keys (KEYS); the others are ARGV.
     pub keys: usize,
     /// Whether write commands are refused.
     pub read_only: bool,

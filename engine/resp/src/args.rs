@@ -1,26 +1,26 @@
 //! The arguments of a request: slices of the received bytes, which are copied only when a command stores
 //! them.
 //!
-//! Each word has a span, its position in the received bytes. Words of 32 KiB and more that were received with
+//! Each argument has a span, its position in the received bytes. Arguments of 32 KiB and more that were received with
 //! `fill` have their own buffers, and can be stored without a copy.
 
 use bytes::Bytes;
 
-/// The offset and length of one word of a request in the received bytes.
+/// The offset and length of one argument of a request in the received bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
     start: u32,
     len: u32,
 }
 
-/// Marks a word that has its own buffer. If `start` has this value, `len` is the index of that buffer.
+/// Marks an argument that has its own buffer. If `start` has this value, `len` is the index of that buffer.
 const LARGE: u32 = u32::MAX;
 
-/// The maximum RESP overhead of a word, or of the array header: `$` or `*`, ten digits and two line ends.
+/// The maximum RESP overhead of an argument, or of the array header: `$` or `*`, ten digits and two line ends.
 const FRAMING_BYTES_MAX: usize = 15;
 
 impl Span {
-    /// The span of a word that lies inside the received bytes.
+    /// The span of an argument that lies inside the received bytes.
     #[must_use]
     #[inline]
     #[expect(
@@ -35,7 +35,7 @@ impl Span {
         }
     }
 
-    /// The span of a large word: it refers to the word's own buffer by `index`.
+    /// The span of a large argument: it refers to the argument's own buffer by `index`.
     #[must_use]
     #[expect(
         clippy::cast_possible_truncation,
@@ -49,7 +49,7 @@ impl Span {
         }
     }
 
-    /// The span of the same word after the first `by` bytes were removed from the input buffer.
+    /// The span of the same argument after the first `by` bytes were removed from the input buffer.
     #[must_use]
     #[expect(clippy::cast_possible_truncation, reason = "`by` is at most the start")]
     pub(super) fn shifted_back(self, by: usize) -> Self {
@@ -65,7 +65,7 @@ impl Span {
     }
 }
 
-/// The words of one request. Word 0 is the name of the command.
+/// The arguments of one request. Argument 0 is the name of the command.
 #[derive(Clone, Copy, Debug)]
 pub struct Args<'a> {
     bytes: &'a [u8],
@@ -85,7 +85,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The number of words.
+    /// The number of arguments.
     #[must_use]
     #[inline]
     #[expect(clippy::len_without_is_empty, reason = "a request always has its name")]
@@ -93,10 +93,10 @@ impl<'a> Args<'a> {
         self.spans.len()
     }
 
-    /// Word `index`.
+    /// Argument `index`.
     ///
     /// # Panics
-    /// When there is no such word.
+    /// When there is no such argument.
     #[must_use]
     #[inline]
     pub fn get(&self, index: usize) -> &'a [u8] {
@@ -107,20 +107,20 @@ impl<'a> Args<'a> {
         &self.bytes[span.start as usize..span.start as usize + span.len as usize]
     }
 
-    /// Word `index`, if it exists.
+    /// Argument `index`, if it exists.
     #[must_use]
     #[inline]
     pub fn try_get(&self, index: usize) -> Option<&'a [u8]> {
         (index < self.spans.len()).then(|| self.get(index))
     }
 
-    /// The words from `from` on.
+    /// The arguments from `from` on.
     pub fn iter_from(self, from: usize) -> impl ExactSizeIterator<Item = &'a [u8]> + Clone {
         (from..self.spans.len().max(from)).map(move |i| self.get(i))
     }
 
     /// The request exactly as it was received, so that it can be copied in one piece to replicas and the append-only
-    /// file. `None` unless it is a plain RESP array of at most nine words, with a command name of at most nine
+    /// file. `None` unless it is a plain RESP array of at most nine arguments, with a command name of at most nine
     /// bytes.
     #[must_use]
     #[inline]
@@ -137,7 +137,7 @@ impl<'a> Args<'a> {
         }
         let mut end = from + name.len as usize;
         for span in &self.spans[1..] {
-            // Check the bytes between two words. The parser has checked the length, but not the line ends; an inline
+            // Check the bytes between two arguments. The parser has checked the length, but not the line ends; an inline
             // request fails here.
             let [b'\r', b'\n', b'$', .., b'\r', b'\n'] =
                 self.bytes.get(end..span.start as usize)?
@@ -150,7 +150,7 @@ impl<'a> Args<'a> {
         framed.ends_with(b"\r\n").then_some(framed)
     }
 
-    /// Returns word `index` as owned bytes. A large word shares its buffer; any other word is copied.
+    /// Returns argument `index` as owned bytes. A large argument shares its buffer; any other argument is copied.
     #[must_use]
     pub fn keep(&self, index: usize) -> Bytes {
         let span = self.spans[index];
@@ -160,14 +160,14 @@ impl<'a> Args<'a> {
         Bytes::copy_from_slice(self.get(index))
     }
 
-    /// Whether word `index` is so large that it has its own buffer, which [`Self::keep`] shares instead of copying.
+    /// Whether argument `index` is so large that it has its own buffer, which [`Self::keep`] shares instead of copying.
     #[must_use]
     #[inline]
     pub fn is_large(&self, index: usize) -> bool {
         self.spans[index].start == LARGE
     }
 
-    /// A close upper bound of the request's size in RESP ([`Self::wire_bytes`]). O(1) unless there are large words.
+    /// A close upper bound of the request's size in RESP ([`Self::wire_bytes`]). O(1) unless there are large arguments.
     #[must_use]
     #[inline]
     pub fn extent(&self) -> usize {
@@ -194,7 +194,7 @@ fn decimal_digits(number: usize) -> usize {
     number.checked_ilog10().unwrap_or(0) as usize + 1
 }
 
-/// A request that owns its words, so that it outlives the received bytes.
+/// A request that owns its arguments, so that it outlives the received bytes.
 #[derive(Clone, Debug, Default)]
 pub struct OwnedArgs {
     bytes: Vec<u8>,
@@ -203,7 +203,7 @@ pub struct OwnedArgs {
 }
 
 impl OwnedArgs {
-    /// Copies the words of `args`. Shares the buffers of large ones.
+    /// Copies the arguments of `args`. Shares the buffers of large ones.
     #[must_use]
     pub fn copy_of(args: &Args<'_>) -> Self {
         let mut owned = Self::default();
@@ -218,7 +218,7 @@ impl OwnedArgs {
         owned
     }
 
-    /// A request with these words.
+    /// A request with these arguments.
     #[must_use]
     pub fn from_argv(argv: &[&[u8]]) -> Self {
         let mut owned = Self::default();
@@ -233,7 +233,7 @@ impl OwnedArgs {
         self.bytes.extend_from_slice(arg);
     }
 
-    /// The words.
+    /// The arguments.
     #[must_use]
     pub fn args(&self) -> Args<'_> {
         Args::new(&self.bytes, &self.spans, &self.large)

@@ -1,7 +1,7 @@
-//! Splits the input of a client into requests: arrays of bulk strings, and inline commands.
+//! The RESP parser: splits the input of a client into multibulk requests (arrays of bulk strings) and inline commands.
 //!
-//! [`Parser`] reads each byte once and records the positions of the words. It remembers its position in an
-//! incomplete request, so that a request with a million words costs one pass, no matter in how many pieces it
+//! [`Parser`] reads each byte once and records the positions of the arguments. It remembers its position in an
+//! incomplete request, so that a request with a million arguments costs one pass, no matter in how many pieces it
 //! arrives.
 //! Source: the Redis protocol specification. Error texts and limits are those of Redis.
 
@@ -13,11 +13,11 @@ use std::ops::Range;
 
 /// The longest inline request, and the longest line with a count or length, in bytes.
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Words of at least this length are received into their own buffer.
+/// Arguments of at least this length are received into their own buffer.
 pub const LARGE_ARG_BYTES: usize = 32 * 1024;
-/// The largest number of words in a request of a client that has not authenticated.
+/// The largest number of arguments in a request of a client that has not authenticated.
 const UNAUTHENTICATED_WORDS_MAX: i64 = 10;
-/// The longest word of a client that has not authenticated, in bytes.
+/// The longest argument of a client that has not authenticated, in bytes.
 const UNAUTHENTICATED_WORD_BYTES_MAX: i64 = 16384;
 
 /// The first bytes of a TLS handshake. No command begins with them.
@@ -43,19 +43,19 @@ pub enum ProtocolError {
     InlineTooBig,
     /// An inline request has a quote without a closing one.
     UnbalancedQuotes,
-    /// The line with the number of words is longer than 64 KiB.
+    /// The line with the number of arguments is longer than 64 KiB.
     CountLineTooBig,
-    /// The number of words is not a number, or too large.
+    /// The number of arguments is not a number, or too large.
     InvalidCount,
-    /// A word starts with this byte instead of `$`.
+    /// An argument starts with this byte instead of `$`.
     ExpectedDollar(u8),
-    /// The line with the length of a word is longer than 64 KiB.
+    /// The line with the length of an argument is longer than 64 KiB.
     LengthLineTooBig,
-    /// The length of a word is not a number, negative, or above the limit.
+    /// The length of an argument is not a number, negative, or above the limit.
     InvalidLength,
-    /// Too many words for a client that has not authenticated.
+    /// Too many arguments for a client that has not authenticated.
     UnauthenticatedCount,
-    /// A word is too long for a client that has not authenticated.
+    /// An argument is too long for a client that has not authenticated.
     UnauthenticatedLength,
     /// The client begins a TLS handshake.
     Encrypted,
@@ -104,11 +104,11 @@ pub enum Stop {
     Inline,
     /// The parser needs more input: the bytes end inside a request, or exactly after one.
     NeedMore,
-    /// The next word is large enough to get its own buffer, and only a part of it has arrived.
+    /// The next argument is large enough to get its own buffer, and only a part of it has arrived.
     Large {
-        /// The offset of the word in the buffer.
+        /// The offset of the argument in the buffer.
         start: usize,
-        /// The length of the whole word, without the line end.
+        /// The length of the whole argument, without the line end.
         len: usize,
     },
     /// The input is not a valid request.
@@ -118,18 +118,18 @@ pub enum Stop {
 /// Parses the input of one connection, and remembers its position in an incomplete request.
 #[derive(Debug, Default)]
 pub struct Parser {
-    /// The number of words that are missing in the incomplete request; 0 between requests.
+    /// The number of arguments that are missing in the incomplete request; 0 between requests.
     missing: u64,
-    /// The length of the next word, if its `$N` line was parsed already.
+    /// The length of the next argument, if its `$N` line was parsed already.
     awaiting: Option<usize>,
-    /// The words of all complete requests, then those of the incomplete one.
+    /// The arguments of all complete requests, then those of the incomplete one.
     spans: Vec<Span>,
-    /// The index in `spans` of the first word of the incomplete request.
+    /// The index in `spans` of the first argument of the incomplete request.
     first: usize,
-    /// The large words, which have their own buffers. Only the last complete request or the incomplete one
+    /// The large arguments, which have their own buffers. Only the last complete request or the incomplete one
     /// can have any.
     large: Vec<Bytes>,
-    /// The size of all large words, in bytes.
+    /// The size of all large arguments, in bytes.
     large_bytes: usize,
     /// The offset in the buffer up to which the input was parsed.
     pos: usize,
@@ -154,7 +154,7 @@ impl Parser {
     pub fn cut(&mut self, by: usize) {
         self.forget();
         if by == 0 {
-            // Nothing was removed, as is usual while a long request arrives in pieces: skip the loop over its words.
+            // Nothing was removed, as is usual while a long request arrives in pieces: skip the loop over its arguments.
             return;
         }
         debug_assert!(by <= self.pos, "only parsed bytes are removed");
@@ -164,7 +164,7 @@ impl Parser {
         }
     }
 
-    /// Takes the request that was just completed. Returns the index range of its words in `words()`.
+    /// Takes the request that was just completed. Returns the index range of its arguments in `words()`.
     #[inline]
     pub fn finish(&mut self) -> Range<usize> {
         debug_assert_eq!(self.missing, 0, "only a complete request is closed");
@@ -175,7 +175,7 @@ impl Parser {
         range
     }
 
-    /// The words of all requests since the last [`Self::forget`], and the large words to which they refer.
+    /// The arguments of all requests since the last [`Self::forget`], and the large arguments to which they refer.
     #[must_use]
     #[inline]
     pub fn words(&self) -> (&[Span], &[Bytes]) {
@@ -227,7 +227,7 @@ impl Parser {
         self.forget();
     }
 
-    /// Keeps only one parsed request, which must run later. Its words are `words()[words]`, and its bytes are
+    /// Keeps only one parsed request, which must run later. Its arguments are `words()[words]`, and its bytes are
     /// `start..end` of the buffer. The caller then removes everything before `start` from the buffer.
     pub fn hold(&mut self, words: Range<usize>, start: usize, end: usize) {
         debug_assert!(
@@ -243,7 +243,7 @@ impl Parser {
         (self.missing, self.awaiting, self.first, self.pos) = (0, None, 0, end - start);
     }
 
-    /// Adds the large word that was received into its own buffer.
+    /// Adds the large argument that was received into its own buffer.
     pub fn supply(&mut self, word: Bytes) {
         debug_assert_eq!(
             self.awaiting,
@@ -319,7 +319,7 @@ impl Parser {
         Stop::Request
     }
 
-    /// Fast path: parses words as long as they are short and fully received. Returns whether the request is
+    /// Fast path: parses arguments as long as they are short and fully received. Returns whether the request is
     /// complete.
     #[inline]
     fn short_words(&mut self, bytes: &[u8]) -> bool {
@@ -389,7 +389,7 @@ impl Parser {
             .map_err(|_| ProtocolError::InvalidLength)
     }
 
-    /// Parses an inline request, and removes its quotes in place. An empty line gives no words.
+    /// Parses an inline request, and removes its quotes in place. An empty line gives no arguments.
     fn inline_line(&mut self, bytes: &mut [u8]) -> Result<Option<()>, ProtocolError> {
         let rest = &mut bytes[self.pos..];
         if rest.starts_with(TLS_HANDSHAKE) {

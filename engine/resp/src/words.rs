@@ -1,13 +1,13 @@
-//! Splits a line into words by the rules of `redis-cli`, inline requests and the configuration file.
+//! Splits a line into arguments by the rules of `redis-cli`, inline requests and the configuration file.
 //!
-//! White space separates words. `"..."` supports the escapes `\n \r \t \b \a \\ \" \xHH`, and `'...'`
+//! White space separates arguments. `"..."` supports the escapes `\n \r \t \b \a \\ \" \xHH`, and `'...'`
 //! supports `\'`. White space or the end of the line must follow after a closing quote.
 
 /// A quote has no closing one, or no white space follows after a closing quote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnbalancedQuotes;
 
-/// Removes quotes and escapes from the words of `line` in place, and calls `word` with the start and length
+/// Removes quotes and escapes from the arguments of `line` in place, and calls `word` with the start and length
 /// of each.
 ///
 /// # Errors
@@ -35,7 +35,7 @@ pub(super) fn split_in_place(
     }
 }
 
-/// The words of `line` without quotes and escapes.
+/// The arguments of `line` without quotes and escapes.
 ///
 /// # Errors
 /// When quotes are unbalanced.
@@ -51,7 +51,7 @@ const fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0)
 }
 
-/// Removes quotes and escapes from the word at `start`, in place. Returns the position after it, and the
+/// Removes quotes and escapes from the argument at `start`, in place. Returns the position after it, and the
 /// length of the result.
 fn one_word(line: &mut [u8], start: usize) -> Result<(usize, usize), UnbalancedQuotes> {
     let (mut read, mut write) = (start, start);

@@ -1,10 +1,10 @@
-//! The seam that decides where cold values lie: values that the engine has moved out of memory.
+//! The seam for tiered storage: the cold store holds the values that the engine has spilled from memory.
 //!
 //! A store keeps byte strings, and gives each a [`Handle`]. It knows nothing of keys, types or databases. The engine
 //! decides which values are cold, and keeps their handles in the table of keys. A store need not survive a crash:
-//! snapshots and the log make the data durable.
+//! snapshots and the AOF make the data durable.
 //!
-//! Contract (`tests/conformance/cold` checks it for every member):
+//! Contract (`tests/conformance/cold` checks it for every backend):
 //! 1. *Exact bytes.* From the moment at which [`ColdStore::put`] returns until [`ColdStore::remove`], each read gives
 //!    the bytes that were put, or an error. It never gives other bytes.
 //! 2. *Stable, small handles.* The handle of a value never changes. Handles of removed values are used again, so that
@@ -110,7 +110,7 @@ pub trait ColdStore: fmt::Debug {
     /// cases the store is empty, and old files are removed. Values come back once at most.
     ///
     /// # Errors
-    /// When the store cannot work, for example because its folder is not writable.
+    /// When the store cannot work, for example because its directory is not writable.
     fn start(&mut self, stamp: Option<u64>) -> ColdResult<bool>;
 
     /// Limits the space on the disk to about `bytes`; 0 is no limit. The store keeps a part of it free for removed
@@ -144,7 +144,7 @@ pub trait ColdStore: fmt::Debug {
     /// When the value cannot be read, or is damaged.
     fn read_now(&mut self, handle: Handle, into: &mut Vec<u8>) -> ColdResult<()>;
 
-    /// Runs at the end of each turn of the event loop: starts reads and writes, and does a short step of reclaiming
+    /// Runs at the end of each iteration of the event loop: starts reads and writes, and does a short step of reclaiming
     /// space. `now` is monotonic. Returns when it must run again if nothing wakes the loop: `now` if
     /// [`Self::take_reads`] has results, [`Micros::NEVER`] if there is nothing to do.
     fn turn(&mut self, now: Micros) -> Micros;
@@ -175,7 +175,7 @@ pub trait ColdStore: fmt::Debug {
     /// It is the last call, and waits for the disk. Without it, dropping the store removes its files.
     ///
     /// # Errors
-    /// When the disk fails, or this store cannot keep values. The next process then loads them from a snapshot or log.
+    /// When the disk fails, or this store cannot keep values. The next process then loads them from a snapshot or AOF.
     fn keep(&mut self, _stamp: u64) -> ColdResult<()> {
         Err(ColdError(
             "this store keeps no values across a restart".to_owned(),
@@ -193,7 +193,7 @@ pub trait ColdStore: fmt::Debug {
 /// Everything that a store gets when it is opened.
 #[derive(Clone)]
 pub struct ColdSettings {
-    /// The folder for the files. It may not exist yet. The store locks it against other processes.
+    /// The directory for the files. It may not exist yet. The store locks it against other processes.
     pub folder: PathBuf,
     /// Wakes the event loop.
     pub wake: Arc<dyn Wake>,

@@ -4,11 +4,11 @@
 //! wait. A background thread can therefore do a sync ([`Disk::start_sync`]) or any other work
 //! ([`Disk::start_job`]).
 //!
-//! What must hold (the conformance suite tests it for every implementation):
+//! What must hold (the conformance suite tests it for every backend):
 //! 1. *Order.* A file contains its bytes in the order in which they were written.
 //! 2. *Visibility.* Every later call sees what was written, also after the process was killed.
 //! 3. *Durability.* Bytes survive a power failure if they were written before the start of a sync that has
-//!    succeeded. A new, renamed or removed file name survives if its folder was synced afterwards. Of
+//!    succeeded. A new, renamed or removed file name survives if its directory was synced afterwards. Of
 //!    everything else, any part may be lost.
 //! 4. *Failed syncs.* After a failed sync, the system may already have dropped the bytes. A later sync that
 //!    succeeds does not bring them back, so callers must not retry.
@@ -61,7 +61,7 @@ pub type DiskJob = Box<dyn FnOnce() + Send>;
 /// A failed call, with the file that it concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskError {
-    /// The file or folder.
+    /// The file or directory.
     pub path: PathBuf,
     /// The system call and its error number.
     pub cause: SystemError,
@@ -84,7 +84,7 @@ pub trait Disk: fmt::Debug {
     /// of the process allows it.
     ///
     /// # Errors
-    /// Those of the system. Also when `path` is a folder, a pipe or a device: a read could wait forever.
+    /// Those of the system. Also when `path` is a directory, a pipe or a device: a read could wait forever.
     fn open(&mut self, path: &Path, how: Open) -> DiskResult<FileId>;
     /// Closes a file. If a sync of it is still running, [`Self::take_finished_sync`] reports the result later.
     fn close(&mut self, file: FileId);
@@ -93,8 +93,8 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system.
     fn len(&mut self, file: FileId) -> DiskResult<u64>;
-    /// A number that changes when the contents of the file change, such as the time of the last change. An
-    /// implementation that only one program uses may always return 0.
+    /// A number that changes when the contents of the file change, such as the time of the last change. A
+    /// backend that only one program uses may always return 0.
     ///
     /// # Errors
     /// Those of the system.
@@ -155,7 +155,7 @@ pub trait Disk: fmt::Debug {
     /// # Errors
     /// Those of the system, also when there is no such file.
     fn remove(&mut self, path: &Path) -> DiskResult<()>;
-    /// Whether another process has opened the file with [`Open::Create`] and is still writing it. An implementation
+    /// Whether another process has opened the file with [`Open::Create`] and is still writing it. A backend
     /// that only one process uses may always return false.
     fn is_being_written(&mut self, _path: &Path) -> bool {
         false
@@ -163,17 +163,17 @@ pub trait Disk: fmt::Debug {
     /// Removes a file, if possible, and frees its space on a background thread, because that takes long for
     /// a large file. The name is free at once.
     fn start_removal(&mut self, path: &Path);
-    /// Makes all changes of file names in a folder durable.
+    /// Makes all changes of file names in a directory durable.
     ///
     /// # Errors
     /// Those of the system.
     fn sync_folder(&mut self, path: &Path) -> DiskResult<()>;
-    /// Creates a folder if it does not exist.
+    /// Creates a directory if it does not exist.
     ///
     /// # Errors
     /// Those of the system, also when a file has this name.
     fn make_folder(&mut self, path: &Path) -> DiskResult<()>;
-    /// The names of the files in a folder, in any order. Empty if there is no such folder.
+    /// The names of the files in a directory, in any order. Empty if there is no such directory.
     ///
     /// # Errors
     /// Other errors of the system.

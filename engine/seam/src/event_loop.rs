@@ -31,10 +31,10 @@ pub enum LoopEnd<Sockets> {
     },
 }
 
-/// What the event loop does after a turn.
+/// What the event loop does after an iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurnOutcome {
-    /// The loop runs another turn.
+    /// The loop runs another iteration.
     Again,
     /// The loop ends, because the machine is finished.
     Finished,
@@ -88,7 +88,7 @@ pub fn run_event_loop<P: Poller>(
     }
 }
 
-/// The state of an event loop between two turns. The simulation uses it to run one turn at a time.
+/// The state of an event loop between two iterations. The simulation uses it to run one iteration at a time.
 #[derive(Debug)]
 pub struct EventLoop {
     out: Outbox,
@@ -184,7 +184,7 @@ impl EventLoop {
         Ok(self.outcome(machine))
     }
 
-    /// Decides at the end of a turn whether the loop goes on.
+    /// Decides at the end of an iteration whether the loop goes on.
     fn outcome(&mut self, machine: &mut dyn Machine) -> TurnOutcome {
         if machine.is_finished() {
             return TurnOutcome::Finished;

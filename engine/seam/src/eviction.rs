@@ -1,7 +1,7 @@
-//! The seam that decides which key to evict when memory is full.
+//! The seam for eviction policies (`maxmemory-policy`): which key to evict when memory is full.
 //!
 //! A policy only chooses keys. `keyspace::evict` checks the memory limit, removes the keys, and tells
-//! clients, log and replicas. Each database has its own policy, which moves with it (`SWAPDB`, `FLUSHDB`).
+//! clients, AOF and replicas. Each database has its own policy, which moves with it (`SWAPDB`, `FLUSHDB`).
 //! Of the candidates of all databases, the one with the highest rank is evicted.
 //!
 //! A policy identifies keys by [`Locator`]. For each key it can keep a mark: sixteen bits beside the table
@@ -61,7 +61,7 @@ pub trait Candidates {
     /// locator, this finds one of them.
     fn find(&self, key: Locator) -> Option<Candidate>;
     /// A hint that [`Self::find`] will be called for `soon`, and after some other keys for `later`. The keys need not
-    /// exist. A policy that gives it for each key of a sequence does not wait for the processor's cache.
+    /// exist. A policy that gives it for each key of a sequence does not wait for the CPU cache.
     fn prefetch_next(&self, _soon: Locator, _later: Locator) {}
     /// Stores sixteen bits of the policy's own data with a key, if the key exists.
     fn set_mark(&mut self, key: Locator, mark: u16);

@@ -1,6 +1,6 @@
 //! The seam between the engine and its process: log, signals, listeners, configuration file, children.
 //!
-//! The engine calls it at most once in a turn, never for each command.
+//! The engine calls it at most once in an iteration, never for each command.
 
 use super::disk::Disk;
 use super::poller::{SocketOptions, SystemError};
@@ -19,20 +19,20 @@ pub enum StopSignal {
     Interrupt,
 }
 
-/// Memory and CPU figures of the process, for INFO and MEMORY.
+/// Memory and CPU metrics of the process, for INFO and MEMORY.
 #[derive(Clone, Debug, Default)]
 pub struct ProcessStats {
     /// Bytes that this engine has allocated, as the allocator counts them.
     pub used_memory: u64,
     /// Resident set size, in bytes.
     pub rss: u64,
-    /// Figures of the allocator, in bytes: allocated, active, resident, muzzy.
+    /// Metrics of the allocator, in bytes: allocated, active, resident, muzzy.
     pub allocator: [u64; 4],
     /// Physical memory of the machine, in bytes.
     pub total_system_memory: u64,
     /// The memory that this process may use, in bytes: less in a container with a limit.
     pub available_memory: u64,
-    /// The processor time that this process may use, in percent of one core. 0 if that is not known.
+    /// The CPU time that this process may use, in percent of one core. 0 if that is not known.
     pub cpu_percent: u64,
     /// CPU seconds of the process: system, user.
     pub cpu: [f64; 2],
@@ -268,7 +268,7 @@ pub trait Host {
     fn set_replica(&mut self, _is_replica: bool) {}
     /// The signals that have arrived since the last call.
     fn take_signals(&mut self) -> Vec<StopSignal>;
-    /// The current figures of the process.
+    /// The current metrics of the process.
     fn process_stats(&mut self) -> ProcessStats;
     /// Returns only `used_memory` of [`Self::process_stats`]. This is cheaper if the allocator counts the bytes.
     fn used_memory(&mut self) -> u64 {
@@ -306,7 +306,7 @@ pub trait Host {
         }
     }
     /// Opens the listeners that are new in `config`, and returns those that the engine must close. The poller
-    /// takes the new ones after the turn.
+    /// takes the new ones after the iteration.
     ///
     /// # Errors
     /// When the process cannot listen on an address. All listeners stay as they were.
@@ -356,17 +356,17 @@ pub trait Host {
     fn purge_memory(&mut self);
     /// Does periodic work, such as following log rotation and reaping orphans. Called about once a second.
     fn tidy_up(&mut self) {}
-    /// How long the engine's thread has been ready to run without getting a processor core, in total.
+    /// How long the engine's thread has been ready to run without getting a CPU core, in total.
     fn time_without_core(&mut self) -> Micros {
         Micros(0)
     }
-    /// Returns the serial numbers and expiry times of the TLS certificates in use, for INFO.
+    /// Returns the serial numbers and expire times of the TLS certificates in use, for INFO.
     fn tls_certificates(&mut self) -> TlsCertificates {
         TlsCertificates::default()
     }
     /// The statistics of the allocator as text, for MEMORY MALLOC-STATS.
     fn allocator_report(&mut self) -> String;
-    /// Reads or changes a figure or a setting of the allocator.
+    /// Reads or changes a metric or a setting of the allocator.
     ///
     /// # Errors
     /// When there is no such name, or it does not allow the request.
@@ -445,7 +445,7 @@ pub trait Host {
     fn lazy_free_pending(&self) -> usize {
         0
     }
-    /// How many processors this process may use.
+    /// How many CPUs this process may use.
     fn processors(&self) -> u32 {
         1
     }

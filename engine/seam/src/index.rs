@@ -3,7 +3,7 @@
 //! An index knows documents only by their numbers, and nothing of keys, queries or replies. The numbers are dense: that
 //! of a removed document is given to a later one. So an index can keep what it knows of each document in an array.
 //!
-//! Contract (`tests/conformance/indexes` checks it for every member):
+//! Contract (`tests/conformance/indexes` checks it for every backend):
 //! 1. A change is visible to the next call, whether or not [`FieldIndex::work`] has run since.
 //! 2. [`FieldIndex::find`] gives exactly the documents for which [`FieldIndex::matches`] is true. Only an index whose
 //!    [`IndexType::is_exact`] is false may miss some, there and in [`FieldIndex::nearest`].
@@ -81,7 +81,7 @@ pub struct Point {
     pub y: f64,
 }
 
-/// A figure. All its coordinates are finite.
+/// A shape. All its coordinates are finite.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Shape {
     /// A single point.
@@ -93,13 +93,13 @@ pub enum Shape {
 /// One value of a document in a field. A document may have several.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'v> {
-    /// One occurrence of a word. Those of a document come in the order of their positions.
+    /// One occurrence of a term. Those of a document come in the order of their positions.
     Word {
-        /// The word as queries ask for it: in lower case, or a stem with its mark.
+        /// The term as queries ask for it: in lower case, or a stem with its mark.
         word: &'v [u8],
         /// The number of the text field, below 128.
         field: u8,
-        /// The place among the words of the document, from 1. A word and its stem have the same.
+        /// The position among the terms of the document, from 1. A term and its stem have the same.
         position: u32,
         /// What the occurrence adds to [`Occurrences::frequency`].
         weight: u32,
@@ -110,30 +110,30 @@ pub enum Value<'v> {
     Number(f64),
     /// A place within the limits of `GEOADD`.
     Place(Point),
-    /// A figure.
+    /// A shape.
     Shape(&'v Shape),
     /// The components of a vector, little-endian: exactly [`VectorSettings::bytes`].
     Vector(&'v [u8]),
 }
 
-/// Selects words or tags.
+/// Selects terms or tags.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pattern {
-    /// The word itself.
+    /// The term itself.
     Exact(Vec<u8>),
-    /// Words that begin with it; an empty one selects all.
+    /// Terms that begin with it; an empty one selects all.
     Prefix(Vec<u8>),
-    /// Words that end with it.
+    /// Terms that end with it.
     Suffix(Vec<u8>),
-    /// Words that contain it.
+    /// Terms that contain it.
     Infix(Vec<u8>),
     /// `?` stands for one character, `*` for any number, and `\` makes the next one plain.
     Wildcard(Vec<u8>),
-    /// Words within this Levenshtein distance, from 1 to 4, counted in characters.
+    /// Terms within this Levenshtein distance, from 1 to 4, counted in characters.
     Fuzzy(Vec<u8>, u8),
 }
 
-/// How a stored figure must lie to the one in a condition.
+/// The spatial relation of a stored shape to the one in a condition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Relation {
     /// It is inside the given one.
@@ -149,13 +149,13 @@ pub enum Relation {
 /// What a search asks of a document. One of its values must meet it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Condition {
-    /// It has this tag, or this word in any text field.
+    /// It has this tag, or this term in any text field.
     Word(Vec<u8>),
     /// It has a number between the bounds. The lower one may be above the upper one.
     Range(Bound<f64>, Bound<f64>),
     /// It has a place within so many metres of the centre.
     Circle(Point, f64),
-    /// It has a figure that lies so to this one.
+    /// It has a shape with this relation to this one.
     Shape(Relation, Shape),
     /// It has a vector within `radius` of this one.
     Near {
@@ -168,18 +168,18 @@ pub enum Condition {
     },
 }
 
-/// A word or tag that some documents have.
+/// A term or tag that some documents have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Word<'w> {
     /// Its bytes.
     pub text: &'w [u8],
-    /// Stands for it in [`FieldIndex::occurrences`] as long as a document has it. Then another word may get the number.
+    /// Stands for it in [`FieldIndex::occurrences`] as long as a document has it. Then another term may get the number.
     pub id: u32,
     /// The number of documents that have it.
     pub documents: u64,
 }
 
-/// How a word occurs in one document.
+/// How a term occurs in one document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Occurrences {
     /// The sum of the weights, in all fields; 1 for a tag.
@@ -231,7 +231,7 @@ pub trait FieldIndex: Debug {
     /// Whether one document meets `condition`.
     fn matches(&self, doc: DocId, condition: &Condition) -> bool;
 
-    /// Text and tags: calls `visit` with the words that `pattern` selects, in the order of their bytes, until it breaks.
+    /// Text and tags: calls `visit` with the terms that `pattern` selects, in the order of their bytes, until it breaks.
     fn words(
         &self,
         _pattern: &Pattern,
@@ -242,7 +242,7 @@ pub trait FieldIndex: Debug {
         Progress::Done
     }
 
-    /// Text and tags: how the word with this [`Word::id`] occurs in a document. Appends its positions in rising order to
+    /// Text and tags: how the term with this [`Word::id`] occurs in a document. Appends its positions in rising order to
     /// `positions`, if that is given.
     fn occurrences(
         &self,
@@ -253,7 +253,7 @@ pub trait FieldIndex: Debug {
         None
     }
 
-    /// Text: loads what [`Self::occurrences`] will read of these documents into the processor's cache.
+    /// Text: loads what [`Self::occurrences`] will read of these documents into the CPU cache.
     fn prefetch(&self, _docs: &[DocId]) {}
 
     /// Vectors: when it is done, `found` has the nearest documents with their distances, the nearest first, each once.
@@ -308,9 +308,9 @@ pub trait FieldIndex: Debug {
 /// What an index holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sizes {
-    /// Different words or tags.
+    /// Different terms or tags.
     pub words: u64,
-    /// Pairs of a document and one of its different words, or of a document and one of its other values.
+    /// Pairs of a document and one of its different terms, or of a document and one of its other values.
     pub records: u64,
     /// About how many bytes of memory it takes.
     pub bytes: u64,
@@ -380,7 +380,7 @@ impl VectorSettings {
 /// What an index is told when it is made.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Settings {
-    /// Seeds hash tables, so that clients cannot choose words that collide. No result may depend on it.
+    /// Seeds hash tables, so that clients cannot choose terms that collide. No result may depend on it.
     pub seed: u64,
     /// For [`Kind::Shape`]: whether points are on the earth instead of in a plane.
     pub is_spherical: bool,
@@ -388,10 +388,10 @@ pub struct Settings {
     pub vector: Option<VectorSettings>,
 }
 
-/// A member of this seam.
+/// A backend of this seam.
 #[derive(Debug)]
 pub struct IndexType {
-    /// The name in lower case. For vectors it is the algorithm in `FT.CREATE`; for other kinds the first member is used.
+    /// The name in lower case. For vectors it is the algorithm in `FT.CREATE`; for other kinds the first backend is used.
     pub name: &'static str,
     /// What it indexes.
     pub kind: Kind,

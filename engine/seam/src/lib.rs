@@ -1,6 +1,6 @@
 //! The seams: the interfaces between the engine and everything outside it, one trait in each file.
 //!
-//! | trait | what it hides | implementations |
+//! | trait | what it hides | backends |
 //! | --- | --- | --- |
 //! | [`poller::Poller`] | how to wait for sockets | select, poll, epoll, io_uring, simulated |
 //! | [`host::Host`] | the process: log, signals, listeners, children | of the server, of the simulation |
@@ -13,7 +13,7 @@
 //! | [`value_type::ValueType`] | how a value is kept, saved and freed | the types of Redis, JSON, sketches, time series |
 //! | [`index::FieldIndex`] | how a search finds the documents with some value | text, tags, numbers, places, shapes, flat, hnsw |
 //!
-//! A trait says what must hold, never how. Its implementations do not limit or log.
+//! A trait says what must hold, never how. Its backends do not limit or log.
 //!
 //! Beside the traits stands what each machine needs with them: the [`event_loop`], its [`outbound`] connections, and the
 //! events of its log ([`log_event`]).

@@ -50,9 +50,9 @@ pub enum Action {
 pub struct Outbox {
     /// The actions for the poller. The loop carries them out in order, before it takes the next event.
     pub actions: Vec<Action>,
-    /// The name of the poller to continue with after this turn.
+    /// The name of the poller to continue with after this iteration.
     pub switch_to: Option<&'static str>,
-    /// Set when the host has new listeners for the poller to take after this turn. The loop then also checks whether
+    /// Set when the host has new listeners for the poller to take after this iteration. The loop then also checks whether
     /// it must restart the poller for TLS or I/O threads.
     pub listeners_changed: bool,
     /// Set by the loop if the last [`Action::Options`] asked for I/O threads. It then restarts a poller that has
@@ -81,8 +81,7 @@ pub trait Machine {
     fn start(&mut self, now: Now, poller: &'static str, out: &mut Outbox);
     /// Handles one event. The machine keeps the replies until [`Self::drain_replies`].
     fn on_event(&mut self, now: Now, event: Event<'_>, out: &mut Outbox);
-    /// Hints that an event of this connection follows soon: the machine may load its state into the processor's
-    /// cache.
+    /// Hints that an event of this connection follows soon: the machine may load its state into the CPU cache.
     fn expect(&self, _conn: ConnId) {}
     /// Reports the result of an [`Action::Connect`], before the next event: the id of the new connection, or why the
     /// attempt could not start. [`Event::Connected`] says later whether the attempt succeeded.
@@ -95,13 +94,13 @@ pub trait Machine {
     fn drain_replies(&mut self, send: &mut dyn FnMut(ConnId, &mut ReplyBuf) -> usize);
     /// Returns the timeout and options for the next wait. Call it again after every event: each can change them.
     fn wait_options(&mut self, now: Now) -> WaitOptions;
-    /// Whether the program has ended. The loop returns after it has sent the replies of this turn.
+    /// Whether the program has ended. The loop returns after it has sent the replies of this iteration.
     fn is_finished(&self) -> bool;
-    /// Asserts what must be true between two turns. Tests call it after each turn. The event loop does
+    /// Asserts what must be true between two iterations. Tests call it after each iteration. The event loop does
     /// not: the checks walk over the whole state.
     fn check(&self) {}
     /// The part of [`Self::check`] whose cost does not grow with the stored data. Simulations of whole
-    /// clusters call it after most turns, because a damaged dataset stays damaged until a later full check.
+    /// clusters call it after most iterations, because a damaged dataset stays damaged until a later full check.
     fn check_without_data(&self) {
         self.check();
     }

@@ -49,9 +49,9 @@ pub struct OutboundConnections<T> {
     connections: BTreeMap<ConnectTicket, Connection<T>>,
     tickets_by_conn: BTreeMap<ConnId, ConnectTicket>,
     tickets_issued: u64,
-    /// Connections that may have output to send this turn.
+    /// Connections that may have output to send this iteration.
     to_send: Vec<ConnectTicket>,
-    /// The last output of connections that were closed in this turn.
+    /// The last output of connections that were closed in this iteration.
     last_output: Vec<(ConnId, ReplyBuf)>,
     /// Connections that the event loop could not even begin to open.
     failed: VecDeque<(ConnectTicket, SystemError)>,
@@ -168,7 +168,7 @@ impl<T> OutboundConnections<T> {
         }
     }
 
-    /// The output buffer of an open connection. Its contents are sent at the end of the turn.
+    /// The output buffer of an open connection. Its contents are sent at the end of the iteration.
     pub fn output(&mut self, ticket: ConnectTicket) -> Option<&mut ReplyBuf> {
         let connection = self.connections.get_mut(&ticket)?;
         if !matches!(connection.stage, Stage::Open(_)) || connection.is_held {
@@ -180,14 +180,14 @@ impl<T> OutboundConnections<T> {
         Some(&mut connection.output)
     }
 
-    /// How many output bytes of earlier turns the poller has not sent yet, as last reported to [`Self::on_unsent`].
+    /// How many output bytes of earlier iterations the poller has not sent yet, as last reported to [`Self::on_unsent`].
     #[must_use]
     pub fn unsent(&self, ticket: ConnectTicket) -> usize {
         let connection = self.connections.get(&ticket);
         connection.map_or(0, |connection| connection.unsent)
     }
 
-    /// Closes a connection and drops the output of this turn. There are no further events for it.
+    /// Closes a connection and drops the output of this iteration. There are no further events for it.
     pub fn close(
         &mut self,
         ticket: ConnectTicket,
@@ -204,7 +204,7 @@ impl<T> OutboundConnections<T> {
         Some(connection.data)
     }
 
-    /// Closes a connection after sending the output of this turn. There are no further events for it.
+    /// Closes a connection after sending the output of this iteration. There are no further events for it.
     pub fn close_after_sending(&mut self, ticket: ConnectTicket, actions: &mut Vec<Action>) {
         if let Some(connection) = self.connections.get_mut(&ticket)
             && let Stage::Open(conn) = connection.stage
@@ -238,13 +238,13 @@ impl<T> OutboundConnections<T> {
         !self.failed.is_empty() || !self.unwanted.is_empty()
     }
 
-    /// Adds an [`Action`] to close each removed connection that the poller still has open. Call it in every turn.
+    /// Adds an [`Action`] to close each removed connection that the poller still has open. Call it in every iteration.
     pub fn close_unwanted(&mut self, actions: &mut Vec<Action>) {
         let unwanted = self.unwanted.drain(..);
         actions.extend(unwanted.map(|(conn, how)| Action::Close(conn, how)));
     }
 
-    /// Removes and returns a connection whose attempt could not start. Call it in every turn until it returns
+    /// Removes and returns a connection whose attempt could not start. Call it in every iteration until it returns
     /// `None`.
     pub fn next_failed(&mut self) -> Option<(ConnectTicket, T, SystemError)> {
         let (ticket, error) = self.failed.pop_front()?;
@@ -438,7 +438,7 @@ mod tests {
             output.tail().extend_from_slice(text.as_bytes());
         }
 
-        /// Ends the turn; returns what was sent. The poller leaves one byte of each output unsent.
+        /// Ends the iteration; returns what was sent. The poller leaves one byte of each output unsent.
         fn sent(&mut self) -> Vec<(ConnId, String)> {
             let mut sent = Vec::new();
             self.outbound.send_output(&mut |conn, output| {

@@ -1,20 +1,20 @@
-//! The seam between the engine and the stored dataset: snapshots, an append-only log, or both.
+//! The seam for persistence backends: RDB snapshots, an AOF, or both.
 //!
 //! At the start the engine loads the files of [`Persistence::find_files`] and then calls
-//! [`Persistence::begin`]. After each turn it appends the records of all changes ([`Persistence::append`])
+//! [`Persistence::begin`]. After each iteration it appends the records of all changes ([`Persistence::append`])
 //! and asks how many of them are stored ([`Persistence::advance`]).
 //!
-//! A snapshot, or the base file of a log, contains the whole dataset. [`Persistence::begin_save`] gives its
+//! A snapshot, or the base file of an AOF, contains the whole dataset. [`Persistence::begin_save`] gives its
 //! file name. The engine, or a child process, writes the file through a [`Disk`] and then calls
 //! [`Persistence::finish_save`] or [`Persistence::abort_save`].
 //!
-//! What must hold (the conformance suite tests it for every implementation):
+//! What must hold (the conformance suite tests it for every backend):
 //! 1. *Order.* Records are stored in order, and each batch completely or not at all.
 //! 2. *Durability.* What lies before [`Progress::released`] survives when the process is killed. With
 //!    [`Fsync::Always`] it also survives a power failure.
 //! 3. *No gap.* After each single call to the disk, the stored files give a dataset with at least all
 //!    released changes.
-//! 4. *No waiting.* While the log is open, no call waits for the disk, except [`Persistence::close`], and
+//! 4. *No waiting.* While the AOF is open, no call waits for the disk, except [`Persistence::close`], and
 //!    [`Persistence::abort_save`] for the removal of a name or for a pending [`Persistence::finish_save`]. A job of
 //!    the disk does whatever may take long, and wakes the event loop at its end. Writes may wait with
 //!    [`Fsync::Always`], because all replies wait for the disk then, and when the disk is so slow that the memory
@@ -50,7 +50,7 @@ pub fn unfinished_stem(dbfilename: &str) -> &str {
     &dbfilename[..dbfilename.floor_char_boundary(STEM_BYTES_MAX)]
 }
 
-/// When the log is synced, so that it survives a power failure (`appendfsync`).
+/// When the AOF is synced, so that it survives a power failure (`appendfsync`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fsync {
     /// Before the reply to a write is sent.
@@ -81,13 +81,13 @@ pub struct Settings {
     pub snapshot: String,
     /// The prefix of the names of the append-only files (`appendfilename`).
     pub log: String,
-    /// The folder of the append-only files in `dir` (`appenddirname`).
+    /// The directory of the append-only files in `dir` (`appenddirname`).
     pub log_folder: String,
-    /// When the log is synced.
+    /// When the AOF is synced.
     pub fsync: Fsync,
-    /// Suspends syncs of the log while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
+    /// Suspends syncs of the AOF while a snapshot or base file is written (`no-appendfsync-on-rewrite`).
     pub no_fsync_on_rewrite: bool,
-    /// The format of the log's base file.
+    /// The format of the AOF's base file.
     pub base_format: Format,
     /// Adds timestamp annotations to the AOF (`aof-timestamp-enabled`).
     pub timestamps: bool,
@@ -97,7 +97,7 @@ pub struct Settings {
     pub keeps_history: bool,
     /// Write a snapshot back to the disk each time this many bytes were written.
     pub snapshot_sync_bytes: Option<u64>,
-    /// Write the base file of the log back to the disk each time this many bytes were written.
+    /// Write the base file of the AOF back to the disk each time this many bytes were written.
     pub base_sync_bytes: Option<u64>,
 }
 
@@ -106,10 +106,10 @@ pub struct Settings {
 pub enum FileRole {
     /// A snapshot.
     Snapshot,
-    /// The base of a log: a snapshot, commands, or a snapshot followed by commands. The first bytes tell
+    /// The base of an AOF: a snapshot, commands, or a snapshot followed by commands. The first bytes tell
     /// whether it begins with a snapshot.
     Base,
-    /// An incremental file of the log: the commands that follow the base file.
+    /// An incremental file of the AOF: the commands that follow the base file.
     Increment,
 }
 
@@ -135,12 +135,12 @@ pub struct StoredFiles {
     pub notes: Vec<String>,
 }
 
-/// The end of the last loaded log file, where new records are appended.
+/// The end of the last loaded AOF file, where new records are appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogEnd {
     /// The length of the file, in bytes.
     pub len: u64,
-    /// The checksum in the last checksum line (a "seal") of the file; zero if there is none.
+    /// The checksum in the last checksum line of the file; zero if there is none.
     pub seal: u64,
     /// Whether the file ends with a checksum line.
     pub is_sealed: bool,
@@ -161,7 +161,7 @@ pub enum LogStart {
 pub enum SaveKind {
     /// A snapshot.
     Snapshot,
-    /// The base file of the log. It includes all changes that were appended to the log before.
+    /// The base file of the AOF. It includes all changes that were appended to the AOF before.
     Base,
 }
 
@@ -180,7 +180,7 @@ pub struct Save {
     pub sync_bytes: Option<u64>,
 }
 
-/// How much of the log is stored. The answer is valid until the next call to [`Persistence`].
+/// How much of the AOF is stored. The answer is valid until the next call to [`Persistence`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Clients may get the replies to all writes before this offset.
@@ -190,13 +190,13 @@ pub struct Progress {
     /// Set if replies to reads must also wait for `released`, because a read could reveal a write that is not
     /// durable yet.
     pub delays_reads: bool,
-    /// Why the log cannot be written now. The server refuses writes with this reason.
+    /// Why the AOF cannot be written now. The server refuses writes with this reason.
     pub failure: Option<LogFailure>,
-    /// The log needs a new base file, because a sync has failed or the stored files are unusable.
+    /// The AOF needs a new base file, because a sync has failed or the stored files are unusable.
     pub needs_base: bool,
     /// When to call [`Persistence::advance`] next, at the latest.
     pub next_deadline: Option<Micros>,
-    /// The size of all files of the log, in bytes.
+    /// The size of all files of the AOF, in bytes.
     pub size: u64,
     /// The value of `size` after the last rewrite, or at the start.
     pub base_size: u64,
@@ -215,7 +215,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress while no log is open: no reply waits.
+    /// The progress while no AOF is open: no reply waits.
     #[must_use]
     pub fn without_log() -> Self {
         Self {
@@ -226,12 +226,12 @@ impl Progress {
     }
 }
 
-/// Why the log cannot be written.
+/// Why the AOF cannot be written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LogFailure {
     /// A write has failed. It will be tried again.
     Write(DiskError),
-    /// A sync has failed. The log needs a new base file.
+    /// A sync has failed. The AOF needs a new base file.
     Sync(DiskError),
 }
 
@@ -261,9 +261,9 @@ pub enum PersistError {
     Manifest(PathBuf, String),
     /// The manifest names a file that does not exist, at this path.
     Missing(PathBuf),
-    /// This folder has files of a log but no manifest. The string is the name of one file.
+    /// This directory has files of an AOF but no manifest. The string is the name of one file.
     NoManifest(PathBuf, String),
-    /// The log file at this path is too short: it had this many bytes when the log switched to the next file.
+    /// The AOF file at this path is too short: it had this many bytes when the AOF switched to the next file.
     Truncated(PathBuf, u64),
     /// The file at this path has changed its length since it was loaded.
     Changed(PathBuf),
@@ -320,9 +320,9 @@ pub type PersistResult<T> = Result<T, PersistError>;
 pub trait Persistence: fmt::Debug {
     /// The name of this kind of persistence, as in its `PersistenceEntry`.
     fn name(&self) -> &'static str;
-    /// Whether this implementation writes an append-only log. If so, it needs the records of every turn.
+    /// Whether this backend writes an AOF. If so, it needs the records of every iteration.
     fn keeps_log(&self) -> bool;
-    /// Applies a changed configuration. A log that has begun keeps its folder and file names.
+    /// Applies a changed configuration. An AOF that has begun keeps its directory and file names.
     fn apply(&mut self, settings: &Settings);
     /// Finds the stored files. May move files from an older layout into the present one.
     ///
@@ -335,21 +335,21 @@ pub trait Persistence: fmt::Debug {
     /// Those of the disk.
     fn truncate_file(&mut self, part: &StoredFile, len: u64) -> PersistResult<()>;
     /// Starts to store all changes from `offset` on. Call it once. `empty_snapshot` is an RDB file without keys,
-    /// for the first base file of a new log.
+    /// for the first base file of a new AOF.
     ///
     /// # Errors
-    /// When the log cannot be opened. The stored files are still usable then.
+    /// When the AOF cannot be opened. The stored files are still usable then.
     fn begin(&mut self, offset: u64, start: LogStart, empty_snapshot: &[u8]) -> PersistResult<()>;
-    /// Takes the records of a turn, which end at offset `end`, and writes them: at once, or in the background
+    /// Takes the records of an iteration, which end at offset `end`, and writes them: at once, or in the background
     /// while a sync or a save keeps the disk busy.
     fn append(&mut self, now: Now, records: &[u8], end: u64);
     /// Continues pending writes and syncs, and returns the progress. Cheap when there is nothing to do.
     fn advance(&mut self, now: Now) -> Progress;
-    /// Prepares a snapshot or base file of the present dataset. For a base file, the log continues in a new
+    /// Prepares a snapshot or base file of the present dataset. For a base file, the AOF continues in a new
     /// increment file, so that the base and the increment do not overlap.
     ///
     /// # Errors
-    /// When the files cannot be prepared. The log continues as before. If that becomes known only later,
+    /// When the files cannot be prepared. The AOF continues as before. If that becomes known only later,
     /// [`Self::finish_save`] reports it.
     fn begin_save(&mut self, now: Now, purpose: SaveKind) -> PersistResult<Save>;
     /// Prepares to write the file of `save` on a background thread, for an engine that does not fork. `packer`
@@ -388,8 +388,8 @@ pub trait Persistence: fmt::Debug {
     /// # Errors
     /// When some changes may be lost.
     fn close(&mut self, now: Now) -> PersistResult<()>;
-    /// After [`Self::close`] has succeeded: the end of the log, as loading it would find it. If this returns `None`,
-    /// the next start must read the log, even if the store for cold values has kept its values.
+    /// After [`Self::close`] has succeeded: the end of the AOF, as loading it would find it. If this returns `None`,
+    /// the next start must read the AOF, even if the store for cold values has kept its values.
     fn log_end(&self) -> Option<LogEnd> {
         None
     }
@@ -400,7 +400,7 @@ pub trait Persistence: fmt::Debug {
 pub struct PersistenceEntry {
     /// The value of `persistence-backend` that selects it.
     pub name: &'static str,
-    /// Makes an instance, without touching the disk. Its log has not begun yet. During a switch two logs are open, so each
+    /// Makes an instance, without touching the disk. Its AOF has not begun yet. During a switch two AOFs are open, so each
     /// backend needs files of its own.
     pub open: fn(SharedDisk, &Settings) -> Box<dyn Persistence>,
 }

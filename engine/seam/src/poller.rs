@@ -1,4 +1,4 @@
-//! The seam between the event loop and the sockets of the kernel.
+//! The seam for I/O multiplexing (epoll, io_uring), between the event loop and the sockets of the kernel.
 //!
 //! A poller reports completed work, as a proactor does: [`Poller::wait`] submits all queued requests and
 //! waits; [`Poller::next`] then returns one event at a time until `None`; [`Poller::send`] takes whole
@@ -224,9 +224,9 @@ pub enum Reading {
 pub struct SocketOptions {
     /// Idle time before the first TCP keep-alive probe, in seconds; 0 disables the probes.
     pub keepalive_secs: u32,
-    /// How many connections each listener accepts in one turn, if the poller can limit it.
+    /// How many connections each listener accepts in one iteration, if the poller can limit it.
     pub accepts_per_turn: u32,
-    /// How many TLS handshakes the poller begins in one turn. Each one costs much more time than a request.
+    /// How many TLS handshakes the poller begins in one iteration. Each one costs much more time than a request.
     pub handshakes_per_turn: u32,
     /// The maximum number of open connections. Beyond it, the TLS layer closes the oldest client that has not
     /// finished its handshake. The machine itself refuses other surplus clients.
@@ -304,7 +304,7 @@ pub trait Wake: Send + Sync {
     /// Causes an [`Event::Woken`]. Several calls may cause one event only.
     fn wake(&self);
 
-    /// The descriptor of an eventfd that the kernel may signal instead, if there is one. That causes a turn of the
+    /// The descriptor of an eventfd that the kernel may signal instead, if there is one. That causes an iteration of the
     /// event loop, but no event. The descriptor is open as long as this value exists.
     fn eventfd(&self) -> Option<i32> {
         None
@@ -383,7 +383,7 @@ pub trait Poller: Sized {
     /// # Errors
     /// When the poller can no longer wait. A signal that interrupts the wait is no error.
     fn wait(&mut self, options: WaitOptions) -> Result<(), SystemError>;
-    /// The next event, valid until the next call; `None` ends the turn.
+    /// The next event, valid until the next call; `None` ends the iteration.
     fn next(&mut self) -> Option<Event<'_>>;
     /// A hint for prefetching: a connection whose events follow soon, if the poller knows one. After each event, the
     /// loop calls this until it returns `None`, and passes the hints to the machine.
@@ -392,7 +392,7 @@ pub trait Poller: Sized {
         None
     }
     /// Takes the whole reply without a copy and leaves the buffer empty. Call it at most once for each
-    /// connection in a turn.
+    /// connection in an iteration.
     fn send(&mut self, conn: ConnId, reply: &mut ReplyBuf);
     /// How many bytes of earlier replies still wait because the kernel had no room; [`Event::Drained`] reports when
     /// they are sent. Output that `io_uring` has queued and not yet tried does not count. The answer is valid until
@@ -404,7 +404,7 @@ pub trait Poller: Sized {
     /// Stops or resumes reading.
     fn pause(&mut self, conn: ConnId, reading: Reading);
     /// Closes the connection; [`Event::Closed`] follows when the kernel no longer uses the socket. A graceful close
-    /// also sends replies that are passed to `send` later in the same turn. A second call with `Now` cuts it short.
+    /// also sends replies that are passed to `send` later in the same iteration. A second call with `Now` cuts it short.
     fn close(&mut self, conn: ConnId, how: Close);
     /// How many connections are open, including those that are being opened or closed. Only the TLS layer uses this,
     /// to make room by ending unfinished handshakes; it ends none if the answer is 0.

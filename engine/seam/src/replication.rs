@@ -1,7 +1,7 @@
 //! The seams of replication: how changes travel to other servers, and how many of these must acknowledge a
 //! write before the client gets its reply.
 //!
-//! At the end of a turn the engine gives the new changes to every [`ReplicationLink`]. The first one is the
+//! At the end of an iteration the engine gives the new changes to every [`ReplicationLink`]. The first one is the
 //! stream that replicas follow by `PSYNC`; others are added through the parts of the engine.
 //!
 //! A link that must not miss a change needs more: a snapshot, and all changes since then. It gets them as a replica
@@ -23,7 +23,7 @@ use dovetail_base::{ConnId, DbIndex};
 use dovetail_resp::ReplyBuf;
 use std::fmt;
 
-/// The changes of a turn.
+/// The changes of an iteration.
 #[derive(Clone, Copy, Debug)]
 pub struct ChangeBatch<'a> {
     /// Complete commands and complete transactions in the Redis protocol, in the order of execution. There is
@@ -48,7 +48,7 @@ pub struct Boundary {
 pub trait ReplicationLink: fmt::Debug {
     /// The name of this link, for use in messages.
     fn name(&self) -> &'static str;
-    /// Whether the link wants changes. If nothing wants them, the engine does not record them. Only the built-in
+    /// Whether the link wants changes. If nothing wants them, the engine does not propagate them. Only the built-in
     /// link for `PSYNC` may change its answer; an added link must not.
     fn is_active(&self) -> bool;
     /// Sends changes. The engine calls it after it has executed them, and before their clients get replies.
@@ -204,7 +204,7 @@ impl AckPolicy for Asynchronous {
     }
 }
 
-/// Whether the log and the replicas get the changes of a script. The script chooses with `redis.set_repl`.
+/// Whether the AOF and the replicas get the changes of a script. The script chooses with `redis.set_repl`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChangeTargets {
     /// The append-only file.

@@ -1,4 +1,4 @@
-//! Detects whether a path on the command line is a snapshot, a log, a manifest or a folder, and checks its files.
+//! Detects whether a path on the command line is a snapshot, an AOF, a manifest or a directory, and checks its files.
 
 use super::report::{Checked, Damage, FileReport, Role, Unreadable, Verdict};
 use super::source::SourceFile;
@@ -22,13 +22,13 @@ pub(crate) enum FileType {
     Snapshot,
     /// Commands, as in an append-only file.
     Log,
-    /// A manifest, which lists the files of a multi-part log.
+    /// A manifest, which lists the files of a multi-part AOF.
     Manifest,
     /// An empty file with the suffix `.rdb`.
     EmptySnapshot,
 }
 
-/// Checks the file, manifest or folder at `path`.
+/// Checks the file, manifest or directory at `path`.
 pub(crate) fn check(path: &Path, args: &Arguments) -> Checked {
     let file = match manifest_at(path) {
         Ok(Some(manifest)) => return check_manifest(path, manifest, args),
@@ -42,7 +42,7 @@ pub(crate) fn check(path: &Path, args: &Arguments) -> Checked {
     }
 }
 
-/// The path of the manifest: `path` itself, or the manifest in the folder `path`. `None` if `path` is another kind
+/// The path of the manifest: `path` itself, or the manifest in the directory `path`. `None` if `path` is another kind
 /// of file.
 pub(crate) fn manifest_at(path: &Path) -> Result<Option<PathBuf>, Unreadable> {
     if path.is_dir() {
@@ -63,7 +63,7 @@ pub(crate) fn detect_type(head: &[u8], path: &Path) -> Option<FileType> {
         return Some(FileType::Snapshot);
     }
     let mut lines = head.split_inclusive(|byte| *byte == b'\n');
-    // Skip lines with `#`: they can be comments of a manifest or annotations of a log.
+    // Skip lines with `#`: they can be comments of a manifest or annotations of an AOF.
     let telling = lines.find(|line| !line.starts_with(b"#"));
     let is_key = |word: &[u8]| MANIFEST_KEYS.iter().any(|it| word.eq_ignore_ascii_case(it));
     let is_manifest_line = |line: &[u8]| {
@@ -114,7 +114,7 @@ fn check_manifest(path: &Path, manifest: PathBuf, args: &Arguments) -> Checked {
     }
 }
 
-/// `is_last` says that no other file of the same log follows. Only such a file may have an incomplete end.
+/// `is_last` says that no other file of the same AOF follows. Only such a file may have an incomplete end.
 fn check_file(path: PathBuf, role: Role, is_last: bool, args: &Arguments) -> FileReport {
     let mut report = FileReport::new(path, role, Verdict::Whole);
     let verdict = read_file(&mut report, is_last, args).unwrap_or_else(|why| match why {
@@ -202,7 +202,7 @@ fn not_a_snapshot(report: &mut FileReport, error: RdbError) -> Result<Verdict, U
     if is_telling {
         let again = SourceFile::open(&report.path)?;
         let is_right = snapshot::is_checksum_right(again).map_err(Unreadable::reading)?;
-        // In a file that is not named `*.rdb`, a log may follow the snapshot. The last bytes are then not a
+        // In a file that is not named `*.rdb`, an AOF may follow the snapshot. The last bytes are then not a
         // checksum, so a mismatch means nothing.
         let is_all = has_suffix(&report.path, "rdb");
         report.is_checksum_right = is_right.filter(|is_right| *is_right || is_all);
@@ -253,7 +253,7 @@ fn check_log(
     })
 }
 
-/// The verdict on a log with the command `name`, if that belongs to a module that Dovetail does not have.
+/// The verdict on an AOF with the command `name`, if that belongs to a module that Dovetail does not have.
 fn verdict_on_command(name: &[u8]) -> Option<Verdict> {
     Some(Verdict::Module {
         module: module_of_command(MODULES, name)?,

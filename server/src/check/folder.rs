@@ -1,4 +1,4 @@
-//! Finds and reads the manifests of append-only logs.
+//! Finds and reads the manifests of AOFs.
 
 use super::report::Unreadable;
 use std::ffi::OsStr;
@@ -12,7 +12,7 @@ const TEMPORARY: &str = "temp-";
 /// Largest size of a manifest. A real one is far smaller: one line per file, of at most 1024 bytes.
 const BYTES_MAX: u64 = 1 << 20;
 
-/// The path of the only manifest in a folder.
+/// The path of the only manifest in a directory.
 pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     let mut names = manifests_in(folder)?;
     match names.len() {
@@ -27,7 +27,7 @@ pub(crate) fn manifest_in(folder: &Path) -> Result<PathBuf, Unreadable> {
     }
 }
 
-/// The names of all manifests in a folder, sorted.
+/// The names of all manifests in a directory, sorted.
 pub(crate) fn manifests_in(folder: &Path) -> Result<Vec<String>, Unreadable> {
     let failed = |error| Unreadable::Io("list", error);
     let mut names = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn read_manifest(path: &Path) -> Result<Vec<u8>, Unreadable> {
     Ok(text)
 }
 
-/// The folder that a file is in.
+/// The directory that a file is in.
 pub(crate) fn folder_of(path: &Path) -> &Path {
     match path.parent() {
         Some(parent) if parent != OsStr::new("") => parent,

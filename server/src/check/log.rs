@@ -1,4 +1,4 @@
-//! Reads a log, counts its commands, and finds out how it ends.
+//! Reads an AOF, counts its commands, and finds out how it ends.
 
 use super::counts::{Count, Tally};
 use super::source::SourceFile;
@@ -20,7 +20,7 @@ const BEGINNING_BYTES: usize = 32;
 /// The maximum number of offsets that are tried as the start of a record.
 const TRIED_MAX: usize = 16;
 
-/// The longest command of a log.
+/// The longest command of an AOF.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Largest {
     pub(crate) name: Vec<u8>,
@@ -29,7 +29,7 @@ pub(crate) struct Largest {
     pub(crate) bytes: u64,
 }
 
-/// The first timestamp annotation after the time of `--truncate-to-timestamp`. The log can be cut before it.
+/// The first timestamp annotation after the time of `--truncate-to-timestamp`. The AOF can be cut before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Later {
     /// The length of the file without this timestamp and everything after it.
@@ -38,7 +38,7 @@ pub(crate) struct Later {
     pub(crate) time: i64,
 }
 
-/// The contents of a log.
+/// The contents of an AOF.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Log {
     /// Offset of the first command.
@@ -60,7 +60,7 @@ pub(crate) struct Log {
     /// The number and size of the batches of commands that have a valid checksum.
     pub(crate) seals: Count,
     pub(crate) largest: Largest,
-    /// Offset up to which the log is intact.
+    /// Offset up to which the AOF is intact.
     pub(crate) whole_to: u64,
 }
 
@@ -76,16 +76,16 @@ pub(crate) struct EnclosedCommands {
     pub(crate) commands: u64,
 }
 
-/// The result of reading a log.
+/// The result of reading an AOF.
 pub(crate) struct Outcome {
     pub(crate) log: Log,
-    /// How the log ends, or why it could not be read to its end.
+    /// How the AOF ends, or why it could not be read to its end.
     pub(crate) end: Result<Tail, LogError>,
     /// Offset of the incomplete record at the end, if there is one.
     pub(crate) unfinished: u64,
 }
 
-/// Reads the commands of a log. They begin at the offset `from`, which is the position of `source`.
+/// Reads the commands of an AOF. They begin at the offset `from`, which is the position of `source`.
 pub(crate) fn read(mut source: SourceFile, from: u64, args: &Arguments) -> io::Result<Outcome> {
     let mut reader = Reader::new(from)
         .with_word_limit(args.proto_max_bulk_len)
@@ -131,7 +131,7 @@ struct Counter {
 }
 
 impl Counter {
-    /// Counts an item. `cut` is the length of the log without this item and everything after it.
+    /// Counts an item. `cut` is the length of the AOF without this item and everything after it.
     #[inline]
     fn take(&mut self, item: LogItem<'_>, cut: u64) {
         match item {
@@ -250,7 +250,7 @@ fn beginnings(bytes: &[u8]) -> impl Iterator<Item = usize> {
     })
 }
 
-/// The number of complete commands from `from` on. `None` if the rest of the file is not a valid log; its last
+/// The number of complete commands from `from` on. `None` if the rest of the file is not a valid AOF; its last
 /// record may be torn.
 fn whole_commands(file: &File, from: u64, word_bytes: u64) -> io::Result<Option<u64>> {
     let mut reader = Reader::new(from).with_word_limit(word_bytes);

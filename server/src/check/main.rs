@@ -1,17 +1,17 @@
-//! The program `dovetail-check`: checks snapshots and append-only logs, and shows what they contain.
+//! The program `dovetail-check`: checks snapshots and AOFs, and shows what they contain.
 //!
 //! | module | what it does |
 //! | --- | --- |
 //! | `check` | detects the type of a file and reads it |
-//! | `convert` | rewrites a snapshot or a log for another server |
+//! | `convert` | rewrites a snapshot or an AOF for another server |
 //! | `folder` | finds and reads manifests |
 //! | `source` | reads files in pieces and shows the progress |
-//! | `snapshot`, `modules`, `log` | count the contents of snapshots and logs |
-//! | `trial` | loads a log as a server does |
+//! | `snapshot`, `modules`, `log` | count the contents of snapshots and AOFs |
+//! | `trial` | loads an AOF as a server does |
 //! | `counts` | counters of bounded size |
 //! | `report` | the results |
 //! | `text_report`, `json_report`, `json` | print the results |
-//! | `repair` | truncates damaged logs, after asking |
+//! | `repair` | truncates damaged AOFs, after asking |
 //! | `preview` | shows the commands that a truncation removes |
 //!
 //! Not here: the command line, which is in the library (`command_line::check`), and the file formats, which are in `dataset::rdb` and `aof`.
@@ -118,7 +118,7 @@ fn examine(path: &Path, args: &Arguments) -> Checked {
     checked
 }
 
-/// Checks one path of the command line, and truncates the log if requested.
+/// Checks one path of the command line, and truncates the AOF if requested.
 fn check_path(path: &Path, args: &Arguments) -> (Entry, Status) {
     let checked = examine(path, args);
     if !args.json {
@@ -164,7 +164,7 @@ fn cut_if_allowed(checked: Checked, request: CutRequest, args: &Arguments) -> (E
     if !args.json {
         print(&remark);
     }
-    // `--truncate-to-timestamp` has failed if later commands are still in the log, even if the log is intact.
+    // `--truncate-to-timestamp` has failed if later commands are still in the AOF, even if the AOF is intact.
     let is_left = entry.not_cut.is_some() && matches!(request, CutRequest::Later(_));
     let status = if is_left {
         Status::Unreadable

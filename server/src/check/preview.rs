@@ -1,11 +1,11 @@
-//! Shows the first records at an offset of a log, complete or not.
+//! Shows the first records at an offset of an AOF, complete or not.
 
 use super::text_report::{grouped, word};
 use std::fs::File;
 use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::Path;
 
-/// How many bytes of the log are read for the preview.
+/// How many bytes of the AOF are read for the preview.
 const LOOKED_AT: usize = 4096;
 /// The maximum number of records that are shown, and of arguments of each.
 const RECORDS_MAX: usize = 4;

@@ -1,4 +1,4 @@
-//! Truncates logs: decides what may be removed, asks the user, and truncates the file.
+//! Truncates AOFs: decides what may be removed, asks the user, and truncates the file.
 
 use super::folder;
 use super::log::EnclosedCommands;
@@ -11,10 +11,10 @@ use std::fs::OpenOptions;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
-/// The part of a log that the user wants to remove.
+/// The part of an AOF that the user wants to remove.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CutRequest {
-    /// An incomplete end of the log, as a crash leaves it.
+    /// An incomplete end of the AOF, as a crash leaves it.
     Tail,
     /// All commands after this time, in unix seconds.
     Later(i64),
@@ -46,7 +46,7 @@ struct Plan<'c> {
     doubt: Option<EnclosedCommands>,
 }
 
-/// Truncates a log as requested, if that is allowed and the user agrees. `has_agreed` is the option `--yes`; without it,
+/// Truncates an AOF as requested, if that is allowed and the user agrees. `has_agreed` is the option `--yes`; without it,
 /// a question is written to `talk`, and the answer is read from standard input. An error says why nothing was cut.
 pub(crate) fn repair(
     checked: &Checked,
@@ -109,7 +109,7 @@ fn refuse_damage(files: &[FileReport]) -> Result<()> {
     wrong.map_or(Ok(()), |file| Err(damage(file)))
 }
 
-/// Plans the removal of the log's incomplete end. It is allowed only if all other files are intact.
+/// Plans the removal of the AOF's incomplete end. It is allowed only if all other files are intact.
 fn tail_plan(checked: &Checked) -> Result<Option<Plan<'_>>> {
     refuse_damage(&checked.files)?;
     for file in &checked.files {
@@ -175,7 +175,7 @@ fn time_plan(checked: &Checked, until: i64) -> Result<Option<Plan<'_>>> {
     }))
 }
 
-/// Fails if a manifest in the same folder lists the file at `path` and further files after it.
+/// Fails if a manifest in the same directory lists the file at `path` and further files after it.
 fn refuse_before_others(path: &Path) -> Result<()> {
     let folder = folder::folder_of(path);
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else {

@@ -66,7 +66,7 @@ impl fmt::Display for Unreadable {
 pub(crate) enum Damage {
     Snapshot(RdbError),
     Log(LogError),
-    /// The file has an incomplete end, although it is not the last file of its log.
+    /// The file has an incomplete end, although it is not the last file of its AOF.
     TornInMiddle(Tail),
     /// The manifest lists the file, but it does not exist.
     Missing,
@@ -92,7 +92,7 @@ impl fmt::Display for Damage {
     }
 }
 
-/// Describes the end of a log for a message, such as "ends within a record".
+/// Describes the end of an AOF for a message, such as "ends within a record".
 fn tail_text(tail: Tail) -> String {
     match tail {
         Tail::Complete => "ends after a complete record".to_owned(),
@@ -112,7 +112,7 @@ fn tail_text(tail: Tail) -> String {
 #[derive(Debug)]
 pub(crate) enum Verdict {
     Whole,
-    /// The file is the last one of a log and has an incomplete end, which can be removed.
+    /// The file is the last one of an AOF and has an incomplete end, which can be removed.
     Torn {
         tail: Tail,
         /// Complete commands inside the incomplete record: a sign of other damage.
@@ -123,7 +123,7 @@ pub(crate) enum Verdict {
     Refused(String),
     /// The file has a newer format, or a type of value that this version does not support.
     Unsupported(RdbError),
-    /// The log contains a command of a module that Dovetail does not have.
+    /// The AOF contains a command of a module that Dovetail does not have.
     Module {
         command: String,
         /// A description of the module that has the command.
@@ -170,7 +170,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// The role of a file in its log.
+/// The role of a file in its AOF.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     /// The file was given on the command line, not found through a manifest.

@@ -116,7 +116,7 @@ impl Snapshot {
         found.map(|(_, value)| &*value.text)
     }
 
-    /// Whether the snapshot is the base of an append-only log, as its field `aof-base` or `aof-preamble` says.
+    /// Whether the snapshot is the base of an AOF, as its field `aof-base` or `aof-preamble` says.
     pub(crate) fn is_base(&self) -> bool {
         ["aof-base", "aof-preamble"]
             .iter()

@@ -1,4 +1,4 @@
-//! Loads a log with the engine of the server, because only running its commands shows whether a server accepts them.
+//! Loads an AOF with the engine of the server, because only running its commands shows whether a server accepts them.
 //!
 //! Cost: as much memory as a server with this dataset. The trial ends before it takes the memory of other programs.
 
@@ -17,7 +17,7 @@ const TOO_LARGE: Unreadable = Unreadable::because(
     "its format is intact, but too little memory is free to run its commands; --no-replay leaves that out",
 );
 
-/// If `checked` is a log whose format is intact, loads it, and changes its verdict if that fails.
+/// If `checked` is an AOF whose format is intact, loads it, and changes its verdict if that fails.
 pub(crate) fn load(checked: &mut Checked, args: &Arguments) {
     let mut files = checked.files.iter();
     let is_log = files.any(|file| file.role == Role::Manifest || file.log.is_some());
@@ -39,7 +39,7 @@ pub(crate) fn load(checked: &mut Checked, args: &Arguments) {
     checked.files[named.unwrap_or(0)].verdict = verdict;
 }
 
-/// Loads the log. Returns false if it takes more than `bytes_max` of memory.
+/// Loads the AOF. Returns false if it takes more than `bytes_max` of memory.
 fn replay(log: &Path, args: &Arguments, bytes_max: u64) -> Result<bool, String> {
     let mut config = Config::default();
     config.persistence.dbfilename = Text::default();

@@ -333,7 +333,7 @@ impl ClusterBus {
         self.set_slot(slot, SlotChange::Owner(self.state.table.me().id), true)
     }
 
-    /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the move can go on after a
+    /// Applies a CLUSTER SETSLOT that this replica got from its primary, so that the migration can go on after a
     /// failover. The change is not checked against the known owners, because the owner's own claim may arrive later.
     pub fn follow_slot_change(&mut self, slot: u16, change: SlotChange) {
         (self.ownership).copy_slot_change(&mut self.state, slot, change);

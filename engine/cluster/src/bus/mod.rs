@@ -145,7 +145,7 @@ impl ClusterBus {
         self.state.note_change();
     }
 
-    /// Tells the bus the server's replication state, such as its offset. Call it in each turn in which that state
+    /// Tells the bus the server's replication state, such as its offset. Call it in each iteration in which that state
     /// changes.
     pub fn set_replication(&mut self, status: ReplicationStatus) {
         if self.state.replication == status {
@@ -162,7 +162,7 @@ impl ClusterBus {
         }
     }
 
-    /// The view with which the server answers commands. It changes only at the end of a turn, and only when the
+    /// The view with which the server answers commands. It changes only at the end of an iteration, and only when the
     /// state that it depends on is saved in `nodes.conf`.
     #[must_use]
     pub fn view(&self) -> Rc<ClusterView> {
@@ -188,10 +188,10 @@ impl ClusterBus {
         self.state.links.find(conn).is_some()
     }
 
-    /// The time at which the bus needs its next turn, if no event arrives earlier.
+    /// The time at which the bus needs its next iteration, if no event arrives earlier.
     #[must_use]
     pub fn next_turn(&self) -> Micros {
-        // Ask for a turn at once if a command has left a change to evaluate or save, or a message to send.
+        // Ask for an iteration at once if a command has left a change to evaluate or save, or a message to send.
         let may_save = self.state.is_unsaved && self.saves.is_idle();
         let election_due = self.state.failover.election_due();
         if self.state.is_changed || may_save || self.state.held.has_new_messages() {
@@ -251,7 +251,7 @@ impl ClusterBus {
         describe::make_record(&self.state, &self.ownership)
     }
 
-    /// The version of `nodes.conf` that will contain all changes up to the end of this turn.
+    /// The version of `nodes.conf` that will contain all changes up to the end of this iteration.
     #[must_use]
     pub const fn next_version(&self) -> u64 {
         self.saves.upcoming_version()
@@ -270,7 +270,7 @@ impl ClusterBus {
         self.saves.has_everything(&self.state)
     }
 
-    /// Waits until `nodes.conf` is up to date, because the process ends after this turn. Then the last replies can
+    /// Waits until `nodes.conf` is up to date, because the process ends after this iteration. Then the last replies can
     /// be sent, and another server can start with the file.
     pub fn finish(&mut self, now: Now) {
         self.state.now = now;

@@ -1,6 +1,6 @@
 //! Reports about the cluster: CLUSTER NODES, SHARDS, LINKS and INFO.
 //!
-//! Unlike the view, a report includes the changes of the running turn. The replies of a turn are sent after its
+//! Unlike the view, a report includes the changes of the running iteration. The replies of an iteration are sent after its
 //! changes are on disk, so a client cannot see anything that a restart would forget.
 
 use super::{ClusterBus, Refused};

@@ -1,4 +1,4 @@
-//! Changes the owner of slots that move as a whole, not key by key with MIGRATE. The servers transfer the keys; the
+//! Changes the owner of slots that migrate as a whole, not key by key with MIGRATE. The servers transfer the keys; the
 //! bus announces the new owner.
 
 use super::{ClusterBus, Refused};
@@ -34,10 +34,10 @@ impl ClusterBus {
         self.ownership.slots_with_copies()
     }
 
-    /// Takes a new config epoch, so that this node keeps its slots. The target of a move may have claimed some of
+    /// Takes a new config epoch, so that this node keeps its slots. The target of a migration may have claimed some of
     /// them before it became unreachable, and that claim must not win later.
     pub fn confirm_slots(&mut self) {
-        // Skip one epoch: the target of the move may have taken the next one for its claim.
+        // Skip one epoch: the target of the migration may have taken the next one for its claim.
         self.state.current_epoch += 1;
         self.state.take_new_epoch();
         self.state.is_changed = true;

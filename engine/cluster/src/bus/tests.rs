@@ -185,7 +185,7 @@ impl Rig {
         }
     }
 
-    /// The kinds of the messages that have left in the last turn.
+    /// The kinds of the messages that have left in the last iteration.
     fn sent(&self) -> Vec<String> {
         let mut kinds = Vec::new();
         for (_, output) in &self.output {

@@ -1,4 +1,4 @@
-//! Makes the bytes of messages.
+//! Encodes the messages of the cluster bus.
 
 use super::gossip::write_ip;
 use super::{

@@ -27,7 +27,7 @@ pub(crate) struct Ownership {
     /// Slots that their recorded owner no longer claims. The next node that claims one gets it, whatever its config
     /// epoch.
     unclaimed: SlotSet,
-    /// Slots of other nodes for which this server holds only copies of the keys, because of a move.
+    /// Slots of other nodes for which this server holds only copies of the keys, because of a migration.
     copied_slots: SlotSet,
 }
 
@@ -79,8 +79,8 @@ impl Ownership {
             let me = state.table.me();
             let is_my_shard = primary == me.id || Some(primary) == me.primary;
             for open in [&mut self.migrating, &mut self.importing] {
-                // If the sender was the other end of a slot move, its new primary takes its place. If that primary
-                // is in this node's shard, the move ends.
+                // If the sender was the other end of a slot migration, its new primary takes its place. If that primary
+                // is in this node's shard, the migration ends.
                 open.retain(|_, other| {
                     let is_replaced = Some(*other) == former;
                     if is_replaced {

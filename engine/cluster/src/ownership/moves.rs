@@ -1,4 +1,4 @@
-//! Slots that operators assign, or move key by key from one primary to another.
+//! Slots that operators assign, or migrate key by key from one primary to another (CLUSTER SETSLOT).
 
 use super::{Ownership, has_shard_of};
 use crate::node::{ME, NodeKey};

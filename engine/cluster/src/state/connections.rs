@@ -97,7 +97,7 @@ impl NodeState {
         }
     }
 
-    /// Queues bytes to be sent at the end of this turn. Closes the connection if too many bytes are queued.
+    /// Queues bytes to be sent at the end of this iteration. Closes the connection if too many bytes are queued.
     fn send_bytes(&mut self, link: LinkId, bytes: &[u8]) {
         let Some(waiting) = self.links.send(link, bytes) else {
             return;

@@ -52,7 +52,7 @@ pub(crate) struct NodeState {
     pub(crate) failover: Failover,
     /// Whether the state has changed since `nodes.conf` was written.
     pub(crate) is_unsaved: bool,
-    /// Set when the state changes, so that the end of the turn rebuilds the view and checks the failover again.
+    /// Set when the state changes, so that the end of the iteration rebuilds the view and checks the failover again.
     pub(crate) is_changed: bool,
     /// A node that CLUSTER FORGET has removed, and the length of its ban. While this is set, heartbeats announce the
     /// ban.
@@ -92,7 +92,7 @@ impl NodeState {
         }
     }
 
-    /// The monotonic time of this turn.
+    /// The monotonic time of this iteration.
     pub(crate) fn time(&self) -> Micros {
         self.now.monotonic
     }

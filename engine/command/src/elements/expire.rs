@@ -1,4 +1,4 @@
-//! Setting, removing and reading the expire times of elements.
+//! Setting, removing and reading the expire times (TTLs) of hash fields and set members.
 
 use super::{
     ChangedElements, Family, edit_elements, element_expire_time, elements_at, finish,
@@ -66,7 +66,7 @@ pub fn expire(ctx: &mut Ctx<'_>, args: &Args<'_>, family: &Family, unit: Unit) -
 }
 
 /// The conditions of HEXPIRE, and the place of the other arguments after the time. A client may give one condition. Redis
-/// 8.8 and Valkey also record several, and Redis records them behind the elements too.
+/// 8.8 and Valkey also propagate several, and Redis propagates them behind the elements too.
 fn read_conditions(ctx: &Ctx<'_>, args: &Args<'_>) -> (Vec<ExpireCondition>, Range<usize>) {
     let most = if ctx.replays_records() { usize::MAX } else { 1 };
     let conditions_from = |at| args.iter_from(at).map_while(ExpireCondition::named);

@@ -186,7 +186,7 @@ pub struct ChangedElements<'a> {
     pub removed: Vec<&'a [u8]>,
 }
 
-/// Counts and records the changes of a command, adds their notifications, and removes the key if it is empty.
+/// Counts and propagates the changes of a command, adds their notifications, and removes the key if it is empty.
 /// `expire_time` is the new expire time of the elements that got one.
 pub fn finish(
     ctx: &mut Ctx<'_>,

@@ -58,7 +58,7 @@ impl WriteOptions {
             _ => "ERR invalid number of members",
         })?;
         let (first, len) = (options.position(), count.saturating_mul(family.width));
-        // Redis 8.8 also records options behind the elements.
+        // Redis 8.8 also propagates options behind the elements.
         if len > options.left() || (len < options.left() && !ctx.replays_records()) {
             return Err(too_few());
         }
@@ -81,7 +81,7 @@ impl WriteOptions {
         if unit.is_none() && !is(word, "keepttl") {
             return self.read_condition(word, family, ctx.replays_records());
         }
-        // Valkey records repeated options.
+        // Valkey propagates repeated options.
         if self.expire_time.is_some() && !ctx.replays_records() {
             return Err(TWO_EXPIRE_TIMES);
         }

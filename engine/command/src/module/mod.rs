@@ -1,4 +1,4 @@
-//! A module: types of values and their commands, from a package of their own. Also the helpers of their handlers.
+//! The module API: value types and their commands, from a package of their own. Also the helpers of their handlers.
 //!
 //! Modules are compiled into the server. Clients see them in MODULE LIST, as they see the modules that Redis loads.
 
@@ -29,7 +29,7 @@ pub struct Module {
     pub version: u32,
     /// The types of values that the module can load from snapshots.
     pub types: &'static [&'static ModuleType],
-    /// The commands. Unless a handler calls [`Ctx::propagate_as`], the log and the replicas get them as sent.
+    /// The commands. Unless a handler calls [`Ctx::propagate_as`], the AOF and the replicas get them as sent.
     pub families: &'static [&'static [Spec]],
     /// Makes the state that the module keeps beside the keys, if it has any. All its random choices follow from `seed`.
     pub state: Option<fn(seed: u64) -> SharedState>,
@@ -68,7 +68,7 @@ pub fn reply_list(reply: &mut Reply<'_>, modules: &[&Module]) {
     }
 }
 
-/// Reports that a handler has changed the value of `key` in place: counts the change, so that the log, the replicas,
+/// Reports that a handler has changed the value of `key` in place: counts the change, so that the AOF, the replicas,
 /// WATCH and caching clients learn of it, and adds the keyspace notification `event`.
 #[inline]
 pub fn changed(ctx: &mut Ctx<'_>, key: &Key<'_>, event: &'static str) {

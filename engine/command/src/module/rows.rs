@@ -1,4 +1,4 @@
-//! A short form for the most common row of a module: that of a command with one key, at word 1.
+//! A short form for the most common row of a module: that of a command with one key, at argument 1.
 
 use crate::rows::{CHANGE, CREATE, DELETE, FAST_READ, GROW, INSERT, READ, UPDATE};
 use crate::spec::Handler;

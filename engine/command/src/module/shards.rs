@@ -1,4 +1,4 @@
-//! How a handler asks the other nodes of a cluster, for a command that needs the keys of all slots.
+//! Fanout: how a handler asks the other shards of a cluster, for a command that needs the keys of all slots.
 //!
 //! Shape: the handler calls [`ask`] and keeps its progress. The executor sends the requests to the ports for clients, and
 //! runs the client's request again when it has all answers.
@@ -25,7 +25,7 @@ pub struct Shard {
 /// What a handler wants to know from other nodes.
 #[derive(Debug)]
 pub struct Fanout {
-    /// The nodes, each with the words of its request.
+    /// The nodes, each with the arguments of its request.
     pub requests: Vec<(NodeId, Vec<Vec<u8>>)>,
     /// The client's request does not run again before this time.
     pub not_before: Micros,

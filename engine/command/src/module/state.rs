@@ -34,10 +34,10 @@ pub trait ModuleState: Any + Debug {
     /// a flush those of this state are gone, and SWAPDB leaves them as they were.
     fn dataset_replaced(&mut self, keyspace: &Keyspace);
 
-    /// Whether the state reads the blocks with this type and version. The server only carries all others.
+    /// Whether the state reads the blocks with this type and version. All others are opaque to the server.
     fn reads_block(&self, id: ModuleId) -> bool;
 
-    /// Gives `out` the commands that build what the blocks of this state say, for a log that is rewritten without a
+    /// Gives `out` the commands that build what the blocks of this state say, for an AOF that is rewritten without a
     /// snapshot. They run in database 0, before it has keys.
     fn commands(&self, out: &mut dyn FnMut(&[&[u8]]));
 
@@ -73,7 +73,7 @@ pub trait ModuleState: Any + Debug {
     /// [`Ctx::keeps_expired`] is true, as on a replica and in a pause; the state then has to be due at a later time.
     fn work(&mut self, ctx: &mut Ctx<'_>);
 
-    /// Asserts that the state agrees with itself and with the keys. Simulations call it between turns.
+    /// Asserts that the state agrees with itself and with the keys. Simulations call it between iterations.
     fn check(&self, keyspace: &Keyspace);
 }
 
@@ -109,7 +109,7 @@ impl ModuleStates {
         self.0.iter().map(|it| &it.state)
     }
 
-    /// Whether a state reads the blocks with `id`. If not, they are carried.
+    /// Whether a state reads the blocks with `id`. If not, they are opaque.
     #[must_use]
     pub fn reads_block(&self, id: ModuleId) -> bool {
         self.iter().any(|state| state.borrow().reads_block(id))
@@ -184,14 +184,14 @@ pub fn state<T: ModuleState>(ctx: &Ctx<'_>) -> StateRef<T> {
     StateRef(Rc::clone(&found.state), PhantomData)
 }
 
-/// Reports that a handler has changed what its state saves: counts the change, so that the log and the replicas get
+/// Reports that a handler has changed what its state saves: counts the change, so that the AOF and the replicas get
 /// the command. Call it while the state is not borrowed.
 pub fn state_changed(ctx: &mut Ctx<'_>) {
     ctx.keyspace.count_change();
     ctx.modules.update_following(ctx.keyspace);
 }
 
-/// Counts a change that [`ModuleState::work`] has made, and gives the log and the replicas the command `argv`, which
+/// Counts a change that [`ModuleState::work`] has made, and gives the AOF and the replicas the command `argv`, which
 /// repeats it in database 0.
 pub fn propagate(ctx: &mut Ctx<'_>, argv: &[&[u8]]) {
     ctx.keyspace.count_change();
@@ -209,7 +209,7 @@ pub fn dataset_replaced(ctx: &mut Ctx<'_>) {
     ctx.modules.update_following(ctx.keyspace);
 }
 
-/// Drops the blocks that states read, because database 0 is flushed. Carried blocks stay.
+/// Drops the blocks that states read, because database 0 is flushed. Opaque blocks stay.
 pub fn drop_blocks(ctx: &mut Ctx<'_>) {
     let mut blocks = ctx.keyspace.module_blocks().to_vec();
     let before = blocks.len();

@@ -1,4 +1,4 @@
-//! How a handler spreads long work over several turns; see [`crate::continuation`].
+//! How a handler yields, to spread long work over several iterations of the event loop; see [`crate::continuation`].
 
 use crate::continuation::Progress;
 use crate::{Ctx, Wait};
@@ -10,7 +10,7 @@ pub fn may_suspend(ctx: &mut Ctx<'_>) -> bool {
     !ctx.replays_records() && ctx.may_block()
 }
 
-/// Lets other clients go on. The handler must return `Ok` without a reply; a change is recorded at once. Its request soon runs
+/// Lets other clients go on. The handler must return `Ok` without a reply; a change is propagated at once. Its request soon runs
 /// again from the start, and gets `progress` from [`resume`]. If it cannot run, `progress` is dropped.
 pub fn suspend<T: Any>(ctx: &mut Ctx<'_>, progress: T) {
     keep(ctx, progress);

@@ -73,7 +73,7 @@ const OPERATORS: &[(&str, Operator)] = &[
 ];
 
 impl Operator {
-    /// Reads the operator at word 1, and checks the number of sources.
+    /// Reads the operator at argument 1, and checks the number of sources.
     fn read(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut known = OPERATORS.iter();
         let found = known.find(|(name, _)| is(args.get(1), name));
@@ -152,7 +152,7 @@ fn bitop(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
 }
 
 /// Propagates a BITOP whose operator is new in Redis 8.2 as commands that older servers know. That avoids sending a
-/// long result to the log and the replicas. Returns false if it is impossible.
+/// long result to the AOF and the replicas. Returns false if it is impossible.
 fn propagate_with_old_operators(ctx: &mut Ctx<'_>, operator: Operator, args: &Args<'_>) -> bool {
     let (target, first) = (args.get(2), args.get(3));
     if operator == Operator::One {

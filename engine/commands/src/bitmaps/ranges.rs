@@ -166,7 +166,7 @@ fn take_part(bits: &mut Range<usize>, bytes: usize) -> Range<usize> {
     start..bits.start
 }
 
-/// Parses the unit of `start` and `end` at word `at`, and returns its size in bits. The default is BYTE.
+/// Parses the unit of `start` and `end` at argument `at`, and returns its size in bits. The default is BYTE.
 fn unit_bits(args: &Args<'_>, at: usize) -> Result<usize, CmdError> {
     let arg = args.try_get(at).unwrap_or(b"byte");
     choice(arg, &[("byte", 8), ("bit", 1)]).ok_or(CmdError::Syntax)

@@ -27,7 +27,7 @@ pub(super) enum Form {
 }
 
 impl Form {
-    /// The index of the word that names the key to search.
+    /// The index of the argument that names the key to search.
     pub(super) const fn source(self) -> usize {
         match self {
             Self::SearchStore => 2,
@@ -87,7 +87,7 @@ pub(super) struct AreaQuery<'a> {
 
 impl<'a> AreaQuery<'a> {
     /// Reads the arguments. `zset` is the sorted set to search. It is needed here because Redis looks up the member
-    /// of FROMMEMBER before it parses the words that follow.
+    /// of FROMMEMBER before it parses the arguments that follow.
     pub(super) fn read(
         args: &Args<'a>,
         form: Form,

@@ -1,4 +1,4 @@
-//! Hashes: fields with expire times.
+//! Hashes: fields with expire times (TTLs).
 
 use super::fields::reply_fields;
 use super::row;
@@ -161,7 +161,7 @@ fn hgetdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     reply_values(ctx, args, 2, AfterRead::Remove)
 }
 
-/// Replies with the values of the fields whose list begins at word `at`, and applies `after` to these fields.
+/// Replies with the values of the fields whose list begins at argument `at`, and applies `after` to these fields.
 fn reply_values(ctx: &mut Ctx<'_>, args: &Args<'_>, at: usize, after: AfterRead) -> Outcome {
     let fields = elements_at(FIELDS, args, at)?;
     let key = ctx.key(args.get(1));

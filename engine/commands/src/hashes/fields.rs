@@ -125,7 +125,7 @@ fn hget(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     })
 }
 
-/// Replies with the values of `fields` in the hash at word 1, and null for each missing field.
+/// Replies with the values of `fields` in the hash at argument 1, and null for each missing field.
 pub(super) fn reply_fields<'a>(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,

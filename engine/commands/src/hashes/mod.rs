@@ -47,7 +47,7 @@ fn limits(ctx: &Ctx<'_>) -> Limits {
     }
 }
 
-/// Sets fields from words: field, value, field, value... Returns how many are new.
+/// Sets fields from arguments: field, value, field, value... Returns how many are new.
 #[inline]
 fn set_fields<'w>(
     ctx: &mut Ctx<'_>,

@@ -1,4 +1,4 @@
-//! Keys: reading, setting and removing expire times.
+//! Keys: reading, setting and removing expire times (TTL, EXPIRE, PERSIST).
 
 use super::{delete, row};
 use dovetail_base::number::Digits;

@@ -217,7 +217,7 @@ fn run(ctx: &mut Ctx<'_>, args: &Args<'_>, request: &SortOptions<'_>) -> Outcome
             answer(ctx, &budget, wanted, request).inspect_err(|_| ctx.reply.buf.truncate(start))?;
         }
         Some(target) => {
-            // Propagate the result if SORT may have skipped expired elements: the log and the replicas still have
+            // Propagate the result if SORT may have skipped expired elements: the AOF and the replicas still have
             // them.
             let is_result_recorded = ctx.keyspace.has_expired_elements()
                 && (request.reads_fields() || ctx.keyspace.hides_elements(ctx.db, &key));

@@ -110,7 +110,7 @@ fn other_db(ctx: &mut Ctx<'_>, arg: &[u8], refusal: &'static str) -> Result<DbIn
     Ok(db)
 }
 
-/// Removes a destination key in another database if all its elements have expired. Otherwise the log and the
+/// Removes a destination key in another database if all its elements have expired. Otherwise the AOF and the
 /// replicas would still have the key, and refuse the command. Keys in the client's own database were checked before
 /// the command.
 fn expire_destination(ctx: &mut Ctx<'_>, to_db: DbIndex, to: &Key<'_>) {

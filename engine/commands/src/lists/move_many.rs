@@ -67,7 +67,7 @@ struct BatchMove {
 }
 
 impl BatchMove {
-    /// Reads both ends, and the options from word `at` on.
+    /// Reads both ends, and the options from argument `at` on.
     fn read(args: &Args<'_>, at: usize) -> Result<Self, CmdError> {
         let (from, to) = (End::named(args.get(3))?, End::named(args.get(4))?);
         let mut request = Self {
@@ -132,7 +132,7 @@ impl Batch {
     }
 }
 
-/// Moves elements from the list at word 1 to the list at word 2. Returns false if there are not enough.
+/// Moves elements from the list at argument 1 to the list at argument 2. Returns false if there are not enough.
 ///
 /// Replies: the elements in the order of the destination. Errors: the types of both keys are checked before
 /// anything changes.

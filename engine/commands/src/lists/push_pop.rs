@@ -177,7 +177,7 @@ fn push_words(ctx: &mut Ctx<'_>, args: &Args<'_>, end: End, missing: Missing) ->
     Ok(())
 }
 
-/// Pushes words one after the other; creates the list if necessary. Returns its new length.
+/// Pushes arguments one after the other; creates the list if necessary. Returns its new length.
 #[inline]
 fn push_to<'w>(
     ctx: &mut Ctx<'_>,
@@ -286,7 +286,7 @@ fn brpoplpush(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     move_element(ctx, args, (End::Tail, End::Head), Some(deadline))
 }
 
-/// Moves an element from the list at word 1 to the list at word 2. If the source does not exist, a
+/// Moves an element from the list at argument 1 to the list at argument 2. If the source does not exist, a
 /// blocking command waits until the deadline in `block`.
 ///
 /// Replies: the element. Errors: the types of both keys are checked before anything changes.

@@ -1,4 +1,4 @@
-//! Sets: members with expire times.
+//! Sets: members with expire times (TTLs).
 
 use super::row;
 use dovetail_command::elements::{self, MEMBERS, add_with_ttl, reply_expire_times};

@@ -108,7 +108,7 @@ impl NewId {
 }
 
 /// Propagates XADD with the entry's actual id, an exact trim threshold, and no other options. `fields` is the index
-/// of the word where the fields begin.
+/// of the argument where the fields begin.
 fn record(
     ctx: &mut Ctx<'_>,
     args: &Args<'_>,
@@ -246,7 +246,7 @@ fn xdel(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses the arguments of XDELEX and XACKDEL from word `from` on. Returns the policy (KEEPREF, DELREF or ACKED),
+/// Parses the arguments of XDELEX and XACKDEL from index `from` on. Returns the policy (KEEPREF, DELREF or ACKED),
 /// and the indexes of the ids in the request.
 pub(super) fn references_and_ids(
     args: &Args<'_>,

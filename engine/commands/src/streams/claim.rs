@@ -1,4 +1,4 @@
-//! Streams: taking over the pending entries of other consumers.
+//! Streams: XCLAIM and XAUTOCLAIM, which take over the pending entries of other consumers.
 
 use super::read_group::{excess_record_bytes, record_delivery};
 use super::{
@@ -276,7 +276,7 @@ impl Claimer<'_> {
         ctx.afford(args, 0, bytes)
     }
 
-    /// Reads the options of XCLAIM from word `from` on. Returns the id of LASTID. With `keeps_time`, a delivery time
+    /// Reads the options of XCLAIM from argument `from` on. Returns the id of LASTID. With `keeps_time`, a delivery time
     /// in the future is kept.
     fn options(
         &mut self,
@@ -321,7 +321,7 @@ impl Claimer<'_> {
             }
         }
         // Recognize a propagated XCLAIM by RETRYCOUNT, FORCE and JUSTID, not by its sender: a client may also replay
-        // a log file.
+        // an AOF file.
         let is_record = count.is_some() && self.is_forced && self.only_ids;
         if !is_record {
             // A client must not set the delivery time 0. With an empty consumer name, that time marks an entry that

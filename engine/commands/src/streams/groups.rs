@@ -98,7 +98,7 @@ impl GroupOptions {
         Ok(parsed)
     }
 
-    /// The value of ENTRIESREAD, limited to `added`, the number of entries ever added. The log and the replicas get the
+    /// The value of ENTRIESREAD, limited to `added`, the number of entries ever added. The AOF and the replicas get the
     /// limited value, and store it unchanged: a primary of Redis 7.0 has no such limit.
     fn read_of(&self, ctx: &mut Ctx<'_>, args: &Args<'_>, added: u64) -> Option<u64> {
         let read = self.entries_read?;
@@ -115,8 +115,8 @@ impl GroupOptions {
     }
 }
 
-/// Refuses a request that has too many words. This is a separate check because Redis accepts a repeated option, and
-/// reports a missing key or group before a wrong number of words.
+/// Refuses a request that has too many arguments. This is a separate check because Redis accepts a repeated option, and
+/// reports a missing key or group before a wrong number of arguments.
 fn check_words(ctx: &Ctx<'_>, args: &Args<'_>) -> Outcome {
     match args.len() {
         ..=8 => Ok(()),

@@ -1,6 +1,6 @@
 //! Idempotent producers: XADD ignores an entry that a producer sends a second time, for example after a timeout.
 //!
-//! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The log and the
+//! The producer gives each entry an idempotent id, or lets the server derive one from the fields. The AOF and the
 //! replicas get the id together with the entry, so that a retry after a restart or a failover is recognized, too.
 
 use super::{find, id, row, stream_mut};
@@ -40,7 +40,7 @@ pub(super) struct OriginWords {
 }
 
 impl OriginWords {
-    /// Reads IDMP or IDMPAUTO at word `at`; `None` if the word is neither, or arguments are missing.
+    /// Reads IDMP or IDMPAUTO at index `at`; `None` if that argument is neither, or the option's values are missing.
     pub(super) fn parse(args: &Args<'_>, at: usize) -> Result<Option<Self>, CmdError> {
         let arg = args.get(at);
         let has_id = is(arg, "idmp");
@@ -67,12 +67,12 @@ impl OriginWords {
         Ok(Some(words))
     }
 
-    /// The index of the first word after the option and its arguments.
+    /// The index of the first argument after the option and its values.
     pub(super) fn end(self) -> usize {
         self.id.unwrap_or(self.producer) + 1
     }
 
-    /// The producer of the entry, and its idempotent id. `fields`: the word where the fields of the entry begin.
+    /// The producer of the entry, and its idempotent id. `fields`: the argument where the fields of the entry begin.
     pub(super) fn read<'a>(self, ctx: &Ctx<'_>, args: &Args<'a>, fields: usize) -> Origin<'a> {
         Origin {
             producer: args.get(self.producer),
@@ -86,7 +86,7 @@ impl OriginWords {
 }
 
 /// Whether an XADD with IDMP or IDMPAUTO may add an entry. `is_auto` means that the entry id is `*`. A client must use
-/// `*`. In the log or the replication stream, a new entry has an explicit id, and `*` marks a duplicate.
+/// `*`. In the AOF or the replication stream, a new entry has an explicit id, and `*` marks a duplicate.
 pub(super) fn is_addition(ctx: &Ctx<'_>, is_auto: bool) -> Result<bool, CmdError> {
     match (ctx.replays_records(), is_auto) {
         (true, _) => Ok(!is_auto),
@@ -235,7 +235,7 @@ fn xidmprecord(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         return refuse("ERR idempotent ID must be non-empty");
     }
     let (now_ms, retention) = (ctx.now.unix_ms(), retention(ctx));
-    // A command from the log or the primary may name a deleted entry: its idempotent id still matters, as the
+    // A command from the AOF or the primary may name a deleted entry: its idempotent id still matters, as the
     // producer may retry.
     let needs_entry = !ctx.replays_records();
     let db = ctx.keyspace.db(ctx.db);

@@ -1,4 +1,4 @@
-//! Streams: XPENDING, the entries of a consumer group that no consumer has acknowledged.
+//! Streams: XPENDING, the pending entries list (PEL) of a consumer group: what no consumer has acknowledged.
 
 use super::{no_group, range_end, range_start, reply_id, reply_millis, row, stream_of};
 use dovetail_base::number::Digits;

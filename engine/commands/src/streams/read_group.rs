@@ -1,4 +1,4 @@
-//! Streams: reading through a consumer group.
+//! Streams: XREADGROUP, which reads through a consumer group.
 
 use super::request::{ReadRequest, Room, add_stream, begin_streams, stream_keys};
 use super::{
@@ -351,7 +351,7 @@ impl Reader<'_> {
         Some(ctx.now.monotonic.plus(Micros::from_millis(wait_ms)))
     }
 
-    /// Propagates the effects of a read to the log and the replicas. `last` is the group's last delivered id.
+    /// Propagates the effects of a read to the AOF and the replicas. `last` is the group's last delivered id.
     fn record(&self, ctx: &mut Ctx<'_>, key: &Key<'_>, reading: &Reading, last: StreamId) {
         if reading.delivered.is_empty() && reading.deleted.is_empty() && reading.progress.is_none()
         {

@@ -51,7 +51,7 @@ pub(super) struct TrimOptions {
     pub(super) origin: Option<OriginWords>,
     /// NOMKSTREAM was given.
     pub(super) needs_stream: bool,
-    /// The index of the first word after the options.
+    /// The index of the first argument after the options.
     pub(super) end: usize,
 }
 
@@ -60,8 +60,8 @@ const INCOMPATIBLE: CmdError = CmdError::fixed(
 );
 
 impl TrimOptions {
-    /// Reads options from word 2 on, up to the first word that is not an option. The last word is never an option,
-    /// because an option needs a word after it.
+    /// Reads options from argument 2 on, up to the first argument that is not an option. The last argument is never an option,
+    /// because an option needs an argument after it.
     pub(super) fn parse(args: &Args<'_>) -> Result<Self, CmdError> {
         let mut options = Self {
             end: 2,
@@ -73,7 +73,7 @@ impl TrimOptions {
         Ok(options)
     }
 
-    /// Reads the option at word `at`. Returns where the next one begins, or `None` if this is no option.
+    /// Reads the option at argument `at`. Returns where the next one begins, or `None` if this is no option.
     fn option(&mut self, args: &Args<'_>, at: usize) -> Result<Option<usize>, CmdError> {
         let Some(arg) = args.try_get(at) else {
             return Ok(None);
@@ -134,7 +134,7 @@ impl TrimOptions {
                 None => Ok(None),
             };
         };
-        // Accept this from a log or a primary: Redis propagates an exact threshold together with the client's LIMIT.
+        // Accept this from an AOF or a primary: Redis propagates an exact threshold together with the client's LIMIT.
         if self.limit.is_some() && !self.is_approximate && !ctx.replays_records() {
             return refuse("ERR syntax error, LIMIT cannot be used without the special ~ option");
         }

@@ -76,7 +76,7 @@ fn delifeq(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
     delete_if(ctx, args, Some(comparison))
 }
 
-/// Removes the key at word 1 if it exists and `comparison` holds. Without a comparison, the key may have any type.
+/// Removes the key at argument 1 if it exists and `comparison` holds. Without a comparison, the key may have any type.
 fn delete_if(ctx: &mut Ctx<'_>, args: &Args<'_>, comparison: Option<Comparison<'_>>) -> Outcome {
     let key = ctx.key(args.get(1));
     let is_removed = match (ctx.keyspace.peek_db(ctx.db).find(&key), comparison) {

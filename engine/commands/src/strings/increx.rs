@@ -96,7 +96,7 @@ fn store(ctx: &mut Ctx<'_>, key: &Key<'_>, sum: Number, expire_time: ExpireTime,
 struct IncrexOptions<'a> {
     /// BYINT.
     by_int: Option<i64>,
-    /// BYFLOAT; the word has not been checked yet.
+    /// BYFLOAT; the argument has not been checked yet.
     by_float: Option<&'a [u8]>,
     low: Option<&'a [u8]>,
     high: Option<&'a [u8]>,
@@ -109,7 +109,7 @@ struct IncrexOptions<'a> {
 }
 
 impl<'a> IncrexOptions<'a> {
-    /// Reads the words from 2 on. No option may be repeated.
+    /// Reads the arguments from 2 on. No option may be repeated.
     fn read(args: &Args<'a>) -> Result<Self, CmdError> {
         let mut request = Self::default();
         let mut options = Options::from(args, 2);

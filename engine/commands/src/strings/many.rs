@@ -122,7 +122,7 @@ fn pairs(ctx: &Ctx<'_>, args: &Args<'_>) -> Result<Range<usize>, CmdError> {
     Ok(1..args.len())
 }
 
-/// How many of the keys exist; every second word is a key.
+/// How many of the keys exist; every second argument is a key.
 fn count_existing(ctx: &mut Ctx<'_>, args: &Args<'_>, words: Range<usize>) -> usize {
     let (mut found, pairs) = (0, words.len() / 2);
     each_key(ctx, args, words, 2, |ctx, key, _| {

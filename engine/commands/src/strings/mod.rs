@@ -150,7 +150,7 @@ fn delete(ctx: &mut Ctx<'_>, key: &Key<'_>, is_lazy: bool) {
     ctx.propagate_removal(key.bytes, is_lazy);
 }
 
-/// Turns word `index` of the request into a string value for the keyspace.
+/// Turns argument `index` of the request into a string value for the keyspace.
 #[inline(always)]
 fn body_of_arg<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
     if args.is_large(index) {
@@ -160,7 +160,7 @@ fn body_of_arg<'a>(args: &Args<'a>, index: usize) -> NewBody<'a, Value> {
     }
 }
 
-/// Stores word `index` as the string at `key`, and adds the notifications.
+/// Stores argument `index` as the string at `key`, and adds the notifications.
 #[inline]
 fn store(
     ctx: &mut Ctx<'_>,

@@ -47,13 +47,13 @@ pub(super) struct SetOptions<'a> {
     pub(super) when: When<'a>,
     pub(super) returns_old: bool,
     pub(super) timing: Timing<'a>,
-    /// Another server has accepted and recorded the command.
+    /// Another server has accepted and propagated the command.
     is_replayed: bool,
 }
 
 impl<'a> SetOptions<'a> {
-    /// Reads the words from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
-    /// the last one counts. MSETEX refuses repeated options from clients; Redis 8.8 and Valkey record them.
+    /// Reads the arguments from `from` on. SET and GETEX accept repeated options; of two expire times in the same unit,
+    /// the last one counts. MSETEX refuses repeated options from clients; Redis 8.8 and Valkey propagate them.
     pub(super) fn read(
         ctx: &Ctx<'_>,
         args: &Args<'a>,
@@ -80,7 +80,7 @@ impl<'a> SetOptions<'a> {
                 (Timing::Set(known, _), Timing::Set(unit, _)) => known == unit,
                 (known, _) => known == timing,
             };
-            // In a record, only the last of several expire times has become PXAT.
+            // In a propagated command, only the last of several expire times has become PXAT.
             let may_replace = found.is_replayed || (is_repeated && accepts != Accepts::Presence);
             if found.timing != Timing::Plain && !may_replace {
                 return Err(CmdError::Syntax);
@@ -103,14 +103,14 @@ impl<'a> SetOptions<'a> {
         options: &mut Options<'a>,
     ) -> Result<bool, CmdError> {
         let extended = accepts == Accepts::Everything;
-        // Redis 8.8 also records NX, XX or the same comparison behind a comparison, and any digest for a missing key.
+        // Redis 8.8 also propagates NX, XX or the same comparison behind a comparison, and any digest for a missing key.
         if extended && self.is_replayed {
             if let Some(comparison) = Comparison::read(arg, options)? {
                 self.when = When::Compared(comparison);
                 return Ok(true);
             }
             if matches!(self.when, When::Compared(_)) && (is(arg, "nx") || is(arg, "xx")) {
-                // The command was recorded because it has written, so this condition holds.
+                // The command was propagated because it has written, so this condition holds.
                 return Ok(true);
             }
         }

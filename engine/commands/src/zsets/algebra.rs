@@ -109,7 +109,7 @@ fn store_combined(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op) -> Outcome {
     let result = request.combine(ctx, args);
     let target = ctx.key(args.get(1));
     let mut sources = request.keys.clone().map(|word| ctx.key(args.get(word)));
-    // Propagate the result if a source set has expired members: the log and the replicas still have them.
+    // Propagate the result if a source set has expired members: the AOF and the replicas still have them.
     let skips_expired = sources.any(|source| ctx.keyspace.hides_elements(ctx.db, &source));
     // Older servers do not know AGGREGATE COUNT.
     let is_unknown = request.aggregate == Aggregate::Count;
@@ -226,7 +226,7 @@ struct Input<'a> {
 }
 
 impl Combination {
-    /// Reads all words. The types of the keys are checked before the options, as Redis does.
+    /// Reads all arguments. The types of the keys are checked before the options, as Redis does.
     fn read(ctx: &mut Ctx<'_>, args: &Args<'_>, op: Op, form: Form) -> Result<Self, CmdError> {
         let at = if form == Form::Store { 2 } else { 1 };
         let count = integer(args.get(at))?;

@@ -91,7 +91,7 @@ impl AddRequest {
         let mut request = Self::default();
         let options = &mut request.options;
         while let Some(arg) = args.try_get(2 + request.option_count) {
-            // A word that does not begin with a letter is a score.
+            // An argument that does not begin with a letter is a score.
             let is_option = arg.first().is_some_and(u8::is_ascii_alphabetic);
             let option = match arg {
                 _ if !is_option => break,

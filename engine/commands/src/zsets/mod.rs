@@ -1,5 +1,5 @@
 //! Sorted sets: code that their commands share. Code that the geo commands need too is in
-//! `command::sorted_sets`.
+//! `dovetail_command::sorted_sets`.
 //!
 //! Not here: adding and removing (`change`); scores, ranks and counts (`read`); ranges (`ranges`) and
 //! their bounds (`bounds`); set operations (`algebra`); popping, including blocking commands (`pops`); moving

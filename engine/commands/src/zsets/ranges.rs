@@ -134,7 +134,7 @@ struct RangeRequest<'a> {
 }
 
 impl<'a> RangeRequest<'a> {
-    /// Reads the words after the key at index `key`, which is 2 only for ZRANGESTORE. `fixed` is what the name of a
+    /// Reads the arguments after the key at index `key`, which is 2 only for ZRANGESTORE. `fixed` is what the name of a
     /// command such as ZREVRANGEBYSCORE says. If it is `None`, the options BYSCORE, BYLEX and REV decide.
     fn read(args: &Args<'a>, key: usize, fixed: Option<(By, Direction)>) -> Result<Self, CmdError> {
         let (mut by, mut direction) = fixed.unzip();

@@ -1,7 +1,7 @@
-//! ACL: the users, their rules, and the log of what was denied.
+//! The ACL command: the users, their permissions, and ACL LOG.
 //!
-//! Not here: the rules themselves and what the replies say about them (`acl`), and whether a request is allowed
-//! (`command::acl`).
+//! Not here: the rules themselves and what the replies say about them (`dovetail_acl`), and whether a request is allowed
+//! (`dovetail_command::acl`).
 
 use super::users::update_users;
 use crate::ctx::{ServerCtx, ServerHandler, ServerSpec, container, help, server_spec};

@@ -171,7 +171,7 @@ const FILTERS: &[(&str, Filter)] = &[
     }),
 ];
 
-/// Copies the command that COMMAND GETKEYS is asked about: the words from index 2 on.
+/// Copies the command that COMMAND GETKEYS is asked about: the arguments from index 2 on.
 fn request(args: &Args<'_>) -> OwnedArgs {
     let argv: Vec<&[u8]> = args.iter_from(2).collect();
     debug_assert!(!argv.is_empty(), "the arity demands a command name");

@@ -1,4 +1,4 @@
-//! CONFIG: reads and changes settings, and writes them back to the configuration file.
+//! CONFIG GET, SET and REWRITE: reads and changes settings, and writes them back to the configuration file.
 
 use super::row;
 use crate::acl::apply_requirepass;

@@ -1,4 +1,4 @@
-//! A digest of the dataset: equal datasets have equal digests, in whatever order they were written.
+//! DEBUG DIGEST: equal datasets have equal digests, in whatever order they were written.
 
 use dovetail_command::CmdError;
 use dovetail_command::cold::with_value;

@@ -1,6 +1,6 @@
-//! Commands on the server as a whole: configuration, statistics, saving, flushing, shutdown.
+//! Administrative commands on the server as a whole: CONFIG, INFO, DEBUG, COMMAND, FLUSHALL and others.
 //!
-//! Not here: connections (`client`), keys (`keys`).
+//! Not here: connections (`client`), saving (`persistence`), SHUTDOWN (`shutdown`).
 
 pub(crate) mod command;
 pub(crate) mod config;
@@ -17,7 +17,7 @@ use crate::ctx::{Caller as _, ServerCtx, ServerHandler, ServerSpec, server_spec}
 use dovetail_command::{Flags, Group};
 use dovetail_config::Locality;
 
-/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+/// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
 pub(crate) const fn row(
     name: &'static str,
     arity: i16,

@@ -1,4 +1,4 @@
-//! The list of problems that an operator should look at, and the counters that some checks need.
+//! The list of active alerts, and the counters that some checks need.
 //!
 //! `alerts` checks once a second which conditions hold. Code that shows the list only reads it.
 

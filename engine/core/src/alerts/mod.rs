@@ -1,9 +1,8 @@
-//! The problems that an operator should look at: one list, shown by the status page, `/metrics`, INFO and the
-//! server's log.
+//! Alerts: the problems that an operator should look at, shown by the status page, `/metrics`, INFO and the server's log.
 //!
 //! Shape: [`CHECKS`] has a row for each condition, and [`look`] checks them all once a second. A condition that
 //! counts the events of the last minute stays listed for a minute. Code that shows the list only reads it.
-//! Invariant: the name of a condition never changes, because alerts use it. `docs/operations/messages.md` has a row
+//! Invariant: the name of a condition never changes, because alerting rules use it. `docs/operations/messages.md` has a row
 //! for each.
 
 mod history;
@@ -27,7 +26,7 @@ const RENEWAL_SECS: u64 = 14 * 24 * 3600;
 const SILENCE_SECS: u64 = 5;
 /// The event loop counts as overloaded if it was busy for this percentage of the last minute.
 const BUSY_PERCENT: u64 = 90;
-/// The machine counts as overloaded if the event loop waited for a processor core for this percentage of the last
+/// The machine counts as overloaded if the event loop waited for a CPU core for this percentage of the last
 /// minute.
 const WITHOUT_CORE_PERCENT: u64 = 10;
 
@@ -38,9 +37,9 @@ struct Look<'a, 'c> {
     /// The counters of a minute ago, or of the server's start if that was more recent.
     before: Counters,
     used_memory: u64,
-    /// The earliest expiry time of the server's TLS certificates, in unix seconds.
+    /// The earliest expire time of the server's TLS certificates, in unix seconds.
     certificate: Option<u64>,
-    /// See [`ServerCtx::reason_to_stop_replica`].
+    /// See `memory::accounting::reason_to_stop_replica`.
     replica_stop: Option<Refusal>,
 }
 
@@ -246,7 +245,7 @@ fn replication_log(view: &Look<'_, '_>) -> Option<String> {
 }
 
 fn replica_stopped(view: &Look<'_, '_>) -> Option<String> {
-    // The reason may quote arguments, which visitors must not see.
+    // The reason may quote arguments, which HTTP clients must not see.
     let primary = view.ctx.server.replication.primary()?;
     let text = "This replica cannot execute a change of its primary, and needs a full resync. INFO and the log say why";
     primary.stop_reason.is_some().then(|| text.to_owned())
@@ -351,7 +350,7 @@ fn certificate_expires(view: &Look<'_, '_>) -> Option<String> {
 }
 
 /// A warning about the slow log entries of the last minute. `None` if the machine is overloaded: then any command
-/// may be slow, because it waits for a processor core.
+/// may be slow, because it waits for a CPU core.
 fn slow_commands(view: &Look<'_, '_>) -> Option<String> {
     if no_processor(view).is_some() {
         return None;

@@ -1,4 +1,4 @@
-//! The conditions of tiering. None of them holds on a server without a store for cold values.
+//! The alerts of tiering. None of them holds on a server without a store for cold values.
 
 use super::Look;
 use crate::memory::memory_of_keys;

@@ -164,7 +164,7 @@ impl Blocked {
         self.group_waits > 0
     }
 
-    /// Lets the next requests of an unblocked client run at the end of this turn. The client has its reply already.
+    /// Lets the next requests of an unblocked client run at the end of this iteration. The client has its reply already.
     pub(crate) fn resume_later(&mut self, conn: ConnId, clients: &mut Clients, now: Now) {
         clients.unblock(conn, now.monotonic);
         self.to_resume.push(conn);
@@ -266,7 +266,7 @@ impl Blocked {
             .extend((waiting.retry_at()).map(|at| (at, waiting.ticket, conn)));
     }
 
-    /// Unblocks `conn` at the end of this turn.
+    /// Unblocks `conn` at the end of this iteration.
     pub(crate) fn unblock(&mut self, conn: ConnId, how: UnblockReason) {
         self.to_unblock.push((conn, how));
     }

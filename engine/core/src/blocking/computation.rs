@@ -1,4 +1,4 @@
-//! Long computations on strings, in slices between the requests of other clients; see `crate::client::computation`.
+//! Long computations on strings, in time slices between the requests of other clients; see `dovetail_command::computation`.
 
 use crate::client::SessionFlags;
 use crate::server_state::{ServerState, TimeSlice};
@@ -6,12 +6,12 @@ use crate::stats::Job;
 use dovetail_base::ConnId;
 use dovetail_base::ids::PRIMARY;
 
-/// How long a computation runs in a turn, in nanoseconds.
+/// How long a computation runs in an iteration, in nanoseconds.
 const SLICE_NANOS: u64 = 200_000;
-/// The maximum number of steps that a long computation takes in one turn.
+/// The maximum number of steps that a long computation takes in one iteration.
 const STEPS_MAX: u32 = 32;
 
-/// Runs a slice of the running computation. If it is complete, its client continues in this turn.
+/// Runs a slice of the running computation. If it is complete, its client continues in this iteration.
 pub(crate) fn continue_computation(server: &mut ServerState) {
     if is_computing_for(server, PRIMARY)
         && (server.clients.has_result_for(PRIMARY) || !has_postponed_change(server))

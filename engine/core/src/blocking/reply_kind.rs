@@ -21,10 +21,10 @@ pub(crate) struct ReplyStart {
 }
 
 /// Call before a command's reply is written. Returns what [`classify_reply`] needs, or `None` if
-/// replies wait neither for the log nor for replicas.
+/// replies wait neither for the AOF nor for replicas.
 #[inline]
 pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
-    // Check even on a replica: if it is promoted in this turn, its earlier replies of the turn wait as well.
+    // Check even on a replica: if it is promoted in this iteration, its earlier replies of the iteration wait as well.
     let may_wait = ctx.server.persistence.has_log() || ctx.server.replication.would_wait_for_acks();
     may_wait.then(|| ReplyStart {
         last_write: ctx.session().last_write_offset,
@@ -34,7 +34,7 @@ pub(crate) fn note_reply_start(ctx: &mut ServerCtx<'_>) -> Option<ReplyStart> {
 }
 
 /// Notes the kind of a reply; call it after the reply is written. A reply that confirms a change becomes an error if
-/// the log cannot store the change or too few replicas acknowledge it. A reply that shows no data need not wait.
+/// the AOF cannot store the change or too few replicas acknowledge it. A reply that shows no data need not wait.
 #[inline]
 pub(crate) fn classify_reply(
     ctx: &mut ServerCtx<'_>,

@@ -1,4 +1,4 @@
-//! Replies to blocked clients whose wait ends without running their command again, such as by a timeout.
+//! Unblocks clients whose wait ends without running their command again, such as by a timeout.
 
 use super::blocked::BlockedClient;
 use super::reply_kind::{end_late_reply, note_reply_start};
@@ -26,7 +26,7 @@ enum WaitEnd {
 
 /// Unblocks `id` because its command has finished, and replies OK or the error. `written_to` is the offset
 /// where its changes end, if it has made any. Requests that the client sent meanwhile run at the end of this
-/// turn.
+/// iteration.
 pub(crate) fn finish_blocked_command(
     server: &mut ServerState,
     id: ConnId,
@@ -91,7 +91,7 @@ pub(crate) fn unblock_satisfied_waits(server: &mut ServerState) {
             local,
             replicas: wanted,
         } => {
-            // If the log was turned off meanwhile, waiting for it would never end.
+            // If the AOF was turned off meanwhile, waiting for it would never end.
             let is_here = local == 0
                 || !persistence.keeps_log()
                 || persistence.progress().durable_offset >= offset;

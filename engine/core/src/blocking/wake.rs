@@ -1,4 +1,4 @@
-//! Runs the command of a blocked client again, when one of its keys has changed or its retry time is reached.
+//! Serves a blocked client when one of its keys is ready, or at its retry time (`handleClientsBlockedOnKeys` in Redis).
 
 use super::reply_kind::{end_late_reply, note_reply_start};
 use crate::client::SessionFlags;
@@ -59,8 +59,8 @@ impl Dispatcher<'_> {
     }
 
     /// Runs the command of a blocked client again. If the command does not block this time, the client has its reply and resumes
-    /// at the end of this turn. Returns false if the client is being unblocked or closed: its command would remove an element
-    /// and never deliver it.
+    /// at the end of this iteration. Returns false if the client is being unblocked or closed: its command would remove an
+    /// element and never deliver it.
     fn retry(&mut self, conn: ConnId) -> bool {
         debug_assert!(
             conn != self.ctx.conn,
@@ -154,8 +154,8 @@ pub(crate) fn next_end_of_wait(server: &ServerState) -> Micros {
         .min(retry.unwrap_or(NEVER))
 }
 
-/// Sends invalidation messages for the keys that the server itself has changed in this turn, by expiry or a full
-/// resync. Tracking clients in BCAST mode get the messages for all changes of the turn.
+/// Sends invalidation messages for the keys that the server itself has changed in this iteration, by expiry or a full
+/// resync. Tracking clients in BCAST mode get the messages for all changes of the iteration.
 pub(crate) fn announce_own_changes(server: &mut ServerState) {
     if !server.keyspace.has_changes() {
         return;

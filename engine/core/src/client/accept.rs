@@ -1,4 +1,4 @@
-//! Accepts or refuses new client connections.
+//! Accepts or refuses new client connections (`maxclients`).
 
 use super::close::close_abandoned;
 use super::connection::Conn;

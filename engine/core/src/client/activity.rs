@@ -9,9 +9,9 @@ const ACTIVITY_TICK: Micros = Micros(2_000);
 /// Counts the distinct connections that have sent something recently.
 #[derive(Debug, Default)]
 pub(super) struct Activity {
-    /// The number of turns of the event loop so far.
+    /// The number of iterations of the event loop so far.
     turns: u64,
-    /// The number of the last turn before the current counting period.
+    /// The number of the last iteration before the current counting period.
     tick_began: u64,
     ends: Micros,
     /// Active connections in the current period so far.
@@ -22,7 +22,7 @@ pub(super) struct Activity {
 
 impl Activity {
     /// Counts a connection as active, at most once per period. `last_turn` is the connection's own record of the
-    /// turn in which it was last counted.
+    /// iteration in which it was last counted.
     #[inline]
     pub(super) fn note_activity(&mut self, last_turn: &mut u64) {
         debug_assert!(
@@ -33,7 +33,7 @@ impl Activity {
         *last_turn = self.turns + 1;
     }
 
-    /// Counts a turn, and begins a new period when the current one is over.
+    /// Counts an iteration, and begins a new period when the current one is over.
     pub(super) fn end_turn(&mut self, now: Micros) {
         self.turns += 1;
         if now >= self.ends {

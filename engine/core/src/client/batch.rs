@@ -1,4 +1,4 @@
-//! A batch of requests: they are parsed, their keys are prefetched together, and then they run in order.
+//! Pipelining: a batch of requests is parsed, their keys are prefetched together, and then they run in order.
 
 use super::session::SessionFlags;
 use crate::dispatch::{Dispatcher, Flow, are_replies_whole};
@@ -15,13 +15,13 @@ use std::ops::Range;
 /// The maximum number of requests that are parsed and prefetched together.
 const BATCH_MAX: usize = 32;
 
-/// A parsed request. The positions of its words are stored in the parser.
+/// A parsed request. The positions of its arguments are stored in the parser.
 #[derive(Debug)]
 pub(super) struct Frame {
     /// Offsets in the buffer at which this request and the next one begin.
     start: usize,
     end: usize,
-    /// Indexes of its words in the parser's list.
+    /// Indexes of its arguments in the parser's list.
     words: Range<usize>,
     command: Result<CommandId, LookupError>,
     /// Address and hash of its first key.
@@ -41,27 +41,27 @@ impl Frame {
     }
 }
 
-/// An argument of an unfinished request that is so large that it is received into a buffer of its own.
+/// An argument of an incomplete request that is so large that it is received into a buffer of its own.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LargeWord {
-    /// The offset at which the request of this word begins.
+    /// The offset at which the request of this argument begins.
     pub(super) request: usize,
-    /// The offset at which the word begins.
+    /// The offset at which the argument begins.
     pub(super) start: usize,
-    /// The length of the word in bytes.
+    /// The length of the argument in bytes.
     pub(super) len: usize,
 }
 
 /// Why running the requests of a buffer has stopped.
 pub(super) enum RunEnd {
-    /// All complete requests were run. At this offset the buffer ends or an unfinished request begins.
+    /// All complete requests were run. At this offset the buffer ends or an incomplete request begins.
     Continuations(usize),
-    /// The poller must receive a large word into a buffer of its own.
+    /// The poller must receive a large argument into a buffer of its own.
     Large(LargeWord),
     /// The connection is blocked; everything from this offset on was not run.
     Halted(usize),
-    /// The complete request from `start` to `end` is postponed. Its parsed words are kept because it cannot be
-    /// parsed again: a large word is in another buffer, and an inline request was unquoted in place.
+    /// The complete request from `start` to `end` is postponed. Its parsed arguments are kept because it cannot be
+    /// parsed again: a large argument is in another buffer, and an inline request was unquoted in place.
     Postponed {
         words: Range<usize>,
         start: usize,

@@ -1,4 +1,4 @@
-//! What must be true of the connections between two turns. Only tests call these functions.
+//! What must be true of the connections between two iterations. Only tests call these functions.
 
 use super::connection::Conn;
 use super::memory::EXEMPT;

@@ -1,4 +1,4 @@
-//! Removes clients that have disconnected, or that the server disconnects.
+//! Frees clients that have disconnected, or that the server disconnects (`freeClient` in Redis).
 //!
 //! Invariant: the requests that a client has delivered are executed, whatever they wait for and however the client ends
 //! its connection. There are two exceptions. A command such as BLPOP takes no data for a client that may never read them,
@@ -93,7 +93,7 @@ fn end_wait_for_acks(server: &mut ServerState, id: ConnId) {
 /// Handles the end of a client's input.
 pub(crate) fn on_end_of_input(server: &mut ServerState, id: ConnId) {
     server.clients.half_close(id);
-    // Do not wait for the end of the turn: another client might push an element before.
+    // Do not wait for the end of the iteration: another client might push an element before.
     close_if_peer_finished(server, id);
 }
 
@@ -128,7 +128,7 @@ pub(super) fn close_abandoned(server: &mut ServerState, most: usize) {
     }
 }
 
-/// Closes the connections that were marked for closing in this turn. Returns the clients whose connection has ended
+/// Closes the connections that were marked for closing in this iteration. Returns the clients whose connection has ended
 /// before: the poller has no further event for them.
 pub(crate) fn close_marked_connections(server: &mut ServerState) -> Vec<ConnId> {
     let mut gone = Vec::new();

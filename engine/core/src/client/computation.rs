@@ -12,7 +12,7 @@ pub(super) struct Computations {
     running: Option<Box<Computation>>,
     /// Whether clients are waiting to begin a computation. If so, a new computation must queue behind theirs.
     has_queue: bool,
-    /// Whether a computation has ended in this turn. The next one then waits, so that the primary's changes can run
+    /// Whether a computation has ended in this iteration. The next one then waits, so that the primary's changes can run
     /// first.
     has_just_ended: bool,
 }
@@ -24,7 +24,7 @@ impl Clients {
         self.computations.running.as_deref()
     }
 
-    /// The running computation, to continue it. Call this once in each turn.
+    /// The running computation, to continue it. Call this once in each iteration.
     pub(crate) fn continue_computation(&mut self) -> Option<&mut Computation> {
         self.computations.has_just_ended = false;
         self.computations.running.as_deref_mut()

@@ -1,6 +1,6 @@
 //! Client connections: their input, output and session state.
 //!
-//! Shape: [`Clients`] is a table indexed by the poller's slots. A row is a boxed [`Conn`], with frequently
+//! Shape: the client table (`table`) is indexed by the poller's slots. A row is a boxed [`Conn`], with frequently
 //! used fields first. An idle connection has no buffers.
 
 use super::delayed_replies::DelayedReplies;
@@ -16,7 +16,7 @@ use dovetail_seam::poller::SocketInfo;
 pub(crate) const OUTPUT_UNCHECKED_BYTES: usize = 16 * 1024;
 
 /// One client connection. The field order matters: those that every request uses, from the end of `delayed` to the
-/// start of `session`, fit in three cache lines, which [`Clients::prefetch`] loads together.
+/// start of `session`, fit in three cache lines, which `Clients::prefetch` loads together.
 #[derive(Debug)]
 #[repr(C)]
 pub(crate) struct Conn {
@@ -28,7 +28,7 @@ pub(crate) struct Conn {
     pub(crate) input: Input,
     /// The bytes of output that were passed to the poller, but are not written to the socket yet.
     pub(crate) unsent: usize,
-    /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this turn.
+    /// Whether the connection is listed in `Clients::with_replies`, because it got replies in this iteration.
     pub(super) has_replies: bool,
     /// Whether the poller was told to close it.
     pub(crate) closing: bool,

@@ -1,6 +1,6 @@
 //! Commands on the connection itself: AUTH, HELLO, PING, SELECT, QUIT, RESET and ECHO.
 //!
-//! Not here: CLIENT (`client`).
+//! Not here: CLIENT (`client::commands`).
 
 use super::modes::{stop_tracking, unsubscribe_all, unwatch_all};
 use super::session::SessionFlags;
@@ -17,7 +17,7 @@ use dovetail_command::{CmdError, Flags, Group, Options, Outcome, module, refuse}
 use dovetail_resp::{Args, Protocol};
 use std::rc::Rc;
 
-/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+/// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
 const fn row(
     name: &'static str,
     arity: i16,

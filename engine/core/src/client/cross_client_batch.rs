@@ -1,8 +1,8 @@
-//! Coalescing small requests of several connections, so that their keys can be prefetched together.
+//! Cross-client batching: collects small requests of several connections, so that their keys can be prefetched together.
 //!
-//! A client without pipelining sends one request at a time. Its key is not in the CPU's cache, so running
+//! A client without pipelining sends one request at a time. Its key is not in the CPU cache, so running
 //! it at once would wait for memory twice: for the bucket and for the record. Instead, small complete
-//! requests are collected until another kind of event arrives or the turn ends. Then all keys are
+//! requests are collected until another kind of event arrives or the iteration ends. Then all keys are
 //! prefetched, and the requests run in the order of their arrival.
 //! Invariants: 1. At most one chunk of each connection is collected. 2. The collected requests run before
 //! any other request or event is handled.
@@ -18,12 +18,12 @@ use dovetail_base::ConnId;
 use dovetail_resp::{Limits, Parser, Stop};
 use std::ops::Range;
 
-/// Received chunks longer than this are not coalesced with those of other connections; they run as their own batch.
+/// Received chunks longer than this are not batched with those of other connections; they run as their own batch.
 const CHUNK_BYTES_MAX: usize = 256;
 /// The maximum number of chunks that are run together.
 const CHUNKS_MAX: usize = 16;
 
-/// Requests that were received and will run later in this turn.
+/// Requests that were received and will run later in this iteration.
 #[derive(Debug, Default)]
 pub(super) struct CrossClientBatch {
     bytes: Vec<u8>,
@@ -85,7 +85,7 @@ impl CrossClientBatch {
         self.chunks.clear();
     }
 
-    /// Whether the bytes received from `id` may be put aside, to run later in this turn together with other clients'
+    /// Whether the bytes received from `id` may be put aside, to run later in this iteration together with other clients'
     /// requests.
     pub(super) fn may_take(&self, server: &ServerState, id: ConnId, bytes: &[u8]) -> bool {
         let unfit = SessionFlags::WAITING
@@ -100,7 +100,7 @@ impl CrossClientBatch {
             && !self.has_chunk_of(id)
     }
 
-    /// Collects the bytes to run later in this turn; returns false if they are not complete requests.
+    /// Collects the bytes to run later in this iteration; returns false if they are not complete requests.
     pub(super) fn collect_chunk(
         &mut self,
         server: &mut ServerState,
@@ -161,7 +161,7 @@ impl CrossClientBatch {
 }
 
 /// Runs the collected requests of one connection. If one blocks, the rest is kept as the connection's input. Takes
-/// the stopwatch reading from before the requests, and returns the one after them.
+/// the monotonic time from before the requests, and returns the one after them.
 fn run_chunk(
     server: &mut ServerState,
     coalesced: &CrossClientBatch,

@@ -1,4 +1,4 @@
-//! Replies that must wait: for the append-only file, for acknowledgements of replicas, or for `nodes.conf`.
+//! Delayed replies, which wait for the fsync of the AOF, for acknowledgements of replicas, or for `nodes.conf`.
 
 use dovetail_base::Micros;
 use dovetail_resp::ReplyBuf;
@@ -18,7 +18,7 @@ struct Batch {
     write_replies: Vec<Range<usize>>,
 }
 
-/// The delayed replies of one connection, in order. The last fields are used in every turn; their position puts them
+/// The delayed replies of one connection, in order. The last fields are used in every iteration; their position puts them
 /// next to the hot fields of `Conn`.
 #[derive(Debug, Default)]
 #[repr(C)]
@@ -27,9 +27,9 @@ pub(crate) struct DelayedReplies {
     bytes: usize,
     memory: usize,
     spliced: usize,
-    /// Positions of replies to writes among the replies of the current turn.
+    /// Positions of replies to writes among the replies of the current iteration.
     turn_write_replies: Vec<Range<usize>>,
-    /// Bytes of this turn's replies that do not depend on the dataset, such as the reply to
+    /// Bytes of this iteration's replies that do not depend on the dataset, such as the reply to
     /// REPLCONF.
     unrelated_bytes: usize,
     /// The version of `nodes.conf` that must be on disk before the next output is sent; 0 if that output shows no
@@ -68,7 +68,7 @@ impl DelayedReplies {
         self.spliced
     }
 
-    /// Records that the byte range `place` of this turn's output is the reply to a write command.
+    /// Records that the byte range `place` of this iteration's output is the reply to a write command.
     pub(crate) fn note_write_reply(&mut self, place: Range<usize>) {
         let before = self.turn_write_replies.last();
         debug_assert!(
@@ -78,12 +78,12 @@ impl DelayedReplies {
         self.turn_write_replies.push(place);
     }
 
-    /// Records that `bytes` of this turn's output do not depend on the dataset.
+    /// Records that `bytes` of this iteration's output do not depend on the dataset.
     pub(crate) const fn note_unrelated(&mut self, bytes: usize) {
         self.unrelated_bytes += bytes;
     }
 
-    /// Whether all `bytes` of this turn's output are independent of the dataset, and so need not wait for replicas.
+    /// Whether all `bytes` of this iteration's output are independent of the dataset, and so need not wait for replicas.
     #[must_use]
     pub(crate) const fn is_unrelated(&self, bytes: usize) -> bool {
         debug_assert!(
@@ -98,26 +98,26 @@ impl DelayedReplies {
         self.cluster_version = version;
     }
 
-    /// Whether this turn's output must wait for a newer `nodes.conf` than version `saved`, which is on disk.
+    /// Whether this iteration's output must wait for a newer `nodes.conf` than version `saved`, which is on disk.
     #[must_use]
     pub(crate) const fn awaits_cluster(&self, saved: u64) -> bool {
         self.cluster_version > saved
     }
 
-    /// Whether the connection has got a reply to a write command in the current turn.
+    /// Whether the connection has got a reply to a write command in the current iteration.
     #[must_use]
     pub(crate) fn has_new_write_replies(&self) -> bool {
         !self.turn_write_replies.is_empty()
     }
 
-    /// Whether a reply to a write command is still unsent: delayed, or written in the current turn.
+    /// Whether a reply to a write command is still unsent: delayed, or written in the current iteration.
     #[must_use]
     pub(crate) fn has_changes(&self) -> bool {
         let mut batches = self.batches.iter();
         !self.turn_write_replies.is_empty() || batches.any(|batch| !batch.write_replies.is_empty())
     }
 
-    /// Discards the notes about this turn's output, because that output is sent without a delay.
+    /// Discards the notes about this iteration's output, because that output is sent without a delay.
     #[inline]
     pub(crate) fn clear_turn(&mut self) {
         self.turn_write_replies.clear();
@@ -206,7 +206,7 @@ impl DelayedReplies {
         has_writes
     }
 
-    /// Ends the wait of replies whose own write lies after offset `logged`, because the log cannot be written. Each
+    /// Ends the wait of replies whose own write lies after offset `logged`, because the AOF cannot be written. Each
     /// reply to a write is replaced by `error`.
     pub(crate) fn refuse_unlogged(&mut self, logged: u64, error: &[u8]) {
         let is_logged = |batch: &Batch| batch.own_offset <= logged;
@@ -238,7 +238,7 @@ impl DelayedReplies {
     /// durable and acknowledged, and that version `saved` of `nodes.conf` is on disk.
     pub(crate) fn release(&mut self, released: u64, has_write_error: bool, saved: u64) -> ReplyBuf {
         let mut ready = ReplyBuf::new();
-        // While the log cannot be written, a batch waits only for its client's own writes, so reads are answered.
+        // While the AOF cannot be written, a batch waits only for its client's own writes, so reads are answered.
         while let Some(first) = self.batches.front_mut()
             && first.cluster_version <= saved
             && (first.until_offset <= released || (has_write_error && first.own_offset <= released))

@@ -1,4 +1,4 @@
-//! Limits the memory of all clients together (`maxmemory-clients`), and the size of the replies of a turn.
+//! Client eviction: limits the memory of all clients together (`maxmemory-clients`), and the replies of one iteration.
 
 use super::describe::describe;
 use super::table::Clients;
@@ -15,14 +15,14 @@ const REPLIES_MIN: usize = 1 << 20;
 /// Keeps the memory of clients below its limit.
 #[derive(Debug)]
 pub(crate) struct ClientLimit {
-    /// How many bytes all clients together may use in this turn.
+    /// How many bytes all clients together may use in this iteration.
     bytes: usize,
     /// Whether the server has already logged that clients use too much memory and none can be evicted.
     has_warned: bool,
 }
 
 impl Default for ClientLimit {
-    /// Starts without a limit; the limit is first computed at the end of the first turn.
+    /// Starts without a limit; the limit is first computed at the end of the first iteration.
     fn default() -> Self {
         Self {
             bytes: usize::MAX,
@@ -32,7 +32,7 @@ impl Default for ClientLimit {
 }
 
 impl ClientLimit {
-    /// How many bytes of replies a connection may get in this turn, and the directive that sets this limit: the
+    /// How many bytes of replies a connection may get in this iteration, and the directive that sets this limit: the
     /// tighter of `client-output-buffer-limit` and the room that all clients leave under `maxmemory-clients`.
     pub(crate) fn output_room(
         &self,
@@ -61,7 +61,7 @@ impl ClientLimit {
         }
     }
 
-    /// Whether the next turn must evict a client because of `maxmemory-clients`.
+    /// Whether the next iteration must evict a client because of `maxmemory-clients`.
     pub(crate) fn has_work(&self, clients: &Clients, config: &Config) -> bool {
         limited_memory(clients, config) > self.bytes && clients.evictable_memory().next().is_some()
     }

@@ -1,8 +1,8 @@
-//! Received bytes of an incomplete request.
+//! The query buffer: the received bytes of an incomplete request.
 
 use dovetail_resp::Parser;
 
-/// The unfinished input of a connection.
+/// The incomplete input of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Input {
     /// The buffered input: an incomplete request, or complete ones that cannot run yet. `None` if there is none.
@@ -14,7 +14,7 @@ pub(crate) struct Input {
 pub(crate) struct Partial {
     /// Bytes that were received but not executed.
     pub(crate) bytes: Vec<u8>,
-    /// Remembers the position in the unfinished request. Its spans refer to `bytes`.
+    /// Remembers the position in the incomplete request. Its spans refer to `bytes`.
     pub(crate) parser: Parser,
     /// The length of a large argument that is being received into a separate buffer, held by the poller. 0 if there
     /// is none.
@@ -65,7 +65,7 @@ impl Input {
             .map_or(0, |partial| partial.bytes.capacity() - partial.bytes.len())
     }
 
-    /// Memory for the parsed arguments of the unfinished request.
+    /// Memory for the parsed arguments of the incomplete request.
     #[must_use]
     pub(crate) fn words_memory(&self) -> usize {
         self.partial

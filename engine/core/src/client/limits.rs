@@ -1,4 +1,4 @@
-//! The limits on the input, the output and the idle time of one connection.
+//! The query buffer limit, the output buffer limits and the idle timeout of one connection.
 
 use super::input::Partial;
 use super::postponed::Awaited;
@@ -38,7 +38,7 @@ pub(crate) fn on_drained(server: &mut ServerState, id: ConnId) {
     server.clients.update_memory(id);
 }
 
-/// Closes a connection whose unfinished requests, with those queued by MULTI, are larger than
+/// Closes a connection whose incomplete requests, with those queued by MULTI, are larger than
 /// `client-query-buffer-limit`.
 pub(super) fn check_input_limit(server: &mut ServerState, id: ConnId) {
     let limit = server

@@ -1,7 +1,7 @@
 //! Memory of client connections: totals that are updated when a connection's buffers change.
 //!
 //! Shape: each connection stores its last measured [`ClientMemory`], and the totals are the sums of these. Replies
-//! of the current turn and empty buffers kept for reuse are counted separately.
+//! of the current iteration and empty buffers kept for reuse are counted separately.
 //! Cost: an update is O(1). Connections are sorted by their memory only when some must be closed.
 
 use super::connection::Conn;
@@ -18,13 +18,13 @@ pub(super) const EXEMPT: SessionFlags =
 /// Memory of a connection when it was last counted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClientMemory {
-    /// Bytes of its buffers and state, without the replies of the current turn.
+    /// Bytes of its buffers and state, without the replies of the current iteration.
     pub(super) kept: usize,
     /// The part of `kept` that may be shared with the dataset.
     pub(super) shared: usize,
     /// The part of `kept` that holds commands queued by MULTI. It counts towards `maxmemory`, like data.
     pub(super) queued: usize,
-    /// Whether the connection will be closed at the end of the turn.
+    /// Whether the connection will be closed at the end of the iteration.
     pub(super) closing: bool,
     /// Whether the connection may be closed because of `maxmemory-clients`.
     pub(super) evictable: bool,
@@ -51,7 +51,7 @@ pub(super) struct MemoryTotals {
     /// The part of `kept` that belongs to connections that are being closed. `maxmemory-clients` does not
     /// count it.
     closing: usize,
-    /// Bytes of this turn's replies, without parts shared with the dataset.
+    /// Bytes of this iteration's replies, without parts shared with the dataset.
     replies: usize,
     /// Bytes of empty buffers that are kept for reuse.
     spare: usize,
@@ -103,7 +103,7 @@ impl MemoryTotals {
 }
 
 impl Clients {
-    /// Updates the totals after a change of the connection's buffers or state: unfinished requests, delayed
+    /// Updates the totals after a change of the connection's buffers or state: incomplete requests, delayed
     /// or unsent replies, a transaction, subscriptions, watched keys, arguments of a blocking command, or
     /// flags that protect it from being closed.
     pub(crate) fn update_memory(&mut self, id: ConnId) {
@@ -128,7 +128,7 @@ impl Clients {
         self.totals.kept + self.totals.replies
     }
 
-    /// Bytes of this turn's replies.
+    /// Bytes of this iteration's replies.
     #[must_use]
     #[inline]
     pub(crate) fn replies(&self) -> usize {
@@ -151,7 +151,7 @@ impl Clients {
         self.get(id).map_or(0, |conn| conn.counted_memory.shared)
     }
 
-    /// Updates the count of this turn's replies: a connection's reply buffer grew from `before` to `now`
+    /// Updates the count of this iteration's replies: a connection's reply buffer grew from `before` to `now`
     /// bytes.
     #[inline]
     pub(crate) fn note_replies(&mut self, before: usize, now: usize) {
@@ -159,7 +159,7 @@ impl Clients {
         self.totals.replies = (self.totals.replies + now).saturating_sub(before);
     }
 
-    /// Resets the byte count of this turn's replies, after they were passed to the poller.
+    /// Resets the byte count of this iteration's replies, after they were passed to the poller.
     #[inline]
     pub(crate) fn forget_replies(&mut self) {
         self.totals.replies = 0;
@@ -278,7 +278,7 @@ impl Conn {
         }
     }
 
-    /// Memory of the connection in bytes, including its replies of the current turn.
+    /// Memory of the connection in bytes, including its replies of the current iteration.
     #[must_use]
     pub(crate) fn memory(&self) -> usize {
         self.measure_memory().kept + self.output.memory()

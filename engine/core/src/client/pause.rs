@@ -1,4 +1,4 @@
-//! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that move to another node.
+//! The reasons to postpone a request: CLIENT PAUSE, operations that pause writes, and hash slots that migrate to another node.
 
 use crate::ctx::ServerCtx;
 use dovetail_base::Micros;
@@ -27,7 +27,7 @@ pub(crate) struct Pause {
 pub(crate) struct HeldSlots {
     /// The slots.
     pub(crate) slots: SlotSet,
-    /// Whether scripts and writes without key arguments are postponed too. Set at the end of a slot move, when the
+    /// Whether scripts and writes without key arguments are postponed too. Set at the end of a slot migration, when the
     /// slots must not change any more.
     pub(crate) with_unnamed_keys: bool,
 }

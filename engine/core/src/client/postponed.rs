@@ -24,7 +24,7 @@ pub(crate) enum Awaited {
     Changes,
 }
 
-/// The queues of postponed requests. The store and the inquiries to other nodes list their waiting clients themselves.
+/// The queues of postponed requests. The store and the fanouts to other nodes list their waiting clients themselves.
 #[derive(Debug, Default)]
 pub(crate) struct Postponed {
     /// The clients that wait for [`Awaited::EndOfPause`], in the order of arrival. When any pause ends, all their
@@ -38,7 +38,7 @@ pub(crate) struct Postponed {
 }
 
 impl Postponed {
-    /// Makes the paused requests run again at the end of this turn. Call it when a pause has ended.
+    /// Makes the paused requests run again at the end of this iteration. Call it when a pause has ended.
     pub(crate) const fn wake(&mut self) {
         self.is_woken = true;
     }

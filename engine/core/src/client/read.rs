@@ -1,6 +1,6 @@
-//! From received bytes to commands: finds the complete requests of a client, and runs them in batches.
+//! Finds the complete requests in a client's input, and runs them in batches (`processInputBuffer` in Redis).
 //!
-//! Shape: the requests are parsed in the poller's buffer, without a copy. An unfinished request at the end is copied into the
+//! Shape: the requests are parsed in the poller's buffer, without a copy. An incomplete request at the end is copied into the
 //! connection and continued with the next bytes. So is all input of a client that waits.
 
 use super::activity::Activity;
@@ -21,9 +21,9 @@ use dovetail_resp::{Parser, ProtocolError, ReplyBuf, Stop};
 use dovetail_seam::log_event;
 use dovetail_seam::machine::Action;
 
-/// No further slice of an unfinished request begins in a turn after this many nanoseconds.
+/// No further slice of a yielded request begins in an iteration after this many nanoseconds.
 const UNFINISHED_NANOS: u64 = 200_000;
-/// The maximum number of slices that all unfinished requests get in one turn.
+/// The maximum number of slices that all yielded requests get in one iteration.
 const UNFINISHED_SLICES_MAX: u32 = 4;
 
 /// A buffer of requests.
@@ -59,9 +59,9 @@ impl Chunk<'_> {
 pub(crate) enum Origin {
     /// The sender is a client, and its requests were handled.
     Client,
-    /// The source node of a move of hash slots to this node.
+    /// The source node of a slot migration to this node.
     SlotSource,
-    /// A visitor, or a server that the engine has connected to.
+    /// An HTTP client, or a server that the engine has connected to.
     Other,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct Requests {
     frames: Vec<Frame>,
     /// An idle parser. A field only so that its memory is reused.
     parser: Parser,
-    /// Small requests of several connections, which run together later in this turn.
+    /// Small requests of several connections, which run together later in this iteration.
     coalesced: CrossClientBatch,
     activity: Activity,
     /// The earliest time for the next warning that a client speaks TLS to a plain-text port.
@@ -148,7 +148,7 @@ impl Requests {
         self.coalesced.run_all(server);
     }
 
-    /// Counts a turn of the event loop, for [`Self::gather_options`].
+    /// Counts an iteration of the event loop, for [`Self::gather_options`].
     pub(crate) fn count_turn(&mut self, now: Micros) {
         self.activity.end_turn(now);
     }
@@ -158,7 +158,7 @@ impl Requests {
         self.activity.gather_options(config)
     }
 
-    /// Asserts that no request of this turn is left for the next one.
+    /// Asserts that no request of this iteration is left for the next one.
     pub(crate) fn check(&self) {
         assert!(
             self.coalesced.has_no_chunk(),
@@ -251,7 +251,7 @@ impl Requests {
         unfinished.drop_ended(conn, ended.unwrap_or(u64::MAX));
     }
 
-    /// Continues a request whose large word has been received completely.
+    /// Continues a request whose large argument has been received completely.
     pub(crate) fn on_filled(&mut self, server: &mut ServerState, id: ConnId, buffer: Vec<u8>) {
         server.stats.counters.reads += 1;
         let Some(conn) = server.clients.get_mut(id) else {
@@ -335,7 +335,7 @@ impl Requests {
                 (start, parser)
             }
             RunEnd::Halted(from) if from < len => (from, Parser::default()),
-            // The rest of the word will never arrive.
+            // The rest of the argument will never arrive.
             RunEnd::Large(_) if server.clients.has_flag(id, SessionFlags::HALF_CLOSED) => return,
             RunEnd::Large(word) => {
                 return receive_large_word(server, id, chunk.contents(), word, parser);
@@ -445,7 +445,7 @@ impl Requests {
     }
 }
 
-/// Asks the poller to receive a large word directly into its final buffer.
+/// Asks the poller to receive a large argument directly into its final buffer.
 fn receive_large_word(
     server: &mut ServerState,
     id: ConnId,

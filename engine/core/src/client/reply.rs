@@ -1,4 +1,5 @@
-//! Sending the replies of a turn. A reply is delayed until the log and the replicas have the changes that it shows.
+//! Sends the replies of an iteration (`handleClientsWithPendingWrites` in Redis). A reply is delayed until the AOF and the
+//! replicas have the changes that it shows.
 
 use super::connection::{Conn, OUTPUT_UNCHECKED_BYTES};
 use super::limits::check_output_limit;
@@ -59,7 +60,7 @@ fn send_delayed_replies(
     server.outputs.delayed = delayed_conns;
 }
 
-/// Whether replies of this turn may have to wait: for the log, for replicas, or for `nodes.conf`.
+/// Whether replies of this iteration may have to wait: for the AOF, for replicas, or for `nodes.conf`.
 #[inline]
 fn may_delay_replies(server: &ServerState) -> bool {
     !server.outputs.delayed.is_empty()
@@ -69,7 +70,7 @@ fn may_delay_replies(server: &ServerState) -> bool {
         || !server.is_cluster_settled()
 }
 
-/// The offset that the log and replicas must reach before this connection's replies may be sent; `None` if they may
+/// The offset that the AOF and replicas must reach before this connection's replies may be sent; `None` if they may
 /// be sent now. 0 if they wait only for earlier delayed replies or for `nodes.conf`.
 fn delay_until(server: &ServerState, id: ConnId) -> Option<u64> {
     let conn = server.clients.get(id)?;
@@ -84,13 +85,13 @@ fn delay_until(server: &ServerState, id: ConnId) -> Option<u64> {
     until.or_else(|| must_wait.then_some(0))
 }
 
-/// The offset that the log and the replicas must reach before this turn's replies to `conn` may be sent.
+/// The offset that the AOF and the replicas must reach before this iteration's replies to `conn` may be sent.
 fn required_offset(server: &ServerState, conn: &Conn) -> Option<u64> {
     let end = server.propagation.last_record_end();
     let is_answered =
         server.persistence.has_log_given_up() && !conn.delayed.has_new_write_replies();
     let last_write = if is_answered {
-        // The log has failed and the client was told so: do not wait for its last write.
+        // The AOF has failed and the client was told so: do not wait for its last write.
         0
     } else {
         conn.session.last_write_offset
@@ -104,7 +105,7 @@ fn required_offset(server: &ServerState, conn: &Conn) -> Option<u64> {
     until.max(is_alone.then_some(end))
 }
 
-/// Delays this turn's replies to a connection until the log and the replicas have reached offset `until`.
+/// Delays this iteration's replies to a connection until the AOF and the replicas have reached offset `until`.
 fn delay_replies(server: &mut ServerState, id: ConnId, until: u64) {
     let now = server.now.monotonic;
     if let Some(conn) = server.clients.get_mut(id) {

@@ -43,7 +43,7 @@ impl SessionFlags {
     pub(crate) const NO_TOUCH: Self = Self(1 << 10);
     /// The connection is closed after its replies are sent.
     pub(crate) const CLOSE_AFTER_REPLY: Self = Self(1 << 11);
-    /// The connection is closed at the end of the turn, without sending its replies.
+    /// The connection is closed at the end of the iteration, without sending its replies.
     pub(crate) const CLOSE_ASAP: Self = Self(1 << 12);
     /// The request of the client is postponed. [`Session::awaited`] says what it waits for.
     pub(crate) const PAUSED: Self = Self(1 << 13);
@@ -104,7 +104,7 @@ impl SessionFlags {
     /// The connection is encrypted.
     pub(crate) const ENCRYPTED: Self = Self(1 << 35);
 
-    /// The peer is a cluster node that moves hash slots here. `cluster::slot_migration` reads its input.
+    /// The peer is a cluster node that migrates hash slots here. `cluster::slot_migration` reads its input.
     pub(crate) const SLOT_SOURCE: Self = Self(1 << 36);
     /// The running command is a change from the primary outside any transaction or script, so it may wait for a long
     /// computation.
@@ -257,11 +257,11 @@ pub(crate) struct Session {
     pub(super) bytes_out: u64,
     /// Number of commands run.
     pub(crate) commands: u64,
-    /// The last turn in which the client sent something. Used to count active connections.
+    /// The last iteration in which the client sent something. Used to count active connections.
     pub(super) last_turn: u64,
     /// The transaction between MULTI and EXEC.
     pub(crate) multi: Option<Box<Multi>>,
-    /// The offset in `command::propagation` at which the client's last write ends.
+    /// The offset in `dovetail_command::propagation` at which the client's last write ends.
     pub(crate) last_write_offset: u64,
     /// CLIENT ID, a counter that begins at 1.
     pub(crate) client_id: u64,

@@ -1,4 +1,4 @@
-//! The table of all connections.
+//! The client table, which holds all connections.
 
 use super::computation::Computations;
 use super::connection::Conn;
@@ -13,7 +13,7 @@ use dovetail_memory::prefetch;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// The capacity that the list `write_replies` keeps between turns; more is freed.
+/// The capacity that the list `write_replies` keeps between iterations; more is freed.
 const WRITE_REPLIES_KEPT: usize = 4096;
 /// This many closed clients may wait for their requests to run without counting towards `maxclients`. Further ones
 /// count, so their memory is bounded although no request is dropped.
@@ -27,10 +27,10 @@ pub(crate) struct Clients {
     next_client_id: u64,
     /// Connections with new replies, in the order of the first reply.
     pub(super) with_replies: Vec<ConnId>,
-    /// For each reply to a write in this turn, in order: its connection and its byte range in the output. One list
+    /// For each reply to a write in this iteration, in order: its connection and its byte range in the output. One list
     /// serves all connections because it is rarely read: only when replies must be delayed.
     write_replies: Vec<(ConnId, Range<usize>)>,
-    /// Connections to close at the end of the turn, after their replies were collected.
+    /// Connections to close at the end of the iteration, after their replies were collected.
     pub(crate) to_close: Vec<ConnId>,
     /// Number of blocked connections, including those that wait for the end of a pause.
     pub(crate) blocked: usize,
@@ -131,20 +131,20 @@ impl Clients {
             .filter(|_| self.gone < GONE_MAX)
     }
 
-    /// Notes that the byte range `place` of this turn's output of `conn` is the reply to a write command.
+    /// Notes that the byte range `place` of this iteration's output of `conn` is the reply to a write command.
     #[inline]
     pub(crate) fn note_write_reply(&mut self, conn: ConnId, place: Range<usize>) {
         debug_assert!(place.start <= place.end, "a reply ends before it begins");
         self.write_replies.push((conn, place));
     }
 
-    /// The first client that has run a write command in this turn.
+    /// The first client that has run a write command in this iteration.
     #[must_use]
     pub(crate) fn first_writer(&self) -> Option<ConnId> {
         self.write_replies.first().map(|(conn, _)| *conn)
     }
 
-    /// Hands each connection the positions of its replies to writes from this turn. Call it before replies are
+    /// Hands each connection the positions of its replies to writes from this iteration. Call it before replies are
     /// delayed.
     pub(crate) fn assign_write_replies(&mut self) {
         for (conn, place) in std::mem::take(&mut self.write_replies) {
@@ -156,7 +156,7 @@ impl Clients {
         }
     }
 
-    /// Clears the positions of this turn's replies to writes, because none of these replies is delayed.
+    /// Clears the positions of this iteration's replies to writes, because none of these replies is delayed.
     #[inline]
     pub(crate) fn forget_write_replies(&mut self) {
         self.write_replies.clear();
@@ -281,7 +281,7 @@ impl Clients {
         }
     }
 
-    /// Prefetches the fields of the connection that every request uses into the processor's cache.
+    /// Prefetches the fields of the connection that every request uses into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, id: ConnId) {
         if let Some(Some(conn)) = self.rows.get(id.index()) {
@@ -401,7 +401,7 @@ impl Clients {
         self.mark_to_close(id, SessionFlags::CLOSE_AFTER_REPLY);
     }
 
-    /// Closes a connection at the end of the turn without sending its replies.
+    /// Closes a connection at the end of the iteration without sending its replies.
     pub(crate) fn close_now(&mut self, id: ConnId) {
         self.mark_to_close(id, SessionFlags::CLOSE_ASAP);
     }
@@ -450,7 +450,7 @@ impl Clients {
         }
     }
 
-    /// Asserts that no work of the turn is left over, and that no CLIENT ID can be given out twice.
+    /// Asserts that no work of the iteration is left over, and that no CLIENT ID can be given out twice.
     pub(super) fn check_turn_and_ids(&self) {
         assert!(
             self.write_replies.is_empty(),

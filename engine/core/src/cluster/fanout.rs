@@ -1,8 +1,9 @@
-//! Sends the requests that handlers have for other nodes, and collects the answers; see `command::module::shards`.
+//! Fanout (scatter-gather): sends the requests of handlers to other shards, and collects the answers.
 //!
-//! Shape: an inquiry of a client has a *call* for each request. A call has a connection to itself, so a slow request holds
-//! up no other one, and nodes that ask each other cannot deadlock. Afterwards the connection is kept for the next call.
-//! A call without a client gives the state of a module to a node that has got slots from this one.
+//! Shape: handlers use `dovetail_command::module::shards`. A fanout of a client has a *call* for each request. A call has a
+//! connection to itself, so a slow request holds up no other one, and nodes that ask each other cannot deadlock. Afterwards
+//! the connection is kept for the next call. A call without a client gives the state of a module to a node that has got slots
+//! from this one.
 //! Invariant: each call ends: with a reply, with its connection, or when the bus cannot reach its node. A request may take
 //! any time on a node that is alive.
 
@@ -48,7 +49,7 @@ enum Awaited {
 /// A request on its way to a node.
 #[derive(Debug)]
 struct Call {
-    /// The client, and the place of the request in its inquiry. `None` for a handover.
+    /// The client, and the index of the request in its fanout. `None` for a handover.
     asker: Option<(ConnId, usize)>,
     node: NodeId,
     words: Vec<Vec<u8>>,
@@ -163,7 +164,7 @@ pub(crate) struct Fanouts {
 }
 
 impl Fanouts {
-    /// Begins the inquiries of this turn, gives up hopeless calls, and lets the clients go on that have all answers.
+    /// Begins the fanouts of this iteration, gives up hopeless calls, and lets the clients go on that have all answers.
     pub(crate) fn turn(&mut self, server: &mut ServerState) {
         let now = server.now.monotonic;
         for (client, request, fanout) in std::mem::take(&mut server.pending.fanouts) {

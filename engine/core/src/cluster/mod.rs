@@ -1,7 +1,7 @@
-//! This server as a node of a cluster.
+//! Cluster mode: this server as a node of a cluster.
 //!
-//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its turn
-//! ends before the replies of this turn are sent. When the bus has a new view of the cluster, the engine applies it:
+//! Shape: the bus is a machine inside the engine. It gets the events of the connections between nodes, and its iteration
+//! ends before the replies of this iteration are sent. When the bus has a new view of the cluster, the engine applies it:
 //! it changes its role, holds back writes for a replica that takes over, and redirects clients.
 //! Invariant: only INFO can show cluster state that `nodes.conf` does not have yet. The exception is what other
 //! nodes announce about themselves, because they repeat it. While another thread writes the file, replies to CLUSTER
@@ -50,7 +50,7 @@ pub(crate) struct Node {
     exports: Exports,
     imports: Imports,
     requests: SlotRequests,
-    /// When the timers of the moves are checked next.
+    /// When the timers of the migrations are checked next.
     next_tick: Micros,
     slot_cleanup: SlotCleanup,
 }
@@ -72,7 +72,7 @@ impl Node {
         (self.slot_cleanup.due(server, is_view_current)).min(next_slot_flush(server))
     }
 
-    /// Lets the cluster bus do its work at the end of a turn.
+    /// Lets the cluster bus do its work at the end of an iteration.
     pub(crate) fn run_bus(&mut self, server: &mut ServerState) {
         let status = replication_status(server);
         if let Some(bus) = &mut server.cluster {
@@ -80,7 +80,7 @@ impl Node {
             let saved = bus.saved_version();
             bus.end_turn(server.now, &mut server.out);
             if bus.saved_version() != saved {
-                // Moves of slots may have been waiting for `nodes.conf` to be saved.
+                // Slot migrations may have been waiting for `nodes.conf` to be saved.
                 self.next_tick = AT_ONCE;
             }
             if let Some(why) = bus.failure()

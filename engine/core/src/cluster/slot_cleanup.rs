@@ -1,5 +1,4 @@
-//! Handles the keys of hash slots that this node does not serve: updates the `SlotTable` for each new view, and
-//! deletes the keys that belong to other nodes.
+//! Slot cleanup: updates the `SlotTable` for each new view, and deletes the keys of hash slots that belong to other nodes.
 
 use super::redirect::{end_shard_subscriptions, redirect_blocked_clients};
 use super::slot_migration::jobs::{TICK, hide_arriving_keys};
@@ -15,17 +14,17 @@ use dovetail_cluster::{ClusterView, SLOTS, SlotChange, SlotSet};
 use dovetail_command::ctx::BlockedOn;
 use dovetail_seam::log_event;
 
-/// The maximum number of keys that are deleted in one turn.
+/// The maximum number of keys that are deleted in one iteration.
 const KEYS_PER_TURN: u32 = 256;
 
 /// Deletes the keys that this node still stores in hash slots of other nodes.
 #[derive(Debug, Default)]
 pub(super) struct SlotCleanup {
     pace: Pace,
-    /// When this node became a primary. Keys left by an interrupted move of slots may be the only copies, so they
+    /// When this node became a primary. Keys left by an interrupted slot migration may be the only copies, so they
     /// are kept until the slots' owner announces its ownership after this time.
     orphaned_since: Micros,
-    /// When to check next whether the keys kept from interrupted moves can be deleted, because their slots' owner
+    /// When to check next whether the keys kept from interrupted migrations can be deleted, because their slots' owner
     /// has them.
     next_check: Micros,
 }
@@ -71,7 +70,7 @@ impl SlotCleanup {
         }
     }
 
-    /// Deletes the keys kept from interrupted moves (orphaned slots) once the owner has claimed their slots again.
+    /// Deletes the keys kept from interrupted migrations (orphaned slots) once the owner has claimed their slots again.
     /// Such a claim proves that the owner has the keys: an owner stops claiming a slot before it deletes the keys.
     pub(super) fn release_superseded(&mut self, server: &mut ServerState) {
         let orphaned = server.migrations.slots.orphaned();
@@ -151,7 +150,7 @@ pub(super) fn empty_slot_now(server: &mut ServerState, slot: u16) {
     }
 }
 
-/// Finds the keys of interrupted moves after a start or a promotion. `nodes.conf` tells which slots hold only copies
+/// Finds the keys of interrupted migrations after a start or a promotion. `nodes.conf` tells which slots hold only copies
 /// of another node's keys.
 ///
 /// After a start the copies are deleted, because this node would know if it had taken the slots over. A promoted
@@ -183,7 +182,7 @@ fn note_interrupted_moves(server: &mut ServerState, view: &ClusterView, is_start
     server.migrations.slots.apply(event, copied.iter());
 }
 
-/// Resolves orphaned slots (keys kept from an interrupted move). If this node or its primary owns such a slot now,
+/// Resolves orphaned slots (keys kept from an interrupted migration). If this node or its primary owns such a slot now,
 /// its keys become visible. If SETSLOT IMPORTING names it, they are deleted: the owner sends them again.
 fn release_orphaned(server: &mut ServerState, view: &ClusterView) {
     let slots = &mut server.migrations.slots;
@@ -196,8 +195,8 @@ fn release_orphaned(server: &mut ServerState, view: &ClusterView) {
 }
 
 /// Keeps the keys that this node has in other nodes' slots after a start or a promotion, and marks those slots as
-/// importing, as Redis does. The keys may exist nowhere else: a move was interrupted, or the dataset is older than
-/// the cluster. Operators see the mark in CLUSTER NODES, and `redis-cli --cluster fix` finishes the move.
+/// importing, as Redis does. The keys may exist nowhere else: a migration was interrupted, or the dataset is older than
+/// the cluster. Operators see the mark in CLUSTER NODES, and `redis-cli --cluster fix` finishes the migration.
 fn keep_foreign_keys(server: &mut ServerState, view: &ClusterView) {
     let is_kept =
         |slot: &u16| !server.migrations.slots.is_foreign(*slot) && server.has_keys_in(*slot);
@@ -239,7 +238,7 @@ fn forget_emptied_slots(server: &mut ServerState) {
     }
 }
 
-/// Deletes some keys of slots that belong to other nodes: this node has given them away, or a move to it has failed.
+/// Deletes some keys of slots that belong to other nodes: this node has given them away, or a migration to it has failed.
 fn delete_some_lost_keys(server: &mut ServerState, slice: &mut TimeSlice) {
     let mut budget = slice.share_of(KEYS_PER_TURN) as usize;
     for slot in server

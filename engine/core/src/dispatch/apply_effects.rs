@@ -168,7 +168,7 @@ impl Dispatcher<'_> {
 
     fn apply_effects_on_loop(&mut self, effects: &Effects) {
         if let Some(name) = effects.switch_poller {
-            // Naming the current poller cancels a switch that was asked for earlier in this turn.
+            // Naming the current poller cancels a switch that was asked for earlier in this iteration.
             self.out.switch_to =
                 Some(name).filter(|name| *name != self.ctx.server.stats.counters.poller);
         }
@@ -207,7 +207,7 @@ impl Dispatcher<'_> {
         }
     }
 
-    /// Requests a DEBUG RELOAD or DEBUG LOADAOF for the end of this turn, and blocks the client until then.
+    /// Requests a DEBUG RELOAD or DEBUG LOADAOF for the end of this iteration, and blocks the client until then.
     fn request_reload(&mut self, reload: Reload) {
         if self.pending.reload.is_some() || !self.ctx.may_block() {
             let text = "ERR the dataset cannot be reloaded inside a transaction or script, or twice at once";

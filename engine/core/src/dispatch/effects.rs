@@ -64,11 +64,11 @@ pub(crate) enum UnblockReason {
     RoleChange,
 }
 
-/// The work that a command asks the executor to do after the handler has returned. `apply_effects` carries
+/// The work that a command asks the dispatcher to do after the handler has returned. `apply_effects` carries
 /// out the fields in the order of their declaration.
 #[derive(Debug, Default)]
 pub(crate) struct Effects {
-    /// A shortcut, so that the executor checks only one field after most commands: true if a field other than
+    /// A shortcut, so that the dispatcher checks only one field after most commands: true if a field other than
     /// `run_script` is set, or a key with blocked clients has changed.
     pub(crate) any: bool,
     /// EVAL: run the script that the handler has prepared, before all other effects. `dispatch` does
@@ -113,9 +113,9 @@ pub(crate) struct Effects {
     pub(crate) restart: Option<Micros>,
     /// MIGRATE: send these keys to another server, while the client is blocked.
     pub(crate) migrate: Option<Box<Migration>>,
-    /// The nanoseconds that the executor spent on this command's long computation, before the command ran again.
+    /// The nanoseconds that the dispatcher spent on this command's long computation, before the command ran again.
     pub(crate) computed_ns: u64,
-    /// The command has no reply yet, and waits for this; see [`ServerCtx::wait`].
+    /// The command has no reply yet, and waits for this; see `Server::wait`.
     pub(crate) wait: Option<Wait>,
     /// A rewritten request, which runs instead of the original when the blocked client is woken.
     pub(crate) retry_as: Option<OwnedArgs>,

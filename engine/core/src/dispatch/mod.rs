@@ -1,16 +1,17 @@
-//! Runs commands. [`Dispatcher::run`] asks `checks`, and then takes the steps of the table. `request` does the same for clients,
-//! whose requests may also be queued or postponed, and skips the steps that a usual client does not need.
+//! Command dispatch (`call` in Redis). [`Dispatcher::run`] asks `checks`, and then takes the steps of the table. `request`
+//! does the same for clients, whose requests may also be queued or postponed, and skips the steps that a usual client does
+//! not need.
 //!
 //! | step | client | transaction | script | blocked client | primary | import |
 //! | --- | --- | --- | --- | --- | --- | --- |
 //! | `checks` | yes | yes | yes | yes | yes | yes |
 //! | cold values | waits | at once | at once | at once | at once | at once |
-//! | the handler, statistics, the record for log and replicas | yes | yes | yes | yes | yes | yes |
+//! | the handler, statistics, propagation to AOF and replicas | yes | yes | yes | yes | yes | yes |
 //! | effects | yes | yes | yes | yes | yes | yes |
 //! | serves blocked clients | yes | after EXEC | after its end | the caller does | yes | yes |
 //! | shown to MONITOR | yes | yes | as `lua` | | yes | |
 //!
-//! The commands of the append-only log have only `checks` and the handler (`replay`).
+//! The commands of the AOF have only `checks` and the handler (`replay`).
 //! Invariant: a command inside another one gets a [`Dispatcher`] of its own, so the outer one finds its context unchanged.
 
 mod apply_effects;
@@ -81,7 +82,7 @@ pub(crate) struct Dispatcher<'a> {
     pub(crate) blocked: &'a mut Blocked,
     pub(crate) eviction: &'a mut Eviction,
     pub(crate) fetching: &'a mut Fetching,
-    /// The suspended slow script, which runs one slice per turn. It is taken out of this field during a slice; then
+    /// The suspended slow script, which runs one slice per iteration. It is taken out of this field during a slice; then
     /// only `Scripts::busy` shows that the server is busy.
     pub(crate) suspended_script: &'a mut Option<Box<SuspendedScript>>,
     /// The clients that debug a script in a child process.
@@ -167,7 +168,7 @@ impl Dispatcher<'_> {
         flow
     }
 
-    /// Runs the command's handler and any script that it starts, updates the statistics, and records the changes.
+    /// Runs the command's handler and any script that it starts, updates the statistics, and propagates the changes.
     /// The caller applies the other effects. Returns `Halt` if the script was suspended.
     #[inline(always)]
     fn execute(&mut self, command: CommandId, args: &Args<'_>) -> Flow {

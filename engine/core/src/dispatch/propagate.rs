@@ -1,4 +1,4 @@
-//! Records the changes of a command for the log and the replicas.
+//! Propagates the changes of a command to the AOF and the replicas.
 
 use crate::ctx::{Caller as _, ServerCtx};
 use crate::persistence::PersistenceState;
@@ -10,8 +10,8 @@ use dovetail_command::{CommandId, KeyFlags, Propagation};
 use dovetail_dataset::keyspace::ElementUse;
 use dovetail_resp::Args;
 
-/// Begins to record the changes of a command. Returns the number of changes before it, or `None` if
-/// neither the log nor a replica wants changes.
+/// Begins to propagate the changes of a command. Returns the number of changes before it, or `None` if
+/// neither the AOF nor a replica wants changes.
 #[inline]
 pub(super) fn begin_record(ctx: &mut ServerCtx<'_>) -> Option<u64> {
     ctx.propagation.is_recording().then(|| {
@@ -21,7 +21,7 @@ pub(super) fn begin_record(ctx: &mut ServerCtx<'_>) -> Option<u64> {
     })
 }
 
-/// Records a command if it has changed something. `changes` is the number of changes before the command,
+/// Propagates a command if it has changed something. `changes` is the number of changes before the command,
 /// `db` the database that was selected then.
 #[inline(never)]
 pub(crate) fn end_record(
@@ -58,8 +58,8 @@ pub(crate) fn end_record(
     }
 }
 
-/// Chooses how to record a command that replicas or readers of the log may not know. For a command newer than Redis
-/// 7.0, it records the values of its keys, unless the handler has recorded older commands in its place.
+/// Chooses how to propagate a command that replicas or readers of the AOF may not know. For a command newer than Redis
+/// 7.0, it propagates the values of its keys, unless the handler has propagated older commands in its place.
 #[cold]
 fn choose_record(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     let row = ctx.commands.row(command);
@@ -105,7 +105,7 @@ pub(super) fn expire_elements_before(ctx: &mut ServerCtx<'_>, command: CommandId
     }
 }
 
-/// Appends the changes recorded so far to the append-only file and the replication backlog.
+/// Appends the changes propagated so far to the append-only file and the replication backlog.
 pub(crate) fn flush_propagation(ctx: &mut ServerCtx<'_>) {
     flush_units(
         ctx.propagation,
@@ -115,7 +115,7 @@ pub(crate) fn flush_propagation(ctx: &mut ServerCtx<'_>) {
     );
 }
 
-/// Switches the recording of changes on if the append-only file, replicas or other servers need them, and
+/// Switches the propagation of changes on if the append-only file, replicas or other servers need them, and
 /// otherwise off.
 pub(crate) fn update_recording(ctx: &mut ServerCtx<'_>) {
     let is_wanted = ctx.server.persistence.keeps_log() || ctx.server.replication.has_active_link();

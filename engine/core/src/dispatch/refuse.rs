@@ -1,4 +1,4 @@
-//! Refuses a client's request: sends the error, and marks or aborts the client's transaction.
+//! Rejects a client's request (`rejectCommand` in Redis): sends the error, and marks or aborts the client's transaction.
 
 use super::Flow;
 use super::checks::slots::is_redirection;

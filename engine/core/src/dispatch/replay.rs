@@ -1,4 +1,4 @@
-//! Runs recorded changes: those of the primary, of the append-only log, and of a node that gives its hash slots away.
+//! Replays propagated changes: those of the primary, of the AOF, and of the source of a slot migration.
 
 use super::Dispatcher;
 use super::checks::{Source, admit};
@@ -13,10 +13,10 @@ use dovetail_resp::Args;
 
 /// Replayed commands write their replies to a scratch buffer, which is freed if it grows larger than this.
 const REPLY_BYTES_MAX: usize = 16 << 10;
-/// Log lines show at most this many bytes of a word.
+/// Log lines show at most this many bytes of an argument.
 const WORD_LOGGED_MAX: usize = 64;
 
-/// Why a recorded change was not made.
+/// Why a propagated change was not made.
 #[derive(Debug)]
 pub(crate) enum ReplayError {
     /// This server does not run such a command.
@@ -68,7 +68,7 @@ fn blaming_store(
     }))
 }
 
-/// Runs a command of the log. Skips statistics, recording and effects, which were done when it first ran.
+/// Runs a command of the AOF. Skips statistics, propagation and effects, which were done when it first ran.
 pub(crate) fn replay_logged(
     dispatcher: &mut Dispatcher<'_>,
     command: CommandId,
@@ -98,7 +98,7 @@ fn run_logged(
             _ => ReplayError::Failed(error),
         });
     let mut has_script_failed = false;
-    // Redis 6 and older record a script itself, not its changes.
+    // Redis 6 and older propagate a script itself, not its changes.
     if ctx.server.effects.run_script {
         let begun = ctx.measured_ns;
         match dispatcher.run_script(command, args, begun) {
@@ -133,14 +133,14 @@ fn discard_reply(ctx: &mut ServerCtx<'_>, has_failed: bool) -> Result<(), Replay
     Err(ReplayError::Failed(CmdError::Bytes(line.into())))
 }
 
-/// A word of a recorded command, for a log line.
+/// An argument of a propagated command, for a log line.
 pub(crate) fn shown(word: &[u8]) -> String {
     word[..word.len().min(WORD_LOGGED_MAX)]
         .escape_ascii()
         .to_string()
 }
 
-/// Looks up a request's command. Clients must use the configured name; the primary and the log may use any name.
+/// Looks up a request's command. Clients must use the configured name; the primary and the AOF may use any name.
 pub(crate) fn find_command(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<CommandId, LookupError> {
     if ctx.replays_records() {
         ctx.commands.resolve_record(args)

@@ -1,4 +1,4 @@
-//! Handles one request of a client: refuses, postpones, queues or runs it.
+//! Handles one request of a client (`processCommand` in Redis): refuses, postpones, queues or runs it.
 //!
 //! If neither the connection nor the server is in a special mode, one test of flags skips nearly all checks.
 

@@ -1,4 +1,4 @@
-//! Responds to visitors that request a document over HTTP, one at a time.
+//! Responds to the HTTP clients of `metrics-port`, one request at a time.
 
 use super::endpoint::{Content, HttpEndpoint};
 use super::request::Request;
@@ -9,7 +9,7 @@ use dovetail_base::{ConnId, Micros};
 use dovetail_resp::ReplyBuf;
 use dovetail_seam::poller::{Event, SocketInfo};
 
-/// The visitors of `metrics-port`.
+/// The HTTP clients of `metrics-port`.
 #[derive(Debug)]
 pub(crate) struct HttpClients {
     http: HttpServer,
@@ -17,7 +17,7 @@ pub(crate) struct HttpClients {
 }
 
 impl HttpClients {
-    /// Creates the state for serving `documents`, with no visitors yet.
+    /// Creates the state for serving `documents`, with no HTTP clients yet.
     pub(crate) fn new(documents: &'static [HttpEndpoint]) -> Self {
         Self {
             http: HttpServer::default(),
@@ -40,7 +40,7 @@ impl HttpClients {
         );
     }
 
-    /// Handles an event, if it concerns a visitor.
+    /// Handles an event, if it concerns an HTTP client.
     pub(crate) fn on_event(&mut self, server: &mut ServerState, event: &Event<'_>) {
         let (http, now) = (&mut self.http, server.now.monotonic);
         match *event {
@@ -55,7 +55,7 @@ impl HttpClients {
         }
     }
 
-    /// Gives the responses of this turn to the poller.
+    /// Gives the responses of this iteration to the poller.
     pub(crate) fn send_responses(
         &mut self,
         server: &mut ServerState,
@@ -74,7 +74,7 @@ impl HttpClients {
         self.http.check();
     }
 
-    /// Responds to the next visitor, and disconnects those that take too long.
+    /// Responds to the next HTTP client, and disconnects those that take too long.
     pub(crate) fn turn(&mut self, server: &mut ServerState) {
         let now = server.now;
 

@@ -1,12 +1,12 @@
-//! Documents about the server, which `metrics-port` offers over HTTP.
+//! The HTTP endpoints that `metrics-port` offers.
 
 use crate::ctx::ServerCtx;
 use bytes::Bytes;
 
-/// A document that HTTP clients can request on `metrics-port`.
+/// An endpoint that HTTP clients can request on `metrics-port`.
 #[derive(Clone, Copy, Debug)]
 pub struct HttpEndpoint {
-    /// The path of the document: `/metrics`.
+    /// The path of the endpoint: `/metrics`.
     pub path: &'static str,
     /// The media type of the document: `text/plain; charset=utf-8`.
     pub media_type: &'static str,

@@ -9,12 +9,12 @@ pub(super) const HEAD_BYTES_MAX: usize = 8 << 10;
 /// The maximum number of headers of a request.
 const HEADERS_MAX: usize = 64;
 
-/// A request for a document.
+/// A request for an endpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Request {
     /// The path without the query: `/metrics`.
     pub(super) path: String,
-    /// The name of the server that the visitor wants to reach, without a port. HTTP/1.0 may leave it out.
+    /// The name of the server that the HTTP client wants to reach, without a port. HTTP/1.0 may leave it out.
     pub(super) host: String,
     /// GET wants the document, HEAD only its headers.
     pub(super) wants_body: bool,

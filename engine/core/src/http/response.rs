@@ -45,7 +45,7 @@ const HEADERS: &str = "Cache-Control: no-store\r\n\
     Referrer-Policy: no-referrer\r\n\
     X-Content-Type-Options: nosniff\r\n";
 
-/// A response to a visitor.
+/// A response to an HTTP client.
 #[derive(Clone, Debug)]
 pub(crate) struct Response {
     pub(super) status: Status,

@@ -1,8 +1,8 @@
-//! HTTP for programs that watch the server: the connections, their limits, and the requests that wait.
+//! The HTTP server for monitoring: the connections, their limits, and the requests that wait.
 //!
-//! Shape: a visitor sends a request, which waits in a queue until [`HttpServer::next_request`] returns it. A
+//! Shape: an HTTP client sends a request, which waits in a queue until [`HttpServer::next_request`] returns it. A
 //! connection has one request at a time; the next one is read when the response has been sent.
-//! Invariant: visitors cannot hold up the clients of the server, whatever they send. There are limits on the number
+//! Invariant: HTTP clients cannot hold up the RESP clients, whatever they send. There are limits on the number
 //! of connections, on the bytes of a request, on the time for each step, and on the share of time that responses
 //! take.
 
@@ -16,15 +16,15 @@ use dovetail_seam::poller::{Close, Reading};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The maximum number of HTTP connections. To accept another, the server closes one that it has refused, or else the
-/// longest idle one. They use reserved file descriptors, so visitors take none from clients.
+/// longest idle one. They use reserved file descriptors, so HTTP clients take none from RESP clients.
 const CONNECTIONS_MAX: usize = 16;
-/// The time that a visitor has to send a whole request.
+/// The time that an HTTP client has to send a whole request.
 const REQUEST_TIME: Micros = Micros::from_secs(10);
-/// The time that a visitor has to read a whole response.
+/// The time that an HTTP client has to read a whole response.
 const RESPONSE_TIME: Micros = Micros::from_secs(30);
 /// How long a connection may stay open between two requests. Prometheus sends one each minute.
 const IDLE_TIME: Micros = Micros::from_secs(150);
-/// How long a refused visitor has to read the reason. If the server closed the connection at once, the system would
+/// How long a refused HTTP client has to read the reason. If the server closed the connection at once, the system would
 /// drop the response, because there is unread input.
 const REFUSAL_TIME: Micros = Micros::from_secs(1);
 /// The least time between two responses.
@@ -53,14 +53,14 @@ struct Connection {
     input: Vec<u8>,
     /// Bytes of responses that the poller could not send yet.
     unsent: usize,
-    /// The visitor has closed its sending side of the connection.
+    /// The HTTP client has closed its sending side of the connection.
     has_finished: bool,
     /// The connection is closed at this time.
     deadline: Micros,
     last_active: Micros,
 }
 
-/// All connections of visitors.
+/// All connections of HTTP clients.
 #[derive(Debug, Default)]
 pub(crate) struct HttpServer {
     connections: BTreeMap<ConnId, Connection>,
@@ -68,13 +68,13 @@ pub(crate) struct HttpServer {
     queue: VecDeque<(ConnId, Result<Request, Status>)>,
     /// When the next request may get its response.
     next_response: Micros,
-    /// The responses of this turn.
+    /// The responses of this iteration.
     output: Vec<(ConnId, ReplyBuf)>,
 }
 
 /// Handlers for the events of the poller.
 impl HttpServer {
-    /// Handles a new connection of a visitor.
+    /// Handles a new connection of an HTTP client.
     pub(crate) fn on_accepted(
         &mut self,
         now: Micros,
@@ -108,7 +108,7 @@ impl HttpServer {
         self.connections.contains_key(&conn)
     }
 
-    /// Handles bytes received from a visitor.
+    /// Handles bytes received from an HTTP client.
     pub(crate) fn on_received(&mut self, now: Micros, conn: ConnId, bytes: &[u8]) {
         let Some(connection) = self.connections.get_mut(&conn) else {
             return;
@@ -129,7 +129,7 @@ impl HttpServer {
         }
     }
 
-    /// Handles the end of a visitor's input. The visitor may still wait for a response.
+    /// Handles the end of an HTTP client's input. The HTTP client may still wait for a response.
     pub(crate) fn on_finished(&mut self, now: Micros, conn: ConnId, actions: &mut Vec<Action>) {
         if let Some(connection) = self.connections.get_mut(&conn) {
             connection.has_finished = true;
@@ -192,9 +192,9 @@ impl HttpServer {
     }
 }
 
-/// The work of each turn.
+/// The work of each iteration.
 impl HttpServer {
-    /// When the HTTP server next has work, unless a visitor sends something first.
+    /// When the HTTP server next has work, unless an HTTP client sends something first.
     pub(crate) fn due(&self) -> Micros {
         let deadlines = self.connections.values().map(|it| it.deadline);
         let response = (!self.queue.is_empty()).then_some(self.next_response);
@@ -267,7 +267,7 @@ impl HttpServer {
         self.output.push((conn, output));
     }
 
-    /// Gives the responses of this turn to the poller. Returns how many bytes they have.
+    /// Gives the responses of this iteration to the poller. Returns how many bytes they have.
     pub(crate) fn send_output(
         &mut self,
         now: Micros,

@@ -55,7 +55,7 @@ pub(crate) struct Usage {
     /// Connections between the nodes of a cluster, and their buffers.
     pub(super) links: u64,
     /// Memory in use for a short time, which does not count towards `maxmemory`: see
-    /// [`ServerCtx::transient_memory`].
+    /// `Ctx::transient_memory`.
     pub(super) transient: u64,
     /// The buffers of the append-only file; they are part of `transient`.
     pub(super) log: u64,
@@ -78,7 +78,7 @@ pub(crate) struct Usage {
     keys: u64,
     /// The unused space in the memory pages that the keyspace has allocated.
     idle: u64,
-    /// Figures of the allocator: allocated, active, resident, muzzy.
+    /// Metrics of the allocator: allocated, active, resident, muzzy.
     pub(super) allocator: [u64; 4],
 }
 
@@ -296,7 +296,7 @@ struct Figures<'a, 'r> {
 }
 
 impl<'r> Figures<'_, 'r> {
-    /// Writes the name of the next figure. The caller writes its value.
+    /// Writes the name of the next metric. The caller writes its value.
     fn field(&mut self, name: &str) -> &mut Reply<'r> {
         debug_assert!(
             self.names.iter().all(|known| known != name),

@@ -1,4 +1,4 @@
-//! Active defragmentation: returns the memory that removed and resized values have left in partly used pages.
+//! Active defragmentation (`activeDefragCycle` in Redis): returns the memory that is left unused in partly filled pages.
 //!
 //! Shape: the periodic work compares the idle memory of the databases with `active-defrag-ignore-bytes` and
 //! `active-defrag-threshold-lower`. Above both, a pass begins: one database after the other is compacted in
@@ -13,9 +13,9 @@ use crate::stats::Job;
 use dovetail_base::{DbIndex, Micros};
 use dovetail_config::Memory;
 
-/// The work between two readings of the stopwatch, in steps of `Store::compact`. About 20 us.
+/// The work between two readings of the monotonic clock, in steps of `Store::compact`. About 20 us.
 const STEPS_PER_BATCH: u32 = 4096;
-/// The maximum number of batches of compaction steps in one turn.
+/// The maximum number of batches of compaction steps in one iteration.
 const BATCHES_MAX: u32 = 32;
 /// The pause after a pass that has freed little memory. It ends early if the idle memory grows noticeably.
 const PAUSE_AFTER_FAILURE: Micros = Micros::from_secs(60);
@@ -43,7 +43,7 @@ struct Pass {
     db: DbIndex,
     /// The percentage of CPU time that this pass may use.
     cpu_percent: u32,
-    /// Set while each turn has a slice; see [`URGENT_PERCENT`].
+    /// Set while each iteration has a slice; see [`URGENT_PERCENT`].
     is_urgent: bool,
     /// The idle memory at the beginning, in bytes.
     idle_before: u64,

@@ -1,4 +1,4 @@
-//! Frees deleted values in small steps, and returns empty pages to the system.
+//! Lazy freeing (lazyfree): frees deleted values in small steps, and returns empty pages to the system.
 
 use crate::server_state::ServerState;
 use dovetail_dataset::keyspace::Keyspace;
@@ -6,9 +6,9 @@ use dovetail_seam::host::Host;
 
 /// A deleted value with more allocations than this is freed by a background thread, not by the event loop.
 const FREED_ON_LOOP_PIECES_MAX: usize = 4096;
-/// How many allocations of deleted values are freed in a turn.
+/// How many allocations of deleted values are freed in an iteration.
 const FREE_PER_TURN: u32 = 512;
-/// Bytes of empty pages that are returned to the system in a turn.
+/// Bytes of empty pages that are returned to the system in an iteration.
 const RETURNED_BYTES_PER_TURN: usize = 128 << 10;
 
 /// Frees some deleted values, and returns some empty pages to the system.

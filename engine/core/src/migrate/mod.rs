@@ -2,8 +2,8 @@
 //!
 //! Shape: there is one migration at a time. The target server replies to AUTH and SELECT, then it gets one
 //! RESTORE per key. A key is serialized only after the ones before it were sent, so that at most one large
-//! value is in memory twice; such a value is serialized in parts, one in each turn. At the end the accepted
-//! keys are removed, in one transaction for the log. The connection stays open for the next migration; see
+//! value is in memory twice; such a value is serialized in parts, one in each iteration. At the end the accepted
+//! keys are removed, in one transaction for the AOF. The connection stays open for the next migration; see
 //! `outbound::idle`.
 //! Invariant: during a migration nothing else changes the dataset: writing commands wait, and expired keys
 //! are kept.
@@ -84,7 +84,7 @@ struct Migrating {
     fetched: usize,
     /// The error for a cold value that cannot be read. Its key and all later ones stay here.
     unreadable: Option<CmdError>,
-    /// The part of the current key's payload that is serialized so far, if the value takes several turns.
+    /// The part of the current key's payload that is serialized so far, if the value takes several iterations.
     dump: Option<PartialDump>,
     /// Serialized data that was not given to the poller yet.
     outgoing: VecDeque<Bytes>,
@@ -97,7 +97,7 @@ struct Migrating {
     refusal: Option<Vec<u8>>,
     /// The error for the client, if the connection has failed.
     lost: Option<&'static str>,
-    /// When the migration times out; `None` if the timeout starts again in the next turn.
+    /// When the migration times out; `None` if the timeout starts again in the next iteration.
     deadline: Option<Micros>,
 }
 
@@ -240,7 +240,7 @@ pub(crate) struct Migrator {
 }
 
 impl Migrator {
-    /// Begins the migration that a client has asked for in this turn.
+    /// Begins the migration that a client has asked for in this iteration.
     fn begin_ordered(&mut self, server: &mut ServerState) {
         let Some((asked, conn)) = server.pending.migration.take() else {
             return;
@@ -364,7 +364,7 @@ impl Migrator {
         if may_send(server, &migrating) && migrating.lost.is_none() {
             send_keys(server, &mut migrating);
             // Serializing a large value takes time, which must not count for the target's timeout: start it
-            // in the next turn.
+            // in the next iteration.
             migrating.deadline = None;
         }
         if !migrating.is_over() {
@@ -386,7 +386,7 @@ impl Migrator {
         }
     }
 
-    /// Removes the keys that the target has accepted. Returns the offset at which the recorded removals end.
+    /// Removes the keys that the target has accepted. Returns the offset at which the propagated removals end.
     fn end_migration(&mut self, server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
         let (ticket, asked) = (migrating.ticket, &migrating.asked);
         if migrating.leaves_clean_connection() && server.outbound.is_open(ticket) {
@@ -408,8 +408,8 @@ impl Migrator {
     }
 }
 
-/// Removes the keys that the target has accepted, like one DEL, and records that as one transaction. Returns
-/// the offset where that ends, or `None` if nothing is recorded.
+/// Removes the keys that the target has accepted, like one DEL, and propagates that as one transaction. Returns
+/// the offset where that ends, or `None` if nothing is propagated.
 fn remove_migrated(server: &mut ServerState, migrating: &Migrating) -> Option<u64> {
     debug_assert!(
         server.clients.are_writes_paused(),
@@ -467,7 +467,7 @@ fn send_keys(server: &mut ServerState, migrating: &mut Migrating) {
     }
 }
 
-/// Serializes the next key that still exists. Returns false if there is none, or if it needs another turn.
+/// Serializes the next key that still exists. Returns false if there is none, or if it needs another iteration.
 fn dump_next(server: &mut ServerState, migrating: &mut Migrating) -> bool {
     let asked = &migrating.asked;
     let compression = if server.config.persistence.rdbcompression {

@@ -1,5 +1,5 @@
-//! Connections that a part has finished using. They stay open for some seconds, because the next request for the same
-//! server often follows soon.
+//! The pool of idle outbound connections, which a feature has finished using. They stay open for some seconds, because the
+//! next request for the same server often follows soon.
 
 use super::{ConnectionEvent, close_connection};
 use crate::NEVER;

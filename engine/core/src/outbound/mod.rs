@@ -1,4 +1,4 @@
-//! The connections that the engine opens to other servers, for replication, MIGRATE, moves of hash slots and inquiries.
+//! Outbound connections, which the engine opens to other servers for replication, MIGRATE, slot migration and fanout.
 //!
 //! Invariant: `Ended` is the last event of a connection. A connection that the engine itself has closed
 //! has no further events, not even `Ended`.
@@ -19,14 +19,14 @@ use dovetail_seam::poller::{Close, Endpoint, Event, Reading};
 use proof::{Proof, after_proof};
 use std::net::SocketAddr;
 
-/// The purpose of a connection, which decides the part that gets its events.
+/// The purpose of a connection, which decides the feature that gets its events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
     /// MIGRATE.
     Migration,
     /// Replication from this server's primary.
     Primary,
-    /// A move of hash slots. The connection leads to the target, or to the owner that this node asks for its slots.
+    /// A slot migration. The connection leads to the target, or to the owner that this node asks for its slots.
     SlotMove,
     /// The requests of handlers to another node.
     Fanout,
@@ -61,7 +61,7 @@ pub(crate) enum ConnectionEvent<'a> {
     Ended(Option<String>),
 }
 
-/// Translates an event of the poller, if it concerns an outbound connection and the part that has opened it needs
+/// Translates an event of the poller, if it concerns an outbound connection and the feature that has opened it needs
 /// the event.
 pub(crate) fn outbound_event<'a>(
     server: &mut ServerState,

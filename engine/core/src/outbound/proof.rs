@@ -1,7 +1,7 @@
-//! Makes another node prove that it knows `masterauth`, before anything else is sent to it (decision 0031).
+//! Node authentication: another node must prove that it knows `masterauth`, before anything else is sent to it (decision 0031).
 //!
 //! Shape: the address of a node comes from the bus, where anybody can claim anything. So the connection is held back
-//! from the part that has opened it, until the node has answered NODEAUTH.
+//! from the feature that has opened it, until the node has answered NODEAUTH.
 
 use super::{ConnectionEvent, close_connection, send_bytes};
 use crate::server_state::ServerState;
@@ -124,7 +124,7 @@ impl Proof {
     }
 }
 
-/// The event that the part gets for `event`. While a proof is owed, it gets none; then `Open` or `Ended`.
+/// The event that the feature gets for `event`. While a proof is owed, it gets none; then `Open` or `Ended`.
 pub(super) fn after_proof<'a>(
     server: &mut ServerState,
     ticket: ConnectTicket,

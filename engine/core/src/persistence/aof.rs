@@ -1,4 +1,5 @@
-//! Passes each turn's changes to the append-only log, and switches the persistence backend for CONFIG SET.
+//! Flushes each iteration's changes to the AOF (group commit; `flushAppendOnlyFile` in Redis), and switches the backend for
+//! CONFIG SET.
 
 use super::bgsave::{save_context, start_save};
 use crate::NEVER;
@@ -14,7 +15,7 @@ use dovetail_config::{BackendName, Changes, Config};
 use dovetail_seam::log_event;
 use dovetail_seam::persistence::SaveKind;
 
-/// Passes the changes of this turn to the log and to the stream for replicas, and lets the log write.
+/// Passes the changes of this iteration to the AOF and to the stream for replicas, and lets the AOF write.
 pub(crate) fn write_log(server: &mut ServerState) {
     let now = server.now;
     if server.is_loading() {
@@ -73,7 +74,7 @@ fn report_log_write(server: &mut ServerState, micros: u64, was_syncing: bool) {
 /// `changes` of that command.
 pub(crate) fn switch_log(ctx: &mut ServerCtx<'_>, changes: Changes) {
     if ctx.session().flags.intersects(SessionFlags::EXECUTING) {
-        // The log must not begin inside a transaction: turn it on or off at the end of the turn.
+        // The AOF must not begin inside a transaction: turn it on or off at the end of the iteration.
         ctx.server.persistence.switch_scheduled = true;
         if ctx.config.persistence.appendonly && !ctx.server.persistence.keeps_log() {
             let line = "AOF was enabled during a transaction. An AOF background was scheduled to start \
@@ -109,7 +110,7 @@ pub(crate) fn switch_log(ctx: &mut ServerCtx<'_>, changes: Changes) {
     reply_with_error(ctx, &CmdError::text(text));
 }
 
-/// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.
+/// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.
 pub(crate) fn restart_log(ctx: &mut ServerCtx<'_>) {
     if !ctx.server.persistence.keeps_log() {
         return;
@@ -142,7 +143,7 @@ fn try_switch(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
         && let Err(why) = begin_backend(ctx)
     {
         ctx.server.persistence.restore_selection(ctx.config);
-        // A log whose base file could not be begun cannot be loaded: go back.
+        // An AOF whose base file could not be begun cannot be loaded: go back.
         if ctx.server.persistence.needs_switch(ctx.config) {
             let end = ctx.propagation.end_offset();
             if let Err(error) = ctx.server.persistence.switch(ctx.now, end, ctx.config) {
@@ -157,14 +158,14 @@ fn try_switch(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     Ok(())
 }
 
-/// Puts the selected backend to use, and begins or schedules the base file of its log.
+/// Puts the selected backend to use, and begins or schedules the base file of its AOF.
 fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     let is_on = ctx.config.persistence.appendonly;
     if ctx.server.persistence.load.is_some() {
         return Err("the dataset is being loaded".to_owned());
     }
     flush_propagation(ctx);
-    // A running AOF rewrite belongs to the old log: it would become that log's base file.
+    // A running AOF rewrite belongs to the old AOF: it would become that AOF's base file.
     let (persistence, mut context) = save_context(ctx);
     persistence.kill_rewrite(&mut context);
     let (now, end) = (ctx.now, ctx.propagation.end_offset());
@@ -198,7 +199,7 @@ fn begin_backend(ctx: &mut ServerCtx<'_>) -> Result<(), String> {
     start_save(ctx, SaveKind::Base)
 }
 
-/// Switches the backend at the end of a turn: CONFIG SET ran inside a transaction, or the dataset was loaded from
+/// Switches the backend at the end of an iteration: CONFIG SET ran inside a transaction, or the dataset was loaded from
 /// another backend than the configured one.
 pub(crate) fn run_scheduled_log_switch(server: &mut ServerState) {
     if std::mem::take(&mut server.persistence.switch_scheduled) {

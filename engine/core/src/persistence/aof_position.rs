@@ -1,8 +1,8 @@
 //! Stores the replication position at which the append-only file ends, so that a restart needs no full resync.
 //!
-//! Shape: one line in a file beside the log, written at shutdown and removed at the next start. The line also has
-//! the name of the log's last file and the length of all files, so it is ignored if another server or an operator
-//! has changed the log meanwhile.
+//! Shape: one line in a file beside the AOF, written at shutdown and removed at the next start. The line also has
+//! the name of the AOF's last file and the length of all files, so it is ignored if another server or an operator
+//! has changed the AOF meanwhile.
 
 use crate::replication::{Ancestors, ReplicationId, StreamPosition};
 use dovetail_base::DbIndex;
@@ -17,8 +17,8 @@ pub(crate) const STORED_OFFSET_LIMIT: u64 = 1 << 62;
 /// An upper bound for the line of the position file, even with all earlier replication IDs and a 255-byte file name.
 const LINE_BYTES_MAX: usize = 1024;
 
-/// Returns the path of the file that stores the log's replication position, and the text that ties that file to this
-/// log: total size and last file name. `None` if `log` is not an append-only file.
+/// Returns the path of the file that stores the AOF's replication position, and the text that ties that file to this
+/// AOF: total size and last file name. `None` if `log` is not an append-only file.
 fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     let last = log.last().filter(|last| last.role != FileRole::Snapshot)?;
     let name = format!("{}.position", config.persistence.appendfilename.to_text());
@@ -27,7 +27,7 @@ fn describe(log: &[StoredFile], config: &Config) -> Option<(PathBuf, String)> {
     Some((last.path.with_file_name(name), end))
 }
 
-/// Writes the position file, which says that the closed log ends at `position`. A power failure may lose that
+/// Writes the position file, which says that the closed AOF ends at `position`. A power failure may lose that
 /// file.
 pub(super) fn write(
     disk: &mut dyn Disk,
@@ -47,8 +47,8 @@ pub(super) fn write(
     Ok(written.map(drop)?)
 }
 
-/// Reads from the position file the replication position at which this log ends, if there is one. Removes that
-/// file, because the log will grow again.
+/// Reads from the position file the replication position at which this AOF ends, if there is one. Removes that
+/// file, because the AOF will grow again.
 pub(super) fn take(
     disk: &mut dyn Disk,
     log: &[StoredFile],

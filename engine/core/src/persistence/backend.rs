@@ -1,7 +1,7 @@
 //! Selects the persistence backend (`persistence-backend`, `appendonly`), and switches to another one at run time.
 //!
-//! A switch between two backends that keep a log loses nothing: both get all changes until the new one has its base
-//! file. The *marker*, a file in `dir`, names the backend whose log is complete. A restart loads that log, whatever the
+//! A switch between two backends that keep an AOF loses nothing: both get all changes until the new one has its base
+//! file. The *marker*, a file in `dir`, names the backend whose AOF is complete. A restart loads that AOF, whatever the
 //! configuration says, and then switches to the configured backend. Without such a switch there is no marker.
 
 use super::resume::{NO_SUCH_FILE, with_file};
@@ -39,17 +39,17 @@ impl Selection {
     }
 }
 
-/// A switch from one log to another, until the new one has its base file.
+/// A switch from one AOF to another, until the new one has its base file.
 #[derive(Debug)]
 pub(super) struct Transition {
-    /// The backend that the marker names. `None` if its log is incomplete, so that writing it is of no use.
+    /// The backend that the marker names. `None` if its AOF is incomplete, so that writing it is of no use.
     pub(super) old: Option<Box<dyn Persistence>>,
     /// The snapshot that `old` has seen begin. Only the new backend learns of its end.
     snapshot: Option<Save>,
     marker: Marker,
 }
 
-/// The file that names the backend with the complete log.
+/// The file that names the backend with the complete AOF.
 #[derive(Debug)]
 struct Marker {
     dir: PathBuf,
@@ -237,8 +237,8 @@ impl PersistenceState {
         self.apply(config);
     }
 
-    /// Switches to the backend that `config` selects. `offset` is the current offset of the recorded changes. Returns
-    /// the error of closing the old backend, if its log may lack changes.
+    /// Switches to the backend that `config` selects. `offset` is the current offset of the propagated changes. Returns
+    /// the error of closing the old backend, if its AOF may lack changes.
     ///
     /// # Errors
     /// When the new files cannot be created. The old backend stays in use.
@@ -281,7 +281,7 @@ impl PersistenceState {
         let marked = if keeps_old {
             marker.write(&mut *self.disk.borrow_mut(), self.name())
         } else if next.keeps_log() && !was_logging {
-            // An earlier log may have left a marker.
+            // An earlier AOF may have left a marker.
             marker.remove(&mut *self.disk.borrow_mut())
         } else {
             Ok(())
@@ -293,7 +293,7 @@ impl PersistenceState {
         if !next.keeps_log() {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
-            // No log has the data any more, and the new backend may have none of them.
+            // No AOF has the data any more, and the new backend may have none of them.
             self.snapshot_scheduled |= config.persistence.backend != BackendName::AUTO;
             self.install(next, now, config);
             return Ok(lost.or(lost_by_old));
@@ -310,10 +310,10 @@ impl PersistenceState {
         Ok(lost)
     }
 
-    /// Begins a new log after a full resync: the old one belongs to the dataset that was replaced.
+    /// Begins a new AOF after a full resync: the old one belongs to the dataset that was replaced.
     ///
     /// # Errors
-    /// When the new files cannot be created. The old log stays in use.
+    /// When the new files cannot be created. The old AOF stays in use.
     pub(crate) fn restart_log(
         &mut self,
         now: Now,
@@ -379,7 +379,7 @@ impl PersistenceState {
         old.map_or(Ok(()), |mut old| old.close(now))
     }
 
-    /// Ends the transition if the new log is complete, as its `progress` says. Until then, replies wait for both logs.
+    /// Ends the transition if the new AOF is complete, as its `progress` says. Until then, replies wait for both AOFs.
     #[cold]
     pub(super) fn advance_transition(&mut self, now: Now, progress: &mut Progress) {
         let Some(transition) = &mut self.transition else {

@@ -1,4 +1,4 @@
-//! Starts background saves, and chooses who writes them: a child process, or the event loop in slices.
+//! Starts background saves, and chooses who writes them: a forked child, or the event loop in time slices.
 
 use super::caches::Caches;
 use super::forkless::Slices;
@@ -22,7 +22,7 @@ use std::rc::Rc;
 const ONE_CORE_PERCENT: u64 = 100;
 
 impl SaveContext<'_> {
-    /// A reason not to fork: too little free memory, or no second processor core. `None` if no reason is known.
+    /// A reason not to fork: too little free memory, or no second CPU core. `None` if no reason is known.
     fn obstacle_to_fork(&mut self) -> Option<String> {
         let stats = self.host.process_stats();
         let (needed, all) = (stats.used_memory, stats.available_memory);
@@ -45,8 +45,8 @@ impl SaveContext<'_> {
 }
 
 impl PersistenceState {
-    /// Starts to write a snapshot or a base file. For [`SaveKind::Base`] the caller must have passed all recorded changes to
-    /// [`Self::append`], and the next recorded change must begin with SELECT.
+    /// Starts to write a snapshot or a base file. For [`SaveKind::Base`] the caller must have passed all propagated changes to
+    /// [`Self::append`], and the next propagated change must begin with SELECT.
     ///
     /// # Errors
     /// Why that is not possible. The error is also logged.
@@ -77,7 +77,7 @@ impl PersistenceState {
             }
         }
         // Starting the save may have revealed a write error of the append-only file. Refuse writes at once, even in
-        // this turn.
+        // this iteration.
         if let Some((event, line)) = self.advance(context.now, context.config) {
             context.log(event, &line);
         }
@@ -289,7 +289,7 @@ fn fork(
         };
         match save.purpose {
             // The child finishes a snapshot even if the server is killed, because the next start needs it. It does
-            // not finish an AOF base file: only the server could add that file to the log.
+            // not finish an AOF base file: only the server could add that file to the AOF.
             SaveKind::Snapshot => reporter.outlive_parent(),
             SaveKind::Base => reporter.begin_rewrite(),
         }

@@ -1,4 +1,4 @@
-//! Begins and ends the saves of the dataset: snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
+//! BGSAVE and BGREWRITEAOF: begins and ends RDB snapshots and AOF rewrites. `persistence::write_dataset` writes the files.
 
 use super::save::{FinishedSave, SaveContext};
 use super::state::{PersistenceState, RunningSave};
@@ -16,7 +16,7 @@ const SLICE_NANOS: u64 = 200_000;
 /// The maximum number of steps of a slice, each with a few keys.
 const STEPS_MAX: u32 = 1024;
 
-/// Starts to write a snapshot, or a new base file for the append-only log, in the background.
+/// Starts to write a snapshot, or a new base file for the AOF, in the background.
 ///
 /// # Errors
 /// Why that was not possible; it was logged.

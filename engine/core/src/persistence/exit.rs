@@ -1,4 +1,4 @@
-//! Stores the dataset before the process ends.
+//! Saves the dataset at shutdown, before the process ends.
 
 use super::bgsave::{cancel_running_save, save_context};
 use crate::ctx::ServerCtx;
@@ -7,7 +7,7 @@ use crate::server_state::ServerState;
 use dovetail_config::ShutdownOptions;
 use dovetail_seam::log_event::{self, LogLevel};
 
-/// Saves the dataset if needed and closes the log, before the process ends.
+/// Saves the dataset if needed and closes the AOF, before the process ends.
 ///
 /// # Errors
 /// If changes would be lost. The reason was logged, and the server continues.
@@ -36,7 +36,7 @@ pub(crate) fn prepare_shutdown(
         let has_snapshot = save_before_shutdown(ctx, options)?;
         let has_log = close_log(ctx, options)?;
         let is_stored = has_log || (has_snapshot && !ctx.server.persistence.keeps_log());
-        // The log lacks the changes of a suspended script.
+        // The AOF lacks the changes of a suspended script.
         let is_stored = is_stored
             && ctx.server.scripts.busy.is_none()
             && !ctx.server.persistence.is_debug_child();
@@ -47,7 +47,7 @@ pub(crate) fn prepare_shutdown(
     Ok(())
 }
 
-/// Keeps the cold values for the next start, if the stored snapshot or log has all changes. It is the last work of the
+/// Keeps the cold values for the next start, if the stored snapshot or AOF has all changes. It is the last work of the
 /// process.
 pub(crate) fn keep_cold_values(server: &mut ServerState) {
     if server.keyspace.tier().is_none() || server.keyspace.cold_counts().cold == 0 {
@@ -113,7 +113,7 @@ fn save_before_shutdown(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Re
     done
 }
 
-/// Closes the log, if there is one. Returns whether it has all changes.
+/// Closes the AOF, if there is one. Returns whether it has all changes.
 fn close_log(ctx: &mut ServerCtx<'_>, options: ShutdownOptions) -> Result<bool, ()> {
     if !ctx.server.persistence.keeps_log() {
         return Ok(false);

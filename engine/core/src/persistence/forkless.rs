@@ -1,4 +1,4 @@
-//! A snapshot that the event loop itself writes, in slices between the requests of clients.
+//! A forkless snapshot, which the event loop itself writes in time slices between the requests of clients.
 //!
 //! Shape: [`Slices`] captures the dataset as it is when it begins ([`Keyspace::begin_capture`]), and encodes the
 //! records in the order of their capture. The bytes go to a file, which a disk thread writes, or to replicas. A long
@@ -38,7 +38,7 @@ struct Encoded {
     rest: RawData,
     /// The database of the last record.
     db: Option<DbIndex>,
-    /// How many keys each database has, and how many of them have a deadline.
+    /// How many keys each database has, and how many of them have an expire time.
     sizes: Vec<(u64, u64)>,
     usage_of: Box<dyn Fn(Entry<'_>) -> Option<Usage>>,
     /// The writer of a long value that is partly encoded, and where its next part begins.

@@ -67,7 +67,7 @@ fn rewrites(view: &View<'_, '_>, out: &mut InfoFields) {
     let is_rewriting = persistence.is_rewriting();
     out.put("aof_enabled", u8::from(persistence.keeps_log()));
     out.put("aof_rewrite_in_progress", u8::from(is_rewriting));
-    // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the turn.
+    // Enabling `appendonly` inside a transaction also schedules a rewrite, which begins at the end of the iteration.
     let is_scheduled = persistence.rewrite_scheduled || persistence.switch_scheduled;
     out.put("aof_rewrite_scheduled", u8::from(is_scheduled));
     out.put("aof_last_rewrite_time_sec", seconds(record.last_secs));

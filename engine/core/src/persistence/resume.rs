@@ -1,7 +1,7 @@
 //! The resume file, with which a restart after a clean shutdown does not read the cold values again.
 //!
 //! Shape: the file has a head and a snapshot. The snapshot has the hot keys with their values, and the cold keys with
-//! their handles. The head identifies the program and the stored files (the snapshot or the log), and its checksum gives
+//! their handles. The head identifies the program and the stored files (the snapshot or the AOF), and its checksum gives
 //! the stamp under which the store keeps the cold values. `docs/formats/resume.md` has the format.
 //! Invariant: the file never holds the only copy of any data. If there is any doubt that it is valid, the stored files
 //! are loaded instead.
@@ -48,7 +48,7 @@ pub(crate) struct Resumable {
     pub(super) file: StoredFile,
     /// The offset in the file at which its snapshot begins.
     pub(super) snapshot_at: u64,
-    /// The end of the append-only log, if there is one.
+    /// The end of the AOF, if there is one.
     pub(super) log_end: LogEnd,
     /// The handles of all values in the store.
     pub(super) handles: HandleSet,
@@ -64,7 +64,7 @@ pub(crate) struct Resuming {
     /// Set by a shutdown after which the stored files have all changes: the counters of changes and of keys, and the
     /// replication offset. If one of them changes afterwards, no resume file is written.
     pub(super) stored_at: Option<[u64; 3]>,
-    /// The last file of the log in which a command has failed while it was loaded. Until a rewrite replaces this file,
+    /// The last file of the AOF in which a command has failed while it was loaded. Until a rewrite replaces this file,
     /// each start must replay it, because the failure must be reported, or must stop the start.
     pub(super) faulty_file: Option<PathBuf>,
 }
@@ -315,7 +315,7 @@ fn head_of(disk: &mut dyn Disk, file: FileId) -> DiskResult<(Vec<u8>, u64)> {
 }
 
 /// A number that changes when a file is changed or replaced: the checksum of its length, the time of its last change,
-/// and its first and last bytes. The last bytes of a snapshot or log usually have a checksum of the whole file.
+/// and its first and last bytes. The last bytes of a snapshot or AOF usually have a checksum of the whole file.
 fn fingerprint(disk: &mut dyn Disk, path: &Path) -> DiskResult<u64> {
     with_file(disk, path, |disk, file| {
         let (len, mut samples) = (disk.len(file)?, vec![0; 2 * SAMPLE_BYTES]);

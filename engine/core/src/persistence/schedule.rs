@@ -1,5 +1,4 @@
-//! When the server starts a save on its own: save points, growth of the append-only file, and postponed
-//! saves.
+//! When the server starts a save on its own: save points, automatic AOF rewrites, and postponed saves.
 
 use super::state::PersistenceState;
 use dovetail_base::{Micros, Now};

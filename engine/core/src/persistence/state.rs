@@ -1,11 +1,10 @@
-//! Persistence as commands and the executor see it: the running save, the next automatic save, and which
-//! commands persistence refuses.
+//! The state of persistence: the running save, the next automatic save, and which commands persistence refuses.
 //!
-//! Shape: [`PersistenceState`] holds the configured [`dovetail_seam::persistence`] implementation and at most one
-//! running save. The executor passes it the changes of each turn and asks which replies may be sent.
+//! Shape: [`PersistenceState`] holds the configured [`dovetail_seam::persistence`] backend and at most one
+//! running save. A hook (`aof`) passes it the changes of each iteration and asks which replies may be sent.
 //! Commands start saves and check their results.
-//! Not here: loading (`load`), file formats (`dataset::rdb`, `aof`), file names and the order
-//! of file operations (the implementation).
+//! Not here: loading (`load`), file formats (`dovetail_dataset::rdb`, `dovetail_aof`), file names and the order
+//! of file operations (the backend).
 
 use super::resume::Resuming;
 use super::{aof_position, backend, resume, write_dataset};
@@ -171,7 +170,7 @@ pub(crate) struct PersistenceState {
     pub(super) snapshot_scheduled: bool,
     /// A rewrite of the append-only file starts as soon as no other save is running.
     pub(super) rewrite_scheduled: bool,
-    /// The backend is switched at the end of this turn.
+    /// The backend is switched at the end of this iteration.
     pub(super) switch_scheduled: bool,
     /// Results of snapshots.
     pub(super) snapshots: SaveHistory,
@@ -210,7 +209,7 @@ impl PersistenceState {
     /// `appendonly` and `aof-use-rdb-preamble` agree with `persistence-backend`.
     ///
     /// # Errors
-    /// When `appendonly yes` asks for a log that the backend does not keep.
+    /// When `appendonly yes` asks for an AOF that the backend does not keep.
     pub(crate) fn new(
         backends: &'static [PersistenceEntry],
         disk: SharedDisk,
@@ -258,13 +257,13 @@ impl PersistenceState {
         })
     }
 
-    /// The name of the implementation.
+    /// The name of the backend.
     #[must_use]
     pub(crate) fn name(&self) -> &'static str {
         self.store.name()
     }
 
-    /// Whether there is an append-only file, so that the changes of each turn must be passed to
+    /// Whether there is an append-only file, so that the changes of each iteration must be passed to
     /// [`Self::append`].
     #[must_use]
     pub(crate) fn keeps_log(&self) -> bool {
@@ -411,7 +410,7 @@ impl PersistenceState {
         self.store.truncate_file(part, len)
     }
 
-    /// Starts persistence after loading. `offset` is the current offset of the recorded changes, and
+    /// Starts persistence after loading. `offset` is the current offset of the propagated changes, and
     /// `changes` the change counter: what was loaded counts as saved.
     ///
     /// # Errors
@@ -435,7 +434,7 @@ impl PersistenceState {
         Ok(())
     }
 
-    /// Appends the changes of a turn, which end at offset `end`.
+    /// Appends the changes of an iteration, which end at offset `end`.
     pub(crate) fn append(&mut self, now: Now, records: &[u8], end: u64) {
         self.store.append(now, records, end);
         if let Some(old) = self.old_backend() {
@@ -570,7 +569,7 @@ impl PersistenceState {
     }
 
     /// Decides whether replies must wait for the append-only file. `end` is the offset of the changes at the
-    /// end of this turn, and `last_write` the end of the connection's own last change. Returns the offset
+    /// end of this iteration, and `last_write` the end of the connection's own last change. Returns the offset
     /// to wait for, or `None` if the replies may be sent now.
     #[must_use]
     #[inline]
@@ -584,7 +583,7 @@ impl PersistenceState {
         (until > progress.released).then_some(until)
     }
 
-    /// Asserts that the offsets reported as stored do not exceed `end`, the end of the recorded changes.
+    /// Asserts that the offsets reported as stored do not exceed `end`, the end of the propagated changes.
     ///
     /// # Panics
     /// When replies could be sent although their changes are not stored.
@@ -647,7 +646,7 @@ impl PersistenceState {
         }
     }
 
-    /// Stores that the closed log ends at the replication `position`.
+    /// Stores that the closed AOF ends at the replication `position`.
     ///
     /// # Errors
     /// Those of the disk.
@@ -657,7 +656,7 @@ impl PersistenceState {
         config: &Config,
     ) -> PersistResult<()> {
         if self.progress.needs_base || self.progress.failure.is_some() {
-            // The log lacks some changes, so it does not end at `position`.
+            // The AOF lacks some changes, so it does not end at `position`.
             return Ok(());
         }
         let log = self.store.find_files()?.files;
@@ -698,7 +697,7 @@ pub(crate) fn snapshot_file(path: PathBuf, len: u64) -> StoredFile {
     }
 }
 
-/// The settings that the implementation needs.
+/// The settings that the backend needs.
 pub(super) fn settings(config: &Config, pid: u32) -> Settings {
     let this = &config.persistence;
     let bit_by_bit = |on: bool| on.then_some(SYNC_BYTES);

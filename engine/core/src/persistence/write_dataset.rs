@@ -1,4 +1,4 @@
-//! Writes the dataset to a file: as an RDB snapshot, or as commands.
+//! Writes the dataset to a file: as an RDB snapshot (`rdbSave` in Redis), or as commands (`rewriteAppendOnlyFile`).
 //!
 //! Shape: [`write_file`] writes to a temporary file, syncs it and renames it, so that the target is
 //! complete even after a power failure. It runs in a forked child, or blocking in the server's process.
@@ -391,7 +391,7 @@ fn write_snapshot<S: Sink<Error: ColdFailure>>(
     writer.finish().map(drop)
 }
 
-/// A snapshot with the carried data of modules and no keys, as the beginning of a base file of commands. No command could
+/// A snapshot with the opaque data of modules and no keys, as the beginning of a base file of commands. No command could
 /// bring these data back, and all servers accept a snapshot before the commands of a base file.
 fn module_preamble(options: &SnapshotOptions) -> Vec<u8> {
     let mut writer = Writer::new(Vec::new(), options.encoding);

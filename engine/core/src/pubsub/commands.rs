@@ -1,4 +1,4 @@
-//! Publish and subscribe: channels, patterns, shard channels.
+//! The pub/sub commands: SUBSCRIBE, PUBLISH and the others, for channels, patterns and shard channels.
 
 use super::subscriptions::Topic;
 use crate::client::{Subscriptions, modes, set_of, subscribed_names, update_subscribed};

@@ -1,4 +1,4 @@
-//! Reads the events of keys, and passes them on to clients, the states of modules, the log and the replicas.
+//! Passes keyspace events on to clients, modules, the AOF and the replicas (`signalModifiedKey`, `notifyKeyspaceEvent` in Redis).
 
 use super::deliver::publish_event;
 use crate::client::SessionFlags;
@@ -9,7 +9,7 @@ use dovetail_command::propagation::RemovalCommand;
 use dovetail_dataset::keyspace::{Change, EventClasses, ExpiredElements, KeyEvent};
 use dovetail_dataset::value::Kind;
 
-/// Passes on what has happened to keys: fails the transactions of clients that WATCH them, records a DEL
+/// Passes on what has happened to keys: fails the transactions of clients that WATCH them, propagates a DEL
 /// for each key that the server itself removed, publishes keyspace notifications, tells clients whose cached keys
 /// are not valid any more, and tells the states of modules.
 #[cold]
@@ -66,7 +66,7 @@ fn record_removal(ctx: &mut ServerCtx<'_>, event: &KeyEvent) {
     }
 }
 
-/// Records for the log and the replicas that the server has deleted a key while emptying its hash slot.
+/// Propagates to the AOF and the replicas that the server has deleted a key while emptying its hash slot.
 fn record_dropped(ctx: &mut ServerCtx<'_>, db: DbIndex, key: &[u8]) {
     if ctx.propagation.is_recording() {
         let is_lazy = ctx.config.memory.lazyfree_lazy_server_del;
@@ -75,7 +75,7 @@ fn record_dropped(ctx: &mut ServerCtx<'_>, db: DbIndex, key: &[u8]) {
     }
 }
 
-/// Records the removal of expired elements for the log and the replicas.
+/// Propagates the removal of expired elements to the AOF and the replicas.
 fn record_expired_elements(ctx: &mut ServerCtx<'_>, removed: &ExpiredElements) {
     if !ctx.propagation.is_recording() {
         return;

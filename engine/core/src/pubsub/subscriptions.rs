@@ -2,7 +2,7 @@
 //!
 //! Shape: one table for each kind of subscription, from name to subscribers in the order of subscription.
 //! Patterns are also sorted by when they were first used, because messages are delivered in that order.
-//! This module returns the receivers of a message; the executor writes to them.
+//! This module returns the receivers of a message; `deliver` writes to them.
 //! Cost: subscribing is O(1), unsubscribing O(subscribers of the name), matching O(patterns).
 
 use bytes::Bytes;

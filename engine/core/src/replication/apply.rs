@@ -1,4 +1,4 @@
-//! Executing the changes that the primary sends, and passing them on to this server's own replicas.
+//! Applies the replication stream of the primary, and passes it on to this server's own replicas.
 //!
 //! Shape: the commands run like those of a client, but without the checks before a client's command. A
 //! transaction runs when it was received completely. Executed changes are appended to this server's own
@@ -407,7 +407,7 @@ fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &Cm
     let settings = &ctx.config.replication;
     let may_differ = !settings.replica_read_only || !settings.replica_ignore_maxmemory;
     let line = error.line();
-    // A quoted word, such as the name of a key, says nothing about the kind of error.
+    // A quoted argument, such as the name of a key, says nothing about the kind of error.
     let unquoted = line.split(|byte| *byte == b'\'').next().unwrap_or_default();
     let text = String::from_utf8_lossy(unquoted).to_ascii_lowercase();
     may_differ
@@ -486,7 +486,7 @@ fn sent_script<'a>(args: &Args<'a>) -> Option<&'a [u8]> {
     args.try_get(1).filter(|_| has_word(args, 0, b"eval"))
 }
 
-/// Whether the word at `index` is `arg`, in upper or lower case.
+/// Whether the argument at `index` is `arg`, in upper or lower case.
 pub(crate) fn has_word(args: &Args<'_>, index: usize, arg: &[u8]) -> bool {
     (args.try_get(index)).is_some_and(|it| it.eq_ignore_ascii_case(arg))
 }

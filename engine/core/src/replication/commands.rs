@@ -1,4 +1,4 @@
-//! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other.
+//! REPLICAOF, ROLE, and the commands that replicas and primaries send to each other, such as PSYNC and REPLCONF.
 
 use super::data_loss::DataLossPolicy;
 use super::failover::state::FailoverPhase;
@@ -20,7 +20,7 @@ use dovetail_config::Text;
 use dovetail_resp::{Args, words};
 use dovetail_seam::log_event::{self, LogLevel};
 
-/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+/// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
 const fn row(
     name: &'static str,
     arity: i16,
@@ -289,7 +289,7 @@ fn acknowledge(ctx: &mut ServerCtx<'_>, argv: &[&[u8]]) {
 }
 
 /// Replies: CONTINUE or FULLRESYNC, followed by the data; the executor sends this at the end of the
-/// turn.
+/// iteration.
 fn psync(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let next = integer(args.get(2)).inspect_err(|_| {
         let replica = replica_name(ctx);

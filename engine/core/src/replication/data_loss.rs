@@ -4,7 +4,7 @@
 //! alone decides. The best evidence is the replication history (IDs and offsets): a server whose history contains
 //! the replica's has all the replica's data. A restarted server has a new ID, and reports its previous ID and
 //! offset, unless it has loaded an append-only file or has lost everything.
-//! Not here: what follows from an objection (`sync_refusal`).
+//! Not here: what follows from a refusal (`sync_refusal`).
 
 use super::history::{History, ReplicationId};
 use dovetail_base::number::parse_u64;
@@ -87,7 +87,7 @@ impl Ancestors {
         self.0[ANCESTORS_MAX - 1] = Some((id, end));
     }
 
-    /// Notes that the earlier history of the dataset is unknown, because it was loaded from a log after a crash.
+    /// Notes that the earlier history of the dataset is unknown, because it was loaded from an AOF after a crash.
     pub fn add_unknown(&mut self) {
         self.add(ReplicationId::NONE, 0);
     }
@@ -152,7 +152,7 @@ pub struct DatasetSummary {
     /// deleted them: they were not lost.
     pub source: Option<Vec<u8>>,
     /// The replication ID of the data, and the offset after their last change. `None` if unknown: the data come from
-    /// a log, or the server has never had a replica.
+    /// an AOF, or the server has never had a replica.
     pub place: Option<(ReplicationId, u64)>,
     /// The earlier replication IDs of the data.
     pub ancestors: Ancestors,
@@ -328,7 +328,7 @@ mod tests {
             (report(NEW, Some((OWN, 499)), 100), Some(true)),
             // Data of another origin.
             (report(NEW, Some((OTHER, 500)), 100), Some(false)),
-            // A restart from a log, and one without any data.
+            // A restart from an AOF, and one without any data.
             (report(NEW, None, 49), None),
             (report(NEW, None, 48), Some(true)),
         ];

@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-/// The maximum number of stored pairs of log offset and stream offset. At the limit, a new pair replaces the newest.
+/// The maximum number of stored pairs of AOF offset and stream offset. At the limit, a new pair replaces the newest.
 const MARKS_MAX: usize = 256;
 
-/// Maps offsets in a replica's log to offsets in the primary's stream, to report which changes are on disk.
+/// Maps offsets in a replica's AOF to offsets in the primary's stream, to report which changes are on disk.
 #[derive(Debug, Default)]
 pub(super) struct LoggedOffsets {
     marks: VecDeque<(u64, u64)>,
@@ -16,7 +16,7 @@ pub(super) struct LoggedOffsets {
 }
 
 impl LoggedOffsets {
-    /// Notes that the log up to offset `end` contains the stream up to offset `place`.
+    /// Notes that the AOF up to offset `end` contains the stream up to offset `place`.
     pub(super) fn add(&mut self, end: u64, place: u64) {
         let last = self.marks.back().copied().unwrap_or_default();
         debug_assert!(
@@ -30,7 +30,7 @@ impl LoggedOffsets {
         self.marks.push_back((end, place));
     }
 
-    /// Returns the offset up to which the primary's stream is on disk, given that the log is on disk up to its own
+    /// Returns the offset up to which the primary's stream is on disk, given that the AOF is on disk up to its own
     /// offset `durable`.
     pub(super) fn durable(&mut self, durable: u64) -> u64 {
         while let Some((end, place)) = self.marks.front()

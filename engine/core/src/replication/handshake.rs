@@ -1,4 +1,4 @@
-//! The handshake between a replica and its primary, up to the first change or snapshot.
+//! The replication handshake between a replica and its primary, up to the reply to PSYNC (`syncWithMaster` in Redis).
 //!
 //! Shape: [`Handshake`] writes the requests and parses the replies line by line; each line results in a
 //! [`Step`]. It does no I/O and does not touch the dataset.

@@ -16,7 +16,7 @@ use dovetail_seam::machine::{Action, ConnectTicket};
 use dovetail_seam::poller::{Close, Event, Reading};
 use dovetail_seam::replication::{Boundary, LINK_HOST, LinkConnection, LinkEvent, LinkRole};
 
-/// The maximum number of events of links per turn. It limits how long clients wait for the end of the turn.
+/// The maximum number of events of links per iteration. It limits how long clients wait for the end of the iteration.
 const EVENTS_PER_TURN: usize = 64;
 
 /// An open connection.
@@ -28,7 +28,7 @@ struct Open {
     reading: Reading,
     /// The bytes of unsent output, as last reported to the engine.
     unsent: usize,
-    /// Where the output of this turn ends in the replication stream, if that is between two changes.
+    /// Where the output of this iteration ends in the replication stream, if that is between two changes.
     boundary: Option<Boundary>,
 }
 
@@ -40,9 +40,9 @@ pub(crate) struct Links {
     count: u32,
     /// The role of this server as last reported to the links. `None` before the dataset is loaded.
     role: Option<LinkRole>,
-    /// How many events were handled in this turn.
+    /// How many events were handled in this iteration.
     handled: usize,
-    /// The actions that the engine has asked for in the last turn.
+    /// The actions that the engine has asked for in the last iteration.
     actions: Vec<Action>,
 }
 
@@ -75,7 +75,7 @@ impl Links {
     }
 
     /// Takes the actions that concern links out of the event loop's `actions`. They are carried out when the next
-    /// turn ends, after the output of this turn was sent.
+    /// iteration ends, after the output of this iteration was sent.
     pub(crate) fn keep_actions(&mut self, actions: &mut Vec<Action>) {
         let is_for_link = |action: &mut Action| match action {
             Action::Pause(conn, _) | Action::Close(conn, _) => conn.is_link(),
@@ -84,7 +84,7 @@ impl Links {
         self.actions.extend(actions.extract_if(.., is_for_link));
     }
 
-    /// Carries out the last turn's requests to pause or close connections of links. Returns the closed connections.
+    /// Carries out the last iteration's requests to pause or close connections of links. Returns the closed connections.
     pub(crate) fn close_requested(&mut self) -> Vec<ConnId> {
         let mut closed = Vec::new();
         for action in std::mem::take(&mut self.actions) {
@@ -134,7 +134,7 @@ impl Links {
             match event {
                 LinkEvent::Received(bytes) => return Some((id, Some(bytes))),
                 LinkEvent::Alive => return Some((id, None)),
-                // Close later, so that the bytes received before this event are executed in this turn.
+                // Close later, so that the bytes received before this event are executed in this iteration.
                 LinkEvent::Closed => self.actions.push(Action::Close(id, Close::Now)),
             }
         }
@@ -184,7 +184,7 @@ impl Links {
         open.unsent
     }
 
-    /// When links must be served next: at once if events or actions are left over from this turn, otherwise never.
+    /// When links must be served next: at once if events or actions are left over from this iteration, otherwise never.
     pub(crate) fn due(&self) -> Micros {
         if self.handled == EVENTS_PER_TURN || !self.actions.is_empty() {
             AT_ONCE

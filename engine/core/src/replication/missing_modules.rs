@@ -1,6 +1,6 @@
 //! Warns the operator of a primary when a replica may lack a module that the dataset needs.
 //!
-//! Shape: a Dovetail replica announces its modules, and carries the values of all others. Redis and Valkey announce
+//! Shape: a Dovetail replica announces its modules, and keeps the values of all others as opaque. Redis and Valkey announce
 //! nothing, so the primary can only say what such a replica needs. Each type is reported once for each connection.
 
 use super::replicas::Replica;
@@ -43,7 +43,7 @@ fn warning(replica: &mut Replica, modules: &[&Module], types: &[StoredType]) -> 
     let mut needed = Vec::new();
     for stored in types {
         let name = stored.name;
-        // A value is *carried* if this server lacks its module. No command changes it, so a Dovetail replica can keep it.
+        // A value is *opaque* if this server lacks its module. No command changes it, so a Dovetail replica can keep it.
         let is_harmless = is_dovetail && stored.carried_version.is_some();
         if is_harmless || replica.checked_types.contains(&name) {
             continue;

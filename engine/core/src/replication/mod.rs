@@ -5,7 +5,7 @@
 //! (`replica`, `receive_snapshot`) and executes the changes that it receives (`apply`). `failover`, `restart` and `stall`
 //! decide whether a primary may accept writes. The state that commands show and change is in `state`.
 //! Invariant: changes are passed on to replicas before the client gets its reply, in the same order as to
-//! the log.
+//! the AOF.
 
 mod api;
 mod apply;
@@ -74,13 +74,13 @@ use restart::{begin_role, continue_restart_check, next_restart_check};
 use resync::Snapshots;
 use stall::{continue_after_stall, next_stall_wakeup};
 
-/// The work of replication that continues over several turns.
+/// The work of replication that continues over several iterations.
 #[derive(Debug, Default)]
 pub(crate) struct Replicator {
     follower: Follower,
     snapshots: Snapshots,
     sender: Sender,
-    /// If the next turn begins later than this, the process was frozen; see `stall`.
+    /// If the next iteration begins later than this, the process was frozen; see `stall`.
     stall_deadline: Micros,
     /// When the replicas are checked next.
     next_second: Micros,
@@ -136,15 +136,15 @@ impl Replicator {
         self.follower.pace_snapshot(server, loader);
     }
 
-    /// Executes the primary's changes, and records the deadlines of elements for older replicas. Call it before the
-    /// log is written in this turn.
+    /// Executes the primary's changes, and propagates the expire times of elements for older replicas. Call it before the
+    /// AOF is written in this iteration.
     pub(crate) fn make_changes(&mut self, server: &mut ServerState) {
         self.snapshots.deadlines.send_some(server);
         self.follower.apply_stream(server);
     }
 
     /// As a replica, follows the primary; as a primary, decides whether to accept writes. Call it after all changes
-    /// of this turn are in the stream.
+    /// of this iteration are in the stream.
     pub(crate) fn maintain_role(&mut self, server: &mut ServerState, links: &mut Links) {
         self.sender.request_acks(server);
         if server.replication.primary.is_some() {
@@ -194,7 +194,7 @@ impl Replicator {
         }
     }
 
-    /// The state of sending the deadlines of elements to replicas; for tests.
+    /// The state of sending the expire times of elements to replicas; for tests.
     #[cfg(test)]
     pub(crate) const fn deadlines(&mut self) -> &mut timers::Deadlines {
         &mut self.snapshots.deadlines

@@ -1,4 +1,4 @@
-//! Remembers the replicas whose full resync has failed because too many changes were made meanwhile.
+//! Remembers the replicas whose full resync has failed at the output buffer limit, because of too many changes meanwhile.
 //!
 //! The next attempt would fail in the same way, and so on forever. So it may keep more changes than
 //! `client-output-buffer-limit` allows. If that is not enough either, the pauses between the attempts grow.

@@ -1,4 +1,4 @@
-//! Sending changes to replicas, and checking every second whether they are alive.
+//! Sends the replication stream to replicas (`replicationFeedSlaves` in Redis), and checks every second whether they are alive.
 
 use super::history::ReplicationId;
 use super::replicas::{Replica, Stage};
@@ -20,23 +20,23 @@ const GETACK: [&[u8]; 3] = [b"REPLCONF", b"GETACK", b"*"];
 pub(super) struct Sender {
     /// When replicas were last sent a PING. While there are no replicas, it is set to the current time.
     last_ping: Micros,
-    /// A PING is sent in this turn, whatever `repl-ping-replica-period` says.
+    /// A PING is sent in this iteration, whatever `repl-ping-replica-period` says.
     needs_ping: bool,
     /// Replicas were asked to acknowledge the changes up to this offset, because replies wait for them.
     acks_requested_up_to: u64,
-    /// Some replica has got the maximum bytes of changes for one turn, and more are ready.
+    /// Some replica has got the maximum bytes of changes for one iteration, and more are ready.
     pub(super) has_more_to_send: bool,
 }
 
 impl Sender {
-    /// Sends a PING in this turn.
+    /// Sends a PING in this iteration.
     pub(super) const fn ping_now(&mut self) {
         self.needs_ping = true;
     }
 
     /// Asks the replicas for acknowledgements, through the stream, if replies wait for them.
     pub(super) fn request_acks(&mut self, server: &mut ServerState) {
-        // Ask only once per change. Each acknowledgement causes a new turn, so asking in every turn would never end.
+        // Ask only once per change. Each acknowledgement causes a new iteration, so asking in every iteration would never end.
         let end = server.propagation.last_record_end();
         if server.replication.waits_for_acks()
             && self.acks_requested_up_to != end
@@ -80,7 +80,7 @@ impl Sender {
         update_unsent_bytes(server);
     }
 
-    /// Appends commands that are only for replicas, such as PING, after the changes of this turn.
+    /// Appends commands that are only for replicas, such as PING, after the changes of this iteration.
     fn append_replica_only_commands(&mut self, server: &mut ServerState) {
         if !server.replication.streams() {
             server.replication.replica_only.clear();

@@ -82,7 +82,7 @@ impl Follower {
         Ok(())
     }
 
-    /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the turn.
+    /// Ends the transfer of a complete snapshot, which replaces the old dataset at the end of the iteration.
     fn end_snapshot_transfer(&mut self, server: &mut ServerState, loader: &mut Loader) {
         let primary = server.replication.primary.as_deref_mut();
         let Some((ticket, receiving)) = primary.and_then(Primary::end_receiving) else {
@@ -142,11 +142,11 @@ impl Follower {
         server
             .replication
             .adopt_snapshot(id, offset, place.is_some());
-        // Forget which stream offsets are in the log: they belong to the old replication id.
+        // Forget which stream offsets are in the AOF: they belong to the old replication id.
         self.logged = LoggedOffsets::default();
     }
 
-    /// Finishes loading the primary's snapshot. `open_slots` are the moving slots that it lists. The changes that
+    /// Finishes loading the primary's snapshot. `open_slots` are the migrating slots that it lists. The changes that
     /// follow it begin in database `db`.
     pub(super) fn end_loading_from_primary(
         &mut self,

@@ -34,7 +34,7 @@ const PENDING_BYTES_MAX: usize = 16 << 20;
 /// While the primary's changes wait for the store for cold values, at most this many bytes are buffered.
 pub(super) const BEHIND_BYTES_MAX: usize = 256 << 10;
 /// The server version that this replica announces, to say which snapshots it can read. Valkey sends hashes whose
-/// fields have deadlines only to replicas of at least this version, and disconnects older ones.
+/// fields have expire times only to replicas of at least this version, and disconnects older ones.
 const READABLE_VERSION: &str = "9.0.0";
 /// How often the result of a DNS lookup is checked.
 const LOOKUP_PERIOD: Micros = Micros::from_millis(20);
@@ -44,7 +44,7 @@ const ROOM_PERIOD: Micros = Micros::from_millis(100);
 /// Follows the primary of this server.
 #[derive(Debug, Default)]
 pub(super) struct Follower {
-    /// Which of the primary's changes are in this replica's log.
+    /// Which of the primary's changes are in this replica's AOF.
     pub(super) logged: LoggedOffsets,
     /// The path and length of the primary's snapshot, once it is received completely and until loading opens it.
     pub(super) received_file: Option<(PathBuf, u64)>,

@@ -18,7 +18,7 @@ pub(crate) enum Stage {
     /// The replica has sent REPLCONF but has not requested a sync.
     Handshaking,
     /// The replica has sent PSYNC with its replication ID and offset, or without them. It gets a reply at the end of
-    /// the turn.
+    /// the iteration.
     PsyncRequested(Option<(ReplicationId, u64)>),
     /// The replica has sent SYNC, the old command, which has no reply but the snapshot.
     SyncRequested,
@@ -135,7 +135,7 @@ pub(crate) struct Replica {
     pub(super) supports_eof: bool,
     /// The replica accepts a new replication ID in the reply to PSYNC (`capa psync2`).
     pub(super) supports_psync2: bool,
-    /// The replica can read the deadlines of hash fields and set members in a snapshot (`capa element-deadlines`).
+    /// The replica can read the expire times of hash fields and set members in a snapshot (`capa element-deadlines`).
     pub(crate) reads_element_expire_times: bool,
     /// The modules that the replica has announced. Only Dovetail announces any.
     pub(super) modules: Vec<Box<[u8]>>,

@@ -39,7 +39,7 @@ pub(crate) fn primary_in_cluster(server: &ServerState) -> Option<(Text, u16)> {
 /// Begins to wait for replicas after a restart, unless this server has all its data, or has never had replicas.
 fn begin_restart_check(server: &mut ServerState) {
     let is_empty = server.keyspace.iter().all(Db::is_empty);
-    // If none of these is true, nothing can be missing: the data was loaded from the log, or was never sent to a replica.
+    // If none of these is true, nothing can be missing: the data was loaded from the AOF, or was never sent to a replica.
     let may_lack_data =
         is_empty || server.replication.last_change.is_some() || server.replication.waits_for_acks();
     let bus = server.cluster.as_deref();
@@ -229,7 +229,7 @@ fn witnesses(server: &ServerState) -> usize {
 }
 
 /// Starts as a primary or a replica, as configured, once the stored dataset is loaded. `place` is the dataset's
-/// replication id and offset, if known. `has_log` says that it was loaded from the append-only log.
+/// replication id and offset, if known. `has_log` says that it was loaded from the AOF.
 pub(super) fn begin_role(server: &mut ServerState, place: Option<StreamPosition>, has_log: bool) {
     debug_assert!(
         !server.is_loading_any() && !server.replication.is_replica(),

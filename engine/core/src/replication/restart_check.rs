@@ -91,7 +91,7 @@ impl RestartCheck {
     pub(crate) fn next_deadline(&self, now: Micros) -> Micros {
         let ends = [REPLICA_WAIT, WAIT_FOR_LOG].map(|wait| self.since.plus(wait));
         let ends = ends.into_iter().chain(self.others_due);
-        // No timer is needed while waiting for a replica to take over: the cluster bus causes turns often enough.
+        // No timer is needed while waiting for a replica to take over: the cluster bus causes iterations often enough.
         let ends = ends.filter(|end| *end > now && self.gives_way_since.is_none());
         ends.min().unwrap_or(Micros::NEVER)
     }

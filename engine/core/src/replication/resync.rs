@@ -1,6 +1,6 @@
-//! Partial and full resync for replicas.
+//! PSYNC on the primary: partial and full resync for replicas (`syncCommand` in Redis).
 //!
-//! Shape: a PSYNC is answered at the end of the turn. If the backlog has all changes that the replica lacks,
+//! Shape: a PSYNC is answered at the end of the iteration. If the backlog has all changes that the replica lacks,
 //! they are sent. Otherwise the replica waits for a snapshot: a child writes it into a file, or sends it
 //! directly (diskless). One snapshot serves all replicas that wait when it begins. The backlog keeps the
 //! changes since then for them.
@@ -42,14 +42,14 @@ pub(super) struct Snapshots {
     holds_writes_since: Option<Micros>,
     /// Set after such a snapshot was given up. The next one goes into a file, so it ends whatever the replicas do.
     prefers_file: bool,
-    /// Sends replicas the deadlines of elements that their snapshot has left out.
+    /// Sends replicas the expire times of elements that their snapshot has left out.
     pub(super) deadlines: Deadlines,
-    /// Some replica has got the maximum bytes of a snapshot for one turn, and more are ready.
+    /// Some replica has got the maximum bytes of a snapshot for one iteration, and more are ready.
     pub(super) has_more_to_send: bool,
 }
 
 impl Snapshots {
-    /// Replies to the replicas that have sent PSYNC or SYNC in this turn. Returns whether one begins to follow the stream.
+    /// Replies to the replicas that have sent PSYNC or SYNC in this iteration. Returns whether one begins to follow the stream.
     pub(super) fn answer_psync_requests(&mut self, server: &mut ServerState) -> bool {
         drop_replicas_without_snapshot(server);
         if server.scripts.busy.is_some() || server.replication.delays_replicas() {
@@ -544,7 +544,7 @@ pub(crate) fn forget_replica(server: &mut ServerState, id: ConnId) {
 /// need another format are removed from `waiting`, and get the next snapshot.
 ///
 /// A client that wants only the snapshot, such as `redis-cli --rdb`, makes a backup, which must be complete.
-/// Replicas that might not understand `file_format` get the format that all servers read, and then the deadlines of
+/// Replicas that might not understand `file_format` get the format that all servers read, and then the expire times of
 /// elements.
 fn format_for(waiting: &mut Vec<Replica>, file_format: Format) -> Format {
     let reads_files = |row: &Replica| row.reads_element_expire_times || row.wants_snapshot_only;

@@ -1,7 +1,7 @@
 //! Changes of the server's role: becoming a primary, becoming a replica, and fencing.
 //!
-//! Not here: connections, blocked clients and snapshots. The executor handles them after the command
-//! ([`Effects::close_primaries`], [`Effects::role_changed`]). Before the command, it executes the changes that a replica has
+//! Not here: connections, blocked clients and snapshots. The dispatcher handles them after the command
+//! ([`Effects::close_primaries`], `Effects::role_changed`). Before the command, it executes the changes that a replica has
 //! received.
 //!
 //! [`Effects::close_primaries`]: crate::dispatch::Effects::close_primaries

@@ -1,4 +1,4 @@
-//! A primary whose process was suspended: it refuses writes until it knows that it is still the primary.
+//! The stall guard: a primary whose process was suspended refuses writes until it knows that it is still the primary.
 //!
 //! Shape: while the process or its machine was suspended, Sentinel may have made another server the
 //! primary. Writes that this server acknowledges before it learns this would be lost. If a replica
@@ -22,14 +22,14 @@ use dovetail_seam::log_event;
 const WAIT: Micros = Micros::from_secs(1);
 
 impl Replicator {
-    /// Notes that the next turn is due at `due` at the latest. A much later start shows that the process was frozen.
+    /// Notes that the next iteration is due at `due` at the latest. A much later start shows that the process was frozen.
     pub(crate) fn expect_wakeup_at(&mut self, server: &ServerState, due: Micros) {
         let guard = server.replication.stall_guard(&server.config);
         let guard = guard.filter(|_| server.replication.has_followers());
         self.stall_deadline = guard.map_or(NEVER, |guard| due.plus(guard));
     }
 
-    /// Detects that the process was frozen, as by SIGSTOP. Call it first in a turn, before any write is accepted.
+    /// Detects that the process was frozen, as by SIGSTOP. Call it first in an iteration, before any write is accepted.
     #[inline]
     pub(crate) fn detect_stall(&mut self, server: &mut ServerState) {
         if server.now.monotonic > self.stall_deadline {
@@ -87,7 +87,7 @@ pub(super) fn continue_after_stall(server: &mut ServerState, sender: &mut Sender
     }
 }
 
-/// Whether Sentinel has sent something in this turn. The first turn after the suspension does not count: it handles
+/// Whether Sentinel has sent something in this iteration. The first iteration after the suspension does not count: it handles
 /// what was sent before or during the suspension.
 fn has_sentinel_spoken(server: &ServerState, since: Micros) -> bool {
     let has_spoken = |conn: &Conn| conn.session.last_active == server.now.monotonic;

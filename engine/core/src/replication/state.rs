@@ -6,7 +6,7 @@
 //! connection to its primary.
 //! Invariants: 1. the backlog keeps everything that a connected replica has not received; 2. two servers
 //! with the same replication ID and offset have executed the same changes.
-//! Not here: encoding changes (`command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
+//! Not here: encoding changes (`dovetail_command::propagation`), snapshots (`persistence::write_dataset`), sending and receiving
 //! (`primary`, `replica`).
 
 use super::backlog::Backlog;
@@ -72,7 +72,7 @@ pub(crate) struct Stall {
     /// When the process resumed.
     pub(super) since: Micros,
     /// The offset that replicas must acknowledge to confirm that this is still their primary. `None` until the end
-    /// of the turn that noticed the stall.
+    /// of the iteration that noticed the stall.
     pub(super) offset: Option<u64>,
 }
 
@@ -141,9 +141,9 @@ pub(crate) struct Replication {
     /// Whether this primary must first compare its dataset with the log shared between the servers, because that log
     /// may hold changes that it lacks.
     pub(super) must_compare: bool,
-    /// Commands for replicas only, not for the append-only file. They follow the changes of this turn.
+    /// Commands for replicas only, not for the append-only file. They follow the changes of this iteration.
     pub(super) replica_only: Vec<u8>,
-    /// Replicas are asked for an acknowledgement (GETACK) at the end of this turn.
+    /// Replicas are asked for an acknowledgement (GETACK) at the end of this iteration.
     pub(super) wants_acks: bool,
     /// Computes the size of the backlog if it is `auto`.
     pub(super) backlog_sizer: BacklogSizer,
@@ -157,7 +157,7 @@ pub(crate) struct Replication {
     pub(super) next_skip_log: Micros,
     /// Replication links other than the stream to replicas, such as a log shared between the servers.
     pub(super) added_links: Vec<Box<dyn ReplicationLink>>,
-    /// While slots move to other nodes: the changes that `cluster::slot_migration` has not read yet.
+    /// While slots migrate to other nodes: the changes that `cluster::slot_migration` has not read yet.
     pub(super) slot_changes: Option<Vec<u8>>,
     ack_policies: &'static [AckPolicyEntry],
     ack_policy: Box<dyn AckPolicy>,
@@ -165,7 +165,7 @@ pub(crate) struct Replication {
     policy_waits: bool,
     copies: u32,
     restriction: ReplicationRestriction,
-    /// Add this to an offset of the recorded changes (`command::propagation`) to get the offset in the replication
+    /// Add this to an offset of the propagated changes (`dovetail_command::propagation`) to get the offset in the replication
     /// stream. The sum may wrap around.
     log_to_stream_offset: u64,
 }
@@ -349,7 +349,7 @@ impl Replication {
         self.is_streaming && self.primary.is_none()
     }
 
-    /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot move.
+    /// Whether other servers need this server's changes: replicas, a replication link, or the target of a slot migration.
     #[must_use]
     pub(crate) fn has_active_link(&self) -> bool {
         self.is_active()
@@ -357,8 +357,7 @@ impl Replication {
             || self.added_links.iter().any(|link| link.is_active())
     }
 
-    /// Passes the changes to the backlog for replicas, to the other active replication links, and to running slot
-    /// moves.
+    /// Passes the changes to the backlog for replicas, to the other active replication links, and to running slot migrations.
     pub(crate) fn send_changes(&mut self, changes: ChangeBatch<'_>) {
         if self.is_active() {
             self.send(changes);
@@ -588,7 +587,7 @@ impl Replication {
         (self.replicas.iter().any(has_all)).then_some(Boundary { offset, db })
     }
 
-    /// Converts an offset of the recorded changes to one of the replication stream. 0 if the stream began
+    /// Converts an offset of the propagated changes to one of the replication stream. 0 if the stream began
     /// later.
     #[must_use]
     pub(crate) fn stream_offset(&self, offset: u64) -> u64 {
@@ -596,7 +595,7 @@ impl Replication {
         u64::try_from(there).unwrap_or(0)
     }
 
-    /// Maps `end`, the offset of the next recorded change, to the current end of the replication stream.
+    /// Maps `end`, the offset of the next propagated change, to the current end of the replication stream.
     pub(crate) fn align(&mut self, end: u64) {
         self.log_to_stream_offset = self.backlog.end().wrapping_sub(end);
     }
@@ -653,7 +652,7 @@ impl Replication {
         self.no_replicas_since = None;
     }
 
-    /// The offset up to which enough replicas have acknowledged the recorded changes. Replies that wait for it may
+    /// The offset up to which enough replicas have acknowledged the propagated changes. Replies that wait for it may
     /// be sent.
     #[must_use]
     pub(crate) fn released(&self) -> u64 {
@@ -664,7 +663,7 @@ impl Replication {
             u64::MAX => u64::MAX,
             offset => {
                 let there = offset.wrapping_sub(self.log_to_stream_offset);
-                // The subtraction wraps around if the acknowledged offset lies before the first recorded change.
+                // The subtraction wraps around if the acknowledged offset lies before the first propagated change.
                 if there > u64::MAX / 2 { 0 } else { there }
             }
         }
@@ -694,7 +693,7 @@ impl Replication {
         self.backlog.forget(kept.min(needed));
     }
 
-    /// Asserts what must be true between two turns. The offsets of a replica are checked only if `is_open` says that
+    /// Asserts what must be true between two iterations. The offsets of a replica are checked only if `is_open` says that
     /// its connection stays open.
     ///
     /// # Panics

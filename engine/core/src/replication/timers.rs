@@ -1,8 +1,8 @@
-//! Sends the expiry times (deadlines) of hash fields and set members to replicas that cannot read them in a
+//! Sends the expire times (TTLs) of hash fields and set members to replicas that cannot read them in a
 //! snapshot.
 //!
-//! Redis 7.4 and later and Valkey 9 encode these deadlines differently, and older servers have none. Such a replica
-//! gets the hashes and sets without deadlines, and the deadlines follow as commands, in small steps. Meanwhile the
+//! Redis 7.4 and later and Valkey 9 encode these expire times differently, and older servers have none. Such a replica
+//! gets the hashes and sets without expire times, and the expire times follow as commands, in small steps. Meanwhile the
 //! server tells the replica to remove the elements that expire.
 
 use crate::server_state::ServerState;
@@ -13,21 +13,21 @@ use dovetail_dataset::value::expiring::{is_expiring_tag, scan_expire_times};
 use dovetail_dataset::value::rebuild::ExpireTimeCommand;
 use dovetail_dataset::value::{Kind, kind_of};
 
-/// How many hash-table buckets, of keys or of elements, the search for deadlines visits in a turn.
+/// How many hash-table buckets, of keys or of elements, the search for expire times visits in an iteration.
 const STEPS_PER_TURN: u32 = 64;
 
-/// The position of the scan that sends replicas the expiry times of hash fields and set members.
+/// The position of the scan that sends replicas the expire times of hash fields and set members.
 #[derive(Debug, Default)]
 struct DeadlineWalk {
     /// The database where the search for keys continues.
     db: DbIndex,
     /// The position among the keys of the database.
     cursor: u64,
-    /// The keys found so far whose elements have deadlines to send.
+    /// The keys found so far whose elements have expire times to send.
     found: Vec<FoundKey>,
 }
 
-/// A key with deadlines that are still to be sent.
+/// A key with expire times that are still to be sent.
 #[derive(Debug)]
 struct FoundKey {
     /// The database of the key. The search may have gone on to the next one.
@@ -37,24 +37,24 @@ struct FoundKey {
     cursor: u64,
 }
 
-/// Sends the expiry times of hash fields and set members to replicas whose snapshot has left them out.
+/// Sends the expire times of hash fields and set members to replicas whose snapshot has left them out.
 #[derive(Debug, Default)]
 pub(crate) struct Deadlines {
     walk: Option<DeadlineWalk>,
 }
 
 impl Deadlines {
-    /// Begins to send the deadlines of all elements to the replicas.
+    /// Begins to send the expire times of all elements to the replicas.
     pub(crate) fn begin_walk(&mut self) {
         self.walk = Some(DeadlineWalk::default());
     }
 
-    /// Whether [`Self::send_some`] has something to do: to send deadlines, or to give up because there is no stream.
+    /// Whether [`Self::send_some`] has something to do: to send expire times, or to give up because there is no stream.
     pub(crate) fn has_work(&self, server: &ServerState) -> bool {
         self.walk.is_some() && (!has_deadline_stream(server) || !must_deadlines_wait(server))
     }
 
-    /// Records some deadlines of elements as commands. It reads their current values, so it can run at any time
+    /// Propagates some expire times of elements as commands. It reads their current values, so it can run at any time
     /// between other changes.
     pub(super) fn send_some(&mut self, server: &mut ServerState) {
         let Some(mut walk) = self.walk.take() else {
@@ -96,19 +96,19 @@ impl Deadlines {
     }
 }
 
-/// Whether this server is a primary with a replication stream, through which the deadlines of elements can be sent.
+/// Whether this server is a primary with a replication stream, through which the expire times of elements can be sent.
 fn has_deadline_stream(server: &ServerState) -> bool {
     let replication = &server.replication;
     replication.streams() && !replication.is_replica() && server.propagation.is_recording()
 }
 
-/// Whether sending the deadlines of elements must wait: while no replica is connected (one may come back and resume
+/// Whether sending the expire times of elements must wait: while no replica is connected (one may come back and resume
 /// from the backlog), and while writes are paused (in a failover the stream must stop growing).
 fn must_deadlines_wait(server: &ServerState) -> bool {
     server.replication.replicas.is_empty() || server.clients.are_writes_paused()
 }
 
-/// Records the deadlines of some elements of a key. Returns the next cursor, 0 at the end.
+/// Propagates the expire times of some elements of a key. Returns the next cursor, 0 at the end.
 fn record_deadlines(server: &mut ServerState, found: &FoundKey) -> u64 {
     let (db, key, cursor) = (found.db, &*found.key, found.cursor);
     let name = server.keyspace.key(key);

@@ -128,7 +128,7 @@ fn evaluate(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome
 fn find_or_compile(ctx: &mut ServerCtx<'_>, args: &Args<'_>, access: Access) -> Outcome {
     let keys = key_count(args, CmdError::NotInteger)?;
     let script = if ctx.replays_records() {
-        // Keep the script in the cache: the log or the primary may call it by its digest at any later time.
+        // Keep the script in the cache: the AOF or the primary may call it by its digest at any later time.
         ctx.server.scripts.load(args.get(1))
     } else {
         ctx.server.scripts.find_or_compile(args.get(1))

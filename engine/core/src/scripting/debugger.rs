@@ -1,4 +1,4 @@
-//! The conversation with the client of a debugged script: SCRIPT DEBUG, then EVAL.
+//! The session of the Lua debugger with its client: SCRIPT DEBUG, then EVAL.
 //!
 //! Shape: a debugged script is a suspended script. It continues when its client has sent a command for the debugger,
 //! which runs in the VM of the script (`dovetail_lua`). With SCRIPT DEBUG SYNC this happens in the server, and the

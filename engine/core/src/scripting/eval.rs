@@ -2,11 +2,11 @@
 //! whatever EVAL or FCALL runs.
 //!
 //! Shape: EVAL runs the script until it ends or `busy-reply-threshold` has passed. Then the script is
-//! suspended, its client is blocked, and every turn runs another slice of it. Meanwhile other clients get
+//! suspended, its client is blocked, and every iteration runs another slice of it. Meanwhile other clients get
 //! BUSY errors, and nothing else changes the dataset.
 //! Invariant: the time that commands of a script see does not change, however long the script runs.
 //!
-//! The stopwatch decides when a script is slow. In a simulation it never moves: there each tick of the Lua
+//! The monotonic clock decides when a script is slow. In a simulation it never moves: there each tick of the Lua
 //! VM counts as [`TICK_NANOS`].
 
 use super::debugger::{
@@ -35,9 +35,9 @@ use dovetail_seam::host::{Conversation, DebugFork};
 use dovetail_seam::log_event::{self, LogValue};
 use dovetail_seam::replication::ChangeTargets;
 
-/// How long a slow script runs in a turn, in nanoseconds.
+/// How long a slow script runs in an iteration, in nanoseconds.
 const SLICE_NANOS: u64 = 2_000_000;
-/// The time that a tick of the Lua VM stands for if the stopwatch does not move, in nanoseconds.
+/// The time that a tick of the Lua VM stands for if the monotonic clock does not move, in nanoseconds.
 const TICK_NANOS: u64 = 100_000;
 /// Reply buffers larger than this are freed between two calls.
 pub(super) const REPLY_KEPT_BYTES: usize = 64 * 1024;
@@ -68,13 +68,13 @@ pub(super) struct RunningScript {
     /// The script is subject to OOM errors: it began while memory was over `maxmemory` with no key to evict, and it
     /// did not declare `allow-oom`.
     is_out_of_memory: bool,
-    /// The stopwatch reading when the script or its current slice began, and the ticks of the Lua VM since then.
+    /// The monotonic time when the script or its current slice began, and the ticks of the Lua VM since then.
     since: u64,
     ticks: u64,
     /// How the Lua VM continues after its last tick (a periodic interruption): normally, or with `Hurry` if that
     /// tick came late.
     after_tick: Resume,
-    /// The stopwatch reading when the script began.
+    /// The monotonic time when the script began.
     begun: u64,
 }
 
@@ -90,7 +90,7 @@ impl RunningScript {
     }
 }
 
-/// A slow script that was interrupted and continues in the next turn.
+/// A slow script that was interrupted and continues in the next iteration.
 #[derive(Debug)]
 pub(crate) struct SuspendedScript {
     pub(super) running: RunningScript,
@@ -306,7 +306,7 @@ impl Dispatcher<'_> {
             begun,
         };
         let limit = match self.ctx.config.limits.busy_reply_threshold_ms {
-            // No time limit for a script from the log or the primary: no client can kill it, and later changes must
+            // No time limit for a script from the AOF or the primary: no client can kill it, and later changes must
             // wait anyway.
             _ if self.ctx.replays_records() => u64::MAX,
             0 => u64::MAX,
@@ -443,7 +443,7 @@ impl Dispatcher<'_> {
             reply_with_error(ctx, &CmdError::RESULT_TOO_LARGE);
         }
         let row = ctx.commands.row(command);
-        // Sort unordered replies during replay. Redis 6 and older may record a script instead of its changes, and it
+        // Sort unordered replies during replay. Redis 6 and older may propagate a script instead of its changes, and it
         // makes the same changes only if it gets the same replies.
         if is_replay && row.spec.traits.intersects(Traits::LISTS_UNORDERED) {
             sort_elements(ctx.reply.buf);
@@ -628,7 +628,7 @@ impl Dispatcher<'_> {
         let outcome = self.finish_script(command, running, driven);
         finish_command(&mut self.ctx, command, &args.args(), outcome, start);
         if self.ctx.propagation.is_recording() {
-            // The script's commands were recorded when they ran, so only its unit (the MULTI/EXEC around them) must
+            // The script's commands were propagated when they ran, so only its unit (the MULTI/EXEC around them) must
             // be closed.
             let changes = self.ctx.keyspace.change_count();
             end_record(&mut self.ctx, command, &args.args(), changes, start.db);
@@ -668,7 +668,7 @@ pub(crate) fn is_script_ready(server: &ServerState) -> bool {
     script.is_some_and(|script| !script.waits_for_client())
 }
 
-/// Runs this turn's slice of the suspended script. Returns its client if the script has ended.
+/// Runs this iteration's slice of the suspended script. Returns its client if the script has ended.
 pub(crate) fn run_script_slice(server: &mut ServerState) -> Option<ConnId> {
     let suspended = server.suspended_script.take()?;
     let conn = suspended.conn;

@@ -1,6 +1,6 @@
 //! FCALL and FCALL_RO, and FUNCTION.
 //!
-//! Commands that change libraries are propagated unchanged. For a function call, the log and the replicas get the
+//! Commands that change libraries are propagated unchanged. For a function call, the AOF and the replicas get the
 //! changes that the function makes.
 
 use super::commands::{ANY_READ, ANY_USE, Access, Kind, RUNS, error_line, key_count, kill_running};

@@ -66,7 +66,7 @@ fn reply_with_script_error(
     Err(CmdError::Bytes(line.into()))
 }
 
-/// Sorts the elements of a reply whose order is not defined. Redis 6 and older do this when they record a script
+/// Sorts the elements of a reply whose order is not defined. Redis 6 and older do this when they propagate a script
 /// itself, so that it behaves the same on every server.
 pub(super) fn sort_elements(reply: &mut ReplyBuf) {
     let text = reply.to_vec();

@@ -1,7 +1,7 @@
-//! The state that all parts of the engine share.
+//! The state that all features of the engine share.
 //!
-//! A part keeps its own state to itself, and gets the [`ServerState`] when it has an event or its turn. Commands see the same state
-//! through a [`ServerCtx`].
+//! A feature keeps its own state to itself, and gets the [`ServerState`] when it has an event or its hook runs. Commands see the
+//! same state through a [`ServerCtx`].
 
 mod output;
 mod slice;
@@ -62,7 +62,7 @@ pub(crate) enum Shutdown {
     /// There is no shutdown.
     #[default]
     Running,
-    /// The process ends after this turn.
+    /// The process ends after this iteration.
     Requested(ShutdownOptions),
     /// The event loop may end.
     Done,
@@ -70,12 +70,12 @@ pub(crate) enum Shutdown {
     Failed(String),
 }
 
-/// The work that commands leave for other parts, which do it at the end of the turn.
+/// The work that commands leave for other features, which do it at the end of the iteration.
 #[derive(Debug, Default)]
 pub(crate) struct PendingWork {
     /// A MIGRATE that has not begun yet, and its client.
     pub(crate) migration: Option<(Box<Migration>, ConnId)>,
-    /// The inquiries that have not begun yet, each with its client and the number of that client's request.
+    /// The fanouts that have not begun yet, each with its client and the number of that client's request.
     pub(crate) fanouts: Vec<(ConnId, u64, Box<Fanout>)>,
     /// The nodes that have got slots from this one, and have not been sent the states of the modules yet.
     pub(crate) migration_targets: Vec<NodeId>,
@@ -86,14 +86,14 @@ pub(crate) struct PendingWork {
     pub(crate) shutdown: Shutdown,
 }
 
-/// The shared state of the engine: everything that a part may use besides its own state.
+/// The shared state of the engine: everything that a feature may use besides its own state.
 pub(crate) struct ServerState {
-    /// When the present turn began.
+    /// When the present iteration began.
     pub(crate) now: Now,
     pub(crate) stopwatch: Stopwatch,
     pub(crate) budget: Budget,
 
-    // The following fields are documented in `ServerCtx`.
+    // The state of the features, and what they share.
     pub(crate) keyspace: Keyspace,
     pub(crate) clients: Clients,
     pub(crate) pubsub: Pubsub,
@@ -237,7 +237,7 @@ impl ServerState {
         result
     }
 
-    /// Like [`Self::dispatcher`], for a caller that has just read the stopwatch.
+    /// Like [`Self::dispatcher`], for a caller that has just read the monotonic clock.
     #[inline]
     pub(crate) fn lend<'a>(
         &'a mut self,
@@ -302,7 +302,7 @@ impl ServerState {
         }
     }
 
-    /// Turns on or off the recording of writes for the log and the replicas.
+    /// Turns on or off the propagation of writes to the AOF and the replicas.
     pub(crate) fn set_recording(&mut self, is_wanted: bool) {
         self.propagation.set_recording(is_wanted);
         self.keyspace.records_removed = is_wanted || self.tracking.is_on();
@@ -344,7 +344,7 @@ impl ServerState {
         Micros::from_secs(u64::from(self.config.replication.repl_timeout_secs))
     }
 
-    /// Whether changes from the primary or from a move of slots must wait: for a slow script, a pause, or a long
+    /// Whether changes from the primary or from a slot migration must wait: for a slow script, a pause, or a long
     /// computation. They run before the next long computation begins.
     pub(crate) fn must_stream_wait(&self) -> bool {
         self.scripts.busy.is_some()
@@ -379,7 +379,7 @@ impl ServerState {
         dbs.any(|db| db.count_in_slot(slot) > 0)
     }
 
-    /// Whether the process ends after this turn: no further request is run.
+    /// Whether the process ends after this iteration: no further request is run.
     pub(crate) fn is_shutting_down(&self) -> bool {
         matches!(self.pending.shutdown, Shutdown::Requested(_))
     }

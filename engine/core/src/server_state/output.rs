@@ -16,7 +16,7 @@ const SPARES_MAX: usize = 1024;
 pub(crate) struct Outputs {
     /// Empty buffers, for the next connections that get a reply.
     pub(crate) spare: Vec<ReplyBuf>,
-    /// The connections whose replies wait for the log or for replicas.
+    /// The connections whose replies wait for the AOF or for replicas.
     pub(crate) delayed: Vec<ConnId>,
     pub(crate) limit: ClientLimit,
 }
@@ -37,7 +37,7 @@ impl ServerState {
         self.log_and_close(id, log_event::CLIENT_DROPPED, &reason);
     }
 
-    /// Logs why and closes a connection at the end of the turn, without sending its replies.
+    /// Logs why and closes a connection at the end of the iteration, without sending its replies.
     pub(crate) fn log_and_close(&mut self, id: ConnId, event: LogEvent, reason: &str) {
         if let Some(conn) = self.clients.get(id) {
             if self.is_level_logged(event.level) {
@@ -104,7 +104,7 @@ impl ServerState {
         }
     }
 
-    /// Gives the output buffer back. What it contains is sent at the end of the turn.
+    /// Gives the output buffer back. What it contains is sent at the end of the iteration.
     pub(crate) fn return_output(&mut self, id: ConnId, mut output: ReplyBuf) {
         if output.is_cut() {
             return self.close_after_cut(id, output);

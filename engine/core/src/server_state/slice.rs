@@ -1,7 +1,7 @@
-//! Shares the time for background work in a turn among the jobs.
+//! Time slices: shares an iteration's time budget for background work among the jobs.
 //!
-//! Shape: a job runs one slice per turn, and states how long its slice may be if no other job runs. If `n` jobs used
-//! up their slices in the last turn, each gets `1/n` of its slice. So clients wait no longer for all jobs together
+//! Shape: a job runs one slice per iteration, and states how long its slice may be if no other job runs. If `n` jobs used
+//! up their slices in the last iteration, each gets `1/n` of its slice. So clients wait no longer for all jobs together
 //! than for the longest one alone. Only `expiry-cycle sampled` has its own time limit, as in Redis.
 //! Invariant: each job does at least one step in its slice.
 
@@ -17,14 +17,14 @@ const REST: Micros = Micros(100);
 /// The jobs that compete for time: a bit for each [`Job`].
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    /// The jobs that used up a slice in the last turn.
+    /// The jobs that used up a slice in the last iteration.
     busy: u32,
-    /// The jobs that have used up a slice so far in this turn.
+    /// The jobs that have used up a slice so far in this iteration.
     busy_now: u32,
 }
 
 impl Budget {
-    /// Starts the count for a new turn: the jobs that used up their slice in this turn share the time of the next.
+    /// Starts the count for a new iteration: the jobs that used up their slice in this iteration share the time of the next.
     pub(crate) fn renew(&mut self) {
         self.busy = std::mem::take(&mut self.busy_now);
     }
@@ -35,18 +35,18 @@ impl Budget {
     }
 }
 
-/// The work of a job in one turn. [`Self::finish`] counts its time.
+/// The work of a job in one iteration. [`Self::finish`] counts its time.
 #[derive(Debug)]
 #[must_use]
 pub(crate) struct TimeSlice {
     job: Job,
     stopwatch: Stopwatch,
     shares: u32,
-    /// The stopwatch reading when the slice began.
+    /// The monotonic time when the slice began.
     begun: u64,
-    /// The stopwatch reading after the last step.
+    /// The monotonic time after the last step.
     reading: u64,
-    /// The stopwatch reading at which the slice must end.
+    /// The monotonic time at which the slice must end.
     ends: u64,
     steps_left: u32,
     is_used_up: bool,
@@ -69,7 +69,7 @@ impl TimeSlice {
     }
 
     /// Limits the slice to this job's share of `nanos` and of `steps`. The limit on steps ends the slice in
-    /// simulations, where the stopwatch does not move.
+    /// simulations, where the monotonic clock does not move.
     pub(crate) fn limited(mut self, nanos: u64, steps: u32) -> Self {
         self.ends = self.begun + nanos / u64::from(self.shares);
         self.steps_left = self.share_of(steps);
@@ -94,7 +94,7 @@ impl TimeSlice {
         self.is_used_up = true;
     }
 
-    /// The stopwatch reading after the last step, or at the beginning of the slice if there was no step yet.
+    /// The monotonic time after the last step, or at the beginning of the slice if there was no step yet.
     pub(crate) const fn reading(&self) -> u64 {
         self.reading
     }
@@ -110,8 +110,8 @@ impl TimeSlice {
 
 /// The earliest time for the next slice of a job that pauses between its slices.
 ///
-/// The system's scheduler delays a thread that never sleeps, and also the threads that share its processor. Without
-/// the pauses, clients would wait some milliseconds for their replies while hash slots move.
+/// The system's scheduler delays a thread that never sleeps, and also the threads that share its CPU. Without
+/// the pauses, clients would wait some milliseconds for their replies while hash slots migrate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Pace {
     next: Micros,
@@ -128,7 +128,7 @@ impl Pace {
         now.monotonic >= self.next
     }
 
-    /// Schedules the next slice after a pause. `nanos` is how long this turn's slice has taken.
+    /// Schedules the next slice after a pause. `nanos` is how long this iteration's slice has taken.
     pub(crate) fn rest(&mut self, now: Now, nanos: u64) {
         self.next = now.monotonic.plus(Micros(nanos / 1_000)).plus(REST);
     }

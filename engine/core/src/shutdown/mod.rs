@@ -1,4 +1,4 @@
-//! The end of the process: after a signal, or after SHUTDOWN has waited for the replicas.
+//! Graceful shutdown: after a signal, or after SHUTDOWN has waited for the replicas.
 
 pub(crate) mod command;
 
@@ -46,7 +46,8 @@ impl Signals {
         }
     }
 
-    /// Begins a shutdown that was waiting for a script, for the primary's changes, or for the log's first base file to be written.
+    /// Begins a shutdown that was waiting for a script, for the primary's changes, or for the AOF's first base file to be
+    /// written.
     pub(crate) fn turn(&mut self, server: &mut ServerState) {
         if let Some(options) = self.deferred.take() {
             shut_down_by_signal(server, options);
@@ -76,7 +77,7 @@ impl Signals {
     }
 }
 
-/// Whether a shutdown was waiting for the log's first base file, and that file is written now.
+/// Whether a shutdown was waiting for the AOF's first base file, and that file is written now.
 fn has_awaited_base(server: &ServerState) -> bool {
     server.persistence.has_deferred_shutdown() && !server.persistence.progress().needs_base
 }
@@ -92,7 +93,7 @@ pub(crate) fn next_shutdown_step(server: &ServerState) -> Micros {
 }
 
 /// Ends the process after a signal. First waits until the replicas have all changes, and until DEBUG PAUSE-CRON is
-/// lifted. If the log has no base file yet, waits for it instead of refusing: systemd would not see a refusal.
+/// lifted. If the AOF has no base file yet, waits for it instead of refusing: systemd would not see a refusal.
 fn shut_down_by_signal(server: &mut ServerState, options: ShutdownOptions) {
     let progress = server.persistence.progress();
     let is_first_base = progress.needs_base && progress.failure.is_none();
@@ -112,7 +113,7 @@ fn shut_down_by_signal(server: &mut ServerState, options: ShutdownOptions) {
     }
 }
 
-/// Saves the dataset if needed, and ends the process after this turn.
+/// Saves the dataset if needed, and ends the process after this iteration.
 pub(crate) fn shut_down_now(server: &mut ServerState, options: ShutdownOptions) {
     if prepare_shutdown(&mut server.ctx(), options).is_ok() {
         server.pending.shutdown = Shutdown::Requested(options);
@@ -140,7 +141,7 @@ pub(crate) fn begin_last_save(server: &mut ServerState) {
     if !is_wanted || !is_sealed || ending.saved_at.is_some() || server.pending.is_cron_paused {
         return;
     }
-    // Do not cancel an AOF rewrite for the snapshot: the log may need the new base file, and has all changes anyway.
+    // Do not cancel an AOF rewrite for the snapshot: the AOF may need the new base file, and has all changes anyway.
     if server.persistence.is_rewriting() {
         return;
     }

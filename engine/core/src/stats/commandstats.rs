@@ -1,4 +1,4 @@
-//! The statistics of each command and of its errors, and the slow log.
+//! Updates commandstats, errorstats and the slow log after each command.
 
 use super::hotkeys::sample::count_keys;
 use super::redact::redacted;
@@ -17,7 +17,7 @@ const ERROR_LOGGED_MAX: usize = 256;
 /// Values noted before a command runs. Its statistics are computed from them afterwards.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommandStart {
-    /// The stopwatch reading when the command began, in nanoseconds.
+    /// The monotonic time when the command began, in nanoseconds.
     pub(crate) began_ns: u64,
     /// The length of the connection's replies, in bytes.
     pub(crate) reply_bytes: usize,

@@ -99,7 +99,7 @@ pub(crate) struct ServerCounters {
     pub(crate) expire_cut_short: u64,
     /// Time spent on background work.
     pub(crate) jobs: JobTimes,
-    /// Moving average of the share of expired keys among sampled keys with a deadline.
+    /// Moving average of the share of expired keys among sampled keys with an expire time.
     pub(crate) expire_stale_share: f64,
     /// Connections closed because of their output limit.
     pub(crate) output_limit_closes: u64,
@@ -125,7 +125,7 @@ pub(crate) struct ServerCounters {
     pub(crate) denied_databases: u64,
     /// The number of sampled commands that a cluster would have refused; see `cluster-compatibility-sample-ratio`.
     pub(super) incompatible_commands: u64,
-    /// Number of turns of the event loop.
+    /// Number of iterations of the event loop.
     pub(crate) turns: u64,
     /// Time that the event loop was busy, not waiting for events, in microseconds.
     pub(crate) turn_us: u64,
@@ -135,13 +135,13 @@ pub(crate) struct ServerCounters {
     pub(crate) cron_nanos: u64,
     /// Time spent in writing the append-only file, in nanoseconds.
     pub(crate) log_nanos: u64,
-    /// The longest turn, in microseconds.
+    /// The longest iteration, in microseconds.
     pub(super) turn_us_max: u64,
-    /// The maximum number of commands in one turn.
+    /// The maximum number of commands in one iteration.
     pub(super) turn_commands_max: u64,
-    /// The value of `commands` at the end of the last turn, to compute the number of commands per turn.
+    /// The value of `commands` at the end of the last iteration, to compute the number of commands per iteration.
     counted_commands: u64,
-    /// The value of `command_nanos` at the end of the last turn, to compute the command time per turn.
+    /// The value of `command_nanos` at the end of the last iteration, to compute the command time per iteration.
     counted_nanos: u64,
     /// Connections that are open for MIGRATE, in use or idle.
     pub(crate) migration_connections: usize,
@@ -174,9 +174,9 @@ pub(crate) struct ServerCounters {
     pub(crate) repl_in_rate: Rate,
     /// Bytes sent to replicas per second.
     pub(crate) repl_out_rate: Rate,
-    /// Turns per second.
+    /// Iterations per second.
     pub(crate) turn_rate: Rate,
-    /// Duration of a turn in microseconds.
+    /// Duration of an iteration in microseconds.
     pub(crate) turn_time_rate: Rate,
 }
 
@@ -218,7 +218,7 @@ impl ServerCounters {
         );
     }
 
-    /// Counts the time and the commands of a turn that has ended.
+    /// Counts the time and the commands of an iteration that has ended.
     #[inline]
     pub(crate) fn end_turn(&mut self, taken: Micros) {
         self.turn_us += taken.0;
@@ -229,13 +229,13 @@ impl ServerCounters {
         self.counted_nanos = self.command_nanos;
     }
 
-    /// Excludes `nanos` from the command time of this turn, because that part of a command was computed in earlier
-    /// turns.
+    /// Excludes `nanos` from the command time of this iteration, because that part of a command was computed in earlier
+    /// iterations.
     pub(crate) const fn count_earlier(&mut self, nanos: u64) {
         self.counted_nanos += nanos;
     }
 
-    /// How long the commands of this turn have taken so far, in nanoseconds.
+    /// How long the commands of this iteration have taken so far, in nanoseconds.
     #[must_use]
     pub(crate) const fn turn_command_nanos(&self) -> u64 {
         self.command_nanos.saturating_sub(self.counted_nanos)
@@ -248,7 +248,7 @@ impl ServerCounters {
             started: kept.started,
             started_unix_secs: kept.started_unix_secs,
             poller: kept.poller,
-            // Connections store the turn of their last activity, so this counter must not restart.
+            // Connections store the iteration of their last activity, so this counter must not restart.
             turns: kept.turns,
             counters: kept.counters,
             peak_memory: kept.peak_memory,

@@ -1,5 +1,4 @@
-//! A histogram of durations with logarithmic buckets: each power of two has 16 buckets, so the error of a
-//! quantile is at most 1/16.
+//! A latency histogram for percentiles such as p99: each power of two has 16 buckets, so the error is at most 1/16.
 //!
 //! Units: nanoseconds. Durations over about a second count in the last bucket.
 

@@ -1,4 +1,4 @@
-//! The sections stats, commandstats, errorstats, latencystats, keyspace and debug.
+//! The `stats`, `commandstats`, `errorstats`, `latencystats`, `keyspace` and `debug` sections of INFO.
 
 use super::jobs::Job;
 use crate::admin::{InfoFields, View};

@@ -21,7 +21,7 @@ jobs! {
     Expiry "expiry",
     /// Evicting keys in the background, in addition to the evictions that commands trigger.
     Eviction "eviction",
-    /// Spilling values at the end of a turn, and waiting for the store to take them while all clients wait.
+    /// Spilling values at the end of an iteration, and waiting for the store to take them while all clients wait.
     Spilling "spilling",
     /// Reading cold values while all clients wait.
     BlockingRead "blocking_read",

@@ -1,4 +1,4 @@
-//! Passwords in the arguments of commands, which MONITOR and the slow log must not show.
+//! Redacts passwords in the arguments of commands, which MONITOR and the slow log must not show.
 
 use dovetail_command::options::is;
 use dovetail_command::table::Row;

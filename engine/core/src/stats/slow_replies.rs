@@ -1,4 +1,4 @@
-//! Records requests whose replies were late, and what they waited for.
+//! Slow replies: records the requests whose replies were late, and what they waited for.
 //!
 //! Shape: each slow command is timed until its reply is sent. Of the fast commands whose replies are delayed at the
 //! same time, only one is timed. So a slow disk causes one log entry, not one for each client.
@@ -24,7 +24,7 @@ pub(crate) struct Watched {
     was_logged: bool,
 }
 
-/// The log of late replies.
+/// The log of slow replies.
 #[derive(Debug)]
 pub(crate) struct SlowReplies {
     /// The entries. The `amount` of each is how long the client waited, in microseconds.
@@ -70,7 +70,7 @@ impl SlowReplies {
         !self.watched.is_empty()
     }
 
-    /// Starts to time a request of this turn until its reply is sent.
+    /// Starts to time a request of this iteration until its reply is sent.
     pub(crate) fn watch(&mut self, client: ConnId, entry: Option<SlowEntry>, times: RequestTimes) {
         self.watched.push(Watched {
             client,
@@ -89,14 +89,14 @@ impl SlowReplies {
         }
     }
 
-    /// Adds the time that the event loop spent writing to disk before it could send the replies of this turn.
+    /// Adds the time that the event loop spent writing to disk before it could send the replies of this iteration.
     pub(crate) fn add_disk_time(&mut self, micros: u64) {
         for watched in self.watched.iter_mut().filter(|it| it.until.is_none()) {
             watched.times.disk += micros;
         }
     }
 
-    /// Removes the timed requests whose replies are sent in this turn, and returns the late ones. The recorded
+    /// Removes the timed requests whose replies are sent in this iteration, and returns the late ones. The propagated
     /// changes end at offset `end`, are on disk up to `logged`, and hold back no replies up to `released`.
     /// `is_delayed` says whether a client has delayed replies.
     pub(crate) fn take_answered(

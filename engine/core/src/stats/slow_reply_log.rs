@@ -1,4 +1,4 @@
-//! Finds out what delayed the replies that were late. See `super::slow_replies`.
+//! Finds out what delayed the slow replies. See `super::slow_replies`.
 
 use super::slow_replies::Watched;
 use super::slowlog::log::{EntryLimits, LoggedRun, RequestTimes, RunCost, SlowEntry};
@@ -38,7 +38,7 @@ pub(crate) fn end_late_requests(server: &mut ServerState, client: ConnId) {
     }
 }
 
-/// Notes that writing the append-only file has taken `micros` microseconds. The replies of this turn have waited for
+/// Notes that writing the append-only file has taken `micros` microseconds. The replies of this iteration have waited for
 /// that.
 pub(crate) fn note_disk_time(server: &mut ServerState, micros: u64) {
     let late = &mut server.stats.late;
@@ -52,7 +52,7 @@ pub(crate) fn note_disk_time(server: &mut ServerState, micros: u64) {
     }
 }
 
-/// Called after a turn. Adds an entry to the log of late replies for each timed request that was answered too late.
+/// Called after an iteration. Adds an entry to the log of slow replies for each timed request that was answered too late.
 #[cold]
 pub(crate) fn log_late_replies(server: &mut ServerState, now: Now) {
     let end = server.propagation.last_record_end();

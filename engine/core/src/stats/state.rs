@@ -24,7 +24,7 @@ pub(crate) struct Stats {
     pub(crate) conditions: Conditions,
     /// The slow log.
     pub(crate) slowlog: SlowLog,
-    /// The log of late replies.
+    /// The log of slow replies.
     pub(crate) late: SlowReplies,
     /// The log of commands with large requests.
     pub(super) large_requests: SlowLog,
@@ -230,7 +230,7 @@ impl Stats {
     }
 
     /// How many microseconds a finished request had waited before it ran: for the end of a pause, and for earlier
-    /// commands of this turn.
+    /// commands of this iteration.
     fn queue_micros(&self, request: &LoggedRun<'_>) -> u64 {
         let in_slices = request.cost.nanos.saturating_sub(request.stalled_ns);
         let paused = self.late.paused.saturating_sub(in_slices / 1000);

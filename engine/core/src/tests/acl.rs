@@ -1,4 +1,4 @@
-//! The rules of users: when they apply, and what happens to connected clients.
+//! ACL permissions: when they apply, and what happens to connected clients.
 
 use super::replication::{attach_replica, rig_with};
 use super::{Rig, parts_with};
@@ -244,7 +244,7 @@ fn a_script_has_the_rights_of_its_caller() {
     }
 }
 
-/// The primary and the log have no user: they repeat what was allowed when it ran.
+/// The primary and the AOF have no user: they repeat what was allowed when it ran.
 #[test]
 fn a_restricted_default_user_does_not_restrict_the_server() {
     let mut rig = Rig::new();

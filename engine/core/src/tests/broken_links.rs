@@ -259,7 +259,7 @@ fn writes_around_a_replicaof_in_a_transaction_are_not_in_the_stream() {
 fn offsets_agree_after_a_writable_replica_was_promoted_in_a_transaction() {
     let (mut rig, client) = rig_with(&[(b"replica-read-only", b"no")]);
     follow_primary(&mut rig, client);
-    // As with a log: changes are recorded although this replica has no stream of its own.
+    // As with an AOF: changes are propagated although this replica has no stream of its own.
     rig.engine.set_recording(true);
     let lines = ["MULTI", "SET a 1", "REPLICAOF NO ONE", "SET b 1", "EXEC"];
     let replies = rig.run(client, &lines);

@@ -135,7 +135,7 @@ fn keys_of_a_slot_are_counted_and_listed() {
     );
 }
 
-/// A node that owns all slots, with two clients. Slot 15495 has more keys than FLUSHSLOT removes in one turn.
+/// A node that owns all slots, with two clients. Slot 15495 has more keys than FLUSHSLOT removes in one iteration.
 fn node_with_a_large_slot() -> (Rig, [usize; 2]) {
     let mut rig = node();
     let [client, other] = [rig.connect(), rig.connect()];
@@ -366,7 +366,7 @@ fn a_node_shows_itself_and_its_slots() {
     let client = rig.connect();
     let id = rig.run(client, &["cluster myid"]);
     let id = id.lines().nth(1).unwrap().to_owned();
-    // The changes of the same turn are in the reply.
+    // The changes of the same iteration are in the reply.
     let replies = rig.run(
         client,
         &["cluster addslots 1 2 4 5", "cluster nodes", "cluster slots"],

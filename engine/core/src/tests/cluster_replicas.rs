@@ -1,4 +1,4 @@
-//! What a replica in a cluster knows of the slots that move to and from its primary. The test plays the primary.
+//! What a replica in a cluster knows of the slots that migrate to and from its primary. The test plays the primary.
 
 use super::cluster_commands::restarted;
 use super::replication::{HISTORY, answers, stream_position};
@@ -60,7 +60,7 @@ fn restarted_replica(open: &str, answer: &[u8]) -> (Rig, usize, usize) {
     (rig, client, primary)
 }
 
-/// The primary sends a command. What it changes may be followed by the next turn.
+/// The primary sends a command. What it changes may be followed by the next iteration.
 fn hear(rig: &mut Rig, primary: usize, command: &str) {
     let argv: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
     rig.send(primary, &wire(&argv));

@@ -1,4 +1,4 @@
-//! Coalescing small requests of several connections that arrive in one turn.
+//! Cross-client batches: small requests of several connections that arrive in one iteration.
 
 use super::{Rig, parts_with, wire};
 use dovetail_seam::machine::Machine;

@@ -17,7 +17,7 @@ const WAITS: &str = "";
 const BITS: [&str; 2] = ["2400000", "2400001"];
 const LEN: &str = ":300001\r\n";
 
-/// An engine that computes one step in each turn, with two long strings and three clients.
+/// An engine that computes one step in each iteration, with two long strings and three clients.
 fn rig_with(pairs: &[(&[u8], &[u8])]) -> (Rig, [usize; 3]) {
     let mut parts = parts_with(pairs);
     parts.stopwatch = ticking;
@@ -58,7 +58,7 @@ impl Rig {
         dump(db.peek(&key).expect("the key exists"), Compression::Off)
     }
 
-    /// Ends turns until a client gets a reply. Returns the reply, and how many turns it took.
+    /// Ends iterations until a client gets a reply. Returns the reply, and how many iterations it took.
     fn wait_for(&mut self, client: usize) -> (String, usize) {
         for turns in 1..100 {
             self.end_turn();

@@ -5,7 +5,7 @@ use dovetail_base::Micros;
 use dovetail_seam::machine::Machine as _;
 use std::cell::Cell;
 
-/// A stopwatch that moves by one millisecond with each reading.
+/// A monotonic clock that moves by one millisecond with each reading.
 pub(super) fn ticking() -> u64 {
     thread_local!(static READS: Cell<u64> = const { Cell::new(0) });
     READS.with(|reads| {
@@ -39,8 +39,8 @@ impl Rig {
         self.engine.wait_options(self.now()).timeout == Some(Micros(0))
     }
 
-    /// Runs turns until the engine may sleep. Returns their number, and the most keys that were removed in
-    /// one turn.
+    /// Runs iterations until the engine may sleep. Returns their number, and the most keys that were removed in
+    /// one iteration.
     fn run_until_idle(&mut self) -> (usize, usize) {
         let (mut turns, mut most) = (0, 0);
         while self.must_continue() {

@@ -226,7 +226,7 @@ fn some_request(rng: &mut Rng, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Sends one piece per turn. Returns all replies, the contents of the database afterwards, and whether the
+/// Sends one piece per iteration. Returns all replies, the contents of the database afterwards, and whether the
 /// connection was closed.
 fn answers<'a>(pieces: impl Iterator<Item = &'a [u8]>) -> (String, String, bool) {
     let mut rig = Rig::new();

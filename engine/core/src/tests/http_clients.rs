@@ -1,4 +1,4 @@
-//! Visitors over HTTP: what they get, and that they cannot disturb the clients.
+//! HTTP clients: what they get, and that they cannot disturb the RESP clients.
 
 use super::{Rig, parts_with};
 use crate::http::Content;
@@ -9,7 +9,7 @@ use dovetail_seam::poller::{Close, Event};
 
 const HOST: &str = "Host: localhost\r\n\r\n";
 
-/// Documents that are easy to compare.
+/// Endpoints that are easy to compare.
 const SIMPLE: &[HttpEndpoint] = &[
     HttpEndpoint {
         path: "/",
@@ -42,7 +42,7 @@ impl Rig {
         self.received(visitor)
     }
 
-    /// The numbers of the responses that a visitor has received.
+    /// The numbers of the responses that an HTTP client has received.
     fn statuses(&mut self, visitor: usize) -> Vec<String> {
         let text = self.received(visitor);
         let responses = text.split("HTTP/1.1 ").skip(1);

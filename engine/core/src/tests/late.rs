@@ -6,13 +6,13 @@ use super::{Rig, parts_with};
 use dovetail_seam::machine::Machine as _;
 
 impl Rig {
-    /// Ends the turn as the event loop does, before it waits for the next events.
+    /// Ends the iteration as the event loop does, before it waits for the next events.
     fn finish_turn(&mut self) {
         self.end_turn();
         self.engine.wait_options(self.now());
     }
 
-    /// The last word of each command in the log of late replies, and what its client has waited for, in milliseconds:
+    /// The last argument of each command in the log of slow replies, and what its client has waited for, in milliseconds:
     /// other requests or a pause, the command itself, the disk, and replicas. The newest comes first.
     fn late_replies(&mut self, client: usize) -> Vec<(String, [u64; 4])> {
         self.received(client);
@@ -46,7 +46,7 @@ fn a_slow_request_tells_waiting_from_working() {
     let mut rig = Rig::with(parts);
     let client = rig.connect();
     rig.finish_turn();
-    // With this stopwatch, each command takes a millisecond.
+    // With this monotonic clock, each command takes a millisecond.
     rig.send(client, b"GET a\r\nGET b\r\nGET c\r\n");
     rig.finish_turn();
     let expected = [("c", 2), ("b", 1), ("a", 0)];

@@ -212,7 +212,7 @@ fn during_migrate_writes_wait_and_reads_continue() {
     assert_eq!(rig.engine.server.clients.blocked, 0);
 }
 
-/// The figure in INFO.
+/// The metric in INFO.
 fn open_links(rig: &mut Rig, peer: usize) -> String {
     let info = rig.run(peer, &["INFO stats"]);
     let (_, rest) = info.split_once("migrate_cached_sockets:").unwrap();

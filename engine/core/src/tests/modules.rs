@@ -97,7 +97,7 @@ static MODULES: &[&Module] = &[&Module {
     state: Some(|_| Rc::new(RefCell::new(Diary::default()))),
 }];
 
-/// An engine with the module, whose jobs do one step in each turn, and three clients.
+/// An engine with the module, whose jobs do one step in each iteration, and three clients.
 fn rig() -> (Rig, [usize; 3]) {
     let mut parts = parts_with(&[]);
     (parts.modules, parts.stopwatch) = (MODULES, ticking);
@@ -106,7 +106,7 @@ fn rig() -> (Rig, [usize; 3]) {
     (rig, clients)
 }
 
-/// Runs turns until the engine is idle, and returns their number.
+/// Runs iterations until the engine is idle, and returns their number.
 fn settle(rig: &mut Rig) -> usize {
     let mut turns = 0;
     while rig.engine.is_busy() {

@@ -1,8 +1,8 @@
-//! What each command records for the log and replicas.
+//! What each command propagates to the AOF and replicas.
 
 use super::Rig;
 
-/// Takes all recorded commands, as one line each.
+/// Takes all propagated commands, as one line each.
 pub(super) fn recorded(rig: &mut Rig) -> Vec<String> {
     let feed = rig.engine.propagation();
     let text = String::from_utf8(feed.complete_units().to_vec()).unwrap();
@@ -26,7 +26,7 @@ fn recording() -> (Rig, usize) {
     (rig, conn)
 }
 
-/// Runs each request and compares what it records.
+/// Runs each request and compares what it propagates.
 #[track_caller]
 fn check(cases: &[(&str, &[&str])]) {
     let (mut rig, conn) = recording();
@@ -137,7 +137,7 @@ fn where_expired_keys_are_kept_a_long_result_is_recorded() {
     assert!(records[0].starts_with("SET d "), "{records:?}");
 }
 
-/// Runs each request and compares what it records, separated by `|`. A number in braces stands for the time after this
+/// Runs each request and compares what it propagates, separated by `|`. A number in braces stands for the time after this
 /// many milliseconds.
 #[track_caller]
 fn check_with_times(cases: &[(&str, &str)]) {
@@ -209,7 +209,7 @@ fn deadlines_of_elements_are_recorded_without_conditions_and_as_absolute_times()
     check_with_times(&cases.each_ref().map(|(request, want)| (*request, &**want)));
 }
 
-/// The record of a command that Redis 7.0 does not know: its name and its words after the key.
+/// The record of a command that Redis 7.0 does not know: its name and its arguments after the key.
 fn optional(key: &str, rest: &str) -> String {
     format!("EVAL redis.pcall(ARGV[1],KEYS[1],unpack(ARGV,2)) 1 {key} {rest}")
 }
@@ -325,7 +325,7 @@ fn records_have_no_conditions_relative_times_or_random_choices() {
     ]);
 }
 
-/// They record their results, in commands that older servers know.
+/// They propagate their results, in commands that older servers know.
 #[test]
 fn newer_commands_are_recorded_as_older_ones() {
     let (mut rig, conn) = recording();

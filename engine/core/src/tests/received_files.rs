@@ -142,7 +142,7 @@ fn changes_behind_a_snapshot_are_executed_if_the_primary_disconnects_while_it_is
     let (mut rig, client) = rig();
     let primary = await_snapshot(&mut rig, client, bytes.len());
     rig.send(primary, &[&bytes[..], &wire(&[b"INCR", b"a"])].concat());
-    // Begin to load, but leave the rest to later turns.
+    // Begin to load, but leave the rest to later iterations.
     let Engine {
         replicator,
         server,

@@ -412,7 +412,7 @@ fn after_a_suspension_writes_are_accepted_in_async_mode() {
 fn a_long_command_is_not_mistaken_for_a_suspension() {
     let (mut rig, client) = rig_with(&[(b"stall-guard-ms", b"2000")]);
     attach_replica(&mut rig, 7001);
-    // The turn takes a minute. Then the event loop sleeps for as long as it has asked for.
+    // The iteration takes a minute. Then the event loop sleeps for as long as it has asked for.
     rig.run(client, &["SET a 1"]);
     rig.millis += 60_000;
     oversleep(&mut rig, 0);
@@ -556,7 +556,7 @@ fn a_slow_script_is_not_mistaken_for_a_suspended_process() {
     ]);
     attach_replica(&mut rig, 7001);
     rig.send(client, &wire(&[b"EVAL", b"while true do end", b"0"]));
-    // Much longer than `stall-guard-ms`, in turns that follow each other quickly.
+    // Much longer than `stall-guard-ms`, in iterations that follow each other quickly.
     for _ in 0..10 {
         let now = rig.now();
         rig.engine.wait_options(now);

@@ -1,4 +1,4 @@
-//! Streams: a replica and a rewritten log have what the primary has, after random commands with blocked readers.
+//! Streams: a replica and a rewritten AOF have what the primary has, after random commands with blocked readers.
 
 use super::Rig;
 use super::element_expire_times::Pair;

@@ -1,4 +1,4 @@
-//! Streams: clients that wait for entries, and what replicas and the log get.
+//! Streams: clients that wait for entries, and what replicas and the AOF get.
 
 use super::element_expire_times::Pair;
 use super::propagation::recorded;

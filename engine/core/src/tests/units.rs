@@ -10,7 +10,7 @@ pub(super) fn slow_script(rest: &str) -> String {
     format!("redis.call('SET','a','1') local n = 0 while n < 1e6 do n = n + 1 end {rest}")
 }
 
-/// Ends turns until no script is suspended. Time passes meanwhile.
+/// Ends iterations until no script is suspended. Time passes meanwhile.
 pub(super) fn finish_scripts(rig: &mut Rig) {
     while rig.engine.is_busy() {
         rig.advance_ms(10);

@@ -10,7 +10,7 @@ use super::*;
 use crate::embed::NullHost;
 use dovetail_config::Rename;
 
-/// Sends a command as the primary, and ends the turn.
+/// Sends a command as the primary, and ends the iteration.
 fn change(rig: &mut Rig, primary: usize, line: &str) {
     let argv: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
     rig.send(primary, &wire(&argv));

@@ -33,7 +33,7 @@ const WAITS_MAX: u8 = 3;
 const READS_AHEAD_MAX: usize = 1024;
 /// The cold values of one command may take half of `maxmemory`, or this many bytes if that is more.
 const DEMAND_BYTES_MIN: u64 = 4 << 20;
-/// With `tiered-spill-all`, a collection with more elements is spilled at the end of the turn, not before each command.
+/// With `tiered-spill-all`, a collection with more elements is spilled at the end of the iteration, not before each command.
 const SPILLED_ELEMENTS_MAX: usize = 200;
 /// The shortest time between two lines in the server's log about failed reads.
 const LOG_PAUSE: Micros = Micros::from_secs(1);
@@ -54,7 +54,7 @@ pub(crate) enum Values {
 pub(crate) struct Fetching {
     /// The clients whose request needs memory, and that wait until the store takes values again.
     writers: Vec<ConnId>,
-    /// The reads that have failed in this turn.
+    /// The reads that have failed in this iteration.
     failures: Vec<(Handle, ColdError)>,
     /// The earliest time for the next line in the server's log about a failed read.
     next_log: Micros,
@@ -255,7 +255,7 @@ impl Demand {
     }
 }
 
-/// The cold values that must be hot for the handler of a command, each with the index of its key among the words.
+/// The cold values that must be hot for the handler of a command, each with the index of its key among the arguments.
 ///
 /// # Errors
 /// When they do not fit into memory together.
@@ -326,7 +326,7 @@ fn each_cold_of_unit(
     }
 }
 
-/// Calls `visit` for each cold value in `db` that one command needs, with the index of its key among the words.
+/// Calls `visit` for each cold value in `db` that one command needs, with the index of its key among the arguments.
 pub(super) fn each_cold(
     ctx: &ServerCtx<'_>,
     db: DbIndex,
@@ -363,7 +363,7 @@ fn needs_value(row: &Row, flags: KeyFlags, args: &Args<'_>) -> bool {
 }
 
 /// For `tiered-spill-all`: spills the values of a command's keys, so that it finds them cold. Leaves long values to
-/// the end of the turn, because a test that fills one would take too long.
+/// the end of the iteration, because a test that fills one would take too long.
 #[cold]
 fn spill_keys(ctx: &mut ServerCtx<'_>, command: CommandId, args: &Args<'_>) {
     if ctx.server.clients.computation().is_some() {

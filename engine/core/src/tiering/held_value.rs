@@ -1,4 +1,4 @@
-//! Fetches values for work that sends one key after the other in the background: MIGRATE, and moves of hash slots.
+//! Fetches values for work that sends one key after the other in the background: MIGRATE, and slot migrations.
 
 use dovetail_base::DbIndex;
 use dovetail_command::CmdError;

@@ -1,4 +1,4 @@
-//! Fetches the cold values of recorded changes before they run: those of a primary, of the log, or of a slot import.
+//! Fetches the cold values of propagated changes before they run: those of a primary, of the AOF, or of a slot import.
 //!
 //! Shape: the changes run in windows. The reads for all changes of a window start together, and the changes wait for
 //! them while clients are served. A value that is still cold when its change runs is read at once, like that of a
@@ -17,7 +17,7 @@ use std::rc::Rc;
 
 /// A window ends after the change with which it has this many cold values, or with the value that exceeds a [`Share`].
 const READS_PER_WINDOW: usize = 128;
-/// A window has at most this many words, so that their keys are still in the processor's cache when they run.
+/// A window has at most this many arguments, so that their keys are still in the CPU cache when they run.
 const WORDS_PER_WINDOW: usize = 2048;
 
 /// Reads ahead in one stream of changes.

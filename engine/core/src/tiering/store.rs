@@ -1,4 +1,4 @@
-//! The turn of the store for cold values: its reads and writes begin, and its failures are logged.
+//! The hook of the cold store: starts its reads and writes, and logs its failures.
 
 use crate::server_state::ServerState;
 use crate::{AT_ONCE, NEVER};
@@ -7,15 +7,15 @@ use dovetail_dataset::keyspace::cold::{Spilled, Tiering};
 use dovetail_seam::cold::Refusal;
 use dovetail_seam::log_event;
 
-/// With `tiered-spill-all`, each turn looks at this many buckets of the table of each database.
+/// With `tiered-spill-all`, each iteration looks at this many buckets of the table of each database.
 const BUCKETS_PER_TURN: usize = 256;
-/// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many turns.
+/// With `tiered-spill-all`, a database whose hot values cannot be spilled is left alone for this many iterations.
 const TURNS_OF_REST: u8 = 16;
 
-/// Gives the store its turn.
+/// Polls the store.
 #[derive(Debug, Default)]
 pub(crate) struct StoreTurns {
-    /// When the store wants its next turn; `None` if it only waits for events.
+    /// When the store wants its next iteration; `None` if it only waits for events.
     due: Option<Micros>,
     /// Set while the store cannot write, once that is in the server's log.
     has_failed: bool,
@@ -32,12 +32,12 @@ struct Search {
     hot_at_start: Option<usize>,
     /// The number of hot values after a scan that has spilled none.
     unspillable: usize,
-    /// For how many more turns no scan begins, unless the number of hot values differs from `unspillable`.
+    /// For how many more iterations no scan begins, unless the number of hot values differs from `unspillable`.
     turns_of_rest: u8,
 }
 
 impl StoreTurns {
-    /// Runs after all duties that spill or fetch values.
+    /// Runs after all hooks that spill or fetch values.
     pub(crate) fn turn(&mut self, server: &mut ServerState) {
         if server.keyspace.tier().is_none() {
             return;
@@ -74,7 +74,7 @@ impl StoreTurns {
         }
     }
 
-    /// When the store or the clients that wait for it need the next turn.
+    /// When the store or the clients that wait for it need the next iteration.
     pub(crate) fn due(&self, server: &ServerState) -> Micros {
         if server.fetching.can_resume_writers(server.keyspace.tier()) {
             AT_ONCE

@@ -1,6 +1,6 @@
 //! CLIENT TRACKING BCAST: the key prefixes, and the clients that get an invalidation for each change under a prefix.
 //!
-//! The changes of a turn are collected, so that a client gets one message for each of its prefixes.
+//! The changes of an iteration are collected, so that a client gets one message for each of its prefixes.
 
 use dovetail_base::{ConnId, DbIndex};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// The changed keys of each database, each with the client that changed it.
 pub(crate) type ChangedKeys = BTreeMap<DbIndex, BTreeMap<Box<[u8]>, Writer>>;
 
-/// The origin of a key's changes in this turn. With NOLOOP, a client gets no invalidation for its own changes.
+/// The origin of a key's changes in this iteration. With NOLOOP, a client gets no invalidation for its own changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writer {
     /// Only this client.
@@ -22,11 +22,11 @@ pub(crate) enum Writer {
 struct Audience {
     /// The clients that track the prefix, by CLIENT ID.
     clients: BTreeMap<u64, ConnId>,
-    /// The keys that have changed in this turn.
+    /// The keys that have changed in this iteration.
     changed: ChangedKeys,
 }
 
-/// The changed keys of one prefix, and the clients to tell at the end of the turn.
+/// The changed keys of one prefix, and the clients to tell at the end of the iteration.
 #[derive(Debug)]
 pub(crate) struct Broadcast {
     /// The clients, in the order of their CLIENT IDs.
@@ -121,7 +121,7 @@ impl Broadcasts {
         broadcasts.collect()
     }
 
-    /// Asserts that no changed keys are left over from the turn, and that `lengths` matches the prefixes.
+    /// Asserts that no changed keys are left over from the iteration, and that `lengths` matches the prefixes.
     pub(super) fn check(&self) {
         let mut lengths = BTreeMap::new();
         for (prefix, audience) in &self.audiences {

@@ -1,7 +1,7 @@
 //! Client-side caching: remembers which keys clients read, and tells them when these keys change.
 //!
 //! `pass_on_changes` reports every change here. Clients that have read the key are told at once, and clients in
-//! broadcast mode at the end of the turn.
+//! broadcast mode at the end of the iteration.
 //! Invariant: a message names only keys that its receivers may read. If a client may have cached a key that it may
 //! no longer read, it is told that all keys have changed.
 
@@ -165,7 +165,7 @@ pub(crate) fn forget_caching_client(ctx: &mut ServerCtx<'_>, conn: ConnId) {
     stop_tracking(ctx, conn);
 }
 
-/// Tells the clients in broadcast mode which keys have changed in this turn.
+/// Tells the clients in broadcast mode which keys have changed in this iteration.
 pub(crate) fn send_broadcasts(ctx: &mut ServerCtx<'_>) {
     for Broadcast { clients, changed } in ctx.server.tracking.broadcasts.take() {
         let (mut all_told, mut others) = (Vec::new(), Vec::new());

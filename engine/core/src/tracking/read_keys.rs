@@ -17,7 +17,7 @@ pub(crate) type ReaderNumber = u32;
 const NUMBER_BYTES: usize = size_of::<ReaderNumber>();
 /// Once a key has this many readers, disconnected ones are removed each time its list has doubled.
 const READERS_CHECKED_MIN: usize = 16;
-/// [`ReadKeys::check`] inspects each key only if there are at most this many, because tests call it after each turn.
+/// [`ReadKeys::check`] inspects each key only if there are at most this many, because tests call it after each iteration.
 const CHECKED_KEYS_MAX: usize = 256;
 
 /// The keys of one database that tracking clients have read.
@@ -91,7 +91,7 @@ impl ReadKeys {
         self.all().map(|db| db.store.memory()).sum()
     }
 
-    /// Prefetches the key's entry in the table into the processor's cache.
+    /// Prefetches the key's entry in the table into the CPU cache.
     #[inline]
     pub(crate) fn prefetch(&self, db: DbIndex, key: &Key<'_>) {
         if let Some(Some(db)) = self.dbs.get(db.index()) {

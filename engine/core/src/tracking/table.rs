@@ -1,8 +1,8 @@
-//! Client-side caching (CLIENT TRACKING): which clients cache which keys.
+//! The tracking table of client-side caching (CLIENT TRACKING): which clients cache which keys.
 //!
 //! Shape: by default the server remembers the keys that a client reads ([`ReadKeys`]), and sends it one invalidation
 //! when such a key changes. In broadcast mode a client names prefixes instead, and gets an invalidation for every
-//! change of a matching key ([`Broadcasts`]). The executor reads the changes of keys, asks this module whom to tell,
+//! change of a matching key ([`Broadcasts`]). `invalidate` reads the changes of keys, asks this module whom to tell,
 //! and writes the messages.
 //! Invariant: a client that has read a key is told of the next change, whoever makes it.
 //! Cost: nothing while no client uses CLIENT TRACKING; all of its state is here, none in the connection.
@@ -279,7 +279,7 @@ impl Tracking {
         concerned.into_iter().map(|(_, conn)| conn).collect()
     }
 
-    /// Asserts that the tables agree, and that no invalidations are left over from the turn.
+    /// Asserts that the tables agree, and that no invalidations are left over from the iteration.
     ///
     /// # Panics
     /// When an invariant is broken.

@@ -13,7 +13,7 @@ use dovetail_command::{CmdError, Flags, Group, KeyFlags, Keys, Options, Outcome,
 use dovetail_dataset::keyspace::Watched;
 use dovetail_resp::Args;
 
-/// The row of a command of this family. Its cost is O(1) unless [`ServerSpec::cost()`] sets another.
+/// The row of a command of this family. Its cost is O(1) unless `Spec::cost` sets another.
 const fn row(
     name: &'static str,
     arity: i16,

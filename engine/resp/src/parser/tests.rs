@@ -23,7 +23,7 @@ fn all(bytes: &[u8], limits: &Limits) -> (Vec<Vec<Vec<u8>>>, Stop) {
     }
 }
 
-/// The words of the request that the parser has just completed.
+/// The arguments of the request that the parser has just completed.
 fn take(parser: &mut Parser, buffer: &[u8]) -> Vec<Vec<u8>> {
     let range = parser.finish();
     let (spans, large) = parser.words();
@@ -146,7 +146,7 @@ fn supplied_large_word_completes_the_request() {
 }
 
 proptest! {
-    /// Splits the input at random positions: no word may be lost or repeated between two packets.
+    /// Splits the input at random positions: no argument may be lost or repeated between two packets.
     #[test]
     fn requests_do_not_depend_on_how_the_input_is_split(
         words in prop::collection::vec(prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 1..6), 1..12),

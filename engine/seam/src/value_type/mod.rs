@@ -4,7 +4,7 @@
 //! snapshots have a format for each of them. All other types are a [`ModuleValue`] too, and are stored as the values
 //! of Redis modules are: as an id and a list of items. A [`ModuleType`] reads such values again.
 //!
-//! Contract (`tests/conformance/value_types` checks it for every member):
+//! Contract (`tests/conformance/value_types` checks it for every backend):
 //! 1. A value that is saved and loaded, rebuilt from its commands, or duplicated has the same digest as before.
 //! 2. Saving in parts gives the same items as saving at once. The work for one part is bounded, for any size of value.
 //! 3. [`ModuleType::load`] never panics, and allocates no more than a fixed multiple of the items that it was given.
@@ -114,8 +114,8 @@ pub trait ModuleValue: ValueType + Any {
     /// A copy of the value, for COPY.
     fn duplicate(&self) -> Box<dyn ModuleValue>;
 
-    /// Passes `out` some of the commands that build the value at `key`, which does not exist before. Rewritten logs
-    /// and moves of hash slots consist of such commands.
+    /// Passes `out` some of the commands that build the value at `key`, which does not exist before. Rewritten AOFs
+    /// and slot migrations consist of such commands.
     fn commands(&self, _key: &[u8], _from: Position, _out: &mut dyn FnMut(&[&[u8]])) -> Rebuilt {
         Rebuilt::ByRestore
     }
@@ -153,7 +153,7 @@ pub trait ModuleValue: ValueType + Any {
         false
     }
 
-    /// Loads the memory that a command will need for `element` into the processor's cache. The engine calls it before it
+    /// Loads the memory that a command will need for `element` into the CPU cache. The engine calls it before it
     /// runs several requests for one key, if their syntax has a `member`, `field` or `item`.
     fn prefetch(&self, _element: &[u8]) {}
 
@@ -173,7 +173,7 @@ pub type Unpack = fn(&[u8]) -> Box<dyn ModuleValue>;
 pub struct ModuleType {
     /// The name in snapshots and in the reply of TYPE.
     pub name: TypeName,
-    /// The versions that `load` can read. The engine carries values of other versions without reading them.
+    /// The versions that `load` can read. The engine keeps opaque values of other versions without reading them.
     pub versions: RangeInclusive<u16>,
     /// Reads a value. It must take all items.
     pub load: Load,

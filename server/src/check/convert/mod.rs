@@ -1,6 +1,6 @@
-//! Rewrites a snapshot or a log for another server: `--convert`.
+//! Rewrites a snapshot or an AOF for another server: `--convert`.
 //!
-//! A snapshot is converted key by key. The effect of a command can depend on the whole dataset, so a log is run first
+//! A snapshot is converted key by key. The effect of a command can depend on the whole dataset, so an AOF is run first
 //! (`replay`), and the result is converted as a snapshot.
 //! Invariant: the input is never changed. The output appears when it is complete, and nothing is left out of it that
 //! the user has not agreed to.
@@ -31,7 +31,7 @@ pub(crate) struct Request<'r> {
     pub(crate) allows_loss: bool,
     /// The module types whose values and blocks are left out. The word `all` stands for every one.
     pub(crate) dropped_types: &'r [String],
-    /// Longest allowed argument of a command in a log.
+    /// Longest allowed argument of a command in an AOF.
     pub(crate) word_bytes: u64,
 }
 
@@ -78,13 +78,13 @@ impl ConvertError {
     }
 }
 
-/// Converts a snapshot or a log. Returns what to tell the user about the output.
+/// Converts a snapshot or an AOF. Returns what to tell the user about the output.
 pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
     output::ensure_free(request.output)?;
     let unreadable = |why| ConvertError::input(request.input, &why);
     let contents = if let Some(manifest) = manifest_at(request.input).map_err(unreadable)? {
         let output = match request.format {
-            // Redis 6 has no multi-part log, so write a single file.
+            // Redis 6 has no multi-part AOF, so write a single file.
             Format::Redis6 => Output::file(request.output),
             _ => Output::folder(request.output, &manifest)?,
         };
@@ -100,7 +100,7 @@ pub(crate) fn convert(request: &Request<'_>) -> Result<String, ConvertError> {
         };
         match converted {
             Some(contents) => contents,
-            // The file has commands, either alone or after a snapshot, as in logs of Redis 4 to 6.
+            // The file has commands, either alone or after a snapshot, as in AOFs of Redis 4 to 6.
             None => replay::convert_log(request, request.input, Output::file(request.output))?,
         }
     };

@@ -10,13 +10,13 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The output: a file, or a folder with the files of a log. Dropping it before `finish` removes what was written.
+/// The output: a file, or a directory with the files of an AOF. Dropping it before `finish` removes what was written.
 #[derive(Debug)]
 pub(super) struct Output {
     target: PathBuf,
-    /// The temporary path of the file or folder, until it is complete.
+    /// The temporary path of the file or directory, until it is complete.
     temporary: PathBuf,
-    /// The prefix of the file names of a log; `None` for a single file.
+    /// The prefix of the file names of an AOF; `None` for a single file.
     log: Option<String>,
     /// The file with the snapshot.
     file: PathBuf,
@@ -35,7 +35,7 @@ pub(super) fn ensure_free(path: &Path) -> Result<(), ConvertError> {
     }
 }
 
-/// A temporary path in the folder of `target`, unique to this process.
+/// A temporary path in the directory of `target`, unique to this process.
 pub(super) fn beside(target: &Path, what: &str) -> PathBuf {
     let name = target.file_name().unwrap_or_default().to_string_lossy();
     let name = &name[..name.floor_char_boundary(NAME_BYTES)];
@@ -56,7 +56,7 @@ impl Output {
         }
     }
 
-    /// Starts an output that is a folder with a multi-part log. Its files are named like those of `manifest`.
+    /// Starts an output that is a directory with a multi-part AOF. Its files are named like those of `manifest`.
     pub(super) fn folder(target: &Path, manifest: &Path) -> Result<Self, ConvertError> {
         let name = manifest.file_name().unwrap_or_default().to_string_lossy();
         let prefix = name.strip_suffix(".manifest").unwrap_or(&name).to_owned();
@@ -70,7 +70,7 @@ impl Output {
         })
     }
 
-    /// Whether the output is a folder with a multi-part log, so that the snapshot is written as its base file.
+    /// Whether the output is a directory with a multi-part AOF, so that the snapshot is written as its base file.
     pub(super) fn is_log(&self) -> bool {
         self.log.is_some()
     }
@@ -123,7 +123,7 @@ impl Drop for Output {
     }
 }
 
-/// Syncs a folder, so that new and renamed files in it survive a power failure.
+/// Syncs a directory, so that new and renamed files in it survive a power failure.
 fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }

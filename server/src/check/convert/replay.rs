@@ -1,4 +1,4 @@
-//! Converts a log: runs its commands as a starting server would, and converts the resulting dataset.
+//! Converts an AOF: runs its commands as a starting server would, and converts the resulting dataset.
 //!
 //! Cost: as much memory as a server with this dataset, and space for a second snapshot beside the output.
 
@@ -30,10 +30,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::task::Poll;
 
-/// How many databases a log may use.
+/// How many databases an AOF may use.
 const DATABASES: u32 = 1024;
 
-/// Converts the log at `log`: a manifest, or a single file.
+/// Converts the AOF at `log`: a manifest, or a single file.
 pub(super) fn convert_log(
     request: &Request<'_>,
     log: &Path,
@@ -51,12 +51,12 @@ struct Temporary(PathBuf);
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // Ignore an error: the file does not exist if replaying the log has failed.
+        // Ignore an error: the file does not exist if replaying the AOF has failed.
         let _ignored = fs::remove_file(&self.0);
     }
 }
 
-/// Replays a log and writes the dataset to the file `snapshot`.
+/// Replays an AOF and writes the dataset to the file `snapshot`.
 fn run_commands(request: &Request<'_>, log: &Path, snapshot: &Path) -> Result<(), ConvertError> {
     let mut config = Config::default();
     config.persistence.dbfilename = text_of(snapshot).map_err(ConvertError::log)?;
@@ -78,7 +78,7 @@ fn text_of(path: &Path) -> Result<Text, String> {
     text.ok_or_else(|| format!("the path {} is not valid UTF-8", path.display()))
 }
 
-/// Starts an engine that loads the log at `log` as a server does, but never changes it. It can save to `dbfilename`,
+/// Starts an engine that loads the AOF at `log` as a server does, but never changes it. It can save to `dbfilename`,
 /// unless that is empty.
 pub(crate) fn begin_replay(
     log: &Path,
@@ -99,7 +99,7 @@ pub(crate) fn begin_replay(
     Embedded::new(options, clock::now())
 }
 
-/// Loads the next part of the log. Returns whether all is loaded, or why a server refuses the log.
+/// Loads the next part of the AOF. Returns whether all is loaded, or why a server refuses the AOF.
 pub(crate) fn replay_more(engine: &mut Embedded) -> Result<bool, String> {
     let reply = engine.call(clock::now(), &[b"DBSIZE"]);
     match engine.failure() {
@@ -161,7 +161,7 @@ impl Host for ReplayHost {
     }
 }
 
-/// The files of the log that `settings` name, in the order in which they are loaded.
+/// The files of the AOF that `settings` name, in the order in which they are loaded.
 fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredFile>> {
     let log = PathBuf::from(&settings.log);
     let invalid = |why: Unreadable| PersistError::Manifest(log.clone(), why.to_string());
@@ -178,7 +178,7 @@ fn files_of(disk: &SharedDisk, settings: &Settings) -> PersistResult<Vec<StoredF
     }])
 }
 
-/// Plugs [`ReadOnlyLog`] into the engine that replays the log. It has the name `rdb`, so that the engine selects it
+/// Plugs [`ReadOnlyLog`] into the engine that replays the AOF. It has the name `rdb`, so that the engine selects it
 /// when `appendonly` is off.
 const READ_ONLY: PersistenceEntry = PersistenceEntry {
     name: "rdb",
@@ -190,7 +190,7 @@ const READ_ONLY: PersistenceEntry = PersistenceEntry {
     },
 };
 
-/// Loads a log without changing it, and saves the dataset elsewhere.
+/// Loads an AOF without changing it, and saves the dataset elsewhere.
 #[derive(Debug)]
 struct ReadOnlyLog {
     files: PersistResult<Vec<StoredFile>>,

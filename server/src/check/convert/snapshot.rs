@@ -29,7 +29,7 @@ const ANY_HASH: u64 = 0;
 /// The AUX fields that stay true after the conversion and are copied. Others describe the server or its replication.
 const FIELDS_KEPT: [&[u8]; 4] = [b"redis-bits", b"ctime", b"used-mem", b"lua"];
 
-/// Converts the snapshot in `source`. Returns `None`, and writes nothing, if the commands of a log follow it.
+/// Converts the snapshot in `source`. Returns `None`, and writes nothing, if the commands of an AOF follow it.
 pub(super) fn convert_file(
     request: &Request<'_>,
     source: SourceFile,
@@ -46,7 +46,7 @@ pub(super) fn convert_file(
 pub(super) struct Converted {
     contents: Contents,
     writer: Writer<FileSink>,
-    /// Set if log commands follow the snapshot in the input file, as in an AOF with an RDB preamble.
+    /// Set if AOF commands follow the snapshot in the input file, as in an AOF with an RDB preamble.
     has_commands: bool,
 }
 

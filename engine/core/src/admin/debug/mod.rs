@@ -36,7 +36,7 @@ struct Sub {
     name: &'static str,
     syntax: &'static str,
     summary: &'static str,
-    /// How many words the request may have.
+    /// How many arguments the request may have.
     words: RangeInclusive<usize>,
     run: ServerHandler,
 }
@@ -310,7 +310,7 @@ fn sleep(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let micros = sleep_micros(seconds.unwrap_or(0.0));
     ctx.host.sleep(micros);
     if !ctx.server.scripts.is_running {
-        // Advance the clock, so that the next commands of this turn see the time that has passed. In a script, the
+        // Advance the clock, so that the next commands of this iteration see the time that has passed. In a script, the
         // clock is frozen.
         ctx.now.unix_us = ctx.now.unix_us.saturating_add(micros);
         ctx.now.monotonic = ctx.now.monotonic.plus(Micros(micros));

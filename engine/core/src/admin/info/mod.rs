@@ -1,7 +1,7 @@
-//! INFO: figures about the server, in sections of `field:value` lines.
+//! INFO: metrics about the server, in sections of `field:value` lines.
 //!
 //! Shape: a section is a row of [`SECTIONS`] and a function that writes its fields with `put`. The
-//! figures of the process are read once per call.
+//! metrics of the process are read once per call.
 //! Source: redis.io/commands/info; field names as Redis 7.2 and Valkey 9 have them.
 
 mod server;

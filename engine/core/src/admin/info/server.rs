@@ -113,7 +113,7 @@ pub(super) fn tls(view: &View<'_, '_>, out: &mut InfoFields) {
     }
 }
 
-/// Writes the `cpu` section of INFO: processor time, in seconds.
+/// Writes the `cpu` section of INFO: CPU time, in seconds.
 pub(super) fn cpu(view: &View<'_, '_>, out: &mut InfoFields) {
     let facts = &view.facts;
     for (suffix, [system, user]) in [

@@ -236,7 +236,7 @@ fn unblock(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         && conn.session.flags.intersects(SessionFlags::BLOCKED)
         && !conn.session.flags.intersects(over)
     {
-        // The client gets its reply at the end of the turn. Until then, the flag makes a second CLIENT UNBLOCK
+        // The client gets its reply at the end of the iteration. Until then, the flag makes a second CLIENT UNBLOCK
         // return 0.
         conn.session.flags.set(SessionFlags::UNBLOCKED);
         let id = conn.id;

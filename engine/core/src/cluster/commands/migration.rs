@@ -1,5 +1,5 @@
-//! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands that move whole hash slots. The executor carries the
-//! moves out; see `cluster::slot_migration::state`.
+//! CLUSTER MIGRATESLOTS, CLUSTER MIGRATION and the other subcommands of atomic slot migration.
+//! The jobs run in `cluster::slot_migration`.
 
 use super::topology::text_field;
 use super::{bus, replicas, valid_slot};
@@ -28,14 +28,14 @@ pub(super) fn view(ctx: &mut ServerCtx<'_>) -> Result<Rc<ClusterView>, CmdError>
     Ok(bus(ctx)?.view())
 }
 
-/// Adds a move to the list of moves, which keeps only a limited number of those that have ended.
+/// Adds a migration to the list of migrations, which keeps only a limited number of those that have ended.
 pub(super) fn add_job(ctx: &mut ServerCtx<'_>, job: Job) {
     let most = ctx.config.cluster.cluster_slot_migration_log_max_len;
     ctx.server.migrations.add(job, most);
 }
 
-/// Reads pairs of slots from word `at` on, up to the first word that is no number. Returns the slots and the index of that
-/// word.
+/// Reads pairs of slots from argument `at` on, up to the first argument that is no number. Returns the slots and the index of
+/// that argument.
 fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdError> {
     let (mut slots, mut ranges) = (SlotSet::default(), Vec::new());
     let number = |at| args.try_get(at).and_then(parse_i64);
@@ -69,7 +69,7 @@ fn slot_ranges(args: &Args<'_>, mut at: usize) -> Result<(SlotSet, usize), CmdEr
     }
 }
 
-/// Whether word `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
+/// Whether argument `at` is the option `wanted`. Accepts a trailing NUL byte, which valkey-cli 9.1 sends after
 /// `SLOTSRANGE`.
 pub(super) fn is_option(args: &Args<'_>, at: usize, wanted: &str) -> bool {
     let arg = args.try_get(at);
@@ -178,8 +178,8 @@ pub(super) fn cancel_jobs(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome 
     Ok(())
 }
 
-/// Cancels the move `id`, or all moves. Returns how many it cancelled. A move cannot be cancelled once its target may
-/// have begun to take over the slots.
+/// Cancels the migration `id`, or all migrations. Returns how many it cancelled. A migration cannot be cancelled once its
+/// target may have begun to take over the slots.
 fn cancel(ctx: &mut ServerCtx<'_>, id: Option<NodeId>) -> usize {
     let is_wanted = |job: &&Job| id.is_none_or(|id| job.id == id) && !job.is_inherited;
     let running = ctx.server.migrations.running().filter(is_wanted);
@@ -199,8 +199,8 @@ fn cancel(ctx: &mut ServerCtx<'_>, id: Option<NodeId>) -> usize {
     names.len()
 }
 
-/// Handles CLUSTER SYNCSLOTS ESTABLISH, which begins a slot move. The executor handles the later SYNCSLOTS messages.
-/// On a replica, this also handles the SYNCSLOTS messages from its primary.
+/// Handles CLUSTER SYNCSLOTS ESTABLISH, which begins a slot migration. `slot_migration` handles the later SYNCSLOTS
+/// messages. On a replica, this also handles the SYNCSLOTS messages from its primary.
 pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     if ctx.conn == PRIMARY {
         return replicas::hear(ctx, args);
@@ -252,7 +252,7 @@ pub(super) fn sync_slots(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot move.
+/// The error for a CLUSTER SYNCSLOTS subcommand (`step`) from a connection that is not part of a slot migration.
 fn outside_of_job(step: &[u8]) -> CmdError {
     let step = step.to_ascii_uppercase();
     let known = [
@@ -271,7 +271,7 @@ fn outside_of_job(step: &[u8]) -> CmdError {
     CmdError::quoting("ERR CLUSTER SYNCSLOTS ", &step, why)
 }
 
-/// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the move, and the slots.
+/// Parses the arguments of CLUSTER SYNCSLOTS ESTABLISH: the source node, the name of the migration, and the slots.
 pub(super) fn establishment(args: &Args<'_>) -> Result<(NodeId, NodeId, SlotSet), CmdError> {
     let (mut source, mut name, mut slots) = (None, None, None);
     let mut at = 3;
@@ -306,7 +306,7 @@ pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         5 if is_option(args, 3, "id") => Some(args.get(4)),
         _ => return Err(CmdError::Syntax),
     };
-    // Replace a malformed id by a random one, which matches no move.
+    // Replace a malformed id by a random one, which matches no migration.
     let id = id.map(|id| NodeId::parse(id).unwrap_or_else(|| NodeId::random(ctx.rng)));
     if is_option(args, 2, "cancel") {
         let cancelled = cancel(ctx, id);
@@ -325,7 +325,7 @@ pub(super) fn migration(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Writes a move for the reply of CLUSTER MIGRATION STATUS.
+/// Writes a migration for the reply of CLUSTER MIGRATION STATUS.
 fn write_status(reply: &mut Reply<'_>, job: &Job) {
     let operation = match job.operation {
         Operation::Export => "migrate",

@@ -2,7 +2,7 @@
 //!
 //! Shape: the handlers parse the arguments and call the cluster bus, which makes the decisions and holds the state.
 //! The state that they change or show is on disk before the client gets the reply.
-//! Not here: the errors that send clients to other nodes (`dispatch::checks::slots`).
+//! Not here: the MOVED and ASK redirections (`dispatch::checks::slots`).
 
 mod members;
 mod migration;
@@ -343,7 +343,7 @@ pub(crate) fn cluster_state<'c>(ctx: &'c mut ServerCtx<'_>) -> Option<&'c mut Cl
     ctx.server.cluster.as_deref_mut()
 }
 
-/// Delays the reply until `nodes.conf` holds the state that the cluster bus has at the end of this turn.
+/// Delays the reply until `nodes.conf` holds the state that the cluster bus has at the end of this iteration.
 pub(crate) fn await_cluster(ctx: &mut ServerCtx<'_>) {
     if let Some(bus) = ctx.server.cluster.as_deref()
         && let Some(conn) = ctx.server.clients.get_mut(ctx.conn)

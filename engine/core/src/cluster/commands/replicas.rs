@@ -1,5 +1,5 @@
-//! Handles the messages in which a primary tells its replicas about slot moves. A replica needs them to continue the
-//! moves after a failover.
+//! Handles the messages in which a primary tells its replicas about slot migrations. A replica needs them to continue the
+//! migrations after a failover.
 
 use super::migration::{add_job, establishment, is_option, view};
 use super::{bus, valid_slot};
@@ -29,11 +29,11 @@ pub(super) fn hear(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
 fn begin_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let (source, name, slots) = establishment(args)?;
     if ctx.server.migrations.find_running(name).is_some() {
-        // This move is already known: the primary has repeated the message for another replica.
+        // This migration is already known: the primary has repeated the message for another replica.
         return Ok(());
     }
     let target = view(ctx)?.me().id;
-    // The keys of these slots now belong to the import: the primary has deleted all that an earlier move left behind.
+    // The keys of these slots now belong to the import: the primary has deleted all that an earlier migration left behind.
     for slot in slots.iter() {
         ctx.server.migrations.expect_keys(slot);
     }
@@ -64,7 +64,7 @@ fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
         && stage != Stage::Succeeded
     {
         // The primary now deletes the imported keys. If this node is promoted meanwhile, it finishes the deletion.
-        // Slots that the primary owns are excluded: that may be why the move failed, and their keys must stay.
+        // Slots that the primary owns are excluded: that may be why the migration failed, and their keys must stay.
         let foreign = job.slots.without(view.slots_of_shard());
         ctx.server
             .migrations
@@ -77,7 +77,7 @@ fn end_copy(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Replaces this replica's record of earlier slot moves by the state that the primary sends to each new replica.
+/// Replaces this replica's record of earlier slot migrations by the state that the primary sends to each new replica.
 fn note_moves(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let (mut open, mut deleted, mut copied) = (Vec::new(), SlotSet::default(), SlotSet::default());
     let slot = |at| {

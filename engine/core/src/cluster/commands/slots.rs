@@ -55,7 +55,7 @@ pub(super) fn count_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several turns.
+/// CLUSTER FLUSHSLOT empties a slot with up to this many keys at once. A larger slot is emptied over several iterations.
 const REMOVED_AT_ONCE: usize = 1000;
 
 /// Replies: OK when the keys are gone from all databases. Effects: notifies `del` for each.
@@ -79,7 +79,7 @@ pub(super) fn flush_keys(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     for index in db_indexes(ctx.keyspace) {
         while ctx.keyspace.remove_in_slot(index, slot, REMOVED_AT_ONCE) > 0 {}
     }
-    // Do not propagate FLUSHSLOT, which not all servers know. The log and the replicas get the removal of each key.
+    // Do not propagate FLUSHSLOT, which not all servers know. The AOF and the replicas get the removal of each key.
     ctx.propagation.leave_out();
     ctx.reply.ok();
     Ok(())
@@ -139,7 +139,7 @@ pub(super) fn set(ctx: &mut ServerCtx<'_>, args: &Args<'_>) -> Outcome {
     let words = options.position();
     let deadline = read_timeout(ctx, &mut options)?;
     if ctx.replays_records() {
-        // A replica records its primary's change, so that it can continue the move if it is promoted.
+        // A replica records its primary's change, so that it can continue the migration if it is promoted.
         bus(ctx)?.follow_slot_change(slot, change);
         if matches!(change, SlotChange::Importing(_)) {
             ctx.server.migrations.expect_keys(slot);

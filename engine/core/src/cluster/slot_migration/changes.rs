@@ -1,4 +1,4 @@
-//! Reads the recorded changes, and forwards to the target of each move the changes to keys that it already has.
+//! Reads the propagated changes, and forwards to the target of each migration the changes to keys that it already has.
 
 use super::export::Exports;
 use super::jobs::fail_move;
@@ -15,7 +15,7 @@ use dovetail_command::spec::{KeyFlags, Traits};
 use dovetail_dataset::value::module::linked_keys;
 use dovetail_resp::Args;
 
-/// Parses this node's recorded changes, so that they can be forwarded to the targets of moves.
+/// Parses this node's propagated changes, so that they can be forwarded to the targets of migrations.
 #[derive(Debug)]
 pub(super) struct ChangeFeed {
     reader: Reader,
@@ -33,7 +33,7 @@ impl Default for ChangeFeed {
 }
 
 impl Exports {
-    /// Begins to collect this node's changes, so that they can be forwarded to the targets of moves.
+    /// Begins to collect this node's changes, so that they can be forwarded to the targets of migrations.
     pub(super) fn begin_slot_feed(&mut self, server: &mut ServerState) {
         if server.replication.slot_feed().is_some() {
             return;
@@ -46,7 +46,7 @@ impl Exports {
         server.propagation.force_select();
     }
 
-    /// Forwards the changes made since the last call to the targets of moves.
+    /// Forwards the changes made since the last call to the targets of migrations.
     pub(super) fn pass_on_slot_changes(&mut self, server: &mut ServerState) {
         let Some(changes) = server.replication.slot_feed() else {
             return;
@@ -83,7 +83,7 @@ impl Exports {
         }
     }
 
-    /// Forwards one change to the targets of the moves that need it.
+    /// Forwards one change to the targets of the migrations that need it.
     ///
     /// # Errors
     /// If the change affects all keys (such as FLUSHALL), or its command is unknown.

@@ -1,4 +1,4 @@
-//! The source side of a move: sends hash slots to another node.
+//! The source side of a slot migration: exports hash slots to another node.
 //!
 //! Shape: keys and changes go into one queue, which is handed to the poller whenever that has sent most of the
 //! previous data. Each time, some more keys are added, so the copy advances however much clients write. When the
@@ -31,15 +31,15 @@ use std::rc::Rc;
 
 /// The minimum and the maximum number of bytes of keys that are added to the queue at a time.
 const PIECE_BYTES: [usize; 2] = [64 << 10, 256 << 10];
-/// How long adding keys may take in a turn, in nanoseconds. Other clients wait that long.
+/// How long adding keys may take in an iteration, in nanoseconds. Other clients wait that long.
 const SLICE_NANOS: u64 = 200_000;
-/// The maximum number of steps (batches of keys) that an export takes in one turn.
+/// The maximum number of steps (batches of keys) that an export takes in one iteration.
 const STEPS_MAX: u32 = 64;
 /// How many keys of a slot an export scans at a time.
 const KEYS_PER_STEP: usize = 64;
 /// More data is given to the poller while it has fewer unsent bytes than this.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
-/// Clients that write to the moving slots wait when the queue for the target exceeds this many bytes.
+/// Clients that write to the migrating slots wait when the queue for the target exceeds this many bytes.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Throttled clients may write again when the queue for the target has shrunk to this many bytes.
 const QUEUE_BYTES_LOW: usize = 256 << 10;
@@ -66,7 +66,7 @@ pub(super) enum Settling {
     Done,
 }
 
-/// One move of hash slots from this node to another node.
+/// One slot migration from this node to another node.
 #[derive(Debug)]
 pub(super) struct Export {
     pub(super) name: NodeId,
@@ -83,7 +83,7 @@ pub(super) struct Export {
     pub(super) heard_at: Micros,
     pub(super) acked_at: Micros,
     pub(super) settling: Settling,
-    /// The view of the cluster in which this node last checked that it still owns the moving slots.
+    /// The view of the cluster in which this node last checked that it still owns the migrating slots.
     pub(super) view: Option<Rc<ClusterView>>,
     /// When the target sent `REQUEST-PAUSE`: it has all keys, and wants the last changes.
     pub(super) pause_asked_at: Option<Micros>,
@@ -93,7 +93,7 @@ pub(super) struct Export {
     pub(super) granted_at: Option<Micros>,
     /// The version of `nodes.conf` which records that this node keeps the slots, after the target has failed.
     kept_in: Option<u64>,
-    /// The move has succeeded: the target owns the slots.
+    /// The migration has succeeded: the target owns the slots.
     is_over: bool,
     pace: Pace,
     /// Keeps the value of the key that is sent next in memory, until its last part is queued.
@@ -101,7 +101,7 @@ pub(super) struct Export {
 }
 
 impl Export {
-    /// The slots that move.
+    /// The slots that migrate.
     pub(super) const fn slots(&self) -> &SlotSet {
         self.transfer.slots()
     }
@@ -171,7 +171,7 @@ impl Export {
     }
 }
 
-/// All running moves of hash slots from this node to other nodes.
+/// All running slot migrations from this node to other nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Exports {
     pub(super) all: Vec<Export>,

@@ -1,4 +1,4 @@
-//! Gets hash slots from another node.
+//! The target side of a slot migration: imports hash slots from another node.
 //!
 //! Shape: after `ESTABLISH`, the bytes of the connection are a stream of changes like that of a primary, and the commands in
 //! it run like those of a primary: without the checks for clients, and without replies. Clients cannot see their keys until
@@ -34,12 +34,12 @@ use dovetail_seam::poller::Reading;
 
 /// Reading from the source stops when this many received bytes are waiting to be executed.
 const WAITING_BYTES_MAX: u64 = 1 << 20;
-/// How long imported commands are executed per turn, in nanoseconds; clients wait that long. The target has more
-/// work than the source, so its speed decides how long a move takes.
+/// How long imported commands are executed per iteration, in nanoseconds; clients wait that long. The target has more
+/// work than the source, so its speed decides how long a migration takes.
 const SLICE_NANOS: u64 = 500_000;
 /// The number of commands that are executed in a step.
 const COMMANDS_PER_STEP: usize = 16;
-/// The maximum number of steps (batches of commands) that an import takes in one turn.
+/// The maximum number of steps (batches of commands) that an import takes in one iteration.
 const STEPS_MAX: u32 = 64;
 /// How long this node's replicas have to acknowledge the last changes, while the source pauses writes.
 const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
@@ -48,12 +48,12 @@ const COPY_TIME_MAX: Micros = Micros::from_millis(1_500);
 #[derive(Clone, Copy, Debug)]
 struct Answer {
     word: &'static [u8],
-    /// The offset that the replicas must reach first. `None` until the changes of this turn are in the replication
+    /// The offset that the replicas must reach first. `None` until the changes of this iteration are in the replication
     /// stream.
     offset: Option<u64>,
 }
 
-/// One move of hash slots from another node to this node.
+/// One slot migration from another node to this node.
 #[derive(Debug)]
 pub(super) struct Import {
     pub(super) name: NodeId,
@@ -82,7 +82,7 @@ pub(super) struct Import {
     pace: Pace,
 }
 
-/// All running moves of hash slots to this node.
+/// All running slot migrations to this node.
 #[derive(Debug, Default)]
 pub(crate) struct Imports {
     pub(super) all: Vec<Import>,
@@ -98,7 +98,7 @@ impl Imports {
         job.enter(Stage::Copying, now.unix_ms());
         let slots = job.slots.clone();
         announce_import(server, name);
-        // Delete old keys in these slots. They may be left from an earlier export or from an interrupted move.
+        // Delete old keys in these slots. They may be left from an earlier export or from an interrupted migration.
         for slot in slots.iter() {
             empty_slot_now(server, slot);
         }
@@ -152,7 +152,7 @@ impl Imports {
         }
     }
 
-    /// Buffers bytes received from a source; they are executed at the end of the turn.
+    /// Buffers bytes received from a source; they are executed at the end of the iteration.
     pub(super) fn add_input(&mut self, now: Now, conn: ConnId, bytes: &[u8]) {
         if let Some(import) = self.all.iter_mut().find(|import| import.conn == conn) {
             import.heard_at = now.monotonic;
@@ -370,7 +370,7 @@ fn continue_import(server: &mut ServerState, import: &mut Import) -> Result<(), 
         }
         None => Stage::Following,
     };
-    // If replies to writes wait for the log, the answer to the source must wait for it too.
+    // If replies to writes wait for the AOF, the answer to the source must wait for it too.
     let end = server.propagation.last_record_end();
     if let Some(conn) = server.clients.get_mut(import.conn) {
         conn.session.last_write_offset = end;

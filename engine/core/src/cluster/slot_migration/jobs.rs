@@ -7,12 +7,12 @@ use dovetail_base::Micros;
 use dovetail_cluster::{NodeId, SlotSet};
 use dovetail_seam::log_event;
 
-/// The time between two checks of the timers of all moves.
+/// The time between two checks of the timers of all migrations.
 pub(crate) const TICK: Micros = Micros::from_millis(100);
-/// The time between two `ACK` messages to the other node of a move.
+/// The time between two `ACK` messages to the other node of a migration.
 pub(super) const ACK_PERIOD: Micros = Micros::from_secs(1);
 
-/// Ends the move `name` as failed, for the reason `why`.
+/// Ends the migration `name` as failed, for the reason `why`.
 pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
     let Some(job) = server.migrations.find_running(name) else {
         return;
@@ -26,14 +26,14 @@ pub(super) fn fail_move(server: &mut ServerState, name: NodeId, why: &str) {
     (server.migrations).end(name, Stage::Failed, why, server.now.unix_ms());
 }
 
-/// Sets the stage of the move `name`, if that move is still running.
+/// Sets the stage of the migration `name`, if that migration is still running.
 pub(super) fn enter_stage(server: &mut ServerState, name: NodeId, stage: Stage) {
     if let Some(job) = server.migrations.find_running(name) {
         job.enter(stage, server.now.unix_ms());
     }
 }
 
-/// Records the current time as that of the last `ACK` from the other node of the move `name`.
+/// Records the current time as that of the last `ACK` from the other node of the migration `name`.
 pub(super) fn note_ack(server: &mut ServerState, name: NodeId) {
     if let Some(job) = server.migrations.find_running(name) {
         job.acked_ms = server.now.unix_ms();
@@ -70,19 +70,19 @@ fn note_copied_slots(server: &mut ServerState, mut copied: SlotSet) {
     }
 }
 
-/// Writes `CLUSTER SYNCSLOTS` with these words.
+/// Writes `CLUSTER SYNCSLOTS` with these arguments.
 pub(super) fn write_sync(out: &mut Vec<u8>, argv: &[&[u8]]) {
     let name: [&[u8]; 2] = [b"CLUSTER", b"SYNCSLOTS"];
     command(out, [&name, argv].concat());
 }
 
-/// The first and the last slot of each range, as words of a command.
+/// The first and the last slot of each range, as arguments of a command.
 pub(super) fn range_words(slots: &SlotSet) -> Vec<String> {
     let ends = slots.ranges().into_iter().flat_map(<[u16; 2]>::from);
     ends.map(|slot| slot.to_string()).collect()
 }
 
-/// Writes the message that begins a move.
+/// Writes the message that begins a migration.
 pub(super) fn write_establish(out: &mut Vec<u8>, job: &super::state::Job) {
     let (source, name) = (job.source.to_string(), job.name.to_string());
     let mut words = vec!["CLUSTER", "SYNCSLOTS", "ESTABLISH"];

@@ -1,6 +1,7 @@
-//! Moves whole hash slots between this node and others. The jobs and the protocol are in `cluster::slot_migration::state`.
+//! Atomic slot migration (resharding): moves whole hash slots between this node and others. The jobs and the protocol are in
+//! `cluster::slot_migration::state`.
 //!
-//! Shape: a duty continues all moves at the end of each turn. By then every change of the turn is recorded, so a
+//! Shape: a hook continues all migrations at the end of each iteration. By then every change of the iteration is propagated, so a
 //! target gets a consistent state of the dataset. [`export`] sends slots, and [`import`] receives them. `slot_cleanup`
 //! deletes the keys that remain.
 
@@ -49,7 +50,7 @@ impl Node {
         }
     }
 
-    /// Keeps the bytes that a source has sent. They are executed at the end of the turn.
+    /// Keeps the bytes that a source has sent. They are executed at the end of the iteration.
     pub(crate) fn on_slot_source_received(
         &mut self,
         server: &mut ServerState,
@@ -62,13 +63,13 @@ impl Node {
         self.imports.add_input(server.now, conn, bytes);
     }
 
-    /// Tells the replicas about all moves again, because a replica begins to follow this node.
+    /// Tells the replicas about all migrations again, because a replica begins to follow this node.
     pub(crate) fn announce_moves_again(&mut self, server: &mut ServerState) {
         self.imports.announce_again(server);
     }
 
-    /// Begins new moves, cleans up after finished ones, and stores the keys that have arrived. The resulting changes
-    /// of the dataset reach the log and the replicas in this turn.
+    /// Begins new migrations, cleans up after finished ones, and stores the keys that have arrived. The resulting changes
+    /// of the dataset reach the AOF and the replicas in this iteration.
     pub(crate) fn prepare_moves(&mut self, server: &mut ServerState) {
         if server.is_loading() {
             return;
@@ -87,7 +88,7 @@ impl Node {
         self.imports.execute_streams(server);
     }
 
-    /// Continues all moves. Call it after the last change of this turn has reached the log and the replicas.
+    /// Continues all migrations. Call it after the last change of this iteration has reached the AOF and the replicas.
     pub(crate) fn continue_moves(&mut self, server: &mut ServerState) {
         if self.has_no_move() || server.is_loading() {
             return;
@@ -165,7 +166,7 @@ impl Node {
         for (name, slots) in copied {
             let view = server.cluster.as_deref().map(|bus| bus.view());
             let is_mine = |slot| view.as_ref().is_some_and(|view| view.is_mine(slot));
-            // Tell the replicas of the end, whether success or failure: this node may have told them that the move
+            // Tell the replicas of the end, whether success or failure: this node may have told them that the migration
             // had begun.
             if slots.iter().all(is_mine) {
                 (server.migrations).end(name, Stage::Succeeded, "", server.now.unix_ms());
@@ -176,7 +177,7 @@ impl Node {
                 announce_end(server, name, Stage::Failed, why);
             }
         }
-        // Replicas take the end of a move to mean that its keys are deleted. This node may still keep the keys, so
+        // Replicas take the end of a migration to mean that its keys are deleted. This node may still keep the keys, so
         // tell the replicas about them again.
         self.imports.announce_again(server);
     }

@@ -13,7 +13,7 @@ use dovetail_aof::write::command;
 use dovetail_cluster::{NodeId, OpenSlot};
 
 impl Imports {
-    /// Announces all moves again for replicas that begin to follow this node: they have missed or forgotten earlier
+    /// Announces all migrations again for replicas that begin to follow this node: they have missed or forgotten earlier
     /// announcements.
     pub(super) fn announce_again(&self, server: &mut ServerState) {
         if (server.replication.replicas().servers()).all(|it| it.reads_element_expire_times) {
@@ -89,7 +89,7 @@ fn announce_former_moves(server: &mut ServerState) {
     tell_replicas(server, &argv);
 }
 
-/// Tells the replicas which slots move key by key. If a replica replaces this node, it must redirect clients to the
+/// Tells the replicas which slots migrate key by key. If a replica replaces this node, it must redirect clients to the
 /// keys that the other node has.
 fn announce_open_slots(server: &mut ServerState) {
     let Some(bus) = server.cluster.as_deref() else {

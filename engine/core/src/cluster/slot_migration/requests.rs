@@ -37,7 +37,7 @@ pub(crate) struct SlotRequests {
 }
 
 impl SlotRequests {
-    /// Connects to the owner of the slots that the move `name` asks for, unless that was done already.
+    /// Connects to the owner of the slots that the migration `name` asks for, unless that was done already.
     pub(super) fn begin_request(&mut self, server: &mut ServerState, name: NodeId) {
         let is_known = self.all.iter().any(|it| it.name == name);
         let source = server.migrations.find(name).map(|job| job.source);

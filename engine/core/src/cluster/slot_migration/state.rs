@@ -1,10 +1,10 @@
-//! Hash slots that move between nodes of a cluster as a whole: what moves, and how far it has come.
+//! The state and the protocol of slot migrations: which hash slots migrate, and how far they have come.
 //!
-//! Shape: a [`Job`] is one move of some slots. Commands add jobs and cancel them, and `jobs` carries
-//! them out. The source keeps a [`Transfer`], which knows the keys that the target has.
+//! Shape: a [`Job`] is one migration of some slots. Commands add jobs and cancel them, and `export` and `import` run them.
+//! The source keeps a `Transfer`, which knows the keys that the target has.
 //!
-//! The conversation is that of Valkey 9, on a connection from the source to the target. Each line is a command; those of
-//! the cluster are `CLUSTER SYNCSLOTS` with the word in the table.
+//! The protocol is that of Valkey 9, on a connection from the source to the target. Each line is a command; those of
+//! the cluster are `CLUSTER SYNCSLOTS` with the subcommand in the table.
 //!
 //! | from | what | afterwards |
 //! | --- | --- | --- |
@@ -31,7 +31,7 @@ use std::collections::VecDeque;
 /// How long FAILOVER-GRANTED permits the target to take over the slots, counted from its REQUEST-FAILOVER.
 pub(crate) const GRANT_VALID_FOR: Micros = Micros::from_millis(2_000);
 
-/// Whether this node is the source or the target of a slot move.
+/// Whether this node is the source or the target of a slot migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
     /// This node is the source: it gives the slots away.
@@ -51,7 +51,7 @@ impl Operation {
     }
 }
 
-/// The progress of a slot move.
+/// The progress of a slot migration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
     /// The source must still be asked for the slots, or has not begun yet.
@@ -68,9 +68,9 @@ pub(crate) enum Stage {
     Granted,
     /// The target owns the slots.
     Succeeded,
-    /// The move has failed, and the source keeps the slots.
+    /// The migration has failed, and the source keeps the slots.
     Failed,
-    /// A client has cancelled the move, and the source keeps the slots.
+    /// A client has cancelled the migration, and the source keeps the slots.
     Cancelled,
 }
 
@@ -103,12 +103,12 @@ impl Stage {
     }
 }
 
-/// A move of slots from one node to another.
+/// A slot migration from one node to another.
 #[derive(Clone, Debug)]
 pub(crate) struct Job {
     /// The id by which clients of this node refer to the job.
     pub(in crate::cluster) id: NodeId,
-    /// The name by which the source and the target identify the move to each other.
+    /// The name by which the source and the target identify the migration to each other.
     pub(in crate::cluster) name: NodeId,
     /// Whether this node exports or imports the slots.
     pub(in crate::cluster) operation: Operation,
@@ -118,9 +118,9 @@ pub(crate) struct Job {
     pub(in crate::cluster) source: NodeId,
     /// The node that receives the slots.
     pub(in crate::cluster) target: NodeId,
-    /// The progress of the move.
+    /// The progress of the migration.
     pub(in crate::cluster) stage: Stage,
-    /// Why the move has failed; empty otherwise.
+    /// Why the migration has failed; empty otherwise.
     pub(in crate::cluster) message: String,
     /// When it was requested, in unix milliseconds.
     pub(in crate::cluster) created_ms: u64,
@@ -167,13 +167,13 @@ impl Job {
         }
     }
 
-    /// Whether this node may hold keys of this move: it is the target and the source has connected, or it is the
+    /// Whether this node may hold keys of this migration: it is the target and the source has connected, or it is the
     /// target's replica.
     const fn has_keys(&self) -> bool {
         matches!(self.operation, Operation::Import) && (self.conn.is_some() || self.is_inherited)
     }
 
-    /// Sets the stage of the move, and the time of that change.
+    /// Sets the stage of the migration, and the time of that change.
     pub(crate) fn enter(&mut self, stage: Stage, unix_ms: u64) {
         debug_assert!(!self.stage.is_over(), "a job ends only once");
         (self.stage, self.updated_ms) = (stage, unix_ms);
@@ -191,7 +191,7 @@ pub(crate) struct SlotMigrations {
     /// Whether the running imports must be announced to the replicas again, because they were told that this node
     /// takes over a slot, and that takeover failed.
     pub(crate) has_misled_replicas: bool,
-    /// For each hash slot, whether a move has left keys on this node that it does not serve.
+    /// For each hash slot, whether a migration has left keys on this node that it does not serve.
     pub(in crate::cluster) slots: SlotTable,
     /// Slots that clients empty with CLUSTER FLUSHSLOT. The first one is in progress.
     pub(in crate::cluster) flushes: VecDeque<u16>,
@@ -203,7 +203,7 @@ impl SlotMigrations {
         self.jobs.iter()
     }
 
-    /// Whether no slot move is running.
+    /// Whether no slot migration is running.
     #[must_use]
     pub(crate) const fn is_idle(&self) -> bool {
         self.running == 0
@@ -289,7 +289,7 @@ impl SlotMigrations {
         self.slots.apply(SlotEvent::Interrupted, arriving.iter());
     }
 
-    /// Marks `slot` as empty before its keys arrive: no keys of an earlier move remain.
+    /// Marks `slot` as empty before its keys arrive: no keys of an earlier migration remain.
     pub(crate) fn expect_keys(&mut self, slot: u16) {
         self.has_news |= self.slots.apply(SlotEvent::Emptied, [slot]);
     }

@@ -8,7 +8,7 @@ use dovetail_cluster::SlotSet;
 /// The state of the keys that this node stores for a hash slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SlotState {
-    /// The normal state: no keys are left over from a move.
+    /// The normal state: no keys are left over from a migration.
     Settled,
     /// The keys belong to another node, and are being deleted.
     Emptying,
@@ -22,13 +22,13 @@ enum SlotState {
 /// An event that can change the state of a slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SlotEvent {
-    /// This node has given the slot away, or a move to this node has failed.
+    /// This node has given the slot away, or a migration to this node has failed.
     Lost,
-    /// The primary that received the keys was replaced during the move.
+    /// The primary that received the keys was replaced during the migration.
     Interrupted,
     /// The slot's owner has shown that it has all keys: it has claimed the slot again, or begins to send the keys.
     Superseded,
-    /// The source of a move has given the slot to this node.
+    /// The source of a migration has given the slot to this node.
     Granted,
     /// The saved view of the cluster gives the slot to this node or to its primary.
     Owned,
@@ -71,7 +71,7 @@ impl SlotTable {
         }
     }
 
-    /// Whether the keys stored here for `slot` are left over from a move, and this node does not own them.
+    /// Whether the keys stored here for `slot` are left over from a migration, and this node does not own them.
     #[must_use]
     pub(crate) fn is_foreign(&self, slot: u16) -> bool {
         matches!(self.state(slot), SlotState::Emptying | SlotState::Orphaned)
@@ -83,7 +83,7 @@ impl SlotTable {
         &self.emptying
     }
 
-    /// The slots whose keys are left from an interrupted move, and stay until the owner shows that it has them.
+    /// The slots whose keys are left from an interrupted migration, and stay until the owner shows that it has them.
     #[must_use]
     pub(crate) const fn orphaned(&self) -> &SlotSet {
         &self.orphaned

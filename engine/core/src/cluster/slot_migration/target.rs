@@ -1,4 +1,4 @@
-//! The messages that the source of a move of hash slots exchanges with the target node.
+//! The messages that the source of a slot migration exchanges with the target node.
 
 use super::export::{Export, Settling};
 use super::jobs::{enter_stage, fail_move, note_ack, write_establish};
@@ -45,7 +45,7 @@ pub(super) fn on_target_event(
     }
 }
 
-/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the move.
+/// Sends the target AUTH, if needed, and the `ESTABLISH` message that begins the migration.
 fn greet_target(server: &ServerState, export: &mut Export) {
     if let Some(job) = server.migrations.find(export.name) {
         let has_login = write_login(&mut export.queue, &server_login(&server.config));

@@ -87,13 +87,13 @@ impl Transfer {
         }
     }
 
-    /// The slots that move.
+    /// The slots that migrate.
     #[must_use]
     pub(crate) const fn slots(&self) -> &SlotSet {
         &self.slots
     }
 
-    /// Whether all keys of the moving slots have been sent to the target node.
+    /// Whether all keys of the migrating slots have been sent to the target node.
     #[must_use]
     pub(crate) fn is_complete(&self) -> bool {
         self.missing.is_empty() && self.unread.is_empty() && self.begun.is_none()
@@ -195,7 +195,7 @@ impl Transfer {
         false
     }
 
-    /// Whether the target has the key and all its changes: its slot moves, the scan has passed it, and it is not queued.
+    /// Whether the target has the key and all its changes: its slot migrates, the scan has passed it, and it is not queued.
     fn is_sent(&self, key: &ChangedKey<'_>) -> bool {
         let is_missing = || (self.missing).contains_key(&(key.place.db, key.name.to_vec()));
         self.slots.has(key.place.slot)

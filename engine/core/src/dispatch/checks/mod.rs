@@ -1,11 +1,11 @@
-//! Decides whether a command may run. All callers use this module.
+//! The checks that decide whether a command may run (those of `processCommand` in Redis). All callers use this module.
 //!
-//! | check | client | transaction | script | primary | log |
+//! | check | client | transaction | script | primary | AOF |
 //! | --- | --- | --- | --- | --- | --- |
 //! | number of arguments | yes | when queued | yes | yes | yes |
-//! | login, MONITOR, subscriptions, a slow script | yes | at EXEC | | | |
+//! | authentication, MONITOR, subscriptions, a slow script | yes | at EXEC | | | |
 //! | connected in spite of `maxclients` | yes | | | | |
-//! | rules of the user | yes | when queued, at EXEC | yes | | |
+//! | ACL permissions | yes | when queued, at EXEC | yes | | |
 //! | hash slots of the keys, in a cluster | yes | when queued, at EXEC | yes | | |
 //! | kind of command | | when queued | not `noscript` | on data, or a script | on data, or a script |
 //! | persistence | yes | at EXEC | first write | | |
@@ -15,13 +15,13 @@
 //! | a replica leaves its primary | yes | at EXEC | | | |
 //! | memory | yes | when queued, at EXEC | as at the start of the script, until the first write | | |
 //!
-//! When the command of a blocked client runs again, only the rules of its user are checked. Imported keys are checked like the
+//! When the command of a blocked client runs again, only its ACL permissions are checked. Imported keys are checked like the
 //! changes of a primary.
 //!
 //! A transaction or a script is one unit of work: whether it may write is decided once, before its first write.
 //! A later event, such as the loss of a replica, does not stop it halfway.
 //!
-//! A replica must repeat what its primary did, and a restart what the log contains. So their commands skip
+//! A replica must repeat what its primary did, and a restart what the AOF contains. So their commands skip
 //! the checks that depend on the state of this server.
 //!
 //! The order of the checks is visible to clients: the first error is the reply.
@@ -69,9 +69,9 @@ pub(crate) enum Source<'a> {
     Blocked,
     /// The primary that this server follows.
     Primary,
-    /// The source node of a move of hash slots to this node.
+    /// The source node of a slot migration to this node.
     Import,
-    /// The append-only log, while it is loaded.
+    /// The AOF, while it is loaded.
     Log,
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn admit(
             "ERR the request has not passed the checks for clients",
         )),
         Source::Primary | Source::Import => check_is_change(ctx, command, args, NOT_ABOUT_DATA),
-        // Logs of Redis 6 and older may contain EVAL.
+        // AOFs of Redis 6 and older may contain EVAL.
         Source::Log => check_is_change(ctx, command, args, Flags::ADMIN),
     }
 }
@@ -511,7 +511,7 @@ fn check_first_write(ctx: &ServerCtx<'_>) -> Result<(), CmdError> {
     }
 }
 
-/// Checks that a command from the primary or the log is of a kind that can change the dataset.
+/// Checks that a command from the primary or the AOF is of a kind that can change the dataset.
 fn check_is_change(
     ctx: &ServerCtx<'_>,
     command: CommandId,

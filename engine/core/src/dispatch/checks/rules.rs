@@ -1,4 +1,4 @@
-//! Checks commands against the ACL rules of the client's user.
+//! The ACL check: tests commands against the permissions of the client's user.
 
 use crate::acl::note_denial;
 use crate::client::SessionFlags;

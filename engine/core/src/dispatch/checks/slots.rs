@@ -1,4 +1,4 @@
-//! Whether this node of a cluster serves the keys of a request, or which other node does.
+//! MOVED, ASK and CROSSSLOT: whether this node serves the keys of a request, or which node does (`getNodeByQuery` in Redis).
 //!
 //! Clients see the first error, so the checks have the order of Redis.
 

@@ -1,4 +1,4 @@
-//! `/metrics`: the figures of the server in the text format of Prometheus.
+//! `/metrics`: the Prometheus exporter, which writes the text exposition format.
 //!
 //! Metrics with the prefix `redis_` have the names, types and labels of redis_exporter, so that dashboards for it show
 //! this server. Metrics that redis_exporter lacks have the prefix `dovetail_`.
@@ -277,7 +277,7 @@ fn histograms(timed: &[Timed<'_>], out: &mut MetricText) {
 }
 
 /// The well-known error prefixes, which metrics may show. A script can use any other word as a prefix, such as the
-/// name of a key, and visitors of `metrics-port` must not see that.
+/// name of a key, and HTTP clients of `metrics-port` must not see that.
 const ERROR_CODES: &[&str] = &[
     "ASK",
     "BUSY",

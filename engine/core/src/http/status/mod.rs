@@ -1,7 +1,7 @@
-//! The documents that the server offers over HTTP on `metrics-port`.
+//! The endpoints that the server offers over HTTP on `metrics-port`.
 //!
-//! That port needs no password, so a document shows no keys, values, command arguments or client addresses.
-//! Cost: a document only reads counters and never iterates over keys or clients, so it takes less than a millisecond
+//! That port needs no password, so an endpoint shows no keys, values, command arguments or client addresses.
+//! Cost: an endpoint only reads counters and never iterates over keys or clients, so it takes less than a millisecond
 //! for a dataset of any size.
 
 mod json;
@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 const TEXT: &str = "text/plain; charset=utf-8";
 
-/// All documents served on `metrics-port`. The first four make up the status page.
+/// All endpoints served on `metrics-port`. The first four make up the status page.
 pub const HTTP_ENDPOINTS: &[HttpEndpoint] = &[
     HttpEndpoint {
         path: "/",

@@ -1,4 +1,4 @@
-//! The names that the figures of INFO have in Prometheus.
+//! The names that the metrics of INFO have in Prometheus.
 //!
 //! Source: observed at redis_exporter 1.45, which most dashboards are made for. Its metrics have the prefix
 //! `redis_`.

@@ -126,7 +126,7 @@ fn memory(view: &View<'_, '_>, json: &mut JsonText) {
     json.close('}').close('}');
 }
 
-/// Writes the figures of tiering; nothing if the server has no store for cold values.
+/// Writes the metrics of tiering; nothing if the server has no store for cold values.
 fn tiering(ctx: &ServerCtx<'_>, json: &mut JsonText) {
     let Some(tier) = ctx.keyspace.tier() else {
         return;

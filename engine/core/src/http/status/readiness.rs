@@ -1,4 +1,4 @@
-//! Whether the server is ready to serve clients, for `/readyz`.
+//! The readiness probe `/readyz`: whether the server is ready to serve clients.
 
 use crate::ctx::ServerCtx;
 use crate::replication::PrimaryConn;

@@ -1,11 +1,11 @@
-//! The figures of tiering that `/metrics` and the status page show.
+//! The metrics of tiering that `/metrics` and the status page show.
 
 use crate::ctx::ServerCtx;
 use crate::memory::memory_of_keys;
 use crate::stats::Job;
 use dovetail_dataset::keyspace::cold::Tier;
 
-/// The name of a figure in `/overview.json`, its value, and its description in `/metrics`. If the name ends with `_us`,
+/// The name of a metric in `/overview.json`, its value, and its description in `/metrics`. If the name ends with `_us`,
 /// the value is a time in microseconds.
 type Row = (&'static str, u64, &'static str);
 

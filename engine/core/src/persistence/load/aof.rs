@@ -1,8 +1,8 @@
-//! Loading an append-only log: runs its commands in order; an incomplete transaction at the end is not run.
+//! Loads an AOF (`loadAppendOnlyFiles` in Redis): replays its commands in order, except for an incomplete transaction at the end.
 //!
-//! Invariant: no command of the log is skipped silently. If this server cannot execute a command, loading ends, and
+//! Invariant: no command of the AOF is skipped silently. If this server cannot execute a command, loading ends, and
 //! the error names the file, the offset and the command. If a command fails because of the data, it is reported, and
-//! loading goes on. That can happen in a valid log: a script may have kept earlier changes out of the log, or failed
+//! loading goes on. That can happen in a valid AOF: a script may have kept earlier changes out of the AOF, or failed
 //! after a change.
 
 use super::snapshot::apply_key_load_delay;
@@ -24,7 +24,7 @@ use dovetail_seam::persistence::{LogEnd, StoredFile};
 /// Only this many failed commands are logged; further ones are only counted.
 const FAILURES_LOGGED_MAX: u64 = 8;
 
-/// A log that is being loaded.
+/// An AOF that is being loaded.
 pub(super) struct LogPart {
     source: FileSource,
     reader: Reader,
@@ -60,13 +60,13 @@ impl LogPart {
         }
     }
 
-    /// The offset in the file up to which the log has been parsed.
+    /// The offset in the file up to which the AOF has been parsed.
     pub(super) fn offset(&self) -> u64 {
         self.reader.offset()
     }
 }
 
-/// Runs commands of the log until about `budget` bytes have been read. Returns whether the file is complete.
+/// Runs commands of the AOF until about `budget` bytes have been read. Returns whether the file is complete.
 pub(super) fn load_commands(
     server: &mut ServerState,
     loading: &mut Loading,
@@ -96,7 +96,7 @@ pub(super) fn load_commands(
     end_log(server, loading, part).map(|()| true)
 }
 
-/// Finishes loading a log file. If its end is incomplete, truncates the file if that is allowed, and fails
+/// Finishes loading an AOF file. If its end is incomplete, truncates the file if that is allowed, and fails
 /// otherwise.
 fn end_log(server: &mut ServerState, loading: &mut Loading, part: &mut LogPart) -> LoadResult<()> {
     let file = loading.file().clone();
@@ -237,7 +237,7 @@ fn replay(
     }
 }
 
-/// Reports a command or script of the log that has failed.
+/// Reports a command or script of the AOF that has failed.
 ///
 /// # Errors
 /// If the configuration says that such a failure ends the server.

@@ -31,7 +31,7 @@ pub(super) fn finish_loading(server: &mut ServerState, mut loading: Loading) -> 
     })
 }
 
-/// After loading at startup, prepares the log so that new changes are appended after the loaded data.
+/// After loading at startup, prepares the AOF so that new changes are appended after the loaded data.
 fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded> {
     let log_place = (server.persistence).take_log_position(&loading.parts, &server.config);
     let log_place = log_place.filter(|_| loading.failed == 0);
@@ -45,7 +45,7 @@ fn continue_storing(server: &mut ServerState, loading: Loading) -> Option<Loaded
         fail_loading(server, &error.to_string());
         return None;
     }
-    // A snapshot's replication id and offset are valid only if no log is loaded after it: the log's changes are not
+    // A snapshot's replication id and offset are valid only if no AOF is loaded after it: the AOF's changes are not
     // counted in that offset.
     let is_alone = matches!(loading.parts.as_slice(), [part] if part.role == FileRole::Snapshot);
     let place = loading.place.place().filter(|_| is_alone);
@@ -123,8 +123,8 @@ pub(super) fn reset_after_loading(server: &mut ServerState, loading: &Loading) {
     server.persistence.set_loading(None, &server.config);
 }
 
-/// Records a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes
-/// are recorded while loading.
+/// Propagates a DEL for each expired key that loading has skipped. This could not be done earlier, because no changes
+/// are propagated while loading.
 pub(crate) fn record_expired(server: &mut ServerState, keys: &[KeyName]) {
     if server.propagation.is_recording() {
         let by = RemovalCommand::of(server.config.memory.lazyfree_lazy_expire);

@@ -1,8 +1,8 @@
-//! Loading the dataset at the start, for DEBUG RELOAD, and from a primary; some of it in every turn.
+//! Loading the dataset at the start, for DEBUG RELOAD, and from a primary; some of it in every iteration.
 //!
 //! Shape: [`Loading`] goes through the stored files in order. A snapshot is loaded in batches of keys
-//! ([`snapshot`]), a log command by command ([`log`]). No key expires meanwhile, so that the commands of
-//! the log find the same keys as when they were recorded. Clients get LOADING errors.
+//! ([`snapshot`]), an AOF command by command ([`aof`]). No key expires meanwhile, so that the commands of
+//! the AOF find the same keys as when they were propagated. Clients get LOADING errors.
 //! Invariant: a dataset that cannot be loaded completely is not served: the engine ends with the reason.
 
 mod aof;
@@ -68,14 +68,14 @@ struct Loading {
     /// The data that modules have written beside the keys, until the snapshot is complete.
     module_blocks: Vec<rdb::ModuleBlock>,
     module_caches: Vec<module::CachePart>,
-    /// The number of keys for each type that this server carries without reading it.
+    /// The number of keys for each type that this server keeps as opaque bytes.
     carried: BTreeMap<StoredType, u64>,
     /// The number of empty keys that were skipped.
     skipped: u64,
-    /// How many commands of the log have run, and how many of them have failed.
+    /// How many commands of the AOF have run, and how many of them have failed.
     commands: u64,
     failed: u64,
-    /// The end of the last log file, where new records are appended.
+    /// The end of the last AOF file, where new records are appended.
     end: LogEnd,
     /// The replication id and offset that the snapshot's header states.
     place: SnapshotPosition,
@@ -87,7 +87,7 @@ struct Loading {
     /// Loading waits until the store for cold values takes values again.
     needs_room: bool,
     spilling: Spilling,
-    /// Fetches the cold values for the commands of the log.
+    /// Fetches the cold values for the commands of the AOF.
     ahead: ReadAhead,
     /// Set while the resume file is loaded instead of the stored files.
     resume: Option<Resume>,
@@ -129,7 +129,7 @@ impl SnapshotPosition {
 /// Why a dataset is loaded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum LoadReason {
-    /// The server starts. The log continues after the loaded data.
+    /// The server starts. The AOF continues after the loaded data.
     #[default]
     Start,
     /// A client called DEBUG RELOAD or DEBUG LOADAOF.
@@ -151,7 +151,7 @@ pub(crate) enum Loaded {
     Stored {
         /// The position in a replication stream that the dataset belongs to, if that is known.
         place: Option<Box<StreamPosition>>,
-        /// The dataset was loaded from the append-only log, not only from a snapshot.
+        /// The dataset was loaded from the AOF, not only from a snapshot.
         has_log: bool,
         /// Expired keys that were not loaded, but that replicas may still have.
         expired: Vec<KeyName>,

@@ -1,4 +1,4 @@
-//! Hands the blocks of a snapshot to the modules, and tells the operator which data of modules are only *carried*: this
+//! Hands the blocks of a snapshot to the modules, and tells the operator which data of modules are *opaque*: this
 //! server lacks their module, so it keeps their bytes without being able to use them.
 
 use super::Loading;
@@ -12,7 +12,7 @@ use dovetail_seam::value_type::ModuleValue as _;
 /// At most this many lines are logged for the values of one snapshot, and as many for its blocks.
 const LINES_MAX: usize = 32;
 
-/// Logs a line for each carried type of values.
+/// Logs a line for each opaque type of values.
 pub(super) fn log_carried(server: &mut ServerState, loading: &Loading) {
     for (carried, keys) in loading.carried.iter().take(LINES_MAX) {
         let what = describe(server.commands.modules(), *carried);

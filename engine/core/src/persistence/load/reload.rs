@@ -12,7 +12,8 @@ use dovetail_base::ConnId;
 use dovetail_command::CmdError;
 
 impl Loader {
-    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the turn, and replies. Returns the client, whose next requests may run.
+    /// Runs DEBUG RELOAD or DEBUG LOADAOF at the end of the iteration, and replies. Returns the client, whose next requests
+    /// may run.
     pub(crate) fn run_requested_reload(&self, server: &mut ServerState) -> Option<ConnId> {
         if !may_reload(server) {
             return None;
@@ -36,7 +37,7 @@ impl Loader {
         Some(conn)
     }
 
-    /// Loads the whole dataset again, at once. The changes are not recorded: they were recorded when they first ran.
+    /// Loads the whole dataset again, at once. The changes are not propagated: they were propagated when they first ran.
     fn try_reload(&self, server: &mut ServerState, reload: Reload) -> Result<(), String> {
         if self.loading.is_some() {
             return Err("the dataset of the master is being loaded".to_owned());
@@ -65,7 +66,7 @@ impl Loader {
                 if let Some(tier) = server.keyspace.tier() {
                     tier.turn(server.now.monotonic);
                     if !tier.wait_until_ready() {
-                        // The running save keeps the former values in the store, and gets no turn before this load ends.
+                        // The running save keeps the former values in the store, and makes no progress before this load ends.
                         super::cancel_obsolete_save(server);
                     }
                 }

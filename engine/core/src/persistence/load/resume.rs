@@ -16,7 +16,7 @@ use dovetail_seam::persistence::{LogEnd, StoredFile};
 
 /// The state of a load from the resume file.
 pub(super) struct Resume {
-    /// The stored files that have the same data, and the end of their log.
+    /// The stored files that have the same data, and the end of their AOF.
     stored: Vec<StoredFile>,
     log_end: LogEnd,
     /// The values in the store that no loaded key has named yet.

@@ -1,4 +1,4 @@
-//! Loading a snapshot into an empty keyspace, in batches of keys.
+//! Loads an RDB snapshot into an empty keyspace, in batches of keys (`rdbLoad` in Redis).
 
 use super::aof::LogPart;
 use super::opaque::{install_blocks, log_carried};
@@ -197,7 +197,7 @@ fn rule_for_expired_keys(server: &ServerState, loading: &Loading) -> Expired {
     let is_snapshot = loading.file().role == FileRole::Snapshot;
     let is_replica =
         server.replication.is_replica() || server.config.replication.replicaof.0.is_some();
-    // Commands that follow in the log or from the primary may need these keys.
+    // Commands that follow in the AOF or from the primary may need these keys.
     if !loading.is_own() || !is_snapshot || is_replica || server.persistence.keeps_log() {
         return Expired::Kept;
     }

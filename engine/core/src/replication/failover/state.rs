@@ -1,4 +1,4 @@
-//! Handing over: FAILOVER to a replica, and the shutdown of a primary.
+//! The state of a FAILOVER to a replica, and of the shutdown of a primary.
 //!
 //! Shape: writes are paused until the replicas have all changes ([`PendingFailover`], [`PendingShutdown`]). In a
 //! FAILOVER, this server then becomes a replica of the target and asks it to promote itself

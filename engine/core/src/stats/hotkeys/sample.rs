@@ -1,4 +1,4 @@
-//! Counts the keys of commands, to know which ones are used most.
+//! Samples the keys of commands, to find the hot keys.
 
 use crate::ctx::ServerCtx;
 use crate::dispatch::first_slot;

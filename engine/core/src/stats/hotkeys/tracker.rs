@@ -266,7 +266,7 @@ pub(crate) struct SessionOptions {
 pub(crate) struct SessionUsage {
     /// How long the session has run.
     pub(in crate::stats) duration: Micros,
-    /// Processor seconds: system, user.
+    /// CPU seconds: system, user.
     pub(in crate::stats) cpu: [f64; 2],
 }
 
@@ -277,7 +277,7 @@ pub(crate) struct Session {
     pub(in crate::stats) options: SessionOptions,
     /// When the session began.
     pub(in crate::stats) started: Now,
-    /// The processor seconds that the process had used when the session began.
+    /// The CPU seconds that the process had used when the session began.
     cpu_at_start: [f64; 2],
     end: Option<SessionUsage>,
     /// The duration of all commands with keys, in nanoseconds.
@@ -332,7 +332,7 @@ impl Session {
         }
     }
 
-    /// The resources that the process has used during the session. `cpu` is its processor time since it started.
+    /// The resources that the process has used during the session. `cpu` is its CPU time since it started.
     #[must_use]
     pub(crate) fn usage(&self, now: Micros, cpu: [f64; 2]) -> SessionUsage {
         self.end.unwrap_or_else(|| SessionUsage {

@@ -140,7 +140,7 @@ fn reset(ctx: &mut ServerCtx<'_>, _args: &Args<'_>) -> Outcome {
     Ok(())
 }
 
-/// Parses the optional count at word 2: how many entries to return.
+/// Parses the optional count at argument 2: how many entries to return.
 fn optional_count(ctx: &ServerCtx<'_>, args: &Args<'_>) -> Result<usize, CmdError> {
     match args.len() {
         2 => Ok(SHOWN),

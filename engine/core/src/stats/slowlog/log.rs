@@ -95,7 +95,7 @@ pub(crate) struct SlowEntry {
     pub(in crate::stats) client: String,
     /// The client's name.
     pub(in crate::stats) name: Bytes,
-    /// How the client's wait divides into queue, execution, disk and replicas. Only for the log of late replies.
+    /// How the client's wait divides into queue, execution, disk and replicas. Only for the log of slow replies.
     pub(in crate::stats) times: RequestTimes,
 }
 

@@ -57,7 +57,7 @@ impl Pair {
         rig.run(*client, &[line])
     }
 
-    /// The replica executes what the primary has recorded, and its clock shows the same time.
+    /// The replica executes what the primary has propagated, and its clock shows the same time.
     pub(super) fn replicate(&mut self) {
         let feed = self.primary.0.engine.propagation();
         let stream = feed.complete_units().to_vec();

@@ -1,4 +1,4 @@
-//! The log and the replicas get words that Redis 7.0 knows, whatever clients send: every command that writes is tried with
+//! The AOF and the replicas get words that Redis 7.0 knows, whatever clients send: every command that writes is tried with
 //! all of its options.
 
 mod words;
@@ -16,7 +16,7 @@ use words::{Language, Record, records_of, shown};
 /// One request in a line; the file explains the details.
 const WRITES: &str = include_str!("../../../../../tests/harness/writes.txt");
 
-/// Commands that need a cluster or another server. They record the removal of keys.
+/// Commands that need a cluster or another server. They propagate the removal of keys.
 const LEFT_OUT: [&str; 2] = ["cluster|flushslot", "migrate"];
 
 /// The lines of the file, without its comments: what every database has, and the requests.
@@ -55,7 +55,7 @@ fn dumped(rig: &mut Rig, conn: usize, request: &str) -> Vec<u8> {
     reply[start..reply.len() - 2].to_vec()
 }
 
-/// Takes what the engine has recorded.
+/// Takes what the engine has propagated.
 fn recorded(rig: &mut Rig) -> Vec<Record> {
     let feed = rig.engine.propagation();
     let records = records_of(feed.complete_units());

@@ -7,7 +7,7 @@ use dovetail_command::CommandTable;
 use dovetail_command::docs::syntax::{self, Argument, Kind};
 use std::collections::BTreeMap;
 
-/// The words of a recorded command.
+/// The arguments of a propagated command.
 pub(super) type Record = Vec<Vec<u8>>;
 
 const COMMANDS: &str = include_str!("redis7.txt");
@@ -60,7 +60,7 @@ impl Language {
         Self(commands.collect())
     }
 
-    /// Whether all words of a record are known. An optional record must have a newer command.
+    /// Whether all arguments of a record are known. An optional record must have a newer command.
     pub(super) fn has(&self, record: &Record) -> bool {
         let mut optional = Vec::new();
         write::optional(&mut optional, &[b"", b"", b""]);
@@ -80,7 +80,7 @@ impl Language {
     }
 }
 
-/// Where `arguments` may end that begin at word `at`. Neighbouring options may have any order.
+/// Where `arguments` may end that begin at index `at`. Neighbouring options may have any order.
 fn after_all(arguments: &[Argument], words: &[String], at: usize) -> Vec<usize> {
     let mut ends = vec![at];
     let is_option = |argument: &Argument| argument.is_optional;
@@ -104,7 +104,7 @@ fn after_all(arguments: &[Argument], words: &[String], at: usize) -> Vec<usize> 
     ends
 }
 
-/// Where an argument may end that begins at word `at`.
+/// Where an argument may end that begins at index `at`.
 fn after(argument: &Argument, words: &[String], at: usize) -> Vec<usize> {
     let behind_token = |at: usize| match &argument.token {
         None => Some(at),
@@ -151,7 +151,7 @@ fn after(argument: &Argument, words: &[String], at: usize) -> Vec<usize> {
     ends
 }
 
-/// Whether a word can be the value of this argument. Numbers and ids tell options from values.
+/// Whether a token can be the value of this argument. Numbers and ids tell options from values.
 fn may_be(name: &str, word: &str) -> bool {
     let numbers = [
         "id",

@@ -203,7 +203,7 @@ impl Model {
         }
     }
 
-    /// Lets a client run a command, and keep `copy` of the key, or else the reply. The messages of this turn come
+    /// Lets a client run a command, and keep `copy` of the key, or else the reply. The messages of this iteration come
     /// after the reply, so they concern the new copy as well.
     fn run(&mut self, of: usize, line: &str, key: &str, copy: Option<String>) {
         self.played.push(format!("{of}> {line}"));
