@@ -28,6 +28,7 @@ one_poller! {
     a_replica_whose_log_was_changed_meanwhile_copies_everything,
     a_replica_that_has_missed_several_restarts_follows_its_primary,
     a_replica_that_stops_before_its_resync_still_follows_its_primary,
+    the_offset_in_a_snapshot_includes_the_writes_just_before_save,
     replicas_copy_everything_from_a_restarted_primary_whose_log_lacks_a_change,
     a_paused_replica_executes_what_it_has_received_when_it_is_promoted,
     the_log_of_a_replica_is_complete_after_a_full_resync_and_a_kill,
@@ -336,4 +337,21 @@ fn a_primary_that_waits_for_a_replica_before_it_ends_has_saved_already(
     primary.wait_log("DB saved on disk")?;
     let primary = start_in_dir(&launch, primary.into_dir())?;
     primary.client()?.expect("GET key", "$5\r\nvalue\r\n")
+}
+
+fn the_offset_in_a_snapshot_includes_the_writes_just_before_save(setup: &Setup) -> Result<()> {
+    let launch = quick_replication(setup.launch());
+    let (primary, replica) = (launch.start()?, launch.start()?);
+    replicate_from(&replica, primary.port())?;
+    let client = &mut primary.client()?;
+    await_replication(&replica)?;
+    until("the child of the full resync has ended", || {
+        let replies = client.pipeline(&[vec!["RPUSH", "list", "once"], vec!["SAVE"]])?;
+        Ok((!replies[1].is_error()).then_some(()))
+    })?;
+    // With a stale offset, a replica that starts from this snapshot gets the RPUSH again.
+    let dir = TempDir::new()?;
+    fs::copy(primary.dir().join("dump.rdb"), dir.path().join("dump.rdb"))?;
+    let launch = launch.option("replicaof", &format!("127.0.0.1 {}", primary.port()));
+    ensure_same_data(&[&primary, &start_in_dir(&launch, dir)?])
 }
