@@ -1,4 +1,6 @@
 //! Starts background saves, and chooses who writes them: a forked child, or the event loop in time slices.
+//!
+//! A child needs memory for copy-on-write: each page that changes while it runs is copied.
 
 use super::caches::Caches;
 use super::forkless::Slices;

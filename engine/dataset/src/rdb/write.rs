@@ -325,7 +325,7 @@ impl<S: Sink> Writer<S> {
     pub fn select(&mut self, db: u64, keys: u64, with_ttl: u64) -> WriteResult<S> {
         debug_assert!(
             with_ttl <= keys,
-            "{with_ttl} of {keys} keys have a deadline"
+            "{with_ttl} of {keys} keys have an expire time"
         );
         self.write(|out| {
             out.buffer.push(opcodes::SELECT);

@@ -3,7 +3,8 @@
 //! A directory points to segments, which have the ids of the records. The records are in a slab.
 //! Invariants: 1. every used slot refers to one record, and every key is unique. 2. `len`, `objects` and
 //! `requested` are the sums over all records.
-//! Cost: find, insert and remove are O(1). The most expensive step splits one segment of 448 slots.
+//! Cost: find, insert and remove are O(1). The most expensive step splits one segment of 448 slots: there is no
+//! rehash of the whole table.
 //! Units: bytes.
 
 mod compact;
