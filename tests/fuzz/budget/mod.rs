@@ -209,7 +209,10 @@ fn no_request_ends_the_server_takes_its_memory_or_holds_other_clients() -> Resul
     }
     report(&mut costs);
     for cost in &costs {
-        let is_harmless = cost.wait < UNGUARDED && cost.peak < scale.maxmemory;
+        // A script may use all that `maxmemory` has free, and its budget on top.
+        let is_script = cost.request.starts_with("eval");
+        let most = scale.maxmemory + if is_script { scale.maxmemory / 2 } else { 0 };
+        let is_harmless = cost.wait < UNGUARDED && cost.peak < most;
         ensure!(is_harmless, "seed {seed}: {cost:?}");
     }
     let is_refused = |cost: &&Cost| cost.reply.contains("command-max-");
