@@ -361,6 +361,17 @@ fn a_script_cannot_multiply_a_string_in_the_log_or_in_a_library() -> Result<()> 
 }
 
 #[test]
+fn all_pending_entries_of_a_usual_consumer_can_be_listed() -> Result<()> {
+    let server = start(SCALE)?;
+    let mut client = server.client()?;
+    data::load(&mut client, Group::Stream, SCALE)?;
+    send(&mut client, "XREADGROUP GROUP 1 worker STREAMS many >")?;
+    client.expect("CONFIG SET command-max-steps 1000", "+OK\r\n")?;
+    ensure!(!client.say("XINFO STREAM many FULL COUNT 0")?.is_error());
+    Ok(())
+}
+
+#[test]
 fn a_long_consumer_name_is_not_repeated_beyond_the_budget() -> Result<()> {
     let server = start(SCALE)?;
     let mut client = server.client()?;

@@ -13,6 +13,42 @@ use super::{MANY, await_file, count, expect_replies, fill, slow_down};
 
 const BUSY: &str = "-ERR Background save already in progress";
 
+fn a_shutdown_saves_what_a_switch_to_rdb_has_not_saved_yet(setup: &Setup) -> Result<()> {
+    let launch = setup.launch().option("save", "");
+    let mut server = launch
+        .clone()
+        .option("persistence-backend", "aof")
+        .start()?;
+    let mut client = server.client()?;
+    client.expect("SET key kept", "+OK\r\n")?;
+    // The shutdown comes in the same iteration as the switch, before its snapshot has begun.
+    client.send_raw(b"CONFIG SET persistence-backend rdb\r\nSHUTDOWN\r\n")?;
+    ensure!(server.wait_exit()? == 0);
+    let server = start_in_dir(
+        &launch.option("persistence-backend", "rdb"),
+        server.into_dir(),
+    )?;
+    server.client()?.expect("GET key", "$4\r\nkept\r\n")
+}
+
+fn a_failed_switch_in_a_transaction_restores_the_preamble(setup: &Setup) -> Result<()> {
+    let server = setup.start()?;
+    let mut client = server.client()?;
+    fs::write(server.dir().join("appendonlydir"), "not a directory")?;
+    for line in ["MULTI", "CONFIG SET persistence-backend aof", "EXEC"] {
+        client.say(line)?;
+    }
+    let mut has = |name: &str, value: &str| -> Result<bool> {
+        let pair = client.say(&format!("CONFIG GET {name}"))?.items();
+        Ok(pair.is_some_and(|pair| pair[1].text() == value))
+    };
+    until("the switch has failed", || {
+        Ok(has("persistence-backend", "auto")?.then_some(()))
+    })?;
+    ensure!(has("aof-use-rdb-preamble", "yes")?);
+    Ok(())
+}
+
 fn saved_keys_are_there_after_a_restart(setup: &Setup) -> Result<()> {
     for (command, by) in [("SAVE", "fork"), ("BGSAVE", "fork"), ("BGSAVE", "slices")] {
         let server = setup.launch().option("snapshot-method", by).start()?;
@@ -332,6 +368,8 @@ fn debug_reload_keeps_the_dataset(setup: &Setup) -> Result<()> {
 
 one_poller!(
     saved_keys_are_there_after_a_restart,
+    a_shutdown_saves_what_a_switch_to_rdb_has_not_saved_yet,
+    a_failed_switch_in_a_transaction_restores_the_preamble,
     replies_are_correct,
     a_snapshot_has_the_state_at_its_start,
     save_points_trigger_snapshots,

@@ -3,9 +3,10 @@
 use super::groups::no_such_group;
 use super::idempotent::retention;
 use super::{reply_entries, reply_entry, reply_id, reply_millis, row, stream_of};
+use dovetail_command::budget::BYTES_PER_STEP;
 use dovetail_command::options::{integer, is};
 use dovetail_command::rows::{READ, VARIES, container, help};
-use dovetail_command::spec::Handler;
+use dovetail_command::spec::{Handler, Traits};
 use dovetail_command::{CmdError, Ctx, Flags, Group, Keys, Outcome, Spec};
 use dovetail_config::ClaimedVersion;
 use dovetail_dataset::keyspace::{Db, Key};
@@ -30,6 +31,7 @@ pub(crate) const SPECS: &[Spec] = &[container("xinfo", Group::Stream, "5.0.0")
             .history(&[("7.0.0", "`entries-read` and `lag`.")]),
         help(Group::Stream, "5.0.0"),
         sub("stream", -3, stream_info)
+            .traits(Traits::BOUNDS_OWN_REPLY)
             .doc(
                 "key [FULL [COUNT count]]",
                 "Describes a stream; with `FULL` also its entries and groups.",
@@ -84,6 +86,10 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }),
         _ => return Err(ctx.usage_error(args)),
     };
+    if let Some(count) = full {
+        let bytes = repeated_name_bytes(stream, count);
+        ctx.afford(args, bytes / BYTES_PER_STEP, bytes)?;
+    }
     let version = ctx.config.process.redis_version;
     let has_producers = version.has(8, 6);
     let reply = &mut ctx.reply;
@@ -124,6 +130,21 @@ fn stream_info(ctx: &mut Ctx<'_>, args: &Args<'_>) -> Outcome {
         }
     }
     Ok(())
+}
+
+/// The bytes by which long consumer names enlarge XINFO STREAM FULL, which repeats them for up to `count` pending entries.
+fn repeated_name_bytes(stream: &Stream, count: usize) -> u64 {
+    /// A name of this length takes no more than the rest of its entry.
+    const USUAL_BYTES: usize = 128;
+    let consumers = stream
+        .groups()
+        .iter()
+        .flat_map(|(_, group)| group.consumers());
+    let bytes = consumers.map(|(_, it)| {
+        let excess = it.name.len().saturating_sub(USUAL_BYTES) as u64;
+        excess.saturating_mul(it.pending.min(count) as u64)
+    });
+    bytes.fold(0, u64::saturating_add)
 }
 
 /// The number of fields that [`reply_producers`] writes.

@@ -28,6 +28,7 @@ const MARKER_BYTES_MAX: usize = 256;
 pub(super) struct Selection {
     backend: BackendName,
     appendonly: bool,
+    has_preamble: bool,
 }
 
 impl Selection {
@@ -35,6 +36,14 @@ impl Selection {
         Self {
             backend: config.persistence.backend.clone(),
             appendonly: config.persistence.appendonly,
+            has_preamble: config.persistence.aof_use_rdb_preamble,
+        }
+    }
+
+    /// Notes a change of `aof-use-rdb-preamble` that does not come from the choice of another backend.
+    pub(super) fn follow_preamble(&mut self, config: &Config) {
+        if config.persistence.backend == self.backend {
+            self.has_preamble = config.persistence.aof_use_rdb_preamble;
         }
     }
 }
@@ -232,6 +241,7 @@ impl PersistenceState {
     pub(crate) fn restore_selection(&mut self, config: &mut Config) {
         config.persistence.backend = self.selection.backend.clone();
         config.persistence.appendonly = self.selection.appendonly;
+        config.persistence.aof_use_rdb_preamble = self.selection.has_preamble;
         let followed = self.follow_backend(config, &|_| false);
         debug_assert!(followed.is_ok(), "no directive is given");
         self.apply(config);
@@ -294,10 +304,14 @@ impl PersistenceState {
             let lost_by_old = self.close_old(now).err();
             self.transition = None;
             // No AOF has the data any more, and the new backend may have none of them.
-            self.snapshot_scheduled |= config.persistence.backend != BackendName::AUTO;
+            if config.persistence.backend != BackendName::AUTO {
+                self.snapshot_scheduled = true;
+                self.owed_snapshot = Some(self.saves_begun);
+            }
             self.install(next, now, config);
             return Ok(lost.or(lost_by_old));
         }
+        self.owed_snapshot = None;
         let old = std::mem::replace(&mut self.store, Box::new(NullPersistence));
         if was_logging && self.transition.is_none() {
             self.transition = Some(Transition {

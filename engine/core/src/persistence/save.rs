@@ -154,6 +154,7 @@ impl PersistenceState {
             Ok(()) => {
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
                 self.saved_changes = context.keyspace.change_count();
+                self.owed_snapshot = None;
                 self.record_success(SaveKind::Snapshot, context.now, 0);
             }
             Err(why) => {
@@ -258,6 +259,9 @@ impl PersistenceState {
         } else {
             if purpose == SaveKind::Snapshot {
                 self.saved_changes = running.changes;
+                // A save that began before the switch lacks later changes.
+                self.owed_snapshot
+                    .take_if(|begun| *begun < self.saves_begun);
                 context.log(log_event::SAVE_ENDED, "DB saved on disk");
             }
             let megabytes = cow_bytes >> 20;

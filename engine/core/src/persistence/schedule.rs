@@ -49,6 +49,10 @@ impl PersistenceState {
         if self.snapshot_scheduled {
             return due(SaveKind::Snapshot, None);
         }
+        if self.owed_snapshot.is_some() && self.may_retry_snapshot(now) {
+            let why = "The persistence backend has no snapshot of the dataset yet. Saving...";
+            return due(SaveKind::Snapshot, Some(why.to_owned()));
+        }
         // Without writes no save point is reached, so this retry cannot wait for one.
         if self.refuses_for_snapshot(config) && self.may_retry_snapshot(now) {
             let why = "Writes are refused because the last snapshot failed. Saving...";

@@ -168,6 +168,8 @@ pub(crate) struct PersistenceState {
     pub(super) saved_changes: u64,
     /// A snapshot starts as soon as no other save is running.
     pub(super) snapshot_scheduled: bool,
+    /// Set from a switch to a backend without an AOF until it has the dataset: the value of `saves_begun` at that switch.
+    pub(super) owed_snapshot: Option<u64>,
     /// A rewrite of the append-only file starts as soon as no other save is running.
     pub(super) rewrite_scheduled: bool,
     /// The backend is switched at the end of this iteration.
@@ -238,6 +240,7 @@ impl PersistenceState {
             running: None,
             saved_changes: 0,
             snapshot_scheduled: false,
+            owed_snapshot: None,
             rewrite_scheduled: false,
             switch_scheduled: false,
             snapshots: SaveHistory::default(),
@@ -349,10 +352,12 @@ impl PersistenceState {
         self.unsaved(changes) == 0 && self.snapshots.failure.is_none()
     }
 
-    /// Whether a shutdown saves a snapshot: with SAVE, or if save points are configured and NOSAVE is not given.
+    /// Whether a shutdown saves a snapshot: with SAVE, or without NOSAVE if save points are configured or
+    /// the backend lacks its first snapshot.
     #[must_use]
     pub(crate) fn saves_at_end(&self, options: ShutdownOptions, config: &Config) -> bool {
-        options.save || !(options.nosave || self.save_points(config).is_empty())
+        let is_wanted = self.owed_snapshot.is_some() || !self.save_points(config).is_empty();
+        options.save || (is_wanted && !options.nosave)
     }
 
     /// A temporary file name for a snapshot received from a primary.
@@ -501,6 +506,7 @@ impl PersistenceState {
 
     /// Applies new settings, except those that select another backend: see [`Self::switch`].
     pub(crate) fn apply(&mut self, config: &Config) {
+        self.selection.follow_preamble(config);
         let settings = settings(config, self.pid);
         self.store.apply(&settings);
         if let Some(old) = self.old_backend() {

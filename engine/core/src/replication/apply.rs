@@ -410,6 +410,8 @@ fn may_skip(ctx: &ServerCtx<'_>, command: CommandId, args: &Args<'_>, error: &Cm
     // A quoted argument, such as the name of a key, says nothing about the kind of error.
     let unquoted = line.split(|byte| *byte == b'\'').next().unwrap_or_default();
     let text = String::from_utf8_lossy(unquoted).to_ascii_lowercase();
+    // Neither does the advice in a second sentence.
+    let text = text.split(". ").next().unwrap_or_default();
     may_differ
         && settings.propagation_error_behavior == PropagationError::Ignore
         && !ctx.commands.row(command).spec.keys.is_empty()

@@ -76,6 +76,7 @@ fn a_replica_whose_data_may_differ_skips_the_changes_that_fail_because_of_its_da
             "RPUSH key a",
             "INCR key",
             "XCLAIM unknown group consumer 0 1-1",
+            "XGROUP CREATE unknown group 0",
             "MULTI",
             "RENAME missing key",
             "SET key other",
@@ -86,7 +87,7 @@ fn a_replica_whose_data_may_differ_skips_the_changes_that_fail_because_of_its_da
         }
         assert_eq!(rig.run(client, &["GET key"]), "$5\r\nother\r\n");
         let stats = rig.run(client, &["INFO stats"]);
-        assert!(stats.contains("unexpected_error_replies:6\r"), "{stats}");
+        assert!(stats.contains("unexpected_error_replies:7\r"), "{stats}");
     }
 }
 
