@@ -324,6 +324,8 @@ fn a_script_cannot_take_much_more_than_its_budget() -> Result<()> {
     // It may use what is free, and hold a value that it reads. Its garbage does not count.
     client.say("CONFIG SET maxmemory 48mb")?;
     client.call(&["SET", "k", &"a".repeat(8 << 20)])?;
+    let copied_twice = send(&mut client, "EVAL return~#string.rep('a',30000000) 0")?;
+    ensure!(copied_twice.is_error(), "{copied_twice}");
     for (script, expected) in [
         ("return~#string.rep('a',10000000)", 10_000_000),
         ("return~#redis.call('get','k')", 8 << 20),

@@ -46,7 +46,8 @@ pub(crate) fn long_texts(lua: &Lua) -> mlua::Result<Table> {
 pub(super) fn repeat(call: &Call<'_>) -> mlua::Result<LuaString> {
     let (lua, text, times) = (call.lua, call.string(0)?, as_count(call.number(1)?));
     let len = text.len().saturating_mul(times);
-    if len > memory_left(lua)? {
+    // The text exists twice for a moment: here, and as a string of Lua.
+    if len.saturating_mul(2) > memory_left(lua)? {
         return Err(mlua::Error::MemoryError(String::new()));
     }
     let repeated = lua.create_string(text.repeat(times))?;
