@@ -34,7 +34,7 @@ enum Outcome {
     Passed,
     /// The reason, in one sentence.
     Failed(String),
-    /// What is missing.
+    /// The suite needs a program that this machine lacks; the text names it.
     NotRun(String),
 }
 

@@ -49,8 +49,8 @@ group! {
 
         /// Who writes snapshots in the background: a child process with a copy of the memory (fork), or the server
         /// itself in short slices between the requests of clients (slices). Slices need little memory and work where
-        /// the system refuses to fork, but they take processor time from the clients, and clients wait while a single
-        /// large value is written. `auto` uses a child process unless memory or processor cores are scarce. The same
+        /// the system refuses to fork, but they take CPU time from the clients, and clients wait while a single
+        /// large value is written. `auto` uses a child process unless memory or CPU cores are scarce. The same
         /// holds for snapshots for replicas, and for rewriting the append-only file with `aof-use-rdb-preamble yes`.
         /// With a `tiered-store` the default is `auto`, which then uses slices once half of `maxmemory` is in use.
         snapshot_method: SnapshotMethod = SnapshotMethod::Fork,
